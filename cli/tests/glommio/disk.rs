@@ -8,8 +8,7 @@ use keel_runtime_glommio::ring_lane;
 use keel_runtime_tokio::disk::MapDisk;
 use keel_runtime_tokio::{CommitMethod, DataDir};
 use keel_testing::disk_suite as suite;
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
-use std::io::IoSliceMut;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 fn open(path: &Path, backend: CommitMethod) -> MapDisk {
@@ -22,6 +21,14 @@ fn on_a_ring(test: impl Future<Output = ()>) {
     if flags().is_some() {
         glommio::LocalExecutor::default().run(test);
     }
+}
+
+/// The bytes that this thread has read from devices. A read with `RWF_NOWAIT` would not tell what is
+/// cached: it begins to read ahead, and succeeds if the device is quick.
+fn read_from_devices() -> u64 {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
+    let bytes = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+    bytes.and_then(|bytes| bytes.parse().ok()).expect("it is a number")
 }
 
 #[test]
@@ -62,10 +69,9 @@ fn batches_that_share_pages_are_durable_whole_and_in_no_cache() {
         }
         let path = home.path().join(FILE.name());
         let file = std::fs::File::open(&path).expect("it is published");
-        let mut page = [0; PAGE];
-        let cached =
-            preadv2(&file, &mut [IoSliceMut::new(&mut page)], PAGE as u64, ReadWriteFlags::NOWAIT);
-        assert_eq!(cached, Err(Errno::AGAIN), "the page cache has what was written");
+        let before = read_from_devices();
+        file.read_exact_at(&mut [0; PAGE], PAGE as u64).expect("it is that long");
+        assert!(read_from_devices() > before, "the page cache has what was written");
         assert!(std::fs::read(&path).expect("it is there") == expected, "the log differs");
     });
 }
