@@ -98,11 +98,13 @@ async fn judge_alike(cluster: &Cluster) {
         let token = log_in(&issuer, "ann", "ann's").await;
         for addr in cluster.addrs() {
             let at = format!("a token of {issuer} at {addr}");
-            assert!(put(&addr, &token, "k1").await.is_ok(), "{at}");
-            let denied = put(&addr, &token, "z").await.map_err(|why| why.code());
-            assert_eq!(denied, Err(Code::PermissionDenied), "{at}");
+            // This goes through the log, so the member has applied the login afterwards. For a token an
+            // etcd only waits for the entry before that one.
             let nobody = put(&addr, "", "k1").await.map_err(|why| why.code());
             assert_eq!(nobody, Err(Code::InvalidArgument), "{at}");
+            put(&addr, &token, "k1").await.expect(&at);
+            let denied = put(&addr, &token, "z").await.map_err(|why| why.code());
+            assert_eq!(denied, Err(Code::PermissionDenied), "{at}");
         }
     }
 }
