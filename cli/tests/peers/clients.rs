@@ -19,7 +19,7 @@ pub(crate) struct Ctl<'a> {
 
 impl Ctl<'_> {
     /// The client's output; it must succeed.
-    fn run(&self, args: &[&str]) -> String {
+    pub(crate) fn run(&self, args: &[&str]) -> String {
         let (success, out, err) = self.try_run(args, "");
         assert!(success, "{args:?}: {err}");
         out

@@ -22,6 +22,26 @@ fn a_proxy_of_either_stands_before_a_server_of_either() {
     });
 }
 
+#[test]
+fn leasing_proxies_of_both_kinds_take_keys_from_each_other() {
+    with_peers(async |peers| {
+        let pair = Pair::start(peers).await;
+        let (addr, flags) = (&pair.ours.addr, ["--experimental-leasing-prefix=owners/"]);
+        let proxies = [&ours(), &peers.etcd]
+            .map(|program| Proxy::start_program(program, "grpc-proxy", addr, &flags));
+        proxies[0].wait_for_log("began a leasing session");
+        let [cluster, ours, theirs] = [addr, &proxies[0].endpoint, &proxies[1].endpoint]
+            .map(|addr| Ctl { program: &peers.etcdctl, addr });
+        for (key, owner, writer) in [("a", &ours, &theirs), ("b", &theirs, &ours)] {
+            writer.run(&["put", key, "old"]);
+            assert_eq!(owner.run(&["get", key, "--print-value-only"]), "old\n");
+            assert_ne!(cluster.run(&["get", &format!("owners/{key}")]), "", "{key} has no owner");
+            writer.run(&["put", key, "new"]);
+            assert_eq!(owner.run(&["get", key, "--print-value-only"]), "new\n");
+        }
+    });
+}
+
 /// Calls that a proxy continues at another member, or at the same one after a restart.
 const CONTINUED: [&str; 2] = ["a watch", "renewals"];
 

@@ -2,6 +2,7 @@
 
 mod gateway;
 mod grpc;
+mod leasing;
 mod refused;
 mod watches;
 

@@ -28,9 +28,9 @@ fn flags_that_make_no_sense_are_refused() {
             "KeyFile and CertFile must both be present[key: , cert: a]",
         ),
         (
-            "grpc-proxy start --experimental-leasing-prefix=a",
-            "--experimental-leasing-prefix is not supported, leave it out: reads always go to the \
-             cluster",
+            "grpc-proxy start --experimental-enable-grpc-logging",
+            "--experimental-enable-grpc-logging is not supported, leave it out: the members log \
+             slow requests",
         ),
         (
             "grpc-proxy start --listen-addr=192.0.2.1:1",

@@ -106,7 +106,7 @@ pub(in crate::proxy) struct GrpcProxy {
     /// Never return an older revision than an earlier read did, whichever member responds
     #[arg(long)]
     pub(super) experimental_serializable_ordering: bool,
-    /// Not supported: reads go to the cluster or to the proxy's cache
+    /// Key prefix of the leasing protocol, with which the proxy answers linearizable reads by itself
     #[arg(long, default_value = "")]
     pub(super) experimental_leasing_prefix: String,
     /// Not supported: the cluster's own log reports slow requests
@@ -142,12 +142,6 @@ impl GrpcProxy {
                 return refuse(String::from("invalid advertise-client-url \"\""));
             }
             _ => {}
-        }
-        if !self.experimental_leasing_prefix.is_empty() {
-            return refuse(String::from(
-                "--experimental-leasing-prefix is not supported, leave it out: reads always go to \
-                 the cluster",
-            ));
         }
         if self.experimental_enable_grpc_logging {
             return refuse(String::from(

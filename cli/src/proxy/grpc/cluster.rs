@@ -2,7 +2,8 @@
 //! (`--resolver-prefix`), or this one alone.
 
 use super::kv::Kv;
-use super::message::{framed, read, said};
+use super::message::read;
+use super::session::{RETRY_DELAY, Session};
 use super::upstream::Upstream;
 use crate::key_levels::behind_prefix;
 use bytes::Bytes;
@@ -10,15 +11,10 @@ use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_proto::server::Logger;
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
-
-/// Retry delay for the registration.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// An endpoint in the format in which etcd's clients register one.
 #[derive(Debug, Deserialize, Serialize)]
@@ -104,11 +100,11 @@ impl Listing {
     pub(super) async fn stay(&self) {
         loop {
             match self.enter().await {
-                Ok(lease) => {
+                Ok(session) => {
                     let fields =
                         [("addr", self.address.as_str().into()), ("lease-ttl", self.ttl.into())];
                     self.logger.info("registered session with lease", &fields);
-                    self.keep(lease).await;
+                    session.keep_alive().await;
                     let text = "session expired; possible network partition or server restart";
                     self.logger.warn(text, &[]);
                     self.logger.warn("creating a new session to rejoin", &[]);
@@ -118,63 +114,24 @@ impl Listing {
                     self.logger.warn("failed to create a session", &fields);
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Registers this proxy with a new lease.
-    async fn enter(&self) -> Result<i64, Status> {
-        let grant = pb::LeaseGrantRequest { ttl: self.ttl, id: 0 }.encode_to_vec();
-        let path = "/etcdserverpb.Lease/LeaseGrant";
-        let granted = self.upstream.ask(path, HeaderMap::new(), &grant).await?;
-        let granted: pb::LeaseGrantResponse = read(granted)?;
+    async fn enter(&self) -> Result<Session, Status> {
+        let session = Session::begin(&self.upstream, self.ttl).await?;
         let meta =
             serde_json::to_string(&EndpointMetadata { name: host() }).expect("a name is a string");
         let listed = ListedEndpoint { addr: self.address.clone(), metadata: meta.into(), op: 0 };
         let put = pb::PutRequest {
             key: format!("{}/{}", self.prefix, self.address).into(),
             value: serde_json::to_vec(&listed).expect("strings are JSON").into(),
-            lease: granted.id,
+            lease: session.lease,
             ..Default::default()
         };
         let _: pb::PutResponse = self.ask("Put", &put).await?;
-        Ok(granted.id)
-    }
-
-    /// Keeps a lease alive until it is gone, or may be gone because the cluster does not respond.
-    async fn keep(&self, lease: i64) {
-        let life = Duration::from_secs(self.ttl.unsigned_abs());
-        let heard = Cell::new(Instant::now());
-        while heard.get().elapsed() < life {
-            if self.keep_on_one_stream(lease, life / 3, &heard).await.is_ok() {
-                return;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    /// Keeps a lease alive on one stream. Returns `Ok` when the lease is gone.
-    async fn keep_on_one_stream(
-        &self,
-        lease: i64,
-        pause: Duration,
-        heard: &Cell<Instant>,
-    ) -> Result<(), Status> {
-        let (say, said) = said();
-        let ask = || drop(say.send(framed(&pb::LeaseKeepAliveRequest { id: lease })));
-        ask();
-        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let mut answers = self.upstream.begin(path, HeaderMap::new(), said).await?;
-        while let Some(answer) = answers.next().await? {
-            let answer: pb::LeaseKeepAliveResponse = read(answer)?;
-            if answer.ttl <= 0 {
-                return Ok(());
-            }
-            heard.set(Instant::now());
-            tokio::time::sleep(pause).await;
-            ask();
-        }
-        Err(Status::unavailable("the watch stream has ended"))
+        Ok(session)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Keys and values through a proxy: reads are cached until the keys change.
 
 use super::cache::{Cache, CacheLookup};
+use super::leasing::{Leasing, writes};
 use super::message::read;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
@@ -29,6 +30,8 @@ pub(super) struct Kv {
     /// The newest revision in a response so far, if no later response may be older
     /// (`--experimental-serializable-ordering`).
     newest: Option<Cell<i64>>,
+    /// Set with `--experimental-leasing-prefix`.
+    leasing: Option<Rc<Leasing>>,
 }
 
 impl Kv {
@@ -37,9 +40,10 @@ impl Kv {
         namespace: Namespace,
         metrics: Metrics,
         ordered: bool,
+        leasing: Option<Rc<Leasing>>,
     ) -> Kv {
         let newest = ordered.then(Cell::default);
-        Kv { upstream, namespace, cache: RefCell::default(), metrics, newest }
+        Kv { upstream, namespace, cache: RefCell::default(), metrics, newest, leasing }
     }
 
     /// Finds the revision that no response may be older than.
@@ -81,6 +85,11 @@ impl Kv {
         // A client with credentials may get another response: the cluster decides.
         let anybody =
             !headers.contains_key("token") && !headers.contains_key(header::AUTHORIZATION);
+        if let Some(leasing) = self.leasing.as_ref().filter(|_| anybody)
+            && let Some(answer) = leasing.read(&headers, &request).await?
+        {
+            return Ok(answer.encode_to_vec().into());
+        }
         let serializable = std::mem::replace(&mut request.serializable, true);
         let name = Bytes::from(request.encode_to_vec());
         if serializable && anybody {
@@ -143,12 +152,14 @@ impl Kv {
 
     async fn put(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
         let mut request: pb::PutRequest = read(message.clone())?;
-        let key = request.key.clone();
+        let _changing = self.changing(vec![Keys::One(request.key.clone())]);
+        if let Some(leasing) = &self.leasing {
+            return leasing.write(&headers, Request::RequestPut(request)).await;
+        }
         let message = self.inside(message, |namespace| {
             namespace.enter(&mut request.key, &mut Bytes::new())?;
             Ok(request.encode_to_vec())
         })?;
-        let _changing = self.changing(vec![Keys::One(key)]);
         self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::put)
     }
 
@@ -159,12 +170,14 @@ impl Kv {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         let mut request: pb::DeleteRangeRequest = read(message.clone())?;
-        let changed = keys(request.key.clone(), request.range_end.clone());
+        let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
+        if let Some(leasing) = &self.leasing {
+            return leasing.write(&headers, Request::RequestDeleteRange(request)).await;
+        }
         let message = self.inside(message, |namespace| {
             namespace.enter(&mut request.key, &mut request.range_end)?;
             Ok(request.encode_to_vec())
         })?;
-        let _changing = self.changing(vec![changed]);
         self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::deleted)
     }
 
@@ -172,11 +185,17 @@ impl Kv {
         let mut request: pb::TxnRequest = read(message.clone())?;
         let mut changed = Vec::new();
         changes(&request, &mut changed);
+        let _changing = self.changing(changed);
+        if let Some(leasing) = &self.leasing {
+            let txn = Request::RequestTxn(request.clone());
+            if writes(&txn) {
+                return leasing.write(&headers, txn).await;
+            }
+        }
         let message = self.inside(message, |namespace| {
             namespace.txn(&mut request)?;
             Ok(request.encode_to_vec())
         })?;
-        let _changing = self.changing(changed);
         self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::done)
     }
 

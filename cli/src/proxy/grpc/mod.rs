@@ -1,7 +1,7 @@
 //! `etcd grpc-proxy start`: a proxy that takes the load of many clients off a cluster.
 //!
 //! ```text
-//!   call ─► Proxy ─┬─ keys and values ─► kv (cache, namespace) ─┐
+//!   call ─► Proxy ─┬─ keys and values ─► kv (cache, leasing) ───┐
 //!                  ├─ watches ─► watch ─► feeds ────────────────┼─► upstream ─► the cluster
 //!                  ├─ keep-alives ─► renewals ──────────────────┤
 //!                  ├─ members ─► cluster                        │
@@ -13,11 +13,13 @@ mod cache;
 mod cluster;
 mod feeds;
 mod kv;
+mod leasing;
 mod message;
 mod metrics;
 mod namespace;
 mod pages;
 mod renewals;
+mod session;
 mod start;
 mod upstream;
 mod watch;

@@ -3,6 +3,7 @@
 use super::cluster::Listing;
 use super::feeds::Feeds;
 use super::kv::Kv;
+use super::leasing::Leasing;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
@@ -189,7 +190,14 @@ impl GrpcProxy {
         let (metrics, namespace) = (Metrics::new(), Namespace::new(&self.namespace));
         let upstream = Rc::clone(upstream);
         let ordered = self.experimental_serializable_ordering;
-        let kv = Kv::new(Rc::clone(&upstream), namespace.clone(), metrics.clone(), ordered);
+        let leasing = some(&self.experimental_leasing_prefix).map(|prefix| {
+            let leasing = Rc::new(Leasing::new(Rc::clone(&upstream), namespace.clone(), prefix));
+            let (running, logger) = (Rc::clone(&leasing), logger.clone());
+            spawn_local(async move { running.run(&logger).await });
+            leasing
+        });
+        let kv =
+            Kv::new(Rc::clone(&upstream), namespace.clone(), metrics.clone(), ordered, leasing);
         let kv = Rc::new(kv);
         let feeds = Feeds::new(Rc::clone(&upstream), namespace.clone(), metrics.clone());
         let listing = Listing {
