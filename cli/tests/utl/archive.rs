@@ -1,7 +1,7 @@
 //! A cluster is archived while it runs, and comes back from that at any moment.
 
 use crate::faulty_proxy::FaultyProxy;
-use crate::restore::{get, hash, restored_by, run};
+use crate::restore::{get, hash, restored_by, run, told};
 use crate::{utl, utl_fails};
 use keel_cli::load::cluster::{Cluster, leader};
 use keel_proto::messages::pb::etcdserverpb as pb;
@@ -209,7 +209,6 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
         user,
         password,
     ];
-    let variables = variables.map(|(name, value)| format!("{name}={value}"));
     let url = format!("s3://{BUCKET}/archive");
     // Tools ask the store itself.
     let tool = |dir: &Path, words: &[&str]| {
@@ -219,13 +218,7 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
     };
     run(async |dir| {
         let flags = [format!("--archive-url={url}"), String::from("--archive-interval=1s")];
-        let mut launches =
-            Cluster::plan(dir, &vec![ours(); 3], None, &flags).expect("there are free ports");
-        for launch in &mut launches {
-            launch.under =
-                ["env", "-i"].map(String::from).into_iter().chain(variables.clone()).collect();
-        }
-        let mut cluster = Cluster::launch(dir, launches).await.expect("all members start");
+        let mut cluster = launch_with_variables(dir, &flags, &variables).await;
         let mut last = 0;
         for round in 0..4 {
             proxy.set_failing(round % 2 == 1);
@@ -263,4 +256,68 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
         let lines = status["clusters"][0]["lines"].as_array().expect("a list");
         assert_eq!(lines.len(), 1, "each leader goes on where the last one ended: {status}");
     });
+}
+
+#[test]
+fn what_is_left_when_all_members_die_under_load_was_committed() {
+    run(async |dir| all_members_die_under_load(dir, &url(dir), &[]).await);
+    let Some(minio) = Minio::start() else { return };
+    let url = format!("s3://{BUCKET}/archive");
+    run(async |dir| all_members_die_under_load(dir, &url, &minio.variables()).await);
+}
+
+async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, String)]) {
+    let flags = [format!("--archive-url={url}"), String::from("--archive-interval=1s")];
+    let mut cluster = launch_with_variables(&dir.join("old"), &flags, variables).await;
+    let restore = |words: &[&str]| {
+        let mut tool = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
+        tool.args(["archive", "restore", url]).args(words).current_dir(dir);
+        tool.env_clear().envs(variables.iter().cloned());
+        tokio::task::spawn_blocking(move || tool.output().expect("our own tool can be run"))
+    };
+    let addrs = cluster.addrs();
+    let write = async |addr: &str| {
+        for key in 0.. {
+            put(addr, &format!("{addr}/{key}"), "value").await;
+        }
+    };
+    let load = async { tokio::join!(write(&addrs[0]), write(&addrs[1]), write(&addrs[2])) };
+    let death = async {
+        let (begun, probe) = (Instant::now(), ["--data-dir=probe", "--revision=300"]);
+        while !restore(&probe).await.expect("it ends").status.success() {
+            assert!(begun.elapsed() < TIMEOUT, "the archive does not follow the load");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        cluster.members.iter_mut().for_each(|member| member.kill().expect("it runs"));
+    };
+    tokio::select! {
+        _ = load => unreachable!("it has no end"),
+        () = death => {}
+    }
+    fs::rename(dir.join("old"), dir.join("lost")).expect("it is there");
+    let restored = restore(&["--data-dir=new"]).await.expect("it ends");
+    assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
+    let (hash, revision, _) = told(dir, "new");
+    assert!(revision >= 300, "the archive has lost revisions after {revision}");
+
+    // The old members are the witnesses of what was committed.
+    fs::rename(dir.join("lost"), dir.join("old")).expect("it is there");
+    cluster.members.iter_mut().for_each(|member| member.relaunch().expect("it starts again"));
+    put(&addrs[0], "after", "value").await;
+    let (path, request) = ("/etcdserverpb.Maintenance/HashKV", pb::HashKvRequest { revision });
+    assert_eq!(retry::<pb::HashKvResponse>(&addrs[0], path, &request).await.hash, hash);
+}
+
+/// Three members that have no other variables.
+async fn launch_with_variables(
+    dir: &Path,
+    flags: &[String],
+    variables: &[(&str, String)],
+) -> Cluster {
+    let mut launches =
+        Cluster::plan(dir, &vec![ours(); 3], None, flags).expect("there are free ports");
+    let variables = variables.iter().map(|(name, value)| format!("{name}={value}"));
+    let under: Vec<String> = ["env", "-i"].map(String::from).into_iter().chain(variables).collect();
+    launches.iter_mut().for_each(|launch| launch.under.clone_from(&under));
+    Cluster::launch(dir, launches).await.expect("all members start")
 }
