@@ -24,12 +24,15 @@ impl Console {
             .args(["--endpoints", server.endpoint(), "console"])
             .args(flags)
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("etcdctl can be started");
         let mut url = String::new();
         let output = program.stdout.take().expect("it is piped");
         BufReader::new(output).read_line(&mut url).expect("it tells its address");
+        if url.is_empty() {
+            panic!("it has ended: {:?}", program.wait_with_output());
+        }
         Console { program, url: url.trim_end().to_owned() }
     }
 
