@@ -69,9 +69,8 @@ impl File {
 /// writes between two syncs may be executed in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Create the file under its temporary name, fill it with zeros and sync it. The zeros are
-    /// written in 4 KiB writes and with pauses, so that the file system allocates real blocks and a
-    /// full disk is detected here.
+    /// Create the file under its temporary name, full of zeros, and sync it. Its blocks are
+    /// allocated, so that a full disk is detected here.
     Allocate {
         /// The file.
         file: File,

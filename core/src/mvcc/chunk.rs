@@ -34,6 +34,23 @@ pub struct Chunk {
     pub bytes: Bytes,
 }
 
+/// A [`Chunk`] whose bytes need not be in one buffer, so that large values reach a file without a copy.
+#[derive(Clone, Debug)]
+pub(crate) struct ScatteredChunk {
+    pub(crate) number: u64,
+    pub(crate) version: u64,
+    /// The beginning of the encoded chunk, or all of it.
+    pub(crate) front: Bytes,
+    /// The records that follow it.
+    pub(crate) records: Vec<Bytes>,
+}
+
+impl From<Chunk> for ScatteredChunk {
+    fn from(Chunk { number, version, bytes }: Chunk) -> ScatteredChunk {
+        ScatteredChunk { number, version, front: bytes, records: Vec::new() }
+    }
+}
+
 /// The header of a record: its revision, and links to older versions of the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecordLink {
@@ -227,6 +244,18 @@ impl ChunkRecords {
         }
     }
 
+    /// The same bytes as the chunk with this number; large records are shared.
+    pub(super) fn scattered(&self, number: u64) -> ScatteredChunk {
+        let version = self.present;
+        match &self.body {
+            ChunkBody::Unpacked(records) if self.weight() > PACKED_MAX => {
+                let front = encode_front(self.base, self.present, records, 0).into();
+                ScatteredChunk { number, version, front, records: records.to_vec() }
+            }
+            _ => Chunk { number, version, bytes: self.to_bytes() }.into(),
+        }
+    }
+
     /// Decodes a chunk and checks every record; `None` if the bytes are invalid.
     pub(super) fn from_bytes(bytes: Bytes) -> Option<ChunkRecords> {
         let base = i64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
@@ -263,9 +292,17 @@ pub(super) fn pack(base: i64, present: u64, records: Vec<Bytes>) -> ChunkBody {
 }
 
 fn packed(base: i64, present: u64, records: &[Bytes]) -> Bytes {
+    let mut out = encode_front(base, present, records, records.iter().map(Bytes::len).sum());
+    for record in records {
+        out.extend_from_slice(record);
+    }
+    Bytes::from(out)
+}
+
+/// What precedes the records of a chunk, in a buffer with room for `more` bytes.
+fn encode_front(base: i64, present: u64, records: &[Bytes], more: usize) -> Vec<u8> {
     assert!(present.count_ones() as usize == records.len(), "a bit a record");
-    let weight: usize = records.iter().map(Bytes::len).sum();
-    let mut out = Vec::with_capacity(HEADER + 4 * records.len() + weight);
+    let mut out = Vec::with_capacity(HEADER + 4 * records.len() + more);
     out.extend_from_slice(&base.to_le_bytes());
     out.extend_from_slice(&present.to_le_bytes());
     let mut end = 0_u32;
@@ -273,10 +310,7 @@ fn packed(base: i64, present: u64, records: &[Bytes]) -> Bytes {
         end += u32::try_from(record.len()).expect("a record is far below 4 GiB");
         out.extend_from_slice(&end.to_le_bytes());
     }
-    for record in records {
-        out.extend_from_slice(record);
-    }
-    Bytes::from(out)
+    out
 }
 
 /// Start and end of the nth record in a packed chunk.
@@ -373,6 +407,20 @@ mod tests {
             jump.push(if over { two } else { prev } as u64);
             let (last, _) = last_jumps(depth as u64);
             assert_eq!(depth as u64 - last, jump[depth], "at depth {depth}");
+        }
+    }
+
+    #[test]
+    fn large_records_are_shared_and_small_ones_copied_together() {
+        for (size, shared) in [(PACKED_MAX / 3, 0), (PACKED_MAX / 3 + 1, 3)] {
+            let records: Vec<Bytes> = (0..3).map(|fill| vec![fill; size].into()).collect();
+            let body = ChunkBody::Unpacked(alloc::sync::Arc::new(records.clone()));
+            let chunk = ChunkRecords { base: 7, present: 0b1101, body };
+            let scattered = chunk.scattered(9);
+            let addresses = |all: &[Bytes]| all.iter().map(|one| one.as_ptr()).collect::<Vec<_>>();
+            assert_eq!(addresses(&scattered.records), addresses(&records[..shared]));
+            let whole = [scattered.front.to_vec(), scattered.records.concat()].concat();
+            assert!(chunk.to_bytes() == whole, "records of {size} bytes");
         }
     }
 

@@ -15,8 +15,8 @@
 mod recording;
 
 use super::chunk::{
-    CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, pack, set_bits,
-    step_back,
+    CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
+    pack, set_bits, step_back,
 };
 use super::record;
 use crate::limits::CHANGES_MAX;
@@ -350,6 +350,12 @@ impl History {
             let (version, bytes) = (segment.present, segment.to_bytes());
             Some(Chunk { number, version, bytes })
         })
+    }
+
+    /// The first of [`History::chunks_from`], without a copy of large values.
+    pub(super) fn first_chunk_from(&self, first: u64) -> Option<ScatteredChunk> {
+        (first..self.sealed)
+            .find_map(|number| Some(self.chunk_at(number * CHUNK_POSITIONS)?.scattered(number)))
     }
 
     /// The encoded tail. It starts with its chunk number, so that removed chunks before it are

@@ -35,6 +35,7 @@ mod view;
 mod write;
 
 pub use chunk::Chunk;
+pub(crate) use chunk::ScatteredChunk;
 pub use compact::{Compaction, CompactionHash, UnfinishedCompaction};
 pub use events::Events;
 pub use hash::{Hash, Hasher};

@@ -1,6 +1,6 @@
 //! The read side of the key space: immutable views.
 
-use super::chunk::Chunk;
+use super::chunk::{Chunk, ScatteredChunk};
 use super::compact::UnfinishedCompaction;
 use super::events::Events;
 use super::hash::{Hash, Hasher};
@@ -166,6 +166,11 @@ impl KvView {
     /// The sealed chunks from this number on, except those without live records.
     pub fn chunks_from(&self, number: u64) -> impl Iterator<Item = Chunk> {
         self.0.history.chunks_from(number)
+    }
+
+    /// The first of [`KvView::chunks_from`], without a copy of large values.
+    pub(crate) fn first_chunk_from(&self, number: u64) -> Option<ScatteredChunk> {
+        self.0.history.first_chunk_from(number)
     }
 
     /// The number of the first chunk that is not sealed yet.

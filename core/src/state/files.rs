@@ -291,10 +291,10 @@ impl StateFiles {
         usage.chain = chain;
         open.pending_bytes += frame.bytes();
         usage.end = open.written + open.pending_bytes;
-        open.pending.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
+        open.pending.extend(pieces.filter(|piece| !piece.is_empty()));
         self.dirty.insert(file);
         let Frame { number, version, .. } = *frame;
-        Placed { number, version, file: File::State(file), at, len: frame.body.len() as u64 }
+        Placed { number, version, file: File::State(file), at, len: frame.body_bytes() as u64 }
     }
 
     /// Writes all encoded frames, if there are any, padded to the end of a sector.

@@ -9,8 +9,8 @@
 //! ends at a sector boundary; the rest of the last sector is filled with zeros, and the next frame
 //! starts after them.
 
-use super::image::ImageChunk;
 use crate::limits::SECTOR;
+use crate::mvcc::ScatteredChunk;
 use crate::state::codec::FieldReader;
 use crate::wal::checksum;
 use alloc::vec::Vec;
@@ -87,49 +87,53 @@ pub(super) struct Frame {
     pub number: u64,
     pub version: u64,
     pub body: Bytes,
+    /// The rest of the body, if it is a chunk of large values that is to be written.
+    pub records: Vec<Bytes>,
 }
 
 impl Frame {
     /// A frame of a kind whose newest frame replaces all earlier ones.
     pub(super) fn single(kind: FrameKind, body: Bytes) -> Frame {
-        Frame { kind, number: 0, version: 0, body }
+        Frame { kind, number: 0, version: 0, body, records: Vec::new() }
     }
 
     /// The frame of a chunk.
-    pub(super) fn chunk(chunk: ImageChunk) -> Frame {
-        let ImageChunk { number, version, bytes: body } = chunk;
-        Frame { kind: FrameKind::Chunk, number, version, body }
+    pub(super) fn chunk(chunk: ScatteredChunk) -> Frame {
+        let ScatteredChunk { number, version, front: body, records } = chunk;
+        Frame { kind: FrameKind::Chunk, number, version, body, records }
     }
 
     /// The first frame of a file.
     pub(super) fn head(number: u64, cluster: u64, node: u64) -> Frame {
         let body = Bytes::from([cluster.to_le_bytes(), node.to_le_bytes()].concat());
-        Frame { kind: FrameKind::Head, number, version: VERSION, body }
+        Frame { kind: FrameKind::Head, number, version: VERSION, body, records: Vec::new() }
+    }
+
+    /// The size of the whole body.
+    pub(super) fn body_bytes(&self) -> usize {
+        self.body.len() + self.records.iter().map(Bytes::len).sum::<usize>()
     }
 
     /// The size of the frame in a file.
     pub(super) fn bytes(&self) -> u64 {
-        frame_bytes(self.body.len())
+        (FRAME_BYTES + self.body_bytes()).next_multiple_of(8) as u64
     }
 
     /// The encoded parts, and the chain after them. The body is shared, not copied.
-    pub(super) fn encode(&self, chain: u32) -> ([Bytes; 3], u32) {
+    pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes>, u32) {
+        let len = self.body_bytes();
         let mut front = [0; FRAME_BYTES];
         front[4..8].copy_from_slice(&self.kind.code().to_le_bytes());
         front[8..16].copy_from_slice(&self.number.to_le_bytes());
         front[16..24].copy_from_slice(&self.version.to_le_bytes());
-        front[24..32].copy_from_slice(&(self.body.len() as u64).to_le_bytes());
+        front[24..32].copy_from_slice(&(len as u64).to_le_bytes());
         let crc = checksum(chain, &[&front[4..], &self.body]);
+        let crc = self.records.iter().fold(crc, |crc, record| checksum(crc, &[record]));
         front[..4].copy_from_slice(&crc.to_le_bytes());
-        let fill = self.body.len().next_multiple_of(8) - self.body.len();
-        let fill = Bytes::from_static(&[0; 8]).slice(..fill);
-        ([Bytes::from(front.to_vec()), self.body.clone(), fill], crc)
+        let fill = Bytes::from_static(&[0; 8]).slice(..len.next_multiple_of(8) - len);
+        let begin = [Bytes::from(front.to_vec()), self.body.clone()];
+        (begin.into_iter().chain(self.records.iter().cloned()).chain([fill]), crc)
     }
-}
-
-/// The size of a frame with a body of `len` bytes.
-pub(super) fn frame_bytes(len: usize) -> u64 {
-    (FRAME_BYTES + len).next_multiple_of(8) as u64
 }
 
 /// A frame that was read, and the offset of its body.
@@ -187,7 +191,7 @@ impl<'a> Frames<'a> {
         }
         let body_at = self.offset + FRAME_BYTES;
         let body = self.bytes.slice(body_at..body_at + len);
-        let frame = Frame { kind, number, version, body };
+        let frame = Frame { kind, number, version, body, records: Vec::new() };
         Some(FrameRef { frame, body_at: body_at as u64 })
     }
 

@@ -1,6 +1,6 @@
 //! A checkpoint in encoded form.
 
-use crate::mvcc::{KvView, UnfinishedCompaction};
+use crate::mvcc::{Chunk, KvView, ScatteredChunk, UnfinishedCompaction};
 use crate::state::Checkpoint;
 use crate::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
@@ -65,12 +65,13 @@ impl Chunks {
     }
 
     /// The first chunk whose number is at least `number`.
-    pub(crate) fn first_from(&self, number: u64) -> Option<ImageChunk> {
+    pub(crate) fn first_from(&self, number: u64) -> Option<ScatteredChunk> {
         match self {
-            Chunks::FromView(kv) => kv.chunks_from(number).next().map(ImageChunk::from),
+            Chunks::FromView(kv) => kv.first_chunk_from(number),
             Chunks::Listed(chunks) => {
                 let before = chunks.partition_point(|chunk| chunk.number < number);
-                chunks.get(before).cloned()
+                let ImageChunk { number, version, bytes } = chunks.get(before)?.clone();
+                Some(Chunk { number, version, bytes }.into())
             }
         }
     }
@@ -108,9 +109,9 @@ impl CheckpointImage {
     }
 }
 
-impl From<crate::mvcc::Chunk> for ImageChunk {
-    fn from(chunk: crate::mvcc::Chunk) -> ImageChunk {
-        let crate::mvcc::Chunk { number, version, bytes } = chunk;
+impl From<Chunk> for ImageChunk {
+    fn from(chunk: Chunk) -> ImageChunk {
+        let Chunk { number, version, bytes } = chunk;
         ImageChunk { number, version, bytes }
     }
 }

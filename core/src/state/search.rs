@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 /// The maximum number of chunks that one step examines.
 const CHUNKS_PER_STEP: usize = 512;
 
-/// A step ends when it has found this many bytes. Chunks of large values are copied together first,
-/// which takes about a millisecond for a few megabytes.
+/// A step ends when it has found this many bytes. Their checksum is computed next, which takes about
+/// a millisecond for a few megabytes.
 const FOUND_BYTES: u64 = 1024 * 1024;
 
 /// The maximum number of removed chunks in one frame.

@@ -158,7 +158,7 @@ fn a_file_says_its_format() {
                 found.frame.version = format;
             }
             let (pieces, next) = found.frame.encode(chain);
-            bytes.extend(pieces.concat());
+            bytes.extend(pieces.flatten());
             chain = next;
         }
         let len = bytes.len() as u64;
@@ -191,7 +191,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     let body = list(any::<u8>(), 0..60).prop_map(Bytes::from);
     prop_oneof![
         3 => (0u64..6, 0u64..3, body.clone()).prop_map(|(number, version, body)| {
-            Frame { kind: FrameKind::Chunk, number, version, body }
+            Frame { kind: FrameKind::Chunk, number, version, body, records: Vec::new() }
         }),
         2 => list(0u64..8, 0..4).prop_map(|gone| Frame::single(FrameKind::RemovedChunks, encode_numbers(&gone))),
         1 => body.clone().prop_map(|body| Frame::single(FrameKind::RemovedChunks, body)),
@@ -220,7 +220,7 @@ proptest! {
         let (mut bytes, mut chain) = (Vec::new(), 0);
         for frame in &frames {
             let (pieces, next) = frame.encode(chain);
-            bytes.extend(pieces.concat());
+            bytes.extend(pieces.flatten());
             prop_assert_eq!(bytes.len() % 8, 0);
             chain = next;
         }

@@ -120,7 +120,7 @@ impl SpaceUsage {
             copies += dead.copies;
             self.usage(dead.file).live -= NUMBER_BYTES;
         }
-        let len = frame.body.len() as u64;
+        let len = frame.body_bytes() as u64;
         let bytes = frame.bytes();
         let place = ChunkPosition { version: frame.version, file, offset: at, len, bytes, copies };
         self.live.insert(frame.number, place);

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::limits::PAGE;
 use keel_proto::files::disk::{CommitMethod, DiskFailure, LogFiles};
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::retry_on_intr;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -225,29 +227,11 @@ impl Files {
 
     /// Writes pieces one after the other, at full speed. A commit has two pieces for each of its
     /// records, so they go to the kernel in one call.
-    pub(super) fn write(
-        &self,
-        file: File,
-        mut at: u64,
-        pieces: &[Bytes],
-    ) -> Result<(), DiskFailure> {
-        let handle = self.handle(file)?;
-        let fail = |e| self.failure("write", file, e);
+    pub(super) fn write(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
         let filled = pieces.iter().filter(|piece| !piece.is_empty());
         let mut slices: Vec<IoSlice<'_>> = filled.map(|piece| IoSlice::new(piece)).collect();
-        let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            let many = &rest[..rest.len().min(SLICES_MAX)];
-            let wrote = match rustix::io::pwritev(&*handle, many, at) {
-                Ok(0) => return Err(fail(io::ErrorKind::WriteZero.into())),
-                Ok(wrote) => wrote,
-                Err(rustix::io::Errno::INTR) => continue,
-                Err(error) => return Err(fail(error.into())),
-            };
-            at += wrote as u64;
-            IoSlice::advance_slices(&mut rest, wrote);
-        }
-        Ok(())
+        write_slices(&*self.handle(file)?, at, &mut slices)
+            .map_err(|e| self.failure("write", file, e))
     }
 
     /// Writes pieces one after the other, paced so that commits are not delayed.
@@ -255,19 +239,20 @@ impl Files {
         let handle = self.handle(file)?;
         let fail = |e| self.failure("write", file, e);
         let mut pace = Pace::new(&self.write_totals, &handle, at);
-        for piece in pieces {
-            for part in piece.chunks(PIECE_BYTES) {
-                handle.write_all_at(part, pace.offset).map_err(fail)?;
-                pace.count_written(part.len()).map_err(fail)?;
+        let mut parts = pieces.iter().flat_map(|piece| piece.chunks(PIECE_BYTES)).peekable();
+        while parts.peek().is_some() {
+            let (mut slices, mut len) = (Vec::new(), 0);
+            while let Some(part) = parts.next_if(|part| len + part.len() <= PIECE_BYTES) {
+                slices.push(IoSlice::new(part));
+                len += part.len();
             }
+            write_slices(&handle, pace.offset, &mut slices).map_err(fail)?;
+            pace.count_written(len).map_err(fail)?;
         }
         pace.flush().map_err(fail)
     }
 
-    /// Creates a file of zeros under its temporary name. Writes of many pages need a third of the
-    /// CPU, but create large folios in the page cache, and a commit through the mapping would then
-    /// dirty a whole folio. So a segment for mapped writes is filled page by page. State files are
-    /// mapped only for reading.
+    /// Creates a file of zeros under its temporary name.
     fn allocate(&self, file: File, len: u64) -> Result<(), DiskFailure> {
         let path = self.dir.path_of(&file.temporary());
         let fail =
@@ -275,16 +260,10 @@ impl Files {
         let mut options = private_file();
         let handle = options.read(true).write(true).create(true).truncate(true).open(&path);
         let handle = handle.map_err(fail)?;
-        let tail = self.backend == CommitMethod::Map && matches!(file, File::Segment(_));
-        let zeros = if tail { &ZEROS[..PAGE] } else { &ZEROS };
-        let mut pace = Pace::new(&self.write_totals, &handle, 0);
-        while pace.offset < len {
-            let part = usize::try_from(len - pace.offset)
-                .map_or(zeros.len(), |rest| rest.min(zeros.len()));
-            handle.write_all_at(&zeros[..part], pace.offset).map_err(fail)?;
-            pace.count_written(part).map_err(fail)?;
+        // Where a file system cannot reserve blocks, writing them works or names the cause.
+        if self.needs_written_zeros(file) || reserve(&handle, len).is_err() {
+            self.write_zeros(file, &handle, len).map_err(fail)?;
         }
-        pace.flush().map_err(fail)?;
         handle.sync_all().map_err(fail)?;
         self.open
             .lock()
@@ -293,11 +272,40 @@ impl Files {
         Ok(())
     }
 
+    /// Whether a new file's zeros are worth writing. The first write to a block that is only reserved
+    /// changes the file's metadata, so its sync also waits for the file system's journal. That
+    /// doubles the time of a small commit, but costs a large one less than writing each block twice.
+    fn needs_written_zeros(&self, file: File) -> bool {
+        match file {
+            File::State(_) => false,
+            File::Manifest => true,
+            File::Segment(_) => {
+                self.backend == CommitMethod::Map || !self.write_totals.take_commits_were_large()
+            }
+        }
+    }
+
+    /// Writes of many pages need a third of the CPU, but create large folios in the page cache, and a
+    /// commit through the mapping would then dirty a whole folio. So a segment for mapped writes is
+    /// filled page by page.
+    fn write_zeros(&self, file: File, handle: &fs::File, len: u64) -> io::Result<()> {
+        let tail = self.backend == CommitMethod::Map && matches!(file, File::Segment(_));
+        let zeros = if tail { &ZEROS[..PAGE] } else { &ZEROS };
+        let mut pace = Pace::new(&self.write_totals, handle, 0);
+        while pace.offset < len {
+            let part = usize::try_from(len - pace.offset)
+                .map_or(zeros.len(), |rest| rest.min(zeros.len()));
+            handle.write_all_at(&zeros[..part], pace.offset)?;
+            pace.count_written(part)?;
+        }
+        pace.flush()
+    }
+
     fn sync(&self, file: File) -> Result<(), DiskFailure> {
         let handle = self.handle(file)?;
         // Some file systems, such as NFS and FUSE, interrupt the call at a signal, which is no
         // failure.
-        rustix::io::retry_on_intr(|| rustix::fs::fdatasync(&*handle))
+        retry_on_intr(|| rustix::fs::fdatasync(&*handle))
             .map_err(|e| self.failure("fdatasync", file, e.into()))
     }
 
@@ -332,6 +340,25 @@ impl Files {
         let home = path.parent().expect("a file's name has a directory in it");
         sync_dir(home)
     }
+}
+
+/// Writes slices one after the other, with as few calls as the kernel allows.
+fn write_slices(handle: &fs::File, mut at: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    while !slices.is_empty() {
+        let many = &slices[..slices.len().min(SLICES_MAX)];
+        let wrote = retry_on_intr(|| rustix::io::pwritev(handle, many, at))?;
+        if wrote == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        at += wrote as u64;
+        IoSlice::advance_slices(&mut slices, wrote);
+    }
+    Ok(())
+}
+
+/// Gives an empty file a length, and blocks that read as zeros.
+fn reserve(handle: &fs::File, len: u64) -> rustix::io::Result<()> {
+    retry_on_intr(|| fallocate(handle, FallocateFlags::empty(), 0, len))
 }
 
 impl LogFiles for Files {

@@ -24,13 +24,18 @@ const BACKGROUND_SHARE: u64 = 3;
 /// The most bytes between two pauses, however much the log has grown meanwhile.
 const BURST_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Totals since the directory was opened, and their values at the last pause.
+/// The mean size of commits from which on they count as large.
+const LARGE_COMMIT_BYTES: u64 = 128 * 1024;
+
+/// Totals since the directory was opened, and their values at the last pause and the last new segment.
 #[derive(Debug, Default)]
 pub(super) struct WriteTotals {
     commits: AtomicU64,
     logged: AtomicU64,
     commits_at_pause: AtomicU64,
     logged_at_pause: AtomicU64,
+    commits_at_segment: AtomicU64,
+    logged_at_segment: AtomicU64,
     /// Bytes that the background has written since the last pause.
     written_since_pause: AtomicU64,
 }
@@ -43,6 +48,17 @@ impl WriteTotals {
     /// Counts bytes written to the log.
     pub(super) fn logged(&self, bytes: usize) {
         self.logged.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// Whether the commits since the last call were large on average. Called for each new segment.
+    pub(super) fn take_commits_were_large(&self) -> bool {
+        let since = |total: &AtomicU64, before: &AtomicU64| {
+            let total = total.load(Relaxed);
+            total.saturating_sub(before.swap(total, Relaxed))
+        };
+        let commits = since(&self.commits, &self.commits_at_segment);
+        let logged = since(&self.logged, &self.logged_at_segment);
+        logged.checked_div(commits).is_some_and(|mean| mean >= LARGE_COMMIT_BYTES)
     }
 
     /// Counts bytes written in the background, and pauses if commits have to go first.
@@ -136,6 +152,19 @@ mod tests {
             traffic.committed();
             filled += bytes_until_pause(&traffic);
             assert!(filled >= BACKGROUND_SHARE * logged, "{filled} bytes beside {logged}");
+        }
+    }
+
+    #[test]
+    fn only_the_commits_since_the_last_segment_say_whether_they_are_large() {
+        let traffic = WriteTotals::default();
+        assert!(!traffic.take_commits_were_large(), "there were none");
+        for (bytes, large) in [(1 << 20, true), (4096, false), (200 << 10, true)] {
+            for _ in 0..10 {
+                traffic.logged(bytes);
+                traffic.committed();
+            }
+            assert_eq!(traffic.take_commits_were_large(), large, "{bytes}");
         }
     }
 

@@ -22,6 +22,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 
+/// A request's buffer has room for at most this many times the bytes that have arrived.
+const RESERVE_FACTOR: usize = 8;
+
 /// The head of a request, and what follows from it.
 pub(super) struct CallHead {
     request: Request<()>,
@@ -102,10 +105,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 if ends && body.is_empty() {
                     return self.begin(key, &head, Bytes::copy_from_slice(data));
                 }
-                if body.is_empty() {
-                    // A client may announce more than it sends.
-                    body.reserve(framed_len(data).min(4 * data.len()));
-                }
+                reserve_for(body, data);
                 body.extend_from_slice(data);
                 // The beginning of a message that is too long suffices to refuse it.
                 if ends || body.len() > most {
@@ -285,6 +285,16 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 
     pub(super) fn ping_client(&mut self) {
         self.connection.ping_client();
+    }
+}
+
+/// Makes room for the next data of a message, and for the rest that it announces. A client may announce
+/// more than it sends, so that counts only up to a multiple of what has arrived.
+fn reserve_for(body: &mut Vec<u8>, data: &[u8]) {
+    let arrived = body.len() + data.len();
+    if arrived > body.capacity() {
+        let announced = framed_len(if body.is_empty() { data } else { body });
+        body.reserve(announced.clamp(arrived, RESERVE_FACTOR * arrived) - body.len());
     }
 }
 
