@@ -51,7 +51,7 @@ use crate::node::LeaderClient;
 use crate::node::handle::Handle;
 use crate::node::hub::HubHandle;
 use crate::runtime::{Host, Logger};
-use crate::telemetry::audit::{AuditLog, CallRecord, ClientInfo};
+use crate::telemetry::audit::{AuditLog, CallRecord, CallRecorder, ClientInfo};
 use crate::telemetry::metrics::Call;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::spans::{Span, Spans};
@@ -127,6 +127,7 @@ pub struct Services {
 #[derive(Debug)]
 struct Servers {
     context: Arc<ServiceContext>,
+    recorder: Arc<CallRecorder>,
     kv: KvServer<ServiceContext>,
     watch: WatchServer<ServiceContext>,
     lease: LeaseServer<ServiceContext>,
@@ -218,7 +219,9 @@ impl Services {
                     .max_encoding_message_size(usize::MAX)
             };
         }
+        let MemberInfo { audit, counts, timing, .. } = MemberInfo::clone(&context.info);
         let servers = Arc::new(Servers {
+            recorder: Arc::new(CallRecorder { audit, counts, timing }),
             kv: server!(KvServer),
             watch: server!(WatchServer),
             lease: server!(LeaseServer),
@@ -338,10 +341,10 @@ impl Services {
         client: &Arc<ClientInfo>,
     ) -> BegunCall {
         let ServiceContext { info, metrics, .. } = &*self.servers.context;
-        let MemberInfo { audit, counts, timing, .. } = &**info;
+        let timing = &info.timing;
         let span = info.spans.call(request);
         let begun = timing.now();
-        let record = CallRecord::begin(rpc, audit, counts, timing, client, begun);
+        let record = CallRecord::begin(rpc, &self.servers.recorder, client, begun);
         let done = metrics.begin_at(rpc, timing).with_span(&span).with_record(record.clone());
         BegunCall { done, span, record, begun }
     }

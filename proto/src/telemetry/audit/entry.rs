@@ -2,7 +2,7 @@
 
 use super::ClientInfo;
 use super::keys::{KeyDetail, NamedKeys};
-use super::text::{DateText, quote, quote_bytes};
+use super::text::{DateText, fraction, number, quote, quote_bytes};
 use crate::messages::rpcs::Rpc;
 use crate::telemetry::metrics::code_name;
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub(super) struct AuditEntry {
     pub(super) revision: i64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct CallResult {
     pub(super) rpc: &'static Rpc,
     pub(super) client: Arc<ClientInfo>,
@@ -72,24 +72,17 @@ impl AuditEntry {
     }
 
     /// An entry for what the same call does from now on.
-    pub(super) fn rest(&self) -> Option<AuditEntry> {
-        let CallResult { rpc, client, .. } = self.call.as_ref()?;
-        let (user, reads) = (self.user.clone(), self.reads);
-        Some(AuditEntry { user, reads, ..AuditEntry::of_call(rpc, client) })
+    pub(super) fn rest(&self) -> AuditEntry {
+        AuditEntry {
+            user: self.user.clone(),
+            reads: self.reads,
+            ..AuditEntry::new(self.call.clone())
+        }
     }
 
     /// Whether it names any key or fact.
     pub(super) fn is_described(&self) -> bool {
         self.keys.iter().next().is_some() || !self.details.is_empty()
-    }
-
-    /// The bytes that it takes while it waits to be written.
-    pub(super) fn size(&self) -> usize {
-        let message = self.call.as_ref().map_or(0, |call| call.message.len());
-        let size =
-            |(_, value): &(_, Value)| size_of_val(value) + value.as_str().map_or(0, str::len);
-        let details = self.details.iter().map(size).sum::<usize>();
-        size_of::<AuditEntry>() + self.keys.size() + message + details
     }
 
     /// Adds a fact; a later one of the same name replaces it.
@@ -260,14 +253,15 @@ impl AuditEntry {
             let _ = write!(line, r#","{name}":"#);
             match value {
                 Value::String(text) => quote(line, text),
-                number => drop(write!(line, "{number}")),
+                other => drop(write!(line, "{other}")),
             }
         }
         if let Some(succeeded) = self.succeeded {
-            let _ = write!(line, r#","succeeded":{succeeded}"#);
+            line.push_str(if succeeded { r#","succeeded":true"# } else { r#","succeeded":false"# });
         }
         if self.revision != 0 {
-            let _ = write!(line, r#","revision":{}"#, self.revision);
+            line.push_str(r#","revision":"#);
+            number(line, self.revision);
         }
         if let Some(CallResult { code, message, .. }) = &self.call {
             for part in [r#","code":""#, code_name(*code), "\""] {
@@ -277,8 +271,10 @@ impl AuditEntry {
                 line.push_str(r#","message":"#);
                 quote(line, message);
             }
-            let (seconds, micros) = (self.took.as_secs(), self.took.subsec_micros());
-            let _ = write!(line, r#","seconds":{seconds}.{micros:06}"#);
+            line.push_str(r#","seconds":"#);
+            number(line, self.took.as_secs());
+            line.push('.');
+            fraction(line, self.took);
         }
         line.push_str("}\n");
     }

@@ -2,6 +2,7 @@
 
 use keel_core::LeaseId;
 use keel_core::command::Keys;
+use smallvec::SmallVec;
 
 /// The longest part of a key that is logged, in bytes.
 const KEY_MAX: usize = 1024;
@@ -13,8 +14,8 @@ const KEYS_MAX: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct NamedKeys {
     /// The bytes of all keys and range ends, one after the other.
-    bytes: Vec<u8>,
-    keys: Vec<NamedKey>,
+    bytes: SmallVec<[u8; 64]>,
+    keys: SmallVec<[NamedKey; 1]>,
     /// The bytes of keys and values that were read or written.
     pub(super) volume: u64,
     /// The keys that found no room.
@@ -67,9 +68,8 @@ impl NamedKeys {
             self.more += 1;
             return;
         }
-        self.bytes.reserve(key.len() + end.len());
         self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(end);
+        self.bytes.extend(end.iter().copied());
         self.keys.push(NamedKey { done, key: key.len(), end: end.len(), cut, about, volume });
     }
 
@@ -89,11 +89,6 @@ impl NamedKeys {
             Keys::From(key) => self.add(done, key, &[0], about),
             Keys::All => self.add(done, &[0], &[0], about),
         }
-    }
-
-    /// The bytes in use.
-    pub(super) fn size(&self) -> usize {
-        self.bytes.capacity() + self.keys.capacity() * size_of::<NamedKey>()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = KeyText<'_>> {

@@ -1,12 +1,12 @@
 //! The audit log: one line of JSON for each call, without values and passwords.
 //!
 //! ```text
-//!   call ─► CallRecord ─► AuditEntry ─► queue ─► AuditWriter ─► outputs
+//!   call ─► CallRecord ─► AuditEntry ─► lines ─► AuditWriter ─► outputs
 //!             ▲ what the services learn            (a thread of the runtime)
 //! ```
 //!
-//! The threads that serve clients only copy keys and numbers, and never wait: the writer makes text
-//! of them. What finds no room in the queue is lost, and counted.
+//! The threads that serve clients append lines to a buffer, and never wait for an output. What finds no
+//! room in the buffer is lost, and counted.
 
 mod entry;
 mod keys;
@@ -16,7 +16,7 @@ mod writer;
 
 pub use writer::AuditWriter;
 
-pub(crate) use record::{CallRecord, RecordGuard};
+pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 
 use crate::runtime::{Logger, Time};
 use crate::telemetry::Metrics;
@@ -43,7 +43,7 @@ pub struct ClientInfo {
     /// Its address without the port, or `unix`.
     pub(super) host: String,
     /// The common name in its certificate, if that identifies users.
-    pub(super) certificate: String,
+    pub(super) certificate: Option<String>,
     /// What each line says of it.
     fields: String,
 }
@@ -62,7 +62,7 @@ impl ClientInfo {
         fields.push_str(r#","client":"#);
         quote(&mut fields, address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned();
-        let certificate = certificate.unwrap_or_default().to_owned();
+        let certificate = certificate.map(String::from);
         ClientInfo { host, certificate, fields }
     }
 }
@@ -103,7 +103,7 @@ impl AuditLog {
         if let Some(log) = &self.0 {
             let mut entry = AuditEntry::of_expiry(lease);
             entry.time = (log.date)();
-            log.queue.push(entry);
+            log.queue.push(&entry);
         }
     }
 

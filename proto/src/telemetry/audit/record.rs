@@ -18,16 +18,21 @@ const GONE: &str = "the client has gone, or its deadline has passed; a change ma
 /// What a second line says of such a call, if it has changed more since.
 const AFTERWARDS: &str = "done after the client had gone";
 
+/// Where the records of calls go.
+#[derive(Debug)]
+pub(crate) struct CallRecorder {
+    pub(crate) audit: AuditLog,
+    pub(crate) counts: CallCounts,
+    pub(crate) timing: Timing,
+}
+
 /// A call in progress; clones share it. The default record is that of a call without a line, and
 /// takes nothing.
 #[derive(Clone, Default)]
 pub(crate) struct CallRecord(Option<Arc<ActiveCall>>);
 
 struct ActiveCall {
-    /// The log that gets a line; `None` if the call is only counted.
-    log: Option<Arc<AuditState>>,
-    counts: CallCounts,
-    timing: Timing,
+    recorder: Arc<CallRecorder>,
     begun: Instant,
     /// `None` once the call has ended.
     state: Mutex<Option<RecordState>>,
@@ -38,8 +43,8 @@ struct RecordState {
     /// The command that waits for its reply. It is described afterwards, since only the reply says
     /// which branch of a transaction was executed.
     proposed: Option<Arc<Command>>,
-    /// Whether the call changes nothing, although its method could.
-    is_read: bool,
+    /// Whether the call changes something, or tries to.
+    writes: bool,
 }
 
 impl fmt::Debug for CallRecord {
@@ -52,14 +57,12 @@ impl CallRecord {
     /// Begins the record of a call, if it has a line or is counted. A stream may be counted later.
     pub(crate) fn begin(
         rpc: Option<usize>,
-        audit: &AuditLog,
-        counts: &CallCounts,
-        timing: &Timing,
+        recorder: &Arc<CallRecorder>,
         client: &Arc<ClientInfo>,
         begun: Instant,
     ) -> CallRecord {
         let Some(rpc) = rpc.map(|at| &RPCS[at]) else { return CallRecord::default() };
-        let log = audit.0.as_ref().filter(|log| rpc.writes || log.level == AuditLevel::All);
+        let (log, counts) = (recorder.log_for(rpc.writes), &recorder.counts);
         if log.is_none() && rpc.kind == Kind::Unary && !counts.are_wanted() {
             return CallRecord::default();
         }
@@ -69,9 +72,8 @@ impl CallRecord {
             // They are counted, and have no place in the line.
             _ => counts.are_wanted().then_some(""),
         };
-        let state = Mutex::new(Some(RecordState::new(entry)));
-        let (counts, timing) = (counts.clone(), timing.clone());
-        CallRecord(Some(Arc::new(ActiveCall { log: log.cloned(), counts, timing, begun, state })))
+        let state = Mutex::new(Some(RecordState { entry, proposed: None, writes: rpc.writes }));
+        CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), begun, state })))
     }
 
     /// The record that came with a request.
@@ -99,7 +101,7 @@ impl CallRecord {
 
     /// Notes that the call changes nothing, which its method does not tell.
     pub(crate) fn only_reads(&self) {
-        self.update(|state| state.is_read = true);
+        self.update(|state| state.writes = false);
     }
 
     /// Adds a fact about the call.
@@ -136,11 +138,15 @@ impl CallRecord {
 
     /// Counts messages of a stream, and the bytes of their keys and values.
     pub(crate) fn count_messages(&self, messages: u64, volume: impl FnOnce() -> usize) {
-        let Some(call) = self.0.as_ref().filter(|call| call.counts.are_wanted()) else { return };
-        let (now, bytes) = (call.timing.now(), volume() as u64);
+        let Some(call) = &self.0 else { return };
+        let CallRecorder { counts, timing, .. } = &*call.recorder;
+        if !counts.are_wanted() {
+            return;
+        }
+        let (now, bytes) = (timing.now(), volume() as u64);
         self.update(|RecordState { entry, .. }| {
             if let Some(counted) = counted(entry, messages, bytes) {
-                call.counts.add(now, &counted, |_| {});
+                counts.add(now, &counted, |_| {});
             }
         });
     }
@@ -175,28 +181,21 @@ impl CallRecord {
     /// Writes the line; only the first call has an effect.
     pub(crate) fn finish(&self, code: Code, message: &str) {
         let Some(call) = &self.0 else { return };
-        let state = call.lock().take();
-        if let Some(state) = state {
-            call.write(state, code, message);
+        let mut state = call.lock();
+        if let Some(state) = &mut *state {
+            call.recorder.write(state, call.begun, code, message);
         }
+        *state = None;
     }
 
     /// Writes the line of a call whose client has gone, unless it has one. Some calls go on, to delete
     /// what they wrote: that gets another line.
     fn abandon(&self) {
         let Some(call) = &self.0 else { return };
-        let mut state = call.lock();
-        if let Some(left) = state.take() {
-            *state = left.entry.rest().map(RecordState::new);
-            drop(state);
-            call.write(left, Code::Cancelled, GONE);
-        }
-    }
-}
-
-impl RecordState {
-    fn new(entry: AuditEntry) -> RecordState {
-        RecordState { entry, proposed: None, is_read: false }
+        self.update(|state| {
+            call.recorder.write(state, call.begun, Code::Cancelled, GONE);
+            state.entry = state.entry.rest();
+        });
     }
 }
 
@@ -204,10 +203,17 @@ impl ActiveCall {
     fn lock(&self) -> MutexGuard<'_, Option<RecordState>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    fn write(&self, state: RecordState, code: Code, message: &str) {
-        let RecordState { mut entry, proposed, is_read } = state;
-        let log = self.log.as_ref().filter(|log| !is_read || log.level == AuditLevel::All);
+impl CallRecorder {
+    /// The log, if such a call has a line.
+    fn log_for(&self, writes: bool) -> Option<&AuditState> {
+        self.audit.0.as_deref().filter(|log| writes || log.level == AuditLevel::All)
+    }
+
+    fn write(&self, state: &mut RecordState, begun: Instant, code: Code, message: &str) {
+        let (entry, proposed) = (&mut state.entry, state.proposed.take());
+        let log = self.log_for(state.writes);
         if log.is_none() && !self.counts.are_wanted() {
             return;
         }
@@ -215,9 +221,9 @@ impl ActiveCall {
             entry.describe(&command, None);
         }
         let now = self.timing.now();
-        entry.took = now.since(self.begun);
+        entry.took = now.since(begun);
         if self.counts.are_wanted() {
-            count(&self.counts, &entry, now);
+            count(&self.counts, entry, now);
         }
         let Some(log) = log else { return };
         entry.time = (log.date)();
@@ -231,9 +237,9 @@ impl ActiveCall {
 impl Drop for ActiveCall {
     /// Nothing works for the call any more.
     fn drop(&mut self) {
-        let state = self.lock().take();
-        if let Some(state) = state.filter(|state| state.entry.is_described()) {
-            self.write(state, Code::Ok, AFTERWARDS);
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if let Some(state) = state.as_mut().filter(|state| state.entry.is_described()) {
+            self.recorder.write(state, self.begun, Code::Ok, AFTERWARDS);
         }
     }
 }
@@ -254,7 +260,7 @@ fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant) {
 
 fn counted(entry: &AuditEntry, calls: u64, bytes: u64) -> Option<CountedCall<'_>> {
     let CallResult { rpc, client, .. } = entry.call.as_ref()?;
-    let user = entry.user.as_deref().unwrap_or_default();
+    let user = entry.user.as_ref();
     Some(CountedCall { rpc, client, user, calls, bytes })
 }
 

@@ -25,6 +25,16 @@ pub(super) fn quote_bytes(out: &mut String, bytes: &[u8]) {
     out.push('"');
 }
 
+/// Appends a number, in a fifth of the time that `write!` takes.
+pub(super) fn number(out: &mut String, number: impl itoa::Integer) {
+    out.push_str(itoa::Buffer::new().format(number));
+}
+
+/// Appends the microseconds behind a time's whole seconds, as six digits.
+pub(super) fn fraction(out: &mut String, time: Duration) {
+    out.push_str(&itoa::Buffer::new().format(1_000_000 + time.subsec_micros())[1..]);
+}
+
 /// Nearly all text is plain, so whole pieces of it are copied.
 fn escape(out: &mut String, text: &str, backslash: &str) {
     let mut rest = text;
@@ -77,7 +87,8 @@ impl DateText {
             self.text.truncate(self.text.len() - "000000Z".len());
         }
         out.push_str(&self.text);
-        let _ = write!(out, "{:06}Z", time.subsec_micros());
+        fraction(out, time);
+        out.push('Z');
     }
 }
 

@@ -1,4 +1,4 @@
-//! The queue of entries, and the writer that makes lines of them.
+//! The lines that wait, and the writer that takes them to the outputs.
 
 use super::entry::AuditEntry;
 use super::text::DateText;
@@ -6,33 +6,31 @@ use crate::runtime::logger::{Level, SinkState};
 use crate::runtime::{LogSink, Logger, Time, format_timestamp};
 use crate::telemetry::Metrics;
 use prometheus::IntCounter;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-/// The most bytes of entries that wait to be written.
-const WAITING_MAX: usize = 4 * 1024 * 1024;
-/// The bytes of lines that are written together.
-const BATCH: usize = 64 * 1024;
+/// The bytes of lines that are written together, apart from the last line.
+const BATCH_BYTES: usize = 64 * 1024;
+/// The most batches that wait to be written.
+const BATCHES_MAX: usize = 64;
 /// How long the end of the server waits for the last lines.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The side of the queue that calls use.
 pub(super) struct AuditQueue {
-    /// `None` is the end.
-    entries: mpsc::UnboundedSender<Option<AuditEntry>>,
-    account: Arc<QueueAccount>,
+    shared: Arc<SharedLines>,
     /// Resolves when the writer has ended.
     done: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
-/// What both sides of the queue count.
-struct QueueAccount {
-    /// The bytes of the entries that wait.
-    waiting: AtomicUsize,
-    /// The entries that found no room since the last lines were written.
-    missed: AtomicU64,
+/// What both sides of the queue use.
+struct SharedLines {
+    waiting: Mutex<WaitingLines>,
+    /// Signals the first line, and the end.
+    changed: Condvar,
     /// All lines that an output did not get.
     lost: IntCounter,
     /// Whether the server's log says that lines are lost.
@@ -40,7 +38,32 @@ struct QueueAccount {
     logger: Logger,
 }
 
-impl QueueAccount {
+#[derive(Default)]
+struct WaitingLines {
+    batches: VecDeque<LineBatch>,
+    /// The lines that found no room since the last batch began.
+    missed: u64,
+    /// The time of the newest line, even of one that found no room.
+    latest: Duration,
+    dates: DateText,
+    has_ended: bool,
+}
+
+/// Lines that are written together.
+struct LineBatch {
+    text: String,
+    lines: u64,
+    /// The lines before these that found no room.
+    missed: u64,
+    /// When it began, since 1970.
+    time: Duration,
+}
+
+impl SharedLines {
+    fn lock(&self) -> MutexGuard<'_, WaitingLines> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lose(&self, lines: u64) {
         self.lost.inc_by(lines);
         if !self.told.swap(true, Ordering::Relaxed) {
@@ -49,101 +72,135 @@ impl QueueAccount {
             self.logger.warn(message, &[]);
         }
     }
+
+    fn end(&self) {
+        self.lock().has_ended = true;
+        self.changed.notify_one();
+    }
+}
+
+impl WaitingLines {
+    /// Adds the line of an entry; returns whether there was room.
+    fn add(&mut self, entry: &AuditEntry) -> bool {
+        self.latest = entry.time;
+        if self.batches.back().is_none_or(|batch| batch.text.len() >= BATCH_BYTES) {
+            if self.batches.len() >= BATCHES_MAX {
+                self.missed += 1;
+                return false;
+            }
+            self.begin_batch();
+        }
+        let batch = self.batches.back_mut().expect("one has begun");
+        entry.write(&mut batch.text, &mut self.dates);
+        batch.lines += 1;
+        true
+    }
+
+    fn begin_batch(&mut self) {
+        let text = String::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
+        let missed = std::mem::take(&mut self.missed);
+        self.batches.push_back(LineBatch { text, lines: 0, missed, time: self.latest });
+    }
+
+    /// The oldest batch. Lines that were missed after the last one are told by an empty one.
+    fn take(&mut self) -> Option<LineBatch> {
+        if self.batches.is_empty() && self.missed > 0 {
+            self.begin_batch();
+        }
+        self.batches.pop_front()
+    }
 }
 
 impl AuditQueue {
     pub(super) fn new(logger: &Logger, metrics: &Metrics) -> (AuditQueue, AuditWriter) {
-        let (sender, entries) = mpsc::unbounded_channel();
         let (end, done) = oneshot::channel();
-        let account = Arc::new(QueueAccount {
-            waiting: AtomicUsize::new(0),
-            missed: AtomicU64::new(0),
+        let shared = Arc::new(SharedLines {
+            waiting: Mutex::default(),
+            changed: Condvar::new(),
             lost: metrics.audit_lines_lost().clone(),
             told: AtomicBool::new(false),
             logger: logger.clone(),
         });
-        let writer =
-            AuditWriter { entries, account: Arc::clone(&account), latest: Duration::ZERO, end };
-        (AuditQueue { entries: sender, account, done: Mutex::new(Some(done)) }, writer)
+        let writer = AuditWriter { shared: Arc::clone(&shared), end };
+        (AuditQueue { shared, done: Mutex::new(Some(done)) }, writer)
     }
 
-    /// Queues an entry, or counts it as lost. Never waits.
-    pub(super) fn push(&self, entry: AuditEntry) {
-        let size = entry.size();
-        if self.account.waiting.load(Ordering::Relaxed) + size > WAITING_MAX {
-            self.account.missed.fetch_add(1, Ordering::Relaxed);
-            return self.account.lose(1);
+    /// Queues the line of an entry, or counts it as lost.
+    pub(super) fn push(&self, entry: &AuditEntry) {
+        let mut waiting = self.shared.lock();
+        if waiting.has_ended {
+            return;
         }
-        self.account.waiting.fetch_add(size, Ordering::Relaxed);
-        // After the server's end nothing writes.
-        let _ = self.entries.send(Some(entry));
+        let is_first = waiting.batches.is_empty();
+        let had_room = waiting.add(entry);
+        drop(waiting);
+        if !had_room {
+            self.shared.lose(1);
+        } else if is_first {
+            self.shared.changed.notify_one();
+        }
     }
 
     pub(super) async fn finish(&self, time: &impl Time) {
+        self.shared.end();
         let done = self.done.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(done) = done.filter(|_| self.entries.send(None).is_ok()) {
+        if let Some(done) = done {
             let _ = time.within(FINISH_TIMEOUT, done).await;
         }
     }
 }
 
+impl Drop for AuditQueue {
+    /// A server whose start has failed leaves no writer behind.
+    fn drop(&mut self) {
+        self.shared.end();
+    }
+}
+
 /// Writes the lines of an audit log, on a thread of its own.
 pub struct AuditWriter {
-    entries: mpsc::UnboundedReceiver<Option<AuditEntry>>,
-    account: Arc<QueueAccount>,
-    /// The time of the newest entry.
-    latest: Duration,
+    shared: Arc<SharedLines>,
     /// Dropped at the end.
     end: oneshot::Sender<()>,
 }
 
 impl AuditWriter {
-    /// Writes lines until the server ends. `pause` is called before each batch, so that it becomes
-    /// large enough to be cheap.
-    pub fn run(mut self, outputs: Vec<LogSink>, pause: impl Fn()) {
+    /// Writes lines until the server ends. `pause` is called after the first line that waits, so that
+    /// it is written together with the next ones.
+    pub fn run(self, outputs: Vec<LogSink>, pause: impl Fn()) {
         let mut outputs: Vec<SinkState> = outputs.into_iter().map(SinkState::new).collect();
-        let (mut text, mut lines, mut dates) = (String::new(), 0, DateText::default());
-        while let Some(Some(first)) = self.entries.blocking_recv() {
+        while self.wait_for_lines() {
             pause();
-            let mut next = Some(first);
-            while let Some(entry) = next {
-                self.account.waiting.fetch_sub(entry.size(), Ordering::Relaxed);
-                self.latest = entry.time;
-                entry.write(&mut text, &mut dates);
-                lines += 1;
-                if text.len() >= BATCH {
-                    self.write(&mut outputs, &mut text, &mut lines);
-                }
-                next = match self.entries.try_recv() {
-                    Ok(Some(entry)) => Some(entry),
-                    Ok(None) => {
-                        self.entries.close();
-                        None
-                    }
-                    Err(_) => None,
-                };
+            let waiting = self.shared.lock().batches.len();
+            for _ in 0..waiting.max(1) {
+                let Some(batch) = self.shared.lock().take() else { break };
+                self.write(&mut outputs, &batch);
             }
-            self.write(&mut outputs, &mut text, &mut lines);
         }
         outputs.iter_mut().for_each(SinkState::flush);
         drop(self.end);
     }
 
+    /// Returns `false` if there will be nothing more to write.
+    fn wait_for_lines(&self) -> bool {
+        let is_empty = |waiting: &WaitingLines| waiting.batches.is_empty() && waiting.missed == 0;
+        let is_idle = |waiting: &mut WaitingLines| is_empty(waiting) && !waiting.has_ended;
+        let waiting = self.shared.changed.wait_while(self.shared.lock(), is_idle);
+        !is_empty(&waiting.unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Writes the lines, after a line with the number of those that were lost before.
-    fn write(&self, outputs: &mut [SinkState], text: &mut String, lines: &mut u64) {
-        let missed = self.account.missed.swap(0, Ordering::Relaxed);
+    fn write(&self, outputs: &mut [SinkState], batch: &LineBatch) {
         // The last line may have been cut off, so this one begins with a line break.
         let notice = |lost: u64| {
-            format!("\n{{\"time\":\"{}\",\"lost\":{lost}}}\n", format_timestamp(self.latest))
+            format!("\n{{\"time\":\"{}\",\"lost\":{lost}}}\n", format_timestamp(batch.time))
         };
         for output in outputs {
-            output.lost += missed;
-            if !output.write(Level::Info, "", text, *lines, notice) {
-                self.account.lose(*lines);
+            output.lost += batch.missed;
+            if !output.write(Level::Info, "", &batch.text, batch.lines, notice) {
+                self.shared.lose(batch.lines);
             }
         }
-        text.clear();
-        *lines = 0;
     }
 }
 
@@ -188,9 +245,9 @@ mod tests {
         let text = String::from_utf8(text).expect("it is text");
         let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).collect();
         let date = r#"{"time":"2026-08-20T15:13:15.000000Z","#;
-        assert_eq!(lines[0], format!(r#"{date}"lost":1}}"#));
         let expired = r#""method":"lease expired","lease":"000000000000001f"}"#;
-        assert_eq!(lines[1], format!("{date}{expired}"));
+        assert_eq!(lines[0], format!("{date}{expired}"));
+        assert_eq!(lines[queued - 1], format!(r#"{date}"lost":1}}"#), "where it is missing");
         assert_eq!(lines.len(), queued, "one was lost, and one says so");
     }
 }

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 /// The bytes that a call weighs as much as.
 const CALL_WEIGHT: u64 = 1024;
 
-/// Names with what they have done. If there is no room for a new name, it replaces the lightest one
-/// and inherits its weight. So a name with more than its share of all weight is always in the list,
-/// whatever the others are.
+/// Names with what they have done. If there is no room for a new name, the lighter half goes, and new
+/// names inherit the weight of the heaviest of those. So a name with more than twice its share of all
+/// weight is always in the list, whatever the others are, and a new name seldom costs a search.
 #[derive(Debug)]
 pub(super) struct HeavyHitters<K> {
     most: usize,
     names: BTreeMap<K, Tally>,
+    /// The most that a name which is not in the list can weigh.
+    floor: u64,
 }
 
 /// What a name has done since it came into the list.
@@ -33,9 +35,9 @@ impl Tally {
     }
 }
 
-impl<K: Ord + Clone> HeavyHitters<K> {
+impl<K: Ord> HeavyHitters<K> {
     pub(super) fn new(most: usize) -> HeavyHitters<K> {
-        HeavyHitters { most, names: BTreeMap::new() }
+        HeavyHitters { most, names: BTreeMap::new(), floor: 0 }
     }
 
     pub(super) fn add<Q>(&mut self, name: &Q, calls: u64, bytes: u64)
@@ -48,15 +50,17 @@ impl<K: Ord + Clone> HeavyHitters<K> {
             tally.bytes += bytes;
             return;
         }
-        let mut inherited = 0;
         if self.names.len() >= self.most {
-            let lightest = self.names.iter().min_by_key(|(_, tally)| tally.weight());
-            if let Some((lightest, tally)) = lightest.map(|(name, tally)| (name.clone(), *tally)) {
-                self.names.remove(lightest.borrow());
-                inherited = tally.weight();
-            }
+            self.drop_lighter_half();
         }
-        self.names.insert(name.to_owned(), Tally { calls, bytes, inherited });
+        self.names.insert(name.to_owned(), Tally { calls, bytes, inherited: self.floor });
+    }
+
+    fn drop_lighter_half(&mut self) {
+        let mut weights: Vec<u64> = self.names.values().map(Tally::weight).collect();
+        let (_, median, _) = weights.select_nth_unstable(self.most / 2);
+        self.floor = *median;
+        self.names.retain(|_, tally| tally.weight() > *median);
     }
 
     /// All names in the list, the heaviest first.
@@ -85,7 +89,7 @@ mod tests {
             }
         }
         let heaviest = names.heaviest();
-        assert_eq!(heaviest.len(), 16);
+        assert!(heaviest.len() <= 16);
         let [large, often] = [0, 1].map(|at| (heaviest[at].0.as_str(), heaviest[at].1));
         assert_eq!((large.0, large.1.calls, large.1.bytes), ("large", 10, 50_000_000));
         // Counts are never too high, and what came before it stayed is little.

@@ -46,23 +46,25 @@ struct LiveCounts {
     methods: BTreeMap<(&'static str, &'static str), (u64, u64)>,
     prefixes: HeavyHitters<Vec<u8>>,
     clients: HeavyHitters<CallerName>,
+    /// That of the last call, whose memory the next one takes.
+    caller: CallerName,
     /// When each ended, the slowest first.
     slowest: Vec<(Instant, pb::SlowCall)>,
 }
 
 /// Whom calls are counted for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct CallerName {
     address: String,
-    user: String,
-    certificate: String,
+    user: Option<String>,
+    certificate: Option<String>,
 }
 
 /// Calls to count, or the progress of a stream.
 pub(super) struct CountedCall<'a> {
     pub(super) rpc: &'static Rpc,
     pub(super) client: &'a ClientInfo,
-    pub(super) user: &'a str,
+    pub(super) user: Option<&'a String>,
     pub(super) calls: u64,
     pub(super) bytes: u64,
 }
@@ -89,12 +91,12 @@ impl CallCounts {
         let CountedCall { rpc, client, user, calls, bytes } = *call;
         let method = live.methods.entry((rpc.service, rpc.name)).or_default();
         *method = (method.0 + calls, method.1 + bytes);
-        let caller = CallerName {
-            address: client.host.clone(),
-            user: user.to_owned(),
-            certificate: client.certificate.clone(),
-        };
-        live.clients.add(&caller, calls, bytes);
+        client.host.clone_into(&mut live.caller.address);
+        if live.caller.user.as_ref() != user {
+            live.caller.user = user.cloned();
+        }
+        client.certificate.clone_into(&mut live.caller.certificate);
+        live.clients.add(&live.caller, calls, bytes);
         more(&mut PrefixCounts { live, now });
     }
 
@@ -117,6 +119,7 @@ impl LiveCounts {
             methods: BTreeMap::new(),
             prefixes: HeavyHitters::new(NAMES_MAX),
             clients: HeavyHitters::new(NAMES_MAX),
+            caller: CallerName::default(),
             slowest: Vec::new(),
         }
     }
@@ -134,6 +137,7 @@ impl LiveCounts {
         });
         let clients = self.clients.heaviest().into_iter().map(|(caller, tally)| {
             let CallerName { address, user, certificate } = caller.clone();
+            let (user, certificate) = (user.unwrap_or_default(), certificate.unwrap_or_default());
             pb::ClientTally { address, user, certificate, calls: tally.calls, bytes: tally.bytes }
         });
         let recent = self.slowest.iter().filter(|(ended, _)| now.since(*ended) < SLOW_FOR);
@@ -172,7 +176,7 @@ impl PrefixCounts<'_> {
             method: format!("/{}/{}", call.rpc.service, call.rpc.name),
             key: key.to_vec().into(),
             address: call.client.host.clone(),
-            user: call.user.to_owned(),
+            user: call.user.cloned().unwrap_or_default(),
             microseconds,
         };
         slowest.insert(at, (self.now, slow));
@@ -216,7 +220,7 @@ mod tests {
         let call = CountedCall {
             rpc: rpc.expect("a method"),
             client: &client,
-            user: "ann",
+            user: Some(&String::from("ann")),
             calls: 1,
             bytes: 7,
         };
