@@ -73,10 +73,12 @@ fn normalized(line: &str) -> String {
         None => format!("{{{line}"),
     };
     let mut line = if client.is_empty() { line } else { line.replace(client, "CLIENT") };
-    // Ids have up to 16 digits: leading zeros are left out.
+    // A line may have the same id with leading zeros and without, so the longest come first.
     let hex = |text: &str| text.len() > 8 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let ids = line.split(['"', '/']).filter(|text| hex(text)).map(String::from);
-    for id in ids.collect::<Vec<_>>() {
+    let mut ids: Vec<String> = ids.collect();
+    ids.sort_by_key(|id| std::cmp::Reverse(id.len()));
+    for id in ids {
         line = line.replace(&id, "ID");
     }
     line
