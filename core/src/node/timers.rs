@@ -28,6 +28,13 @@ impl Node {
 
     fn expire_tickets(&mut self) {
         while let Some((ticket, asked)) = self.tickets.expire(self.now) {
+            // As in etcd, the timeout ends when a compaction is applied. Its work takes as long as it takes.
+            if self.store.compacting()
+                && self.compacting.iter().any(|(waiting, _)| *waiting == ticket)
+            {
+                self.tickets.open(self.now, ticket);
+                continue;
+            }
             let refusal = self.timeout_refusal(ticket, asked);
             self.retry.remove_in_flight(ticket);
             self.transfers.retain(|(waiting, _)| *waiting != ticket);

@@ -551,6 +551,23 @@ fn a_physical_compaction_is_answered_when_it_is_done() {
     );
 }
 
+#[test]
+fn a_physical_compaction_may_take_longer_than_the_timeout_of_requests() {
+    let mut world = World::start(config());
+    world.step(Input::CompactionPace { versions: 10, pause: SECOND * 10 });
+    for _ in 0..50 {
+        world.put("k", 0).expect("a put");
+    }
+    let begun = world.now;
+    let ticket = world.propose(Command::Compact { revision: 51, physical: true });
+    while !world.replies.contains_key(&ticket) {
+        assert!(world.now < begun.after(SECOND * 600), "it ends");
+        world.pass(SECOND);
+    }
+    assert!(world.replies[&ticket].is_ok(), "{:?}", world.replies[&ticket]);
+    assert!(world.now > begun.after(SECOND * 30), "it has paused several times");
+}
+
 /// etcd's `--compaction-batch-limit` and `--compaction-sleep-interval`.
 #[test]
 fn a_compaction_pauses_as_often_as_the_operator_wants() {
