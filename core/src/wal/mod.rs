@@ -1,7 +1,7 @@
 //! The log on disk: turns writes to the log into operations on segment files.
 //!
-//! A **segment** is a file of fixed size, filled with zeros ahead of its use so that writing it
-//! changes no metadata. All queued writes are combined into one **batch**: one write, one sync. A
+//! A **segment** is a file of fixed size, created ahead of its use and full of zeros, so that small
+//! writes change no metadata. All queued writes are combined into one **batch**: one write, one sync. A
 //! **record** is an entry, a hard state, a truncation, or a restart of the log after a checkpoint.
 //!
 //! # Assumptions about the disk

@@ -274,7 +274,7 @@ impl Files {
 
     /// Whether a new file's zeros are worth writing. The first write to a block that is only reserved
     /// changes the file's metadata, so its sync also waits for the file system's journal. That
-    /// doubles the time of a small commit, but costs a large one less than writing each block twice.
+    /// slows a small commit, but spares large ones the wait for the zeros of the next segment.
     fn needs_written_zeros(&self, file: File) -> bool {
         match file {
             File::State(_) => false,

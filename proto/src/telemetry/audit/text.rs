@@ -25,7 +25,7 @@ pub(super) fn quote_bytes(out: &mut String, bytes: &[u8]) {
     out.push('"');
 }
 
-/// Appends a number, in a fifth of the time that `write!` takes.
+/// Appends a number without the machinery of `write!`, since each line has several.
 pub(super) fn number(out: &mut String, number: impl itoa::Integer) {
     out.push_str(itoa::Buffer::new().format(number));
 }
