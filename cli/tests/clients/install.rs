@@ -1,7 +1,7 @@
 //! Fetches clients from their languages' registries, and builds them once, in the target directory.
 
 use keel_testing::releases;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use std::fmt::Write;
 use std::fs;
 use std::io::ErrorKind;
@@ -137,10 +137,11 @@ fn once(
     files: &[(&str, &str)],
     complete: impl FnOnce(&Path) -> Result<(), Missing>,
 ) -> Result<PathBuf, Missing> {
-    let mut all = Sha256::new_with_prefix(version);
-    files.iter().for_each(|(_, text)| all.update(text));
+    let mut all = Context::new(&SHA256);
+    all.update(version.as_bytes());
+    files.iter().for_each(|(_, text)| all.update(text.as_bytes()));
     let mut name = format!("{language}-");
-    for byte in &all.finalize()[..6] {
+    for byte in &all.finish().as_ref()[..6] {
         write!(name, "{byte:02x}").expect("a string takes all");
     }
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients").join(name);

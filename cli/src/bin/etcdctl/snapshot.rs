@@ -11,10 +11,10 @@ use keel_cli::snapshot_location::SnapshotLocation;
 use keel_cli::status::with_code;
 use keel_cli::stdout::say;
 use keel_cli::{go_errors, progress};
+use keel_proto::files::bbolt::Trailer;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_runtime_tokio::object_storage::StoredObject;
 use keel_runtime_tokio::portable::private_file;
-use sha2::{Digest, Sha256};
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -211,7 +211,7 @@ async fn upload(client: &CtlClient, object: &StoredObject) -> Result<(i64, Strin
 struct IncomingSnapshot {
     pieces: Streaming<pb::SnapshotResponse>,
     bar: ProgressBar,
-    hash: Sha256,
+    hash: Trailer,
     /// The hash that follows the snapshot and is saved with it.
     trailer: Option<Bytes>,
     /// Bytes that have come, and those that come in all.
@@ -228,7 +228,7 @@ impl IncomingSnapshot {
             // Only here etcd's client shows a server's error with its code.
             pieces: pieces.map_err(refused)?.into_inner(),
             bar: progress::bytes(0),
-            hash: Sha256::new(),
+            hash: Trailer::new(),
             trailer: None,
             size: 0,
             total: 0,
@@ -260,7 +260,7 @@ impl IncomingSnapshot {
         let Some(trailer) = &self.trailer else {
             return Err(ExitError::new("the snapshot ended before its hash"));
         };
-        if self.hash.finalize_reset().as_slice() != trailer.as_ref() {
+        if std::mem::take(&mut self.hash).finish() != trailer {
             return Err(ExitError::new("the snapshot does not have the hash that the server sent"));
         }
         Ok(())

@@ -2,7 +2,8 @@
 
 use super::Damage;
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
+use std::fmt;
 
 /// A database has whole sectors; the remainder of a snapshot file is the trailer.
 const SECTOR: usize = 512;
@@ -10,8 +11,20 @@ const SECTOR: usize = 512;
 pub(super) const LEN: usize = 32;
 
 /// Computes the trailer: takes every byte of the database in order.
-#[derive(Clone, Debug, Default)]
-pub struct Trailer(Sha256);
+#[derive(Clone)]
+pub struct Trailer(Context);
+
+impl Default for Trailer {
+    fn default() -> Trailer {
+        Trailer(Context::new(&SHA256))
+    }
+}
+
+impl fmt::Debug for Trailer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Trailer").finish_non_exhaustive()
+    }
+}
 
 impl Trailer {
     /// Begins without any bytes.
@@ -28,7 +41,7 @@ impl Trailer {
     /// The trailer for all added bytes: 32 bytes.
     #[must_use]
     pub fn finish(self) -> Bytes {
-        Bytes::copy_from_slice(&self.0.finalize())
+        Bytes::copy_from_slice(self.0.finish().as_ref())
     }
 }
 

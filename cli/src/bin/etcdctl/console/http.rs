@@ -13,9 +13,9 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_cli::exit::ExitError;
+use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,7 +151,8 @@ fn refusal(
     }
     let sent = text(header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
     // Comparing digests takes the same time however much of the secret is right.
-    let equal = Sha256::digest(sent.unwrap_or_default()) == Sha256::digest(secret);
+    let hash = |text: &str| digest(&SHA256, text.as_bytes());
+    let equal = hash(sent.unwrap_or_default()).as_ref() == hash(secret).as_ref();
     (!equal).then_some(RequestRefusal::Secret)
 }
 
