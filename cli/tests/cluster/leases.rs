@@ -3,9 +3,12 @@
 use crate::with_cluster;
 use keel_cli::load::cluster::{Cluster, leader};
 use keel_cli::load::http2::{Method, once};
+use keel_proto::http2::STREAM_WINDOW;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{TIMEOUT, put_request, retry};
+use keel_testing::open_calls::channel;
 use keel_testing::ours;
+use pb::lease_client::LeaseClient;
 use prost::Message;
 use std::time::{Duration, Instant};
 
@@ -52,6 +55,25 @@ fn a_keep_alive_outlives_a_leader_that_stands_still() {
         let alive = pb::LeaseKeepAliveResponse::decode(answer).expect("an answer");
         assert_eq!(alive.ttl, INTERVAL);
         cluster.members[frozen].signal("CONT").expect("it lives");
+    });
+}
+
+#[test]
+fn more_keep_alives_than_a_window_holds_are_answered_in_their_order() {
+    with_cluster(1, &[], async |cluster| {
+        let mut client = LeaseClient::new(channel(&cluster.addrs()[0]).await);
+        // A negative id takes ten bytes, and its request sixteen.
+        let grant = pb::LeaseGrantRequest { ttl: INTERVAL, id: -LEASE };
+        client.lease_grant(grant).await.expect("it serves");
+        let ids = (1..=i64::from(STREAM_WINDOW) / 15).map(|number| -number);
+        let requests = tokio_stream::iter(ids.clone().map(|id| pb::LeaseKeepAliveRequest { id }));
+        let mut responses = client.lease_keep_alive(requests).await.expect("a stream").into_inner();
+        for id in ids {
+            let next = tokio::time::timeout(TIMEOUT, responses.message()).await;
+            let alive = next.expect("it goes on").expect("no error").expect("a response");
+            assert_eq!((alive.id, alive.ttl), (id, if id == -LEASE { INTERVAL } else { 0 }));
+        }
+        assert_eq!(responses.message().await.expect("it ends well"), None);
     });
 }
 

@@ -13,6 +13,8 @@ mod election;
 mod gateway;
 mod health;
 mod identity;
+mod keep_alive_call;
+mod keep_alives;
 mod key_queue;
 mod kv;
 mod lease;
@@ -30,6 +32,7 @@ mod watch;
 pub use access::{Access, OverTls};
 pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
+pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
 pub use paths::redirect;
 pub(crate) use unary::{KvCall, KvMethod, KvResponse};
 

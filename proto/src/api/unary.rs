@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// A message's length and whether it is compressed precede it.
-const PREFIX: usize = 5;
+pub(super) const PREFIX: usize = 5;
 
 /// Such a method.
 #[derive(Clone, Copy, Debug)]
@@ -51,12 +51,7 @@ pub(crate) type KvCall = Pin<Box<dyn Future<Output = Result<KvResponse, Status>>
 impl KvMethod {
     /// The method that a request calls, if it is one of these.
     pub(crate) fn of<B>(request: &Request<B>) -> Option<KvMethod> {
-        let headers = request.headers();
-        let kind = headers.get(header::CONTENT_TYPE)?;
-        let is_plain = request.method() == Method::POST
-            && kind.as_bytes().starts_with(b"application/grpc")
-            && !headers.contains_key(super::ENCODING);
-        let rpc = rpcs::find_by_path(request.uri().path()).filter(|_| is_plain)?;
+        let rpc = plain_rpc(request)?;
         let decode: fn(Bytes) -> Result<KvRequest, DecodeError> =
             match (RPCS[rpc].service, RPCS[rpc].name) {
                 ("etcdserverpb.KV", "Range") => |message| decode(message, KvRequest::Range),
@@ -69,6 +64,16 @@ impl KvMethod {
             };
         Some(KvMethod { rpc, decode })
     }
+}
+
+/// The position of a request's method in the table of RPCs, if it is a gRPC call without compression.
+pub(super) fn plain_rpc<B>(request: &Request<B>) -> Option<usize> {
+    let headers = request.headers();
+    let kind = headers.get(header::CONTENT_TYPE)?;
+    let is_plain = request.method() == Method::POST
+        && kind.as_bytes().starts_with(b"application/grpc")
+        && !headers.contains_key(super::ENCODING);
+    rpcs::find_by_path(request.uri().path()).filter(|_| is_plain)
 }
 
 fn decode<M: Message + Default>(

@@ -290,6 +290,21 @@ impl<H> Http2Connection<H> {
         self.advance(key);
     }
 
+    /// The same for data that is not the last, and of which `write` appends `length` bytes.
+    pub fn send_with(&mut self, key: StreamKey, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        let Http2Stream { id, outbox, .. } = &mut self.streams[key];
+        let out = &mut self.output;
+        if outbox.room(out) < length {
+            let mut data = Vec::with_capacity(length);
+            write(&mut data);
+            return self.send(key, data.into(), false);
+        }
+        frame::begin(&mut out.bytes, kind::DATA, 0, *id, length);
+        write(&mut out.bytes);
+        outbox.window -= length as i64;
+        out.window -= length as i64;
+    }
+
     /// Ends a response, with trailers if there are any.
     pub fn finish(&mut self, key: StreamKey, trailers: Option<&HeaderMap>) {
         let end = trailers.map_or(End::Data, |trailers| End::Trailers(head::trailers(trailers)));

@@ -272,7 +272,10 @@ fn go_on(server: &mut Http2Connection<Request<()>>, pieces: &mut BTreeMap<Stream
                 server.finish(*key, None);
                 return false;
             };
-            server.send(*key, Bytes::from(vec![7; next]), false);
+            match next % 2 {
+                0 => server.send(*key, Bytes::from(vec![7; next]), false),
+                _ => server.send_with(*key, next, |out| out.extend(vec![7; next])),
+            }
         }
         true
     });

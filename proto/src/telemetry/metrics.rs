@@ -34,8 +34,8 @@ mod process;
 mod transfers;
 mod watches;
 
-pub(crate) use calls::code_name;
 pub use calls::{Call, Calls};
+pub(crate) use calls::{StreamingCall, code_name};
 pub(crate) use durations::RequestKind;
 pub(crate) use key_space::InProgress;
 pub use process::Process;

@@ -2,9 +2,12 @@
 
 use super::body::{BodySender, request_body};
 use super::io::{ConnectionError, ConnectionIo, INPUT_BYTES};
-use super::respond::{HttpResponse, complete_headers, respond, respond_kv, without_body};
+use super::respond::{
+    HttpResponse, begin_messages, complete_headers, refuse, respond, respond_keep_alives,
+    respond_kv, without_body,
+};
 use super::wakers::CallWakers;
-use crate::api::{KvCall, KvMethod, RequestBody};
+use crate::api::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod, RequestBody};
 use crate::http2::{Event, Http2Connection, StreamKey};
 use crate::runtime::Time;
 use crate::runtime::deadline::{self, respond_within_timeout};
@@ -20,6 +23,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::Status;
 use tonic::body::Body;
 
 /// A request's buffer has room for at most this many times the bytes that have arrived.
@@ -30,6 +34,8 @@ pub(super) struct CallHead {
     request: Request<()>,
     /// The method, if it is one of `KV` that needs no stream.
     frequent: Option<KvMethod>,
+    /// The method, if the call is one of keep-alives without a deadline.
+    keep_alives: Option<KeepAliveMethod>,
     timeout: Option<Duration>,
 }
 
@@ -39,6 +45,8 @@ enum ConnectionCall {
     Collecting { head: Rc<CallHead>, body: Vec<u8> },
     /// A frequent one.
     Kv(KvCall),
+    /// A stream of keep-alives.
+    KeepAlives(Box<KeepAliveCall>),
     /// Any other.
     Http { request: Option<BodySender>, response: HttpResponse },
 }
@@ -70,7 +78,8 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             mark(request.extensions_mut());
             let timeout = deadline::timeout(request.headers());
             let frequent = KvMethod::of(&request).filter(|_| timeout.is_ok());
-            CallHead { frequent, timeout: timeout.unwrap_or_default(), request }
+            let keep_alives = KeepAliveMethod::of(&request).filter(|_| matches!(timeout, Ok(None)));
+            CallHead { frequent, keep_alives, timeout: timeout.unwrap_or_default(), request }
         });
         let (calls, wakers) = (Vec::new(), CallWakers::default());
         let woken = Vec::new();
@@ -87,6 +96,11 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                     self.begin(key, &head, Bytes::new());
                 } else if head.frequent.is_some() && self.answer.services().is_some() {
                     self.calls[key] = Some(ConnectionCall::Collecting { head, body: Vec::new() });
+                } else if let Some((method, services)) =
+                    head.keep_alives.zip(self.answer.services())
+                {
+                    let call = services.begin_keep_alives(method, &head.request, &self.client);
+                    self.begin_keep_alives(key, call);
                 } else {
                     self.begin_http(key, &head);
                 }
@@ -113,6 +127,10 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                     self.begin(key, &head, body);
                 }
             }
+            Some(ConnectionCall::KeepAlives(call)) => {
+                call.receive(data, ends);
+                self.advance(key);
+            }
             Some(ConnectionCall::Http { request: Some(request), .. }) => request.send(data, ends),
             // The service has answered without it.
             _ => self.connection.release(key, data.len() as u32),
@@ -136,7 +154,18 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         self.advance(key);
     }
 
-    /// Begins a call whose request goes on.
+    fn begin_keep_alives(&mut self, key: StreamKey, call: Result<KeepAliveCall, Status>) {
+        match call {
+            Ok(call) => {
+                begin_messages(&mut self.connection, key);
+                self.calls[key] = Some(ConnectionCall::KeepAlives(Box::new(call)));
+                self.advance(key);
+            }
+            Err(status) => refuse(&mut self.connection, key, status),
+        }
+    }
+
+    /// Begins any other call whose request goes on.
     fn begin_http(&mut self, key: StreamKey, head: &CallHead) {
         let length = head.request.headers().get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
@@ -164,9 +193,12 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 
     /// Drops a call, and lets the client send what that has not read.
     fn end(&mut self, key: StreamKey) {
-        if let Some(ConnectionCall::Http { request: Some(request), .. }) = self.calls[key].take() {
-            self.connection.release_connection(request.held());
-        }
+        let held = match self.calls[key].take() {
+            Some(ConnectionCall::KeepAlives(call)) => call.held(),
+            Some(ConnectionCall::Http { request: Some(request), .. }) => request.held(),
+            _ => return,
+        };
+        self.connection.release_connection(held);
     }
 
     /// Runs a call as far as it gets.
@@ -181,6 +213,12 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                     respond_kv(&mut self.connection, key, &result);
                 }
                 return;
+            }
+            ConnectionCall::KeepAlives(call) => {
+                return match respond_keep_alives(&mut self.connection, key, call, cx) {
+                    true => self.end(key),
+                    false => self.connection.release(key, call.take_read()),
+                };
             }
             ConnectionCall::Http { request, response } => (request, response),
         };

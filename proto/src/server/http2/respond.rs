@@ -1,10 +1,10 @@
 //! Sends the responses of calls.
 
 use super::calls::CallHead;
-use crate::api::KvResponse;
+use crate::api::{KeepAliveCall, KvResponse};
 use crate::http2::{ErrorCode, Http2Connection, StreamKey};
 use crate::runtime::http_date;
-use http::{Response, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -31,14 +31,50 @@ pub(super) fn respond_kv(
 ) {
     let response = match result {
         Ok(response) => response,
-        Err(status) => {
-            let response = status.clone().into_http::<()>();
-            return connection.respond(key, response.status(), response.headers(), true);
-        }
+        Err(status) => return refuse(connection, key, status.clone()),
     };
     let length = response.framed_len();
     let write = |out: &mut Vec<u8>| response.write(length, out);
     connection.respond_whole(key, MESSAGE_HEAD, length, write, MESSAGE_TRAILERS);
+}
+
+/// Sends a response that has only a status.
+pub(super) fn refuse(connection: &mut Http2Connection<CallHead>, key: StreamKey, status: Status) {
+    let response = status.into_http::<()>();
+    connection.respond(key, response.status(), response.headers(), true);
+}
+
+/// Sends the headers before a stream of gRPC messages.
+pub(super) fn begin_messages(connection: &mut Http2Connection<CallHead>, key: StreamKey) {
+    let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    connection.respond(key, StatusCode::OK, &HeaderMap::from_iter([kind]), false);
+}
+
+/// Sends the responses to keep-alives as far as there are any; returns whether the call is over.
+pub(super) fn respond_keep_alives(
+    connection: &mut Http2Connection<CallHead>,
+    key: StreamKey,
+    call: &mut KeepAliveCall,
+    cx: &mut Context<'_>,
+) -> bool {
+    while connection.has_sent_all(key) {
+        match call.poll(cx) {
+            Poll::Pending => break,
+            Poll::Ready(Ok(response)) => {
+                let length = response.framed_len();
+                connection.send_with(key, length, |out| response.write(length, out));
+            }
+            Poll::Ready(Err(status)) => {
+                let mut trailers = HeaderMap::new();
+                match status.add_header(&mut trailers) {
+                    Ok(()) => connection.finish(key, Some(&trailers)),
+                    Err(_) => connection.reset(key, ErrorCode::Internal),
+                }
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// Sends as much of a response as there is; returns whether it is complete.

@@ -283,7 +283,12 @@ impl Call {
             return response;
         }
         let messages = MessageCounter::default();
-        response.map(|body| Body::new(CountedBody { body, call: self, messages }))
+        response.map(|body| Body::new(CountedBody { body, call: self.streaming(), messages }))
+    }
+
+    /// The same call, once its stream of responses has begun.
+    pub(crate) fn streaming(self) -> StreamingCall {
+        StreamingCall(self)
     }
 
     fn count(&self, code: Code, message: &str) {
@@ -306,10 +311,35 @@ impl MethodCounters {
     }
 }
 
+/// A call whose stream of responses has begun.
+#[derive(Debug)]
+pub(crate) struct StreamingCall(Call);
+
+impl StreamingCall {
+    pub(crate) fn count_sent(&self, messages: u64) {
+        if let Some(method) = &self.0.method {
+            method.sent.inc_by(messages);
+        }
+    }
+
+    /// Records the end of the call; only the first one counts.
+    pub(crate) fn finish(&mut self, status: &Status) {
+        self.0.count(status.code(), status.message());
+        (self.0.method, self.0.span) = (None, Span::default());
+    }
+}
+
+impl Drop for StreamingCall {
+    /// The client has not read the stream to its end.
+    fn drop(&mut self) {
+        self.0.count(Code::Cancelled, "");
+    }
+}
+
 /// A stream's body, which counts its messages and records the end of the call.
 struct CountedBody {
     body: Body,
-    call: Call,
+    call: StreamingCall,
     messages: MessageCounter,
 }
 
@@ -330,17 +360,14 @@ impl HttpBody for CountedBody {
             Poll::Ready(Some(Ok(frame))) => match frame.trailers_ref() {
                 Some(trailers) => Status::from_header_map(trailers),
                 None => {
-                    if let (Some(data), Some(method)) = (frame.data_ref(), &this.call.method) {
-                        method.sent.inc_by(this.messages.count(data));
+                    if let Some(data) = frame.data_ref() {
+                        this.call.count_sent(this.messages.count(data));
                     }
                     return polled;
                 }
             },
         };
-        let status = status.unwrap_or_else(|| Status::ok(""));
-        this.call.count(status.code(), status.message());
-        this.call.method = None;
-        this.call.span = Span::default();
+        this.call.finish(&status.unwrap_or_else(|| Status::ok("")));
         polled
     }
 
@@ -350,13 +377,6 @@ impl HttpBody for CountedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-impl Drop for CountedBody {
-    /// The client has not read the stream to its end.
-    fn drop(&mut self) {
-        self.call.count(Code::Cancelled, "");
     }
 }
 
