@@ -30,12 +30,12 @@ impl KeyLevels {
 
 /// Where the first part of a key ends that begins at `from` or later, with its separator.
 pub fn part_end(key: &[u8], from: usize, separator: &[u8]) -> Option<usize> {
-    if separator.is_empty() {
-        return None;
-    }
+    let (first, more) = separator.split_first()?;
     let leading = if key.starts_with(separator) { separator.len() } else { 0 };
     let from = from.max(leading);
-    let at = key.get(from..)?.windows(separator.len()).position(|part| part == separator)?;
+    // Most separators are one byte, and comparing slices would take longer than all the rest.
+    let is_separator = |part: &[u8]| part[0] == *first && (more.is_empty() || part == separator);
+    let at = key.get(from..)?.windows(separator.len()).position(is_separator)?;
     Some(from + at + separator.len())
 }
 

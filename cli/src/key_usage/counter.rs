@@ -109,12 +109,7 @@ impl UsageCounter {
 
     /// Counts a living key; `version` is the number of puts since its creation.
     pub fn add_living(&mut self, key: &[u8], bytes: u64, version: i64) {
-        let same = self.open.iter().zip(self.levels.ends(key));
-        let same = same.take_while(|((prefix, _), end)| key[..*end] == prefix[..]).count();
-        self.close(same);
-        for end in self.levels.ends(key).skip(same) {
-            self.open.push((key[..end].to_vec(), GroupTotals::default()));
-        }
+        self.open_prefixes(key);
         let open = self.open.iter_mut().map(|(_, totals)| totals);
         for totals in open.chain([&mut self.usage.total]) {
             totals.keys += 1;
@@ -127,6 +122,22 @@ impl UsageCounter {
             self.usage.add_changed(key, KeyFigures { bytes: old.bytes, versions: old.count + 1 });
         } else {
             self.usage.add_changed(key, figures);
+        }
+    }
+
+    /// Opens the prefixes of a key, after closing those that it lacks.
+    fn open_prefixes(&mut self, key: &[u8]) {
+        let is_deepest =
+            self.open.len() as u64 == self.levels.depth && !self.levels.separator.is_empty();
+        // As most keys do, it has the prefixes of the key before.
+        if is_deepest && self.open.last().is_some_and(|(prefix, _)| key.starts_with(prefix)) {
+            return;
+        }
+        let same = self.open.iter().zip(self.levels.ends(key));
+        let same = same.take_while(|((prefix, _), end)| key[..*end] == prefix[..]).count();
+        self.close(same);
+        for end in self.levels.ends(key).skip(same) {
+            self.open.push((key[..end].to_vec(), GroupTotals::default()));
         }
     }
 

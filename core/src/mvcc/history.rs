@@ -291,7 +291,15 @@ impl History {
     /// The newest version with a revision up to `main`, among the one at `at` and the key's earlier
     /// versions.
     pub(super) fn at_revision(&self, at: u64, main: i64) -> Option<VersionRef<'_>> {
-        let mut found = self.get(at)?;
+        self.back_to(self.get(at)?, main)
+    }
+
+    /// The same, from a version that was read already.
+    pub(super) fn back_to<'a>(
+        &'a self,
+        mut found: VersionRef<'a>,
+        main: i64,
+    ) -> Option<VersionRef<'a>> {
         while found.link.main > main {
             let far = found.jump().and_then(|at| self.get(at)).filter(|far| far.link.main > main);
             found = match far {

@@ -109,8 +109,11 @@ impl State {
         let start = start.max(keys.start());
         self.tree
             .iter(&self.history, start)
-            .take_while(|slot| !is_past_end(keys, self.history.key(slot.position)))
-            .filter_map(move |slot| self.history.at_revision(slot.position, revision))
+            .map(|slot| {
+                self.history.get(slot.position).expect("the index points at living records")
+            })
+            .take_while(|newest| !is_past_end(keys, record::key_of(newest.record)))
+            .filter_map(move |newest| self.history.back_to(newest, revision))
             .filter(|found| !found.link.tombstone)
     }
 
@@ -173,11 +176,11 @@ impl State {
     ) -> Result<Page, Refusal> {
         let revision = self.resolve_revision(range.revision, self.revision)?;
         let mut page = Page::default();
-        for found in self.versions(&range.keys, after.unwrap_or(&[]), revision) {
-            let key = record::key_of(found.record);
-            if after.is_some_and(|after| key <= after) {
-                continue;
-            }
+        let is_read = |found: &VersionRef<'_>| {
+            after.is_some_and(|after| record::key_of(found.record) <= after)
+        };
+        for found in self.versions(&range.keys, after.unwrap_or(&[]), revision).skip_while(is_read)
+        {
             if page.records.len() == limit {
                 let last = page.records.last().map(record::key);
                 page.last = last;

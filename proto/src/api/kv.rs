@@ -6,7 +6,7 @@ use crate::messages::convert::{propose, request};
 use crate::messages::refusal::{self, BadRequest};
 use crate::messages::wire::Stored;
 use crate::messages::wire::etcdserverpb as pb;
-use crate::runtime::yield_now;
+use crate::runtime::yield_to_sockets;
 use crate::telemetry::metrics::InProgress;
 use bytes::Bytes;
 use keel_core::command::{
@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 /// The keys in the first response of a stream.
 const FIRST_KEYS: usize = 10;
 /// Keys that are read between two yields: see `runtime/yielding.rs`.
-const KEYS_AT_ONCE: usize = 100;
+const KEYS_AT_ONCE: usize = 64;
 
 #[tonic::async_trait]
 impl pb::kv_server::Kv for ServiceContext {
@@ -374,7 +374,7 @@ async fn whole_range(view: &View, range: &Range) -> Result<RangeReply, Refusal> 
         if full || after.is_none() {
             break;
         }
-        yield_now().await;
+        yield_to_sockets().await;
     }
     reply.count = if reply.more {
         view.kv.count(&range.keys, range.revision)?

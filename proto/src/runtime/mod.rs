@@ -24,4 +24,4 @@ pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};
 pub use peer_urls::advertised_as_listed;
 pub(crate) use peer_urls::check_same_urls;
 pub use stop::Stop;
-pub use yielding::yield_now;
+pub use yielding::{yield_now, yield_to_sockets};

@@ -20,3 +20,10 @@ pub async fn yield_now() {
     })
     .await;
 }
+
+/// Lets tokio also poll its sockets, which costs a system call: for work that is too short to be interrupted
+/// otherwise, but comes again and again, as the pages of a large read do. On another executor it is
+/// [`yield_now`].
+pub async fn yield_to_sockets() {
+    tokio::task::yield_now().await;
+}
