@@ -241,9 +241,11 @@ impl AuditEntry {
         match &self.call {
             Some(CallResult { rpc, client, .. }) => {
                 line.push_str(&client.fields);
-                for part in [r#","method":"/"#, rpc.service, "/", rpc.name, "\""] {
-                    line.push_str(part);
-                }
+                line.push_str(r#","method":"/"#);
+                line.push_str(rpc.service);
+                line.push('/');
+                line.push_str(rpc.name);
+                line.push('"');
             }
             None => line.push_str(r#","method":"lease expired""#),
         }
@@ -264,9 +266,9 @@ impl AuditEntry {
             number(line, self.revision);
         }
         if let Some(CallResult { code, message, .. }) = &self.call {
-            for part in [r#","code":""#, code_name(*code), "\""] {
-                line.push_str(part);
-            }
+            line.push_str(r#","code":""#);
+            line.push_str(code_name(*code));
+            line.push('"');
             if !message.is_empty() {
                 line.push_str(r#","message":"#);
                 quote(line, message);
@@ -282,9 +284,10 @@ impl AuditEntry {
     fn write_keys(&self, line: &mut String) {
         let mut begin = r#","keys":["#;
         for key in self.keys.iter().filter(|key| !key.done.is_empty()) {
-            for part in [begin, "{\"", key.done, "\":"] {
-                line.push_str(part);
-            }
+            line.push_str(begin);
+            line.push_str("{\"");
+            line.push_str(key.done);
+            line.push_str("\":");
             quote_bytes(line, key.key);
             if !key.end.is_empty() {
                 line.push_str(r#","end":"#);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use keel_core::command::{Command, RangeReply, Reply, Txn, TxnReply};
 use keel_core::{Instant, NodeId, Refusal};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Request};
 
@@ -36,6 +37,8 @@ struct ActiveCall {
     begun: Instant,
     /// `None` once the call has ended.
     state: Mutex<Option<RecordState>>,
+    /// Spares a look at that.
+    has_ended: AtomicBool,
 }
 
 struct RecordState {
@@ -73,7 +76,8 @@ impl CallRecord {
             _ => counts.are_wanted().then_some(""),
         };
         let state = Mutex::new(Some(RecordState { entry, proposed: None, writes: rpc.writes }));
-        CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), begun, state })))
+        let (recorder, has_ended) = (Arc::clone(recorder), AtomicBool::new(false));
+        CallRecord(Some(Arc::new(ActiveCall { recorder, begun, state, has_ended })))
     }
 
     /// The record that came with a request.
@@ -83,6 +87,7 @@ impl CallRecord {
 
     fn update(&self, change: impl FnOnce(&mut RecordState)) {
         if let Some(call) = &self.0
+            && !call.has_ended.load(Ordering::Relaxed)
             && let Some(state) = &mut *call.lock()
         {
             change(state);
@@ -164,17 +169,21 @@ impl CallRecord {
         self.update(|state| state.entry.describe(command, None));
     }
 
-    /// Keeps a command until its reply, or the end of the call, comes.
+    /// Keeps a command until its reply, or the end of the call, comes. A put is the same whatever its reply,
+    /// so it is described while its key is in the processor's cache.
     pub(crate) fn proposed(&self, command: &Arc<Command>) {
-        self.update(|state| state.proposed = Some(Arc::clone(command)));
+        self.update(|state| match **command {
+            Command::Put(_) => state.entry.describe(command, None),
+            _ => state.proposed = Some(Arc::clone(command)),
+        });
     }
 
     /// Describes the proposed command by its reply.
     pub(crate) fn answered(&self, reply: &Result<Reply, Refusal>) {
-        self.update(|state| {
-            if let Some(command) = state.proposed.take() {
-                state.entry.describe(&command, reply.as_ref().ok());
-            }
+        self.update(|state| match (state.proposed.take(), reply) {
+            (Some(command), reply) => state.entry.describe(&command, reply.as_ref().ok()),
+            (None, Ok(Reply::Put(reply))) => state.entry.revision = reply.revision,
+            (None, _) => {}
         });
     }
 
@@ -186,6 +195,7 @@ impl CallRecord {
             call.recorder.write(state, call.begun, code, message);
         }
         *state = None;
+        call.has_ended.store(true, Ordering::Relaxed);
     }
 
     /// Writes the line of a call whose client has gone, unless it has one. Some calls go on, to delete

@@ -15,6 +15,16 @@ pub(super) fn quote(out: &mut String, text: &str) {
 /// backslash two of them, so different bytes never look the same.
 pub(super) fn quote_bytes(out: &mut String, bytes: &[u8]) {
     out.push('"');
+    // Without an early end, many bytes are looked at in one step.
+    let are_plain = bytes.iter().fold(true, |all, byte| all & is_plain(*byte));
+    match str::from_utf8(bytes) {
+        Ok(text) if are_plain => out.push_str(text),
+        _ => escape_bytes(out, bytes),
+    }
+    out.push('"');
+}
+
+fn escape_bytes(out: &mut String, bytes: &[u8]) {
     for chunk in bytes.utf8_chunks() {
         escape(out, chunk.valid(), "\\\\\\\\");
         for byte in chunk.invalid() {
@@ -22,7 +32,6 @@ pub(super) fn quote_bytes(out: &mut String, bytes: &[u8]) {
             let _ = write!(out, "\\\\x{byte:02x}");
         }
     }
-    out.push('"');
 }
 
 /// Appends a number without the machinery of `write!`, since each line has several.
@@ -32,7 +41,10 @@ pub(super) fn number(out: &mut String, number: impl itoa::Integer) {
 
 /// Appends the microseconds behind a time's whole seconds, as six digits.
 pub(super) fn fraction(out: &mut String, time: Duration) {
-    out.push_str(&itoa::Buffer::new().format(1_000_000 + time.subsec_micros())[1..]);
+    let micros = time.subsec_micros();
+    for unit in [100_000, 10_000, 1000, 100, 10, 1] {
+        out.push(char::from(b'0' + (micros / unit % 10) as u8));
+    }
 }
 
 /// Nearly all text is plain, so whole pieces of it are copied.

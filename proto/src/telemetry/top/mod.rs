@@ -48,7 +48,7 @@ struct LiveCounts {
     clients: HeavyHitters<CallerName>,
     /// That of the last call, whose memory the next one takes.
     caller: CallerName,
-    /// When each ended, the slowest first.
+    /// Until when each is kept, the slowest first.
     slowest: Vec<(Instant, pb::SlowCall)>,
 }
 
@@ -140,7 +140,7 @@ impl LiveCounts {
             let (user, certificate) = (user.unwrap_or_default(), certificate.unwrap_or_default());
             pb::ClientTally { address, user, certificate, calls: tally.calls, bytes: tally.bytes }
         });
-        let recent = self.slowest.iter().filter(|(ended, _)| now.since(*ended) < SLOW_FOR);
+        let recent = self.slowest.iter().filter(|(until, _)| now < *until);
         pb::TopResponse {
             counted_ms: u64::try_from(now.since(self.begun).as_millis()).unwrap_or(u64::MAX),
             methods: methods.collect(),
@@ -167,7 +167,7 @@ impl PrefixCounts<'_> {
     pub(super) fn add_duration(&mut self, call: &CountedCall<'_>, key: &[u8], took: Duration) {
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let slowest = &mut self.live.slowest;
-        slowest.retain(|(ended, _)| self.now.since(*ended) < SLOW_FOR);
+        slowest.retain(|(until, _)| self.now < *until);
         let at = slowest.partition_point(|(_, other)| other.microseconds >= microseconds);
         if at >= SLOWEST {
             return;
@@ -179,7 +179,7 @@ impl PrefixCounts<'_> {
             user: call.user.cloned().unwrap_or_default(),
             microseconds,
         };
-        slowest.insert(at, (self.now, slow));
+        slowest.insert(at, (self.now.after(SLOW_FOR), slow));
         slowest.truncate(SLOWEST);
     }
 }
