@@ -39,10 +39,9 @@ pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
         name.last = *index;
         name.earliest = name.earliest.min(*time);
         name.latest = name.latest.max(*time);
-        if *kind == EntryKind::Normal && !bytes.is_empty() {
-            name.mark = Some(RunMark::of(entry));
-        }
     }
+    let is_command = |entry: &&RawEntry| entry.kind == EntryKind::Normal && !entry.bytes.is_empty();
+    name.mark = entries.iter().map(|it| &it.entry).rfind(is_command).map(RunMark::of);
     let crc = checksum(VERSION, &[&out[16..]]);
     out[12..16].copy_from_slice(&crc.to_le_bytes());
     (name, Bytes::from(out))

@@ -1,12 +1,11 @@
 //! The log's segments, read while the server writes them.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
 use rustix::fs::{Advice, fadvise};
 use std::fs;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// The directory of a log.
@@ -64,20 +63,12 @@ impl LogSource for SegmentDir {
     }
 }
 
-fn read_part(path: &Path, mut at: u64, len: usize) -> io::Result<Bytes> {
-    let file = fs::File::open(path)?;
+fn read_part(path: &Path, at: u64, len: usize) -> io::Result<Bytes> {
+    let mut file = fs::File::open(path)?;
     // Read-ahead would bring pages into the cache that commits are about to write.
     fadvise(&file, 0, None, Advice::Random)?;
-    let mut bytes = BytesMut::zeroed(len);
-    let mut read = 0;
-    while read < len {
-        match file.read_at(&mut bytes[read..], at) {
-            Ok(0) => break,
-            Ok(count) => (read, at) = (read + count, at + count as u64),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    bytes.truncate(read);
-    Ok(bytes.freeze())
+    file.seek(SeekFrom::Start(at))?;
+    let mut bytes = Vec::with_capacity(len);
+    file.take(len as u64).read_to_end(&mut bytes)?;
+    Ok(bytes.into())
 }
