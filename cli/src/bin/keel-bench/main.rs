@@ -12,6 +12,7 @@ mod awake;
 mod big;
 mod calls;
 mod failover;
+mod interleave;
 mod options;
 mod rows;
 mod soak;
@@ -23,7 +24,7 @@ use keel_cli::exit::{ExitError, exit_code};
 use keel_cli::load::cluster::Cluster;
 use keel_cli::load::process::Server;
 use options::{BenchArgs, Program};
-use rows::Turn;
+use rows::{Figure, Turn};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use std::io;
 use std::path::Path;
@@ -85,9 +86,16 @@ async fn run_in(args: &BenchArgs, base: &Path) -> io::Result<(Table, Vec<String>
                 rows::run(row, server, warm).await?; // Warms up.
             }
             for _ in 0..args.rounds {
-                for (name, server) in &servers {
-                    eprintln!("{row}: {name}");
-                    table.add(row, name, rows::run(row, server, turn).await?);
+                let clusters: Vec<&Cluster> = servers.iter().map(|(_, server)| server).collect();
+                let round = match args.interleave {
+                    true => interleave::run(row, &clusters, turn).await?,
+                    false => one_after_the_other(row, &clusters, turn).await?,
+                };
+                for ((name, _), figures) in servers.iter().zip(round) {
+                    if let Some(first) = figures.first() {
+                        eprintln!("{row}: {name}: {:.3} {}", first.value, first.name);
+                    }
+                    table.add(row, name, figures);
                 }
             }
         }
@@ -122,6 +130,19 @@ async fn run_in(args: &BenchArgs, base: &Path) -> io::Result<(Table, Vec<String>
         }
     }
     Ok((table, names))
+}
+
+/// One turn of each server. Returns the figures of each.
+async fn one_after_the_other(
+    row: &str,
+    servers: &[&Cluster],
+    turn: Turn,
+) -> io::Result<Vec<Vec<Figure>>> {
+    let mut round = Vec::new();
+    for server in servers {
+        round.push(rows::run(row, server, turn).await?);
+    }
+    Ok(round)
 }
 
 /// The flags of a server. Where one is repeated, the last counts.

@@ -38,6 +38,10 @@ pub(crate) struct BenchArgs {
     /// Duration of one turn, in seconds
     #[arg(long, default_value_t = 5, value_parser = at_least_one::<u64>())]
     pub(crate) seconds: u64,
+    /// Cut the turns into tenths of a second, which the servers take alternately while the others are
+    /// suspended: for differences of a few percent
+    #[arg(long)]
+    pub(crate) interleave: bool,
     /// Maximum number of calls started per second, so that all servers get the same load (in rows
     /// that mix puts and gets: puts); unlimited if unset
     #[arg(long, value_parser = at_least_one::<u32>())]
@@ -115,6 +119,11 @@ impl BenchArgs {
         if self.names("no-leader") && self.members < MEMBERS_TO_LOSE_ONE {
             return Err(format!("the row no-leader requires --members={MEMBERS_TO_LOSE_ONE}"));
         }
+        if self.interleave && self.members > 1 {
+            return Err(String::from(
+                "--interleave requires --members=1: suspended members would elect",
+            ));
+        }
         if self.names("soak") && self.seconds < soak::SECONDS_MIN {
             return Err(format!("the row soak requires --seconds={}", soak::SECONDS_MIN));
         }
@@ -187,8 +196,8 @@ mod tests {
     fn what_cannot_be_measured_is_refused_in_one_line() {
         let rows = "put, put-1, put-1000, range-lin, range-ser, txn, get-while-put, keepalive, \
                     watch, put-large, no-leader, big, soak";
-        let options = "--server, --members, --rounds, --seconds, --pace, --keys, --server-core, \
-                       --client-core, --awake, --dir, --server-arg";
+        let options = "--server, --members, --rounds, --seconds, --interleave, --pace, --keys, \
+                       --server-core, --client-core, --awake, --dir, --server-arg";
         let server = "for '--server <SERVERS>'";
         let cases = [
             ("bigg", format!("invalid value 'bigg' for '[ROWS]...' [possible values: {rows}]")),
@@ -211,6 +220,10 @@ mod tests {
             ("--server=b=/", format!("invalid value 'b=/' {server}: / is not a program")),
             ("--server=a=sh", "two servers have the name a".into()),
             ("no-leader", "the row no-leader requires --members=3".into()),
+            (
+                "--interleave --members=3",
+                "--interleave requires --members=1: suspended members would elect".into(),
+            ),
             ("soak", "the row soak requires --seconds=120".into()),
             ("--pace=9", "--pace does not apply to keepalive, watch: name the rows to run".into()),
             ("--pace=9 put big", "--pace does not apply to big: name the rows to run".into()),
