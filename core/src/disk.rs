@@ -3,11 +3,16 @@
 //! The planner decides on bytes and order, and a runtime executes the operations. [`File::name`]
 //! gives the path of each file inside the data directory.
 
+use crate::limits::{PAGE, SECTOR};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
+
+/// The bytes at the beginning of a new segment that have to be zeros: the page of its header, and the
+/// sector where its first batch begins.
+pub const SEGMENT_ZEROS: usize = PAGE + SECTOR;
 
 /// A file of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,7 +75,8 @@ impl File {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
     /// Create the file under its temporary name, full of zeros, and sync it. Its blocks are
-    /// allocated, so that a full disk is detected here.
+    /// allocated, so that a full disk is detected here. Behind its first [`SEGMENT_ZEROS`] bytes, a
+    /// segment may also hold what a removed segment held.
     Allocate {
         /// The file.
         file: File,

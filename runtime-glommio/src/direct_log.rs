@@ -7,7 +7,7 @@
 //! blocking thread would gain nothing from direct I/O, so the tokio runtime does not use it.
 //!
 //! Direct I/O works in whole pages. So a write starts with the existing contents of its first page,
-//! and ends with the zeros that a segment holds after its last batch.
+//! and ends with zeros: nothing behind the last batch is of use.
 
 use crate::net::to_io_error;
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub(crate) struct DirectSegment {
 }
 
 impl DirectSegment {
-    /// Opens a segment, which contains only zeros, for direct I/O. `at` is the offset of the first
+    /// Opens a segment, which has no batch yet, for direct I/O. `at` is the offset of the first
     /// write.
     ///
     /// # Errors
@@ -63,9 +63,9 @@ impl DirectSegment {
         let mut options = OpenOptions::new();
         let ring = options.write(true).custom_flags(libc::O_DSYNC).dma_open(place).await;
         let ring = ring.map_err(|_| none)?;
-        // Otherwise each write would first have to drop the zeros of its pages from the page cache.
-        let zeros = Arc::clone(&file);
-        let forget = move || fadvise(&*zeros, 0, None, Advice::DontNeed);
+        // Otherwise each write would first have to drop its pages from the page cache.
+        let cached = Arc::clone(&file);
+        let forget = move || fadvise(&*cached, 0, None, Advice::DontNeed);
         glommio::spawn_local(glommio::executor().spawn_blocking(forget)).detach();
         Ok(DirectSegment { file, direct_file: ring, last_page: (0, Vec::new()) })
     }
@@ -75,8 +75,8 @@ impl DirectSegment {
         Arc::ptr_eq(&self.file, file)
     }
 
-    /// Writes pieces one after the other, behind everything written before. On return they are
-    /// durable.
+    /// Writes pieces one after the other, behind everything written before except the zeros at its
+    /// end. On return they are durable.
     ///
     /// # Errors
     ///
@@ -85,14 +85,15 @@ impl DirectSegment {
     pub(crate) async fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<()> {
         let (begun, held) = &self.last_page;
         let from = at - at % PAGE as u64;
-        if at < begun + held.len() as u64 {
+        let overwritten = at.checked_sub(*begun).map(|from| held.iter().skip(from as usize));
+        if overwritten.is_none_or(|mut bytes| bytes.any(|byte| *byte != 0)) {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let head = (at - from) as usize;
         let end = head + pieces.iter().map(Bytes::len).sum::<usize>();
         let mut buffer = self.direct_file.alloc_dma_buffer(end.next_multiple_of(PAGE).max(PAGE));
         let pages = buffer.as_bytes_mut();
-        let held = if from == *begun { &held[..] } else { &[] };
+        let held = if from == *begun { &held[..held.len().min(head)] } else { &[] };
         pages[..held.len()].copy_from_slice(held);
         pages[held.len()..head].fill(0);
         let mut rest = &mut pages[head..];
@@ -101,7 +102,7 @@ impl DirectSegment {
             rest = &mut rest[piece.len()..];
         }
         rest.fill(0);
-        let last = end - end % PAGE;
+        let last = end.saturating_sub(1) / PAGE * PAGE;
         self.last_page = (from + last as u64, pages[last..end].to_vec());
         let len = pages.len();
         let wrote = self.direct_file.write_at(buffer, from).await.map_err(to_io_error)?;

@@ -11,16 +11,19 @@
 //! waits for is written in small, paced pieces, since a bulk flush delays commits by a factor of
 //! 20. A failed operation is never retried.
 
+mod bulk;
 mod cores;
 mod fault;
 mod files;
 mod map;
 mod pace;
+mod recycled;
 mod removed;
 mod worker;
 
 use crate::data_dir::{DataDir, MEMBER_DIR};
 use crate::mapped::{create_spill, too_short};
+use bulk::BulkLane;
 use bytes::Bytes;
 pub(crate) use fault::NamedMapping;
 pub use fault::name_unreadable_files;
@@ -51,7 +54,7 @@ pub struct MapDisk {
     /// Mappings of state files. The key history refers to slices of them.
     mapped: BTreeMap<File, MappedFile>,
     log: Box<dyn LogLane>,
-    bulk: Worker,
+    bulk: BulkLane,
     completions: mpsc::UnboundedReceiver<Completion>,
     /// Plans of the log lane that are not completed.
     log_plans_in_flight: usize,
@@ -67,7 +70,7 @@ impl MapDisk {
     /// Names what cannot be created or opened.
     pub fn open(dir: DataDir, backend: CommitMethod) -> Result<MapDisk, DiskFailure> {
         MapDisk::with_lane(dir, backend, |files, report| {
-            Ok(Box::new(Worker::start("keel-log", Lane::Log, files, report)?))
+            Ok(Box::new(Worker::start("keel-log", Lane::Log, 0, files, report)?))
         })
     }
 
@@ -85,7 +88,7 @@ impl MapDisk {
         let (report, ends) = mpsc::unbounded_channel();
         let shared: Arc<dyn LogFiles> = Arc::clone(&files) as _;
         let log = lane(Arc::clone(&shared), report.clone())?;
-        let bulk = Worker::start("keel-bulk", Lane::Bulk, shared, report)?;
+        let bulk = BulkLane::start(&shared, &report)?;
         let mapped = BTreeMap::new();
         Ok(MapDisk {
             files,
@@ -158,18 +161,17 @@ impl Disk for MapDisk {
 
     fn submit(&mut self, mut plan: Plan) {
         for op in &plan.ops {
-            match op {
+            if let DiskOp::Remove { file } = op {
                 // Slices that are still in use keep the mapping, and so the bytes, alive.
-                DiskOp::Remove { file } => drop(self.mapped.remove(file)),
-                DiskOp::Write { bytes, .. } if plan.lane == Lane::Log => {
-                    self.files.count_logged(bytes.iter().map(Bytes::len).sum());
-                }
-                _ => {}
+                self.mapped.remove(file);
             }
         }
         if plan.lane == Lane::Bulk {
-            return self.bulk.submit(plan.id, Ok(plan.ops));
+            return self.bulk.submit(plan.id, plan.ops);
         }
+        let logged = plan.ops.iter().map(DiskOp::written).sum();
+        self.files.count_logged(logged);
+        self.bulk.count_logged(logged);
         // Behind another plan nothing may be copied yet: that plan may have to publish files first.
         let first = self.log_plans_in_flight == 0;
         self.log_plans_in_flight += 1;
@@ -227,8 +229,10 @@ impl PolledDisk for MapDisk {
         };
         // A failed plan stays counted. So no later plan is copied here, and the helper thread fails
         // every one of them.
-        if end.lane == Lane::Log && end.result.is_ok() {
-            self.log_plans_in_flight -= 1;
+        match (end.lane, &end.result) {
+            (Lane::Log, Ok(())) => self.log_plans_in_flight -= 1,
+            (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),
+            (_, Err(_)) => {}
         }
         Poll::Ready(end)
     }

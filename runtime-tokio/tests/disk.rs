@@ -1,10 +1,12 @@
 //! The production disk: the common suite, and tests that need real files.
 
-use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
+use keel_core::limits::SEGMENT_BYTES;
 use keel_runtime_testing::{disk_suite as suite, skipped};
 use keel_runtime_tokio::CommitMethod;
 use keel_runtime_tokio::DataDir;
 use keel_runtime_tokio::disk::{Disk, MapDisk};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -129,4 +131,54 @@ fn a_directory_has_one_server() {
     assert!(line.contains(&home.path().display().to_string()), "{line}");
     drop(first);
     drop(suite::lock(|| DataDir::lock(home.path())));
+}
+
+/// Makes a segment of full length, writes over its beginning, and puts its number behind that.
+/// Returns the number that was there.
+fn make_segment(disk: &mut MapDisk, home: &Path, number: u64) -> u64 {
+    let file = File::Segment(number);
+    let make = vec![DiskOp::Allocate { file, len: SEGMENT_BYTES }, DiskOp::Publish { file }];
+    block_on(suite::must(disk, Lane::Bulk, make));
+    let path = home.join(file.name());
+    let mut front = [1; SEGMENT_ZEROS];
+    let opened = std::fs::File::open(&path).expect("it is published");
+    opened.read_exact_at(&mut front, 0).expect("it is that long");
+    assert!(front == [0; SEGMENT_ZEROS], "segment {number} does not begin with zeros");
+    let write = DiskOp::Write { file, at: 0, bytes: vec![vec![b'x'; 2 * SEGMENT_ZEROS].into()] };
+    block_on(suite::must(disk, Lane::Log, vec![write, DiskOp::Sync { file }]));
+    let mut last = [0];
+    opened.read_exact_at(&mut last, 3 * SEGMENT_ZEROS as u64).expect("it is that long");
+    let mark = vec![vec![number as u8].into()];
+    let write = DiskOp::Write { file, at: 3 * SEGMENT_ZEROS as u64, bytes: mark };
+    block_on(suite::must(disk, Lane::Log, vec![write]));
+    last[0].into()
+}
+
+#[test]
+fn a_removed_segment_becomes_a_later_one_unless_somebody_needs_what_it_holds() {
+    let home = tempfile::tempdir().expect("there is room");
+    let (home, mut disk) = (home.path(), open(home.path(), CommitMethod::Pwrite));
+    let remove = |disk: &mut MapDisk, number| {
+        let file = File::Segment(number);
+        block_on(suite::must(disk, Lane::Bulk, vec![DiskOp::Remove { file }]));
+    };
+    assert_eq!(make_segment(&mut disk, home, 1), 0);
+    remove(&mut disk, 1);
+    assert_eq!(make_segment(&mut disk, home, 2), 1);
+
+    let read = disk.read(File::Segment(2), 0..1).expect("it is there");
+    remove(&mut disk, 2);
+    assert_eq!(make_segment(&mut disk, home, 3), 0, "it has a reader");
+    assert_eq!(read, "x");
+
+    let backup = home.join("backup");
+    std::fs::hard_link(home.join(File::Segment(3).name()), &backup).expect("it can be linked");
+    remove(&mut disk, 3);
+    assert_eq!(make_segment(&mut disk, home, 4), 0, "it has another name");
+
+    remove(&mut disk, 4);
+    let short = DiskOp::Allocate { file: File::Segment(5), len: 4096 };
+    block_on(suite::must(&mut disk, Lane::Bulk, vec![short]));
+    let files = std::fs::read_dir(home.join("member/log")).expect("it is there");
+    assert_eq!(files.count(), 1, "a small log keeps no long segment");
 }

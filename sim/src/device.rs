@@ -6,7 +6,7 @@
 
 use crate::random::Random;
 use bytes::Bytes;
-use keel_core::disk::{DiskOp, File};
+use keel_core::disk::{DiskOp, File, SEGMENT_ZEROS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +26,8 @@ struct Image {
     /// Sectors that were written since the last sync, with the contents that the device has of
     /// each. For all other sectors the device has what readers see.
     dirty: BTreeMap<usize, Box<[u8]>>,
+    /// Where the writes to this file end. What follows is of a removed one.
+    written: usize,
 }
 
 /// Owner of the bytes that a reader holds.
@@ -41,6 +43,17 @@ impl Image {
     fn of_zeros(len: u64) -> Image {
         let len = usize::try_from(len).expect("a simulated file fits into memory");
         Image { len, ..Image::default() }
+    }
+
+    /// A new segment in the blocks of a removed one.
+    fn recycle(self, len: u64) -> Image {
+        let mut image = Image::of_zeros(len);
+        let mut bytes = Arc::unwrap_or_clone(self.visible_bytes);
+        bytes.truncate(image.len);
+        let blank = bytes.len().min(SEGMENT_ZEROS);
+        bytes[..blank].fill(0);
+        image.visible_bytes = Arc::new(bytes);
+        image
     }
 
     /// The contents, extended to the end of the sector that contains `end`.
@@ -64,6 +77,7 @@ impl Image {
             }
             self.upto(end)[at..end].copy_from_slice(piece);
             at = end;
+            self.written = self.written.max(end);
         }
     }
 
@@ -124,18 +138,19 @@ impl Image {
         true
     }
 
-    /// The offset of the last byte that is not zero.
+    /// The offset of the last written byte that is not zero.
     fn last(&self) -> Option<usize> {
         let zeros = |sector: &&[u8]| sector.iter().fold(0_u8, |all, byte| all | byte) == 0;
-        let blank =
-            self.visible_bytes.rchunks(SECTOR).take_while(zeros).map(<[u8]>::len).sum::<usize>();
-        self.visible_bytes[..self.visible_bytes.len() - blank].iter().rposition(|byte| *byte != 0)
+        let written = &self.visible_bytes[..self.written];
+        let blank = written.rchunks(SECTOR).take_while(zeros).map(<[u8]>::len).sum::<usize>();
+        written[..written.len() - blank].iter().rposition(|byte| *byte != 0)
     }
 }
 
-/// The first half of a write.
+/// The first half of a write, apart from the zeros at its end, which nobody would miss.
 fn half(pieces: &[Bytes]) -> Vec<Bytes> {
-    let mut left = pieces.iter().map(Bytes::len).sum::<usize>() / 2;
+    let last = pieces.concat().iter().rposition(|byte| *byte != 0);
+    let mut left = last.map_or(0, |last| last + 1) / 2;
     let part = |piece: &Bytes| {
         let part = piece.slice(..piece.len().min(left));
         left -= part.len();
@@ -164,6 +179,8 @@ pub struct Device {
     files: BTreeMap<File, Image>,
     /// Unpublished files, under their temporary names. They are lost with the process.
     unpublished: BTreeMap<File, Image>,
+    /// The segment that was removed last, whose blocks the next one gets.
+    recycled: Option<Image>,
     /// Whether allocations fail.
     pub full: bool,
     /// Whether syncs fail.
@@ -197,7 +214,11 @@ impl Device {
         match op {
             DiskOp::Allocate { .. } if self.full => return Err(Fault::Full),
             DiskOp::Allocate { file, len } => {
-                self.unpublished.insert(*file, Image::of_zeros(*len));
+                let image = match self.recycled.take_if(|_| matches!(file, File::Segment(_))) {
+                    Some(removed) => removed.recycle(*len),
+                    None => Image::of_zeros(*len),
+                };
+                self.unpublished.insert(*file, image);
             }
             DiskOp::Write { file, at, bytes } if std::mem::take(&mut self.truncates_next_write) => {
                 self.image(*file).write(*at, &half(bytes));
@@ -215,7 +236,10 @@ impl Device {
                 self.files.insert(*file, image);
             }
             DiskOp::Remove { file } => {
-                self.files.remove(file).expect("only what is there is removed");
+                let removed = self.files.remove(file).expect("only what is there is removed");
+                if let File::Segment(_) = file {
+                    self.recycled = Some(removed);
+                }
             }
         }
         Ok(())

@@ -55,14 +55,16 @@ fn batches_that_share_pages_are_durable_whole_and_in_no_cache() {
         let len = expected.len() as u64;
         let make = vec![DiskOp::Allocate { file: FILE, len }, DiskOp::Publish { file: FILE }];
         suite::must(&mut disk, Lane::Bulk, make).await;
-        // The header, then, from the second page on, one batch after the other.
-        let sectors = [1, 9, 3, 20, 1, 1, 40, 8, 5].into_iter().zip(1_u8..);
+        // The header, then, from the second page on, one batch after the other. Each begins in the
+        // zeros that end the write before.
+        let sectors = [1, 9, 3, 20, 1, 1, 40, 8, 5, 1, 7, 2].into_iter().zip(1_u8..);
         let mut at = 0;
         for (sectors, fill) in sectors {
             let batch = vec![fill; sectors * 512];
             expected[at..at + batch.len()].copy_from_slice(&batch);
             let (head, rest) = batch.split_at(100);
-            let bytes = [head, rest].map(Bytes::copy_from_slice).into();
+            let zeros = vec![0; PAGE - (at + batch.len()) % PAGE];
+            let bytes = [head, rest, &zeros].map(Bytes::copy_from_slice).into();
             let write = DiskOp::Write { file: FILE, at: at as u64, bytes };
             suite::must(&mut disk, Lane::Log, vec![write, DiskOp::Sync { file: FILE }]).await;
             at = (at + batch.len()).max(PAGE);

@@ -22,6 +22,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// The most pieces of a large frame in one plan. With a turn of the event loop for each piece, the state
+/// files would fall behind a log of large values.
+const PIECES_MAX: u64 = 16;
+
 /// The file that is being appended to.
 #[derive(Debug)]
 struct OpenFile {
@@ -224,7 +228,7 @@ impl StateFiles {
         loop {
             let piece = self.options.piece_bytes;
             if self.open.as_ref().is_some_and(|open| open.pending_bytes >= piece) {
-                return Some(self.write(piece));
+                return Some(self.write_pieces(piece));
             }
             let job = self.job.as_mut()?;
             if job.todo.is_empty() && !job.search.is_complete() {
@@ -309,6 +313,12 @@ impl StateFiles {
         usage.end = open.written + open.pending_bytes;
         let all = open.pending_bytes;
         self.write(all)
+    }
+
+    /// Writes whole pieces of the encoded frames.
+    fn write_pieces(&mut self, piece: u64) -> Vec<DiskOp> {
+        let whole = self.open.as_ref().map_or(0, |open| open.pending_bytes / piece);
+        (0..whole.min(PIECES_MAX)).flat_map(|_| self.write(piece)).collect()
     }
 
     fn write(&mut self, count: u64) -> Vec<DiskOp> {

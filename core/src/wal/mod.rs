@@ -1,7 +1,7 @@
 //! The log on disk: turns writes to the log into operations on segment files.
 //!
-//! A **segment** is a file of fixed size, created ahead of its use and full of zeros, so that small
-//! writes change no metadata. All queued writes are combined into one **batch**: one write, one sync. A
+//! A **segment** is a file of fixed size, created ahead of its use, so that writes change no metadata.
+//! It is full of zeros, or of what a removed segment held. All queued writes are combined into one **batch**: one write, one sync. A
 //! **record** is an entry, a hard state, a truncation, or a restart of the log after a checkpoint.
 //!
 //! # Assumptions about the disk
@@ -10,7 +10,8 @@
 //! 2. Before that, each written sector of 512 bytes may independently hold the old data, the new
 //!    data, a mixture of both, or garbage.
 //! 3. A sector that is not written keeps its data. So each batch ends at a sector boundary, no
-//!    sector is written twice, and synced data never shares a sector with data that is not synced.
+//!    sector with data is written twice, and synced data never shares a sector with data that is not
+//!    synced.
 //! 4. A renamed file is durable under its new name once the directory was synced.
 //! 5. After a failed sync, nothing is known about the data on disk: the process ends.
 //!
@@ -27,6 +28,10 @@
 //! such proof was never acknowledged, and the log ends before it. A batch is used as a whole or not
 //! at all.
 //!
+//! Batches of a removed segment are invalid, since each segment has its own seed. Each batch is
+//! written together with at least a sector of zeros behind it, so that they are not taken for an unfinished
+//! write either.
+//!
 //! A write that only advances the commit index is not synced: raft does not need it to be durable.
 
 mod cursor;
@@ -42,7 +47,7 @@ pub(crate) use record::{checksum, index, round_up, term};
 pub use recovery::{LogContents, held};
 pub(crate) use recovery::{MISSING, RecoveredLog, replay};
 
-use crate::disk::{DiskOp, File};
+use crate::disk::{DiskOp, File, SEGMENT_ZEROS};
 use crate::entry::{Entry, HardState, Payload, RawEntry, Write};
 use crate::limits::{FIRST_SEGMENT_BYTES, PAGE, SECTOR};
 use crate::planner::layout::FileOptions;
@@ -467,8 +472,9 @@ impl LogPlanner {
             // Entries that are repeated were written at another time.
             let time = if restated { 0 } else { self.time };
             let (at, seed) = (tail.offset, tail.seed);
-            let batch = encode_batch(&records, at, synced, self.chain, seed, time);
+            let mut batch = encode_batch(&records, at, synced, self.chain, seed, time);
             assert!(batch.end <= tail.len, "a batch fits its segment");
+            batch.pieces.extend(zeros_behind(at, batch.end, tail.len));
             ops.push(DiskOp::Write { file, at: tail.offset, bytes: batch.pieces });
             self.chain = batch.chain;
             tail.offset = batch.end;
@@ -593,6 +599,18 @@ fn restated(options: &FileOptions, replay: &RecoveredLog) -> Vec<LogRecord> {
     if fits { records } else { Vec::new() }
 }
 
+/// The zeros that are written behind a batch from `at` to `end`, in a segment of `len` bytes: a sector, and
+/// the rest of its page if the write is the first to reach that. To write a part of a page that is not in
+/// its cache, the operating system would first read what a removed segment has left there.
+fn zeros_behind(at: u64, end: u64, len: u64) -> Option<Bytes> {
+    static ZEROS: [u8; PAGE] = [0; PAGE];
+    let sector_end = end + SECTOR as u64;
+    let page_end = round_up(sector_end, PAGE);
+    let until = if page_end - at > PAGE as u64 { page_end } else { sector_end };
+    let count = (until.min(len) - end) as usize;
+    (count > 0).then(|| Bytes::from_static(&ZEROS[..count]))
+}
+
 /// Adds the term of an appended entry.
 fn note_term(terms: &mut VecDeque<(Index, Term)>, index: Index, term: Term) {
     if terms.back().is_none_or(|&(_, last)| last != term) {
@@ -611,3 +629,4 @@ fn record(entry: Entry) -> LogRecord {
 }
 
 const _: () = assert!(FIRST_BATCH.is_multiple_of(SECTOR as u64));
+const _: () = assert!(FIRST_BATCH as usize + SECTOR <= SEGMENT_ZEROS);

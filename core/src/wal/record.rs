@@ -1,7 +1,7 @@
 //! The bytes of a segment: its header, batches and records.
 //!
 //! ```text
-//! segment   | header, one page | batch | batch | ... | zeros |
+//! segment   | header, one page | batch | batch | ... | a sector of zeros | zeros, or an older segment |
 //! batch     | head | record | record | ... | zeros to the sector |
 //! record    | crc u32 | len u32 | kind u8, 7 zeros | body | zeros to 8 bytes |
 //! ```

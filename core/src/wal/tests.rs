@@ -4,7 +4,7 @@
 use super::record::{
     BatchHeader, FIRST_BATCH, LogRecord, SegmentHeader, decode_batch, encode_batch,
 };
-use super::{replay, round_up};
+use super::{replay, round_up, zeros_behind};
 use crate::entry::{EntryKind, HardState};
 use crate::limits::SECTOR;
 use crate::types::{Index, NodeId, Term};
@@ -78,6 +78,21 @@ fn a_batch_comes_back_as_it_was() {
     assert!(decode_batch(&bytes, FIRST_BATCH, 6, header.seed()).is_none(), "another chain");
     assert!(decode_batch(&bytes, FIRST_BATCH, 5, 0).is_none(), "another segment's seed");
     assert!(decode_batch(&bytes, u64::MAX, 5, header.seed()).is_none());
+}
+
+#[test]
+fn zeros_end_a_batch_and_fill_a_page_that_is_new() {
+    // Where a batch begins and ends in a segment of 16,384 bytes; the zeros behind it.
+    for (at, end, zeros) in [
+        (4096, 4608, 512),
+        (4608, 7680, 512),
+        (7680, 8192, 4096),
+        (7680, 8704, 3584),
+        (4096, 11_776, 512),
+        (4096, 16_384, 0),
+    ] {
+        assert_eq!(zeros_behind(at, end, 16_384).unwrap_or_default().len(), zeros, "{at} to {end}");
+    }
 }
 
 #[test]

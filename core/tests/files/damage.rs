@@ -7,6 +7,7 @@ use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::entry::{HardState, Write};
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Term};
+use keel_core::wal::held;
 
 fn append(world: &mut World, term: u64, count: u64, len: usize) {
     let log = world.log();
@@ -129,25 +130,44 @@ fn a_changed_bit_is_never_served() {
     assert!(refused > 5000 && exact > 1000, "both happen: {refused} refused, {exact} exact");
 }
 
+/// The number of the newest segment that has begun, and the offset where its records end.
+fn log_end(disk: &Disk) -> (u64, usize) {
+    let segments = disk.files().into_iter().filter_map(|(file, _)| match file {
+        File::Segment(number) => Some((number, disk.read(file))),
+        File::State(_) | File::Manifest => None,
+    });
+    let log = held(&segments.collect()).expect("it is whole");
+    let (number, end) = *log.segments.last().expect("there is a log");
+    (number, end as usize)
+}
+
+#[test]
+fn what_a_removed_segment_has_left_is_no_part_of_the_log() {
+    let mut world = recorded();
+    let mut with_leftovers = 0;
+    for round in 10..30 {
+        append(&mut world, round, 1, 100);
+        world.settle();
+        let mut disk = world.runner.disk.clone();
+        let (number, end) = log_end(&disk);
+        with_leftovers +=
+            u32::from(disk.read(File::Segment(number))[end..].iter().any(|&b| b != 0));
+        // A torn header of the next segment proves that all before it was synced.
+        disk.flip(File::Segment(number + 1), 0, 0);
+        let (_, recovered) = recover(&disk, &world.options).expect("it is no damage");
+        assert_eq!(recovered.unfinished, None, "round {round}");
+        world.check(&recovered).expect("what was promised");
+    }
+    assert!(with_leftovers > 10, "only {with_leftovers} logs end before old bytes");
+}
+
 #[test]
 fn lost_sectors_are_no_end() {
     let world = recorded();
-    let log_end = |file| {
-        let bytes = world.runner.disk.read(file);
-        bytes.iter().rposition(|&byte| byte != 0).expect("it holds something")
-    };
-    let newest = *world
-        .runner
-        .disk
-        .files()
-        .iter()
-        .map(|(file, _)| file)
-        .filter(|file| matches!(file, File::Segment(_)))
-        .filter(|&&file| world.runner.disk.read(file)[0] != 0)
-        .max()
-        .expect("there is a log");
+    let (number, end) = log_end(&world.runner.disk);
+    let newest = File::Segment(number);
     // All sectors except the last batch's, which only advanced the commit index.
-    for sector in 8..log_end(newest) / 512 {
+    for sector in 8..end / 512 - 1 {
         let mut disk = world.runner.disk.clone();
         let mut bytes = disk.read(newest).to_vec();
         bytes[sector * 512..(sector + 1) * 512].fill(0);

@@ -2,7 +2,7 @@
 //! the new data, a mixture, or garbage.
 
 use bytes::Bytes;
-use keel_core::disk::{Damage, DiskOp, File, Lane};
+use keel_core::disk::{Damage, DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::planner::{Done, FileOptions, Plan, Planner, Recovered, Recovery};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,14 +54,21 @@ struct Image {
 pub(crate) struct Disk {
     files: BTreeMap<File, Image>,
     made: BTreeMap<File, Image>,
+    /// What the segment held that was removed last. New segments begin with it.
+    recycled: Vec<u8>,
 }
 
 impl Disk {
     pub(crate) fn carry_out(&mut self, op: &DiskOp) {
         match op {
             DiskOp::Allocate { file, len } => {
-                let zeros = vec![0; *len as usize];
-                let image = Image { durable: zeros.clone(), seen: zeros, dirty: BTreeSet::new() };
+                let mut bytes = match file {
+                    File::Segment(_) => self.recycled.clone(),
+                    File::State(_) | File::Manifest => Vec::new(),
+                };
+                bytes.resize(*len as usize, 0);
+                bytes.iter_mut().take(SEGMENT_ZEROS).for_each(|byte| *byte = 0);
+                let image = Image { durable: bytes.clone(), seen: bytes, dirty: BTreeSet::new() };
                 self.made.insert(*file, image);
             }
             DiskOp::Publish { file } => {
@@ -69,7 +76,10 @@ impl Disk {
                 self.files.insert(*file, image);
             }
             DiskOp::Remove { file } => {
-                self.files.remove(file).expect("only what is there is removed");
+                let removed = self.files.remove(file).expect("only what is there is removed");
+                if let File::Segment(_) = file {
+                    self.recycled = removed.seen;
+                }
             }
             DiskOp::Sync { file } => {
                 let image = self.image(*file);

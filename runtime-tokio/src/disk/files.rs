@@ -2,6 +2,7 @@
 
 use super::map::{MappedFile, Readers};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
+use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir};
 use crate::portable::private_file;
@@ -44,6 +45,8 @@ impl OpenFile {
 /// The data directory and its open files.
 #[derive(Debug)]
 pub(super) struct Files {
+    /// Before the directory, whose lock has to outlive these files.
+    recycled: RecycledSegments,
     dir: DataDir,
     backend: CommitMethod,
     open: Mutex<BTreeMap<File, OpenFile>>,
@@ -55,8 +58,8 @@ impl Files {
     /// Creates the directories that are missing.
     pub(super) fn open(dir: DataDir, backend: CommitMethod) -> Result<Files, DiskFailure> {
         dir.create_member_dirs()?;
-        let (open, removed, traffic) = Default::default();
-        Ok(Files { dir, backend, open, unlinked: removed, write_totals: traffic })
+        let (recycled, open, unlinked, write_totals) = Default::default();
+        Ok(Files { recycled, dir, backend, open, unlinked, write_totals })
     }
 
     /// The data directory.
@@ -252,24 +255,49 @@ impl Files {
         pace.flush().map_err(fail)
     }
 
-    /// Creates a file of zeros under its temporary name.
+    /// Creates a file under its temporary name.
     fn allocate(&self, file: File, len: u64) -> Result<(), DiskFailure> {
         let path = self.dir.path_of(&file.temporary());
         let fail =
             |source| DiskFailure { action: "allocate", path: path.display().to_string(), source };
-        let mut options = private_file();
-        let handle = options.read(true).write(true).create(true).truncate(true).open(&path);
-        let handle = handle.map_err(fail)?;
-        // Where a file system cannot reserve blocks, writing them works or names the cause.
-        if self.needs_written_zeros(file) || reserve(&handle, len).is_err() {
-            self.write_zeros(file, &handle, len).map_err(fail)?;
-        }
+        let writes_zeros = self.needs_written_zeros(file);
+        let recycled = match self.recycles(file) {
+            true => self.recycled.take(&path, len).map_err(fail)?,
+            false => None,
+        };
+        let handle = match recycled {
+            Some(handle) => handle,
+            None => self.create_zeros(file, &path, len, writes_zeros).map_err(fail)?,
+        };
         handle.sync_all().map_err(fail)?;
         self.open
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .insert(file, OpenFile::new(handle));
         Ok(())
+    }
+
+    /// Whether files of this kind are used again. A commit through a mapping would dirty the large
+    /// folios that earlier writes have left.
+    fn recycles(&self, file: File) -> bool {
+        matches!(file, File::Segment(_)) && self.backend == CommitMethod::Pwrite
+    }
+
+    /// Creates a file whose zeros are written, or only reserved.
+    fn create_zeros(
+        &self,
+        file: File,
+        path: &Path,
+        len: u64,
+        written: bool,
+    ) -> io::Result<fs::File> {
+        let handle =
+            private_file().read(true).write(true).create(true).truncate(true).open(path)?;
+        // Where a file system cannot reserve blocks, writing them works or names the cause.
+        if written || reserve(&handle, len).is_err() {
+            self.write_zeros(file, &handle, len)?;
+        }
+        Ok(handle)
     }
 
     /// Whether a new file's zeros are worth writing. The first write to a block that is only reserved
@@ -315,14 +343,20 @@ impl Files {
         self.sync_parent_dir(file)
     }
 
-    /// Removes a file. Its blocks may be freed later.
+    /// Removes a file. Its blocks may be freed later, or become those of a later segment.
     fn remove(&self, file: File) -> Result<(), DiskFailure> {
-        let handle = self.handle(file)?;
-        fs::remove_file(self.path(file)).map_err(|e| self.failure("remove", file, e))?;
-        self.sync_parent_dir(file)?;
+        let fail = |error| self.failure("remove", file, error);
+        let about = self.handle(file)?.metadata().map_err(fail)?;
         let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&file);
-        drop(handle);
-        if let Some(OpenFile { handle, readers }) = closed {
+        let OpenFile { handle, readers } = closed.expect("it was opened above");
+        if self.recycles(file) && readers.is_unused() && self.recycled.has_use_for(about.len()) {
+            let aside = self.dir.path_of(&file.temporary());
+            fs::rename(self.path(file), &aside).map_err(fail)?;
+            self.sync_parent_dir(file)?;
+            self.recycled.add(aside);
+        } else {
+            fs::remove_file(self.path(file)).map_err(fail)?;
+            self.sync_parent_dir(file)?;
             self.unlinked.add(handle, readers);
         }
         self.free_unlinked(file)

@@ -3,7 +3,7 @@
 //! A bulk flush delays commits by a factor of 20, so the background writes piece by piece, and
 //! pauses while there are commits. But the log grows into segments that the background creates: if
 //! the background were slower than the log, commits would have to wait for the next segment. So it
-//! may always write [`LEAD`] times as much as the log, in bursts of at most [`BURST`].
+//! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of at most [`BURST_BYTES_MAX`].
 
 use super::map::write_out;
 use std::fs;

@@ -10,9 +10,6 @@ use tokio::sync::mpsc;
 /// A plan's id and its remaining operations, or the error that has already occurred.
 type Job = (u64, Result<Vec<DiskOp>, DiskFailure>);
 
-/// The nice value of the bulk lane's thread.
-const BULK_NICENESS: i32 = 10;
-
 /// A thread and its queue of plans.
 #[derive(Debug)]
 pub(super) struct Worker {
@@ -21,14 +18,22 @@ pub(super) struct Worker {
 }
 
 impl Worker {
+    /// Starts the thread. With a `niceness` of zero it has the priority of the process.
     pub(super) fn start(
         name: &str,
         lane: Lane,
+        niceness: i32,
         files: Arc<dyn LogFiles>,
         report: mpsc::UnboundedSender<Completion>,
     ) -> Result<Worker, DiskFailure> {
         let (plans, inbox) = queue::channel();
-        let body = move || carry_out_plans(lane, &*files, &inbox, &report);
+        let body = move || {
+            if niceness != 0 {
+                // If the priority cannot be changed, the thread runs with the usual one.
+                let _ = rustix::process::setpriority_process(None, niceness);
+            }
+            carry_out_plans(lane, &*files, &inbox, &report);
+        };
         let thread = thread::Builder::new().name(String::from(name)).spawn(body);
         let fail =
             |source| DiskFailure { action: "start", path: format!("the thread {name}"), source };
@@ -65,11 +70,6 @@ fn carry_out_plans(
     inbox: &queue::Receiver<Job>,
     report: &mpsc::UnboundedSender<Completion>,
 ) {
-    if lane == Lane::Bulk {
-        // Nothing waits for this lane, while commits need a core. If the priority cannot be
-        // changed, the thread runs with the usual one.
-        let _ = rustix::process::setpriority_process(None, BULK_NICENESS);
-    }
     let mut failed = false;
     while let Ok((plan, ops)) = inbox.recv() {
         let result = if failed {
