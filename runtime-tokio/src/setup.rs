@@ -30,7 +30,7 @@ use std::thread;
 use std::time::Duration;
 
 /// How long lines of the audit log wait for others, with which they are written.
-const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(20);
+const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Pause between checks of a port that is in use, and their number: an etcd that was asked to stop
 /// may listen for up to eight more seconds while its clients disconnect.

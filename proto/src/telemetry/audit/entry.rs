@@ -17,16 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
 
-/// A call that has ended, or a lease that has expired.
+/// What is known of a call, or of a lease that has expired. Each call in progress has one, so its size
+/// counts: the cache has lost it when the call ends.
 #[derive(Debug)]
 pub(super) struct AuditEntry {
-    /// When it ended, since 1970.
-    pub(super) time: Duration,
-    pub(super) took: Duration,
-    /// Its method and its result; `None` for an expired lease.
-    pub(super) call: Option<CallResult>,
-    /// What the keys of a transaction that are only read are listed as; `None` if they are not.
-    pub(super) reads: Option<&'static str>,
+    /// `None` for an expired lease.
+    pub(super) call: Option<AuditedCall>,
+    pub(super) reads: ReadKeys,
     pub(super) user: Option<String>,
     pub(super) keys: NamedKeys,
     /// Whether the compares of a transaction held.
@@ -38,17 +35,31 @@ pub(super) struct AuditEntry {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct CallResult {
+pub(super) struct AuditedCall {
     pub(super) rpc: &'static Rpc,
     pub(super) client: Arc<ClientInfo>,
+}
+
+/// What becomes of the keys that a call only reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadKeys {
+    Ignored,
+    /// They are counted, and have no place in the line.
+    Counted,
+    Logged,
+}
+
+/// How a call has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CallResult<'a> {
     pub(super) code: Code,
-    pub(super) message: String,
+    pub(super) message: &'a str,
+    pub(super) took: Duration,
 }
 
 impl AuditEntry {
     pub(super) fn of_call(rpc: &'static Rpc, client: &Arc<ClientInfo>) -> AuditEntry {
-        let (client, code, message) = (Arc::clone(client), Code::Ok, String::new());
-        AuditEntry::new(Some(CallResult { rpc, client, code, message }))
+        AuditEntry::new(Some(AuditedCall { rpc, client: Arc::clone(client) }))
     }
 
     pub(super) fn of_expiry(lease: LeaseId) -> AuditEntry {
@@ -57,12 +68,10 @@ impl AuditEntry {
         entry
     }
 
-    fn new(call: Option<CallResult>) -> AuditEntry {
+    fn new(call: Option<AuditedCall>) -> AuditEntry {
         AuditEntry {
-            time: Duration::ZERO,
-            took: Duration::ZERO,
             call,
-            reads: None,
+            reads: ReadKeys::Ignored,
             user: None,
             keys: NamedKeys::default(),
             succeeded: None,
@@ -165,7 +174,11 @@ impl AuditEntry {
             (Op::Txn(txn), Some(OpReply::Txn(reply))) => self.txn(txn, Some(reply)),
             (Op::Txn(txn), _) => self.txn(txn, None),
             (Op::Range(range), reply) => {
-                let Some(done) = self.reads else { return };
+                let done = match self.reads {
+                    ReadKeys::Ignored => return,
+                    ReadKeys::Counted => "",
+                    ReadKeys::Logged => "read",
+                };
                 self.keys.add_range(done, &range.keys, KeyDetail::Nothing);
                 if let Some(OpReply::Range(reply)) = reply {
                     self.keys.add_volume(reply.records.iter().map(Bytes::len).sum());
@@ -229,17 +242,23 @@ impl AuditEntry {
         }
     }
 
-    /// Appends the line.
-    pub(super) fn write(&self, line: &mut String, dates: &mut DateText) {
+    /// Appends the line of a time since 1970.
+    pub(super) fn write(
+        &self,
+        line: &mut String,
+        dates: &mut DateText,
+        time: Duration,
+        result: Option<CallResult<'_>>,
+    ) {
         line.push_str(r#"{"time":""#);
-        dates.write(line, self.time);
+        dates.write(line, time);
         line.push('"');
         if let Some(user) = &self.user {
             line.push_str(r#","user":"#);
             quote(line, user);
         }
         match &self.call {
-            Some(CallResult { rpc, client, .. }) => {
+            Some(AuditedCall { rpc, client }) => {
                 line.push_str(&client.fields);
                 line.push_str(r#","method":"/"#);
                 line.push_str(rpc.service);
@@ -265,18 +284,18 @@ impl AuditEntry {
             line.push_str(r#","revision":"#);
             number(line, self.revision);
         }
-        if let Some(CallResult { code, message, .. }) = &self.call {
+        if let Some(CallResult { code, message, took }) = result {
             line.push_str(r#","code":""#);
-            line.push_str(code_name(*code));
+            line.push_str(code_name(code));
             line.push('"');
             if !message.is_empty() {
                 line.push_str(r#","message":"#);
                 quote(line, message);
             }
             line.push_str(r#","seconds":"#);
-            number(line, self.took.as_secs());
+            number(line, took.as_secs());
             line.push('.');
-            fraction(line, self.took);
+            fraction(line, took);
         }
         line.push_str("}\n");
     }

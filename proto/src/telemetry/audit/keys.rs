@@ -25,8 +25,9 @@ pub(super) struct NamedKeys {
 #[derive(Debug)]
 struct NamedKey {
     done: &'static str,
-    key: usize,
-    end: usize,
+    /// The lengths of the key and of the range end.
+    key: u16,
+    end: u16,
     cut: bool,
     about: KeyDetail,
     volume: u64,
@@ -70,7 +71,8 @@ impl NamedKeys {
         }
         self.bytes.extend_from_slice(key);
         self.bytes.extend(end.iter().copied());
-        self.keys.push(NamedKey { done, key: key.len(), end: end.len(), cut, about, volume });
+        let (key, end) = (key.len() as u16, end.len() as u16);
+        self.keys.push(NamedKey { done, key, end, cut, about, volume });
     }
 
     /// Adds bytes that were read or written with the last key.
@@ -94,8 +96,8 @@ impl NamedKeys {
     pub(super) fn iter(&self) -> impl Iterator<Item = KeyText<'_>> {
         let mut bytes = self.bytes.as_slice();
         self.keys.iter().map(move |named| {
-            let (key, rest) = bytes.split_at(named.key);
-            let (end, rest) = rest.split_at(named.end);
+            let (key, rest) = bytes.split_at(named.key.into());
+            let (end, rest) = rest.split_at(named.end.into());
             bytes = rest;
             let NamedKey { done, cut, about, volume, .. } = *named;
             KeyText { done, key, end, cut, about, volume }

@@ -101,9 +101,7 @@ impl AuditLog {
     /// Records that a lease has expired, with which its keys go.
     pub(crate) fn lease_expired(&self, lease: LeaseId) {
         if let Some(log) = &self.0 {
-            let mut entry = AuditEntry::of_expiry(lease);
-            entry.time = (log.date)();
-            log.queue.push(&entry);
+            log.queue.push(&AuditEntry::of_expiry(lease), (log.date)(), None);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The record of a call in progress, to which the services add what they learn.
 
-use super::entry::{AuditEntry, CallResult};
+use super::entry::{AuditEntry, AuditedCall, CallResult, ReadKeys};
 use super::keys::KeyDetail;
 use super::{AuditLevel, AuditLog, AuditState, ClientInfo};
 use crate::messages::rpcs::{Kind, RPCS};
@@ -10,8 +10,8 @@ use bytes::Bytes;
 use keel_core::command::{Command, RangeReply, Reply, Txn, TxnReply};
 use keel_core::{Instant, NodeId, Refusal};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
@@ -37,8 +37,6 @@ struct ActiveCall {
     begun: Instant,
     /// `None` once the call has ended.
     state: Mutex<Option<RecordState>>,
-    /// Spares a look at that.
-    has_ended: AtomicBool,
 }
 
 struct RecordState {
@@ -71,13 +69,12 @@ impl CallRecord {
         }
         let mut entry = AuditEntry::of_call(rpc, client);
         entry.reads = match log {
-            Some(log) if log.level == AuditLevel::All => Some("read"),
-            // They are counted, and have no place in the line.
-            _ => counts.are_wanted().then_some(""),
+            Some(log) if log.level == AuditLevel::All => ReadKeys::Logged,
+            _ if counts.are_wanted() => ReadKeys::Counted,
+            _ => ReadKeys::Ignored,
         };
         let state = Mutex::new(Some(RecordState { entry, proposed: None, writes: rpc.writes }));
-        let (recorder, has_ended) = (Arc::clone(recorder), AtomicBool::new(false));
-        CallRecord(Some(Arc::new(ActiveCall { recorder, begun, state, has_ended })))
+        CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), begun, state })))
     }
 
     /// The record that came with a request.
@@ -87,7 +84,6 @@ impl CallRecord {
 
     fn update(&self, change: impl FnOnce(&mut RecordState)) {
         if let Some(call) = &self.0
-            && !call.has_ended.load(Ordering::Relaxed)
             && let Some(state) = &mut *call.lock()
         {
             change(state);
@@ -127,7 +123,7 @@ impl CallRecord {
     /// Names keys that are read or watched, if that is logged.
     pub(crate) fn add_read(&self, done: &'static str, key: &[u8], end: &[u8]) {
         self.update(|RecordState { entry, .. }| {
-            if entry.reads.is_some() {
+            if entry.reads != ReadKeys::Ignored {
                 entry.keys.add(done, key, end, KeyDetail::Nothing);
             }
         });
@@ -195,7 +191,6 @@ impl CallRecord {
             call.recorder.write(state, call.begun, code, message);
         }
         *state = None;
-        call.has_ended.store(true, Ordering::Relaxed);
     }
 
     /// Writes the line of a call whose client has gone, unless it has one. Some calls go on, to delete
@@ -231,16 +226,13 @@ impl CallRecorder {
             entry.describe(&command, None);
         }
         let now = self.timing.now();
-        entry.took = now.since(begun);
+        let took = now.since(begun);
         if self.counts.are_wanted() {
-            count(&self.counts, entry, now);
+            count(&self.counts, entry, now, took);
         }
-        let Some(log) = log else { return };
-        entry.time = (log.date)();
-        if let Some(result) = &mut entry.call {
-            (result.code, result.message) = (code, message.to_owned());
+        if let Some(log) = log {
+            log.queue.push(entry, (log.date)(), Some(CallResult { code, message, took }));
         }
-        log.queue.push(entry);
     }
 }
 
@@ -255,7 +247,7 @@ impl Drop for ActiveCall {
 }
 
 /// Counts a call that has ended.
-fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant) {
+fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant, took: Duration) {
     let Some(call) = counted(entry, 1, entry.keys.volume) else { return };
     counts.add(now, &call, |more| {
         for key in entry.keys.iter() {
@@ -263,13 +255,13 @@ fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant) {
         }
         if call.rpc.kind == Kind::Unary {
             let first = entry.keys.iter().next().map_or(&[][..], |key| key.key);
-            more.add_duration(&call, first, entry.took);
+            more.add_duration(&call, first, took);
         }
     });
 }
 
 fn counted(entry: &AuditEntry, calls: u64, bytes: u64) -> Option<CountedCall<'_>> {
-    let CallResult { rpc, client, .. } = entry.call.as_ref()?;
+    let AuditedCall { rpc, client } = entry.call.as_ref()?;
     let user = entry.user.as_ref();
     Some(CountedCall { rpc, client, user, calls, bytes })
 }

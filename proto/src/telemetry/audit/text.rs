@@ -41,10 +41,8 @@ pub(super) fn number(out: &mut String, number: impl itoa::Integer) {
 
 /// Appends the microseconds behind a time's whole seconds, as six digits.
 pub(super) fn fraction(out: &mut String, time: Duration) {
-    let micros = time.subsec_micros();
-    for unit in [100_000, 10_000, 1000, 100, 10, 1] {
-        out.push(char::from(b'0' + (micros / unit % 10) as u8));
-    }
+    // The seventh digit keeps the leading zeros.
+    out.push_str(&itoa::Buffer::new().format(1_000_000 + time.subsec_micros())[1..]);
 }
 
 /// Nearly all text is plain, so whole pieces of it are copied.

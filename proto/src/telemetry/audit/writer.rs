@@ -1,6 +1,6 @@
 //! The lines that wait, and the writer that takes them to the outputs.
 
-use super::entry::AuditEntry;
+use super::entry::{AuditEntry, CallResult};
 use super::text::DateText;
 use crate::runtime::logger::{Level, SinkState};
 use crate::runtime::{LogSink, Logger, Time, format_timestamp};
@@ -29,7 +29,7 @@ pub(super) struct AuditQueue {
 /// What both sides of the queue use.
 struct SharedLines {
     waiting: Mutex<WaitingLines>,
-    /// Signals the first line, and the end.
+    /// Signals a line to a writer that is idle, and the end.
     changed: Condvar,
     /// All lines that an output did not get.
     lost: IntCounter,
@@ -46,6 +46,8 @@ struct WaitingLines {
     /// The time of the newest line, even of one that found no room.
     latest: Duration,
     dates: DateText,
+    /// Whether the writer waits for a signal. While lines keep coming it needs none.
+    is_writer_idle: bool,
     has_ended: bool,
 }
 
@@ -81,8 +83,8 @@ impl SharedLines {
 
 impl WaitingLines {
     /// Adds the line of an entry; returns whether there was room.
-    fn add(&mut self, entry: &AuditEntry) -> bool {
-        self.latest = entry.time;
+    fn add(&mut self, entry: &AuditEntry, time: Duration, result: Option<CallResult<'_>>) -> bool {
+        self.latest = time;
         if self.batches.back().is_none_or(|batch| batch.text.len() >= BATCH_BYTES) {
             if self.batches.len() >= BATCHES_MAX {
                 self.missed += 1;
@@ -91,7 +93,7 @@ impl WaitingLines {
             self.begin_batch();
         }
         let batch = self.batches.back_mut().expect("one has begun");
-        entry.write(&mut batch.text, &mut self.dates);
+        entry.write(&mut batch.text, &mut self.dates, time, result);
         batch.lines += 1;
         true
     }
@@ -125,18 +127,19 @@ impl AuditQueue {
         (AuditQueue { shared, done: Mutex::new(Some(done)) }, writer)
     }
 
-    /// Queues the line of an entry, or counts it as lost.
-    pub(super) fn push(&self, entry: &AuditEntry) {
+    /// Queues the line of an entry that ends at a time since 1970, or counts it as lost.
+    pub(super) fn push(&self, entry: &AuditEntry, time: Duration, result: Option<CallResult<'_>>) {
         let mut waiting = self.shared.lock();
         if waiting.has_ended {
             return;
         }
-        let is_first = waiting.batches.is_empty();
-        let had_room = waiting.add(entry);
+        let had_room = waiting.add(entry, time, result);
+        let wakes = std::mem::take(&mut waiting.is_writer_idle);
         drop(waiting);
         if !had_room {
             self.shared.lose(1);
-        } else if is_first {
+        }
+        if wakes {
             self.shared.changed.notify_one();
         }
     }
@@ -165,16 +168,14 @@ pub struct AuditWriter {
 }
 
 impl AuditWriter {
-    /// Writes lines until the server ends. `pause` is called after the first line that waits, so that
-    /// it is written together with the next ones.
+    /// Writes lines until the server ends. `pause` is called before each write, so that many lines are
+    /// written together.
     pub fn run(self, outputs: Vec<LogSink>, pause: impl Fn()) {
         let mut outputs: Vec<SinkState> = outputs.into_iter().map(SinkState::new).collect();
         while self.wait_for_lines() {
             pause();
-            let waiting = self.shared.lock().batches.len();
-            for _ in 0..waiting.max(1) {
-                let Some(batch) = self.shared.lock().take() else { break };
-                self.write(&mut outputs, &batch);
+            while self.write_waiting(&mut outputs) && !self.shared.lock().has_ended {
+                pause();
             }
         }
         outputs.iter_mut().for_each(SinkState::flush);
@@ -184,9 +185,19 @@ impl AuditWriter {
     /// Returns `false` if there will be nothing more to write.
     fn wait_for_lines(&self) -> bool {
         let is_empty = |waiting: &WaitingLines| waiting.batches.is_empty() && waiting.missed == 0;
-        let is_idle = |waiting: &mut WaitingLines| is_empty(waiting) && !waiting.has_ended;
+        let is_idle = |waiting: &mut WaitingLines| {
+            waiting.is_writer_idle = is_empty(waiting) && !waiting.has_ended;
+            waiting.is_writer_idle
+        };
         let waiting = self.shared.changed.wait_while(self.shared.lock(), is_idle);
         !is_empty(&waiting.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Writes the batches that wait now; returns whether there were any.
+    fn write_waiting(&self, outputs: &mut [SinkState]) -> bool {
+        let waiting = self.shared.lock().batches.len();
+        let batches = std::iter::from_fn(|| self.shared.lock().take()).take(waiting.max(1));
+        batches.map(|batch| self.write(outputs, &batch)).count() > 0
     }
 
     /// Writes the lines, after a line with the number of those that were lost before.
