@@ -167,11 +167,9 @@ impl Disk for MapDisk {
             }
         }
         if plan.lane == Lane::Bulk {
-            return self.bulk.submit(plan.id, plan.ops);
+            return self.bulk.submit(plan.id, plan.ops, self.files.mean_commit_bytes());
         }
-        let logged = plan.ops.iter().map(DiskOp::written).sum();
-        self.files.count_logged(logged);
-        self.bulk.count_logged(logged);
+        self.files.count_logged(plan.ops.iter().map(DiskOp::written).sum());
         // Behind another plan nothing may be copied yet: that plan may have to publish files first.
         let first = self.log_plans_in_flight == 0;
         self.log_plans_in_flight += 1;

@@ -1,8 +1,9 @@
 //! The log on disk: turns writes to the log into operations on segment files.
 //!
 //! A **segment** is a file of fixed size, created ahead of its use, so that writes change no metadata.
-//! It is full of zeros, or of what a removed segment held. All queued writes are combined into one **batch**: one write, one sync. A
-//! **record** is an entry, a hard state, a truncation, or a restart of the log after a checkpoint.
+//! It is full of zeros, or of what a removed segment held. All queued writes are combined into one
+//! **batch**: one write, one sync. A **record** is an entry, a hard state, a truncation, or a restart of
+//! the log after a checkpoint.
 //!
 //! # Assumptions about the disk
 //!

@@ -22,6 +22,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Zeros that new files are filled with.
 static ZEROS: [u8; PIECE_BYTES / 2] = [0; PIECE_BYTES / 2];
 
+/// The mean size of commits from which on the blocks of a new segment are only reserved.
+const RESERVE_FROM_BYTES: u64 = 128 * 1024;
+
 /// The most slices that one `pwritev` takes.
 const SLICES_MAX: usize = 1024;
 
@@ -118,6 +121,11 @@ impl Files {
     /// Counts bytes written to the log: the background may write proportionally faster.
     pub(super) fn count_logged(&self, bytes: usize) {
         self.write_totals.logged(bytes);
+    }
+
+    /// The size of the recent commits.
+    pub(super) fn mean_commit_bytes(&self) -> u64 {
+        self.write_totals.mean_commit_bytes()
     }
 
     /// An error on one of the files.
@@ -308,7 +316,7 @@ impl Files {
             File::State(_) => false,
             File::Manifest => true,
             File::Segment(_) => {
-                self.backend == CommitMethod::Map || !self.write_totals.take_commits_were_large()
+                self.backend == CommitMethod::Map || self.mean_commit_bytes() < RESERVE_FROM_BYTES
             }
         }
     }

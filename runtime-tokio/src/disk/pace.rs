@@ -24,18 +24,18 @@ const BACKGROUND_SHARE: u64 = 3;
 /// The most bytes between two pauses, however much the log has grown meanwhile.
 const BURST_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The mean size of commits from which on they count as large.
-const LARGE_COMMIT_BYTES: u64 = 128 * 1024;
+/// The newest commit is one part in so many of the mean.
+const MEAN_OF: u64 = 8;
 
-/// Totals since the directory was opened, and their values at the last pause and the last new segment.
+/// Totals since the directory was opened, and their values at the last pause.
 #[derive(Debug, Default)]
 pub(super) struct WriteTotals {
     commits: AtomicU64,
     logged: AtomicU64,
     commits_at_pause: AtomicU64,
     logged_at_pause: AtomicU64,
-    commits_at_segment: AtomicU64,
-    logged_at_segment: AtomicU64,
+    /// A moving average of the bytes of a commit. Only the driver changes it.
+    mean_commit: AtomicU64,
     /// Bytes that the background has written since the last pause.
     written_since_pause: AtomicU64,
 }
@@ -45,20 +45,16 @@ impl WriteTotals {
         self.commits.fetch_add(1, Relaxed);
     }
 
-    /// Counts bytes written to the log.
+    /// Counts the bytes of a commit.
     pub(super) fn logged(&self, bytes: usize) {
         self.logged.fetch_add(bytes as u64, Relaxed);
+        let sum = self.mean_commit_bytes() * (MEAN_OF - 1) + bytes as u64;
+        self.mean_commit.store(sum / MEAN_OF, Relaxed);
     }
 
-    /// Whether the commits since the last call were large on average. Called for each new segment.
-    pub(super) fn take_commits_were_large(&self) -> bool {
-        let since = |total: &AtomicU64, before: &AtomicU64| {
-            let total = total.load(Relaxed);
-            total.saturating_sub(before.swap(total, Relaxed))
-        };
-        let commits = since(&self.commits, &self.commits_at_segment);
-        let logged = since(&self.logged, &self.logged_at_segment);
-        logged.checked_div(commits).is_some_and(|mean| mean >= LARGE_COMMIT_BYTES)
+    /// The size of the recent commits.
+    pub(super) fn mean_commit_bytes(&self) -> u64 {
+        self.mean_commit.load(Relaxed)
     }
 
     /// Counts bytes written in the background, and pauses if commits have to go first.
@@ -156,16 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_commits_since_the_last_segment_say_whether_they_are_large() {
+    fn the_mean_is_that_of_the_recent_commits() {
         let traffic = WriteTotals::default();
-        assert!(!traffic.take_commits_were_large(), "there were none");
-        for (bytes, large) in [(1 << 20, true), (4096, false), (200 << 10, true)] {
-            for _ in 0..10 {
-                traffic.logged(bytes);
-                traffic.committed();
-            }
-            assert_eq!(traffic.take_commits_were_large(), large, "{bytes}");
+        for bytes in [1 << 20, 4096, 200 << 10] {
+            (0..100).for_each(|_| traffic.logged(bytes));
+            assert!(traffic.mean_commit_bytes().abs_diff(bytes as u64) < 100, "{bytes}");
         }
+        traffic.logged(0);
+        assert!(traffic.mean_commit_bytes() > 150 << 10, "a single one changes little");
     }
 
     /// The log's growth during an idle time of the background is no reason to delay commits.
