@@ -9,6 +9,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -38,6 +39,7 @@ mod flag {
 /// One method of a service, as the header block of its calls.
 #[derive(Clone, Debug)]
 pub struct Method {
+    path: Arc<str>,
     headers: Bytes,
 }
 
@@ -51,7 +53,7 @@ impl Method {
         literal(&mut block, Name::Static(1), "localhost");
         literal(&mut block, Name::Text("content-type"), "application/grpc");
         literal(&mut block, Name::Text("te"), "trailers");
-        Method { headers: block.freeze() }
+        Method { path: path.into(), headers: block.freeze() }
     }
 }
 
@@ -325,7 +327,7 @@ pub async fn once(addr: &str, method: &Method, message: &[u8]) -> io::Result<Byt
     conn.call(method, message);
     match conn.next().await? {
         ConnectionEvent::Message(_, message) => Ok(message),
-        ConnectionEvent::End(_) => Err(io::Error::other("the call failed")),
+        ConnectionEvent::End(_) => Err(io::Error::other(format!("{addr} refused {}", method.path))),
     }
 }
 
