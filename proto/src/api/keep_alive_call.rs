@@ -6,12 +6,12 @@
 use super::Services;
 use super::identity::CallerIdentity;
 use super::keep_alives::KeepAlives;
-use super::unary::{PREFIX, plain_rpc};
+use super::unary::{PREFIX, plain_rpc, write_prefix};
 use crate::messages::rpcs::RPCS;
 use crate::messages::wire::etcdserverpb as pb;
 use crate::telemetry::audit::ClientInfo;
 use crate::telemetry::metrics::StreamingCall;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BytesMut};
 use http::Request;
 use prost::Message;
 use std::pin::Pin;
@@ -107,8 +107,7 @@ impl KeepAliveResponse {
 
     /// Appends the message with its prefix, which have this length together.
     pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
-        out.put_u8(0);
-        out.put_u32((framed_len - PREFIX) as u32);
+        write_prefix(framed_len, out);
         self.0.encode_raw(out);
     }
 }

@@ -6,20 +6,17 @@ use super::open_streams::StreamEnd;
 use crate::messages::refusal;
 use crate::messages::wire::etcdserverpb as pb;
 use crate::node::LeaderResponse;
-use crate::node::handle::PendingReply;
+use crate::node::renewals::BatchedRenewal;
 use crate::telemetry::spans::Span;
 use http::StatusCode;
 use keel_core::auth::Use;
-use keel_core::{Input, LeaseId, Refusal, Reply, Ticket};
+use keel_core::{LeaseId, Refusal, Reply};
 use prometheus::IntCounter;
 use prost::Message;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio_stream::Stream;
 use tonic::Status;
-
-type ForwardedKeepAlive =
-    Pin<Box<dyn Future<Output = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
 /// The stream of `LeaseKeepAlive`: processes a client's renewals one by one.
 pub(crate) struct KeepAlives<R> {
@@ -29,19 +26,25 @@ pub(crate) struct KeepAlives<R> {
     /// Counts the requests.
     received: IntCounter,
     stream_end: StreamEnd,
-    state: KeepAliveState,
-    /// The trace span of the current renewal.
-    renewal: Span,
+    current: Option<PendingRenewal>,
 }
 
-/// The state of a keep-alive stream.
-enum KeepAliveState {
-    /// It waits for the client's next request.
-    Idle,
-    /// It waits for a reply of this member's node.
-    Local(i64, PendingReply),
-    /// It waits for the leader's response.
-    Forwarded(ForwardedKeepAlive),
+/// A renewal in progress.
+struct PendingRenewal {
+    /// It lacks the time to live. Its header is from before the renewal, so that its revision is never
+    /// later than the end of the lease.
+    response: pb::LeaseKeepAliveResponse,
+    ttl: PendingTtl,
+    /// Its trace span, which ends with it.
+    _span: Span,
+}
+
+/// Where the time to live of a renewed lease comes from.
+enum PendingTtl {
+    /// From this member's node, together with others. Nearly all renewals at a leader end here.
+    Batched(BatchedRenewal),
+    /// From requests of its own.
+    Alone(Pin<Box<dyn Future<Output = Result<i64, Status>> + Send>>),
 }
 
 impl<R> KeepAlives<R> {
@@ -57,9 +60,28 @@ impl<R> KeepAlives<R> {
             requests,
             received: context.metrics.received_messages("etcdserverpb.Lease", "LeaseKeepAlive"),
             stream_end,
-            state: KeepAliveState::Idle,
-            renewal: Span::default(),
+            current: None,
         }
+    }
+
+    /// Starts a renewal at the node if this member may be the leader, else at the leader.
+    fn begin(&self, id: i64) -> PendingRenewal {
+        let KeepAlives { context, by, .. } = self;
+        self.received.inc();
+        by.record.count_messages(1, || 0);
+        let (revision, status) = context.handle.revision_and_status();
+        let ttl = if context.handle.is_auth_enabled() {
+            PendingTtl::Alone(Box::pin(renew_as(context.clone(), by.clone(), id)))
+        } else if status.leader != status.id {
+            PendingTtl::Alone(Box::pin(renew(context.clone(), id)))
+        } else if let Some(batched) = context.handle.renew_in_batch(LeaseId(id)) {
+            PendingTtl::Batched(batched)
+        } else {
+            PendingTtl::Alone(Box::pin(renew_as_leader(context.clone(), id)))
+        };
+        let header = context.header_in(status.term, revision);
+        let response = pb::LeaseKeepAliveResponse { header, id, ttl: 0 };
+        PendingRenewal { response, ttl, _span: by.renewal(id) }
     }
 }
 
@@ -74,128 +96,97 @@ where
             return Poll::Ready(Some(Err(status)));
         }
         let this = &mut *self;
-        loop {
-            match &mut this.state {
-                KeepAliveState::Idle => {}
-                KeepAliveState::Local(id, waiting) => {
-                    let (id, reply) = (*id, ready!(Pin::new(waiting).poll(cx)));
-                    match this.context.keep_alive_response(id, reply).transpose() {
-                        Some(response) => {
-                            (this.state, this.renewal) = (KeepAliveState::Idle, Span::default());
-                            return Poll::Ready(Some(response));
-                        }
-                        None => {
-                            this.state = KeepAliveState::Forwarded(Box::pin(renew(
-                                this.context.clone(),
-                                id,
-                            )));
-                            continue;
-                        }
-                    }
-                }
-                KeepAliveState::Forwarded(elsewhere) => {
-                    let response = ready!(elsewhere.as_mut().poll(cx));
-                    (this.state, this.renewal) = (KeepAliveState::Idle, Span::default());
-                    return Poll::Ready(Some(response));
-                }
-            }
-            match ready!(Pin::new(&mut this.requests).poll_next(cx)) {
+        let current = match &mut this.current {
+            Some(current) => current,
+            None => match ready!(Pin::new(&mut this.requests).poll_next(cx)) {
                 None => return Poll::Ready(None),
                 Some(Err(status)) => {
                     this.context.metrics.stream_failed("lease-keepalive", &status);
                     return Poll::Ready(Some(Err(status)));
                 }
-                Some(Ok(request)) => {
-                    this.received.inc();
-                    this.by.record.count_messages(1, || 0);
-                    this.renewal = this.by.renewal(request.id);
-                    match this.context.begin_renewal(&this.by, request.id) {
-                        Ok(now) => this.state = now,
-                        Err(status) => return Poll::Ready(Some(Err(status))),
-                    }
-                }
-            }
-        }
+                Some(Ok(request)) => this.current.insert(this.begin(request.id)),
+            },
+        };
+        let response = ready!(current.poll(&this.context, cx));
+        this.current = None;
+        Poll::Ready(Some(response))
     }
 }
 
-impl ServiceContext {
-    /// Starts a renewal at the node if this member may be the leader, else at the leader.
-    fn begin_renewal(&self, by: &CallerIdentity, id: i64) -> Result<KeepAliveState, Status> {
-        if self.handle.is_auth_enabled() {
-            return Ok(KeepAliveState::Forwarded(Box::pin(renew_as(self.clone(), by.clone(), id))));
-        }
-        let status = self.handle.status();
-        if status.leader != status.id {
-            return Ok(KeepAliveState::Forwarded(Box::pin(renew(self.clone(), id))));
-        }
-        let ticket = Ticket(self.handle.next_id());
-        let begun = self.handle.submit_input(ticket, Input::Renew { ticket, lease: LeaseId(id) });
-        Ok(KeepAliveState::Local(id, begun.map_err(refusal::status)?))
-    }
-
-    /// The response for the node's reply; `None` if another member leads.
-    fn keep_alive_response(
-        &self,
-        id: i64,
-        reply: Result<Reply, Refusal>,
-    ) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
-        match reply {
-            Ok(Reply::Renew { ttl, revision, .. }) => {
-                if ttl > 0 {
-                    self.metrics.leases_renewed(1);
+impl PendingRenewal {
+    fn poll(
+        &mut self,
+        context: &ServiceContext,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<pb::LeaseKeepAliveResponse, Status>> {
+        let ttl = loop {
+            match &mut self.ttl {
+                PendingTtl::Alone(alone) => break ready!(alone.as_mut().poll(cx))?,
+                PendingTtl::Batched(batched) => {
+                    if let Some(ttl) = ready!(Pin::new(batched).poll(cx)) {
+                        context.metrics.leases_renewed(1);
+                        break ttl;
+                    }
+                    let alone = renew_as_leader(context.clone(), self.response.id);
+                    self.ttl = PendingTtl::Alone(Box::pin(alone));
                 }
-                let header = self.header_now(revision);
-                Ok(Some(pb::LeaseKeepAliveResponse { header, id, ttl }))
             }
-            Ok(other) => unreachable!("a renewal is not answered with {other:?}"),
-            Err(Refusal::LeaseNotFound) => {
-                Ok(Some(pb::LeaseKeepAliveResponse { header: self.header(), id, ttl: 0 }))
-            }
-            Err(Refusal::NotPrimary) => Ok(None),
-            Err(refusal) => Err(refusal::status(refusal)),
-        }
+        };
+        Poll::Ready(Ok(pb::LeaseKeepAliveResponse { ttl, ..self.response }))
     }
 }
 
 /// Renews a lease if the user has the permission.
-async fn renew_as(
-    context: ServiceContext,
-    by: CallerIdentity,
-    id: i64,
-) -> Result<pb::LeaseKeepAliveResponse, Status> {
+async fn renew_as(context: ServiceContext, by: CallerIdentity, id: i64) -> Result<i64, Status> {
     context.admit_use(&by, Use::Renew(LeaseId(id))).await?;
     renew(context, id).await
 }
 
-/// Renews a lease at the leader, which this member may become meanwhile, until there is a response.
-async fn renew(context: ServiceContext, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+/// Renews a lease at a member that believes that it leads.
+async fn renew_as_leader(context: ServiceContext, id: i64) -> Result<i64, Status> {
+    match renew_here(&context, id).await? {
+        Some(ttl) => Ok(ttl),
+        None => renew(context, id).await,
+    }
+}
+
+/// Renews a lease at the leader, which this member may become meanwhile. Returns its time to live: zero if
+/// there is no such lease.
+async fn renew(context: ServiceContext, id: i64) -> Result<i64, Status> {
     loop {
-        if let Some(response) = forward_renewal(&context, id).await? {
-            return Ok(response);
+        if let Some(ttl) = forward_renewal(&context, id).await? {
+            return Ok(ttl);
         }
-        let reply = context.handle.renew(LeaseId(id)).await;
-        if let Some(response) = context.keep_alive_response(id, reply)? {
-            return Ok(response);
+        if let Some(ttl) = renew_here(&context, id).await? {
+            return Ok(ttl);
         }
+    }
+}
+
+/// Renews a lease at this member's node. `None` if another member leads.
+async fn renew_here(context: &ServiceContext, id: i64) -> Result<Option<i64>, Status> {
+    match context.handle.renew(LeaseId(id)).await {
+        Ok(Reply::Renew { ttl, .. }) => {
+            context.metrics.leases_renewed(usize::from(ttl > 0));
+            Ok(Some(ttl))
+        }
+        Ok(other) => unreachable!("a renewal is not answered with {other:?}"),
+        Err(Refusal::LeaseNotFound) => Ok(Some(0)),
+        Err(Refusal::NotPrimary) => Ok(None),
+        Err(refusal) => Err(refusal::status(refusal)),
     }
 }
 
 /// Forwards a renewal to the leader, which alone counts a lease's time. `None` if that is this
 /// member, which may have been elected without being certain of it yet.
-async fn forward_renewal(
-    context: &ServiceContext,
-    id: i64,
-) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
-    let renewed = |ttl| Some(pb::LeaseKeepAliveResponse { header: context.header(), id, ttl });
+async fn forward_renewal(context: &ServiceContext, id: i64) -> Result<Option<i64>, Status> {
     match context.info.leader.renew(id).await.map_err(refusal::status)? {
         LeaderResponse::SelfIsLeader => Ok(None),
-        LeaderResponse::Renewed(ttl) => Ok(renewed(ttl)),
+        LeaderResponse::Renewed(ttl) => Ok(Some(ttl)),
         LeaderResponse::Page(StatusCode::OK, body) => {
-            let said = pb::LeaseKeepAliveResponse::decode(body).map_err(undecodable)?;
-            Ok(renewed(said.ttl))
+            Ok(Some(pb::LeaseKeepAliveResponse::decode(body).map_err(undecodable)?.ttl))
         }
-        LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Ok(renewed(0)),
+        LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Ok(Some(0)),
         LeaderResponse::Page(status, body) => Err(refused_by_leader(status, &body)),
     }
 }

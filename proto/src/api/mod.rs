@@ -66,7 +66,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
-use keel_core::{Instant, NodeId, Refusal, View};
+use keel_core::{Instant, NodeId, Refusal, Term, View};
 use open_streams::OpenStreams;
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
@@ -446,22 +446,17 @@ impl ServiceContext {
 
     /// A response's header at a revision, with the view's term.
     pub(crate) fn header_at(&self, view: &View, revision: i64) -> Option<pb::ResponseHeader> {
-        Some(pb::ResponseHeader {
-            cluster_id: self.info.cluster_id,
-            member_id: self.info.member_id,
-            revision,
-            raft_term: view.term.0,
-        })
+        self.header_in(view.term, revision)
     }
 
     /// A response's header at a revision, with the node's current term, as in etcd.
     pub(crate) fn header_now(&self, revision: i64) -> Option<pb::ResponseHeader> {
-        Some(pb::ResponseHeader {
-            cluster_id: self.info.cluster_id,
-            member_id: self.info.member_id,
-            revision,
-            raft_term: self.handle.status().term.0,
-        })
+        self.header_in(self.handle.status().term, revision)
+    }
+
+    fn header_in(&self, term: Term, revision: i64) -> Option<pb::ResponseHeader> {
+        let MemberInfo { cluster_id, member_id, .. } = *self.info;
+        Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term.0 })
     }
 
     /// A response's header for the current state.

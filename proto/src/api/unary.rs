@@ -97,8 +97,7 @@ impl KvResponse {
 
     /// Appends the message with its prefix, which have this length together.
     pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
-        out.put_u8(0);
-        out.put_u32((framed_len - PREFIX) as u32);
+        write_prefix(framed_len, out);
         match self {
             KvResponse::Range(response) => response.encode_raw(out),
             KvResponse::Put(response) => response.encode_raw(out),
@@ -155,6 +154,12 @@ impl Services {
             }
         })
     }
+}
+
+/// Appends the prefix of an uncompressed message; both have this length together.
+pub(super) fn write_prefix(framed_len: usize, out: &mut Vec<u8>) {
+    out.put_u8(0);
+    out.put_u32((framed_len - PREFIX) as u32);
 }
 
 /// An uncompressed message within the limit, if the body is that alone.

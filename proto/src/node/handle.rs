@@ -1,9 +1,10 @@
 //! The handle with which services send requests to the node.
 
+use super::renewals::{BatchedRenewal, RenewalQueue};
 use bytes::Bytes;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
-use keel_core::{Input, Instant, Order, Proposal, Refusal, Reply, Status, Ticket, View};
+use keel_core::{Input, Instant, LeaseId, Order, Proposal, Refusal, Reply, Status, Ticket, View};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +21,15 @@ pub enum DriverCall {
         ticket: Ticket,
         /// The input.
         input: Input,
+        /// Where the reply is sent.
+        answer: oneshot::Sender<Result<Reply, Refusal>>,
+    },
+    /// A batch of renewals, which grows until the driver takes it.
+    Renewals {
+        /// The ticket of its input.
+        ticket: Ticket,
+        /// Where the batch is.
+        queue: RenewalQueue,
         /// Where the reply is sent.
         answer: oneshot::Sender<Result<Reply, Refusal>>,
     },
@@ -129,6 +139,7 @@ pub struct Handle {
     shared: Arc<PublishedState>,
     /// Batches linearizable reads, if there are several shards.
     read_batcher: Option<mpsc::UnboundedSender<ReadWaiter>>,
+    renewals: RenewalQueue,
 }
 
 impl Handle {
@@ -139,12 +150,14 @@ impl Handle {
         ahead: mpsc::Sender<DriverCall>,
         shared: Arc<PublishedState>,
     ) -> Handle {
-        Handle { inbox, priority_inbox: ahead, shared, read_batcher: None }
+        let renewals = RenewalQueue::default();
+        Handle { inbox, priority_inbox: ahead, shared, read_batcher: None, renewals }
     }
 
-    /// The same handle, but its linearizable reads are sent to a batcher.
+    /// The handle of one shard: its linearizable reads are sent to a batcher, and its renewals share no
+    /// lock with those of other shards.
     pub(crate) fn with_read_batcher(&self, readers: mpsc::UnboundedSender<ReadWaiter>) -> Handle {
-        Handle { read_batcher: Some(readers), ..self.clone() }
+        Handle { read_batcher: Some(readers), renewals: RenewalQueue::default(), ..self.clone() }
     }
 
     /// The newest applied state.
@@ -157,6 +170,11 @@ impl Handle {
     #[must_use]
     pub fn status(&self) -> Status {
         self.shared.lock().1
+    }
+
+    /// The newest applied revision, and the status of the node.
+    pub(crate) fn revision_and_status(&self) -> (i64, Status) {
+        self.shared.with_latest(|view, status| (view.kv.revision(), *status))
     }
 
     /// Whether the member list shows this member's name and client URLs of this start.
@@ -234,7 +252,7 @@ impl Handle {
     }
 
     /// Renews many leases, if this member is certain to lead.
-    pub async fn renew_all(&self, leases: Vec<keel_core::LeaseId>) -> Result<Vec<i64>, Refusal> {
+    pub async fn renew_all(&self, leases: Vec<LeaseId>) -> Result<Vec<i64>, Refusal> {
         let ticket = Ticket(self.next_id());
         match self.submit_and_wait(ticket, Input::RenewAll { ticket, leases }).await? {
             Reply::RenewAll(granted) => Ok(granted),
@@ -242,8 +260,16 @@ impl Handle {
         }
     }
 
+    /// Renews a lease together with others. `None` if the driver takes no more calls.
+    pub(crate) fn renew_in_batch(&self, lease: LeaseId) -> Option<BatchedRenewal> {
+        self.renewals.join(lease, |answer| {
+            let (ticket, queue) = (Ticket(self.next_id()), self.renewals.clone());
+            self.priority_inbox.try_send(DriverCall::Renewals { ticket, queue, answer }).is_ok()
+        })
+    }
+
     /// Renews a lease.
-    pub async fn renew(&self, lease: keel_core::LeaseId) -> Result<Reply, Refusal> {
+    pub async fn renew(&self, lease: LeaseId) -> Result<Reply, Refusal> {
         let ticket = Ticket(self.next_id());
         self.submit_and_wait(ticket, Input::Renew { ticket, lease }).await
     }

@@ -5,6 +5,7 @@ pub mod handle;
 pub mod hub;
 pub mod leader_call;
 pub mod pending;
+pub mod renewals;
 
 pub use handle::{DriverCall, Handle, PublishedState};
 pub use hub::{HubCall, HubHandle, HubRunner};

@@ -35,6 +35,10 @@ impl PendingRequests {
                 assert!(before.is_none(), "ticket {ticket:?} asks twice");
                 input
             }
+            DriverCall::Renewals { ticket, queue, answer } => {
+                let input = Input::RenewAll { ticket, leases: queue.close() };
+                self.admit(DriverCall::Request { ticket, input, answer })
+            }
             DriverCall::CallerGone(ticket) => {
                 self.waiting.remove(&ticket);
                 Input::Forget { ticket }
