@@ -3,6 +3,7 @@
 use super::identity::CallerIdentity;
 use crate::messages::convert::request::is_read_only;
 use crate::messages::wire::etcdserverpb as pb;
+use crate::telemetry::audit::KeyAction;
 use crate::telemetry::spans::{Span, text};
 use opentelemetry::KeyValue;
 use pb::request_op::Request as Op;
@@ -10,7 +11,7 @@ use pb::request_op::Request as Op;
 impl CallerIdentity {
     /// The credentials, with a span for a range request.
     pub(super) fn ranging(self, of: &pb::RangeRequest) -> CallerIdentity {
-        self.record.add_read("read", &of.key, &of.range_end);
+        self.record.add_read(KeyAction::Read, &of.key, &of.range_end);
         self.with_child_span("range", || {
             let [begin, end, revision, limit, count] = range(of);
             [begin, end, revision, limit, count, KeyValue::new("keys_only", of.keys_only)]
@@ -19,7 +20,7 @@ impl CallerIdentity {
 
     /// The credentials, with a span for a `RangeStream`.
     pub(super) fn streaming(self, of: &pb::RangeRequest) -> CallerIdentity {
-        self.record.add_read("read", &of.key, &of.range_end);
+        self.record.add_read(KeyAction::Read, &of.key, &of.range_end);
         self.with_child_span("range_streaming", || range(of))
     }
 

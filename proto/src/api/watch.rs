@@ -8,6 +8,7 @@ use crate::messages::refusal;
 use crate::messages::wire::Change;
 use crate::messages::wire::etcdserverpb as pb;
 use crate::node::hub;
+use crate::telemetry::audit::KeyAction;
 use crate::telemetry::metrics::SentTogether;
 use crate::telemetry::spans::Span;
 use keel_core::watch::{Delivery, Watch, WatchResponse};
@@ -126,7 +127,7 @@ impl WatchStream {
     }
 
     fn create(&mut self, create: pb::WatchCreateRequest) {
-        self.by.record.add_read("watch", &create.key, &create.range_end);
+        self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
         if self.by.span.is_recorded() {
             self.spans.pending.push_back(self.by.watch(&create));
         }

@@ -1,10 +1,8 @@
-//! What a line of the audit log says.
+//! What is learnt about a call while it runs.
 
 use super::ClientInfo;
-use super::keys::{KeyDetail, NamedKeys};
-use super::text::{DateText, fraction, number, quote, quote_bytes};
+use super::keys::{KeyAction, KeyDetail, NamedKeys};
 use crate::messages::rpcs::Rpc;
-use crate::telemetry::metrics::code_name;
 use bytes::Bytes;
 use keel_core::auth::{Access, Request};
 use keel_core::command::{
@@ -12,10 +10,7 @@ use keel_core::command::{
 };
 use keel_core::{LeaseId, NodeId};
 use serde_json::Value;
-use std::fmt::Write;
 use std::sync::Arc;
-use std::time::Duration;
-use tonic::Code;
 
 /// What is known of a call, or of a lease that has expired. Each call in progress has one, so its size
 /// counts: the cache has lost it when the call ends.
@@ -23,13 +18,15 @@ use tonic::Code;
 pub(super) struct AuditEntry {
     /// `None` for an expired lease.
     pub(super) call: Option<AuditedCall>,
+    /// Whether the call changes something, or tries to.
+    pub(super) writes: bool,
     pub(super) reads: ReadKeys,
-    pub(super) user: Option<String>,
+    pub(super) user: Option<Box<str>>,
     pub(super) keys: NamedKeys,
     /// Whether the compares of a transaction held.
-    succeeded: Option<bool>,
+    pub(super) succeeded: Option<bool>,
     /// What the call is about besides keys.
-    details: Vec<(&'static str, Value)>,
+    pub(super) details: Vec<(&'static str, Value)>,
     /// The revision of the response's header; zero if it has none.
     pub(super) revision: i64,
 }
@@ -49,14 +46,6 @@ pub(super) enum ReadKeys {
     Logged,
 }
 
-/// How a call has ended.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct CallResult<'a> {
-    pub(super) code: Code,
-    pub(super) message: &'a str,
-    pub(super) took: Duration,
-}
-
 impl AuditEntry {
     pub(super) fn of_call(rpc: &'static Rpc, client: &Arc<ClientInfo>) -> AuditEntry {
         AuditEntry::new(Some(AuditedCall { rpc, client: Arc::clone(client) }))
@@ -70,6 +59,7 @@ impl AuditEntry {
 
     fn new(call: Option<AuditedCall>) -> AuditEntry {
         AuditEntry {
+            writes: call.as_ref().is_none_or(|call| call.rpc.writes),
             call,
             reads: ReadKeys::Ignored,
             user: None,
@@ -84,6 +74,7 @@ impl AuditEntry {
     pub(super) fn rest(&self) -> AuditEntry {
         AuditEntry {
             user: self.user.clone(),
+            writes: self.writes,
             reads: self.reads,
             ..AuditEntry::new(self.call.clone())
         }
@@ -145,12 +136,12 @@ impl AuditEntry {
             LeaseId::NONE => KeyDetail::Nothing,
             lease => KeyDetail::Lease(lease),
         };
-        self.keys.add("put", &put.key, &[], about);
+        self.keys.add(Some(KeyAction::Put), &put.key, &[], about);
         self.keys.add_volume(put.value.len());
     }
 
     fn delete(&mut self, delete: &Delete, about: KeyDetail) {
-        self.keys.add_range("delete", &delete.keys, about);
+        self.keys.add_range(Some(KeyAction::Delete), &delete.keys, about);
     }
 
     /// Names the keys of the branch that was executed, or of both if there is no reply.
@@ -176,8 +167,8 @@ impl AuditEntry {
             (Op::Range(range), reply) => {
                 let done = match self.reads {
                     ReadKeys::Ignored => return,
-                    ReadKeys::Counted => "",
-                    ReadKeys::Logged => "read",
+                    ReadKeys::Counted => None,
+                    ReadKeys::Logged => Some(KeyAction::Read),
                 };
                 self.keys.add_range(done, &range.keys, KeyDetail::Nothing);
                 if let Some(OpReply::Range(reply)) = reply {
@@ -226,114 +217,25 @@ impl AuditEntry {
                 self.add_detail("role", role.as_str());
                 if let Some(permission) = permission {
                     let done = match permission.access {
-                        Access::Read => "read",
-                        Access::Write => "write",
-                        Access::ReadWrite => "readwrite",
-                        Access::Unknown(_) => "unknown",
+                        Access::Read => KeyAction::Read,
+                        Access::Write => KeyAction::Write,
+                        Access::ReadWrite => KeyAction::ReadWrite,
+                        Access::Unknown(_) => KeyAction::Unknown,
                     };
                     let (key, end) = (&permission.key, &permission.range_end);
-                    self.keys.add(done, key, end, KeyDetail::Nothing);
+                    self.keys.add(Some(done), key, end, KeyDetail::Nothing);
                 }
             }
             Request::RevokePermission { role, key, range_end } => {
                 self.add_detail("role", role.as_str());
-                self.keys.add("revoke", key, range_end, KeyDetail::Nothing);
+                self.keys.add(Some(KeyAction::Revoke), key, range_end, KeyDetail::Nothing);
             }
-        }
-    }
-
-    /// Appends the line of a time since 1970.
-    pub(super) fn write(
-        &self,
-        line: &mut String,
-        dates: &mut DateText,
-        time: Duration,
-        result: Option<CallResult<'_>>,
-    ) {
-        line.push_str(r#"{"time":""#);
-        dates.write(line, time);
-        line.push('"');
-        if let Some(user) = &self.user {
-            line.push_str(r#","user":"#);
-            quote(line, user);
-        }
-        match &self.call {
-            Some(AuditedCall { rpc, client }) => {
-                line.push_str(&client.fields);
-                line.push_str(r#","method":"/"#);
-                line.push_str(rpc.service);
-                line.push('/');
-                line.push_str(rpc.name);
-                line.push('"');
-            }
-            None => line.push_str(r#","method":"lease expired""#),
-        }
-        self.write_keys(line);
-        // Writing into a string cannot fail.
-        for (name, value) in &self.details {
-            let _ = write!(line, r#","{name}":"#);
-            match value {
-                Value::String(text) => quote(line, text),
-                other => drop(write!(line, "{other}")),
-            }
-        }
-        if let Some(succeeded) = self.succeeded {
-            line.push_str(if succeeded { r#","succeeded":true"# } else { r#","succeeded":false"# });
-        }
-        if self.revision != 0 {
-            line.push_str(r#","revision":"#);
-            number(line, self.revision);
-        }
-        if let Some(CallResult { code, message, took }) = result {
-            line.push_str(r#","code":""#);
-            line.push_str(code_name(code));
-            line.push('"');
-            if !message.is_empty() {
-                line.push_str(r#","message":"#);
-                quote(line, message);
-            }
-            line.push_str(r#","seconds":"#);
-            number(line, took.as_secs());
-            line.push('.');
-            fraction(line, took);
-        }
-        line.push_str("}\n");
-    }
-
-    fn write_keys(&self, line: &mut String) {
-        let mut begin = r#","keys":["#;
-        for key in self.keys.iter().filter(|key| !key.done.is_empty()) {
-            line.push_str(begin);
-            line.push_str("{\"");
-            line.push_str(key.done);
-            line.push_str("\":");
-            quote_bytes(line, key.key);
-            if !key.end.is_empty() {
-                line.push_str(r#","end":"#);
-                quote_bytes(line, key.end);
-            }
-            if key.cut {
-                line.push_str(r#","cut":true"#);
-            }
-            let _ = match key.about {
-                KeyDetail::Nothing => Ok(()),
-                KeyDetail::Lease(lease) => write!(line, r#","lease":"{}""#, lease_text(lease)),
-                KeyDetail::Deleted(count) => write!(line, r#","deleted":{count}"#),
-            };
-            line.push('}');
-            begin = ",";
-        }
-        if begin == "," {
-            line.push(']');
-        }
-        if self.keys.more > 0 {
-            let _ = write!(line, r#","more":{}"#, self.keys.more);
         }
     }
 }
 
 /// A lease's id as `etcdctl` shows it.
-fn lease_text(lease: LeaseId) -> String {
+pub(super) fn lease_text(lease: LeaseId) -> String {
     format!("{:016x}", lease.0)
 }
 

@@ -17,20 +17,53 @@ pub(super) struct NamedKeys {
     bytes: SmallVec<[u8; 64]>,
     keys: SmallVec<[NamedKey; 1]>,
     /// The bytes of keys and values that were read or written.
-    pub(super) volume: u64,
+    pub(super) volume: u32,
     /// The keys that found no room.
-    pub(super) more: u64,
+    pub(super) more: u32,
 }
 
 #[derive(Debug)]
 struct NamedKey {
-    done: &'static str,
+    done: Option<KeyAction>,
     /// The lengths of the key and of the range end.
     key: u16,
     end: u16,
     cut: bool,
     about: KeyDetail,
-    volume: u64,
+    volume: u32,
+}
+
+/// What is done to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyAction {
+    Put,
+    Delete,
+    /// It is read, or a role is allowed to read it.
+    Read,
+    Watch,
+    /// A role is allowed to write it.
+    Write,
+    ReadWrite,
+    /// A role gets a permission that etcd does not know.
+    Unknown,
+    /// A role loses its permission.
+    Revoke,
+}
+
+impl KeyAction {
+    /// What a line calls it.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            KeyAction::Put => "put",
+            KeyAction::Delete => "delete",
+            KeyAction::Read => "read",
+            KeyAction::Watch => "watch",
+            KeyAction::Write => "write",
+            KeyAction::ReadWrite => "readwrite",
+            KeyAction::Unknown => "unknown",
+            KeyAction::Revoke => "revoke",
+        }
+    }
 }
 
 /// What else is known of a key.
@@ -46,8 +79,8 @@ pub(super) enum KeyDetail {
 /// A key as it is written.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KeyText<'a> {
-    /// What was done to it.
-    pub(super) done: &'static str,
+    /// What was done to it; `None` if it is only counted, and has no place in the line.
+    pub(super) done: Option<KeyAction>,
     pub(super) key: &'a [u8],
     /// The end of the range, as in etcd's requests: empty for a single key.
     pub(super) end: &'a [u8],
@@ -55,14 +88,20 @@ pub(super) struct KeyText<'a> {
     pub(super) cut: bool,
     pub(super) about: KeyDetail,
     /// The bytes of keys and values that were read or written with it.
-    pub(super) volume: u64,
+    pub(super) volume: u32,
 }
 
 impl NamedKeys {
     /// Adds a key, or a range if `end` is not empty.
-    pub(super) fn add(&mut self, done: &'static str, key: &[u8], end: &[u8], about: KeyDetail) {
-        self.volume += key.len() as u64;
-        let volume = key.len() as u64;
+    pub(super) fn add(
+        &mut self,
+        done: Option<KeyAction>,
+        key: &[u8],
+        end: &[u8],
+        about: KeyDetail,
+    ) {
+        let volume = add_bytes(0, key.len());
+        self.volume = add_bytes(self.volume, key.len());
         let cut = key.len() > KEY_MAX || end.len() > KEY_MAX;
         let (key, end) = (&key[..key.len().min(KEY_MAX)], &end[..end.len().min(KEY_MAX)]);
         if self.bytes.len() + key.len() + end.len() > KEYS_MAX {
@@ -77,20 +116,27 @@ impl NamedKeys {
 
     /// Adds bytes that were read or written with the last key.
     pub(super) fn add_volume(&mut self, bytes: usize) {
-        self.volume += bytes as u64;
+        self.volume = add_bytes(self.volume, bytes);
         if let Some(last) = self.keys.last_mut() {
-            last.volume += bytes as u64;
+            last.volume = add_bytes(last.volume, bytes);
         }
     }
 
     /// Adds parsed keys, in the form of a request.
-    pub(super) fn add_range(&mut self, done: &'static str, keys: &Keys, about: KeyDetail) {
+    pub(super) fn add_range(&mut self, done: Option<KeyAction>, keys: &Keys, about: KeyDetail) {
         match keys {
             Keys::One(key) => self.add(done, key, &[], about),
             Keys::Span { from, to } => self.add(done, from, to, about),
             Keys::From(key) => self.add(done, key, &[0], about),
             Keys::All => self.add(done, &[0], &[0], about),
         }
+    }
+
+    /// About how much memory they take beside this value.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let bytes = if self.bytes.spilled() { self.bytes.capacity() } else { 0 };
+        let keys = if self.keys.spilled() { self.keys.capacity() } else { 0 };
+        bytes + keys * size_of::<NamedKey>()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = KeyText<'_>> {
@@ -105,6 +151,11 @@ impl NamedKeys {
     }
 }
 
+/// No message is as large as the sum can be.
+fn add_bytes(sum: u32, bytes: usize) -> u32 {
+    sum.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,14 +163,14 @@ mod tests {
     #[test]
     fn keys_are_named_up_to_a_limit() {
         let mut keys = NamedKeys::default();
-        keys.add_range("delete", &Keys::All, KeyDetail::Deleted(3));
-        keys.add("put", &[b'x'; KEY_MAX + 1], &[], KeyDetail::Nothing);
+        keys.add_range(Some(KeyAction::Delete), &Keys::All, KeyDetail::Deleted(3));
+        keys.add(Some(KeyAction::Put), &[b'x'; KEY_MAX + 1], &[], KeyDetail::Nothing);
         for _ in 0..100 {
-            keys.add("put", &[b'y'; KEY_MAX], &[], KeyDetail::Nothing);
+            keys.add(Some(KeyAction::Put), &[b'y'; KEY_MAX], &[], KeyDetail::Nothing);
         }
         let named: Vec<KeyText<'_>> = keys.iter().collect();
         let all = KeyText {
-            done: "delete",
+            done: Some(KeyAction::Delete),
             key: &[0],
             end: &[0],
             cut: false,

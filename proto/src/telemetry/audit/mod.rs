@@ -1,27 +1,30 @@
 //! The audit log: one line of JSON for each call, without values and passwords.
 //!
 //! ```text
-//!   call ─► CallRecord ─► AuditEntry ─► lines ─► AuditWriter ─► outputs
-//!             ▲ what the services learn            (a thread of the runtime)
+//!   call ─► CallRecord ─► AuditEntry ─► AuditLine ─► AuditWriter ─► outputs
+//!             ▲ what the services learn                (a thread of the runtime)
 //! ```
 //!
-//! The threads that serve clients append lines to a buffer, and never wait for an output. What finds no
-//! room in the buffer is lost, and counted.
+//! The threads that serve clients queue lines, and neither format them nor wait for an output. What finds
+//! no room in the queue is lost, and counted.
 
 mod entry;
 mod keys;
+mod line;
 mod record;
 mod text;
 mod writer;
 
 pub use writer::AuditWriter;
 
+pub(crate) use keys::KeyAction;
 pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 
 use crate::runtime::{Logger, Time};
 use crate::telemetry::Metrics;
 use entry::AuditEntry;
 use keel_core::LeaseId;
+use line::AuditLine;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +104,8 @@ impl AuditLog {
     /// Records that a lease has expired, with which its keys go.
     pub(crate) fn lease_expired(&self, lease: LeaseId) {
         if let Some(log) = &self.0 {
-            log.queue.push(&AuditEntry::of_expiry(lease), (log.date)(), None);
+            let entry = AuditEntry::of_expiry(lease);
+            log.queue.push(AuditLine { time: (log.date)(), entry, result: None });
         }
     }
 

@@ -1,7 +1,8 @@
 //! The record of a call in progress, to which the services add what they learn.
 
-use super::entry::{AuditEntry, AuditedCall, CallResult, ReadKeys};
-use super::keys::KeyDetail;
+use super::entry::{AuditEntry, AuditedCall, ReadKeys};
+use super::keys::{KeyAction, KeyDetail};
+use super::line::{AuditLine, CallResult};
 use super::{AuditLevel, AuditLog, AuditState, ClientInfo};
 use crate::messages::rpcs::{Kind, RPCS};
 use crate::telemetry::timing::Timing;
@@ -44,8 +45,6 @@ struct RecordState {
     /// The command that waits for its reply. It is described afterwards, since only the reply says
     /// which branch of a transaction was executed.
     proposed: Option<Arc<Command>>,
-    /// Whether the call changes something, or tries to.
-    writes: bool,
 }
 
 impl fmt::Debug for CallRecord {
@@ -73,7 +72,7 @@ impl CallRecord {
             _ if counts.are_wanted() => ReadKeys::Counted,
             _ => ReadKeys::Ignored,
         };
-        let state = Mutex::new(Some(RecordState { entry, proposed: None, writes: rpc.writes }));
+        let state = Mutex::new(Some(RecordState { entry, proposed: None }));
         CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), begun, state })))
     }
 
@@ -97,12 +96,12 @@ impl CallRecord {
 
     /// The user whom the call was authenticated as.
     pub(crate) fn set_user(&self, user: &str) {
-        self.update(|state| state.entry.user = Some(user.to_owned()));
+        self.update(|state| state.entry.user = Some(user.into()));
     }
 
     /// Notes that the call changes nothing, which its method does not tell.
     pub(crate) fn only_reads(&self) {
-        self.update(|state| state.writes = false);
+        self.update(|state| state.entry.writes = false);
     }
 
     /// Adds a fact about the call.
@@ -121,10 +120,10 @@ impl CallRecord {
     }
 
     /// Names keys that are read or watched, if that is logged.
-    pub(crate) fn add_read(&self, done: &'static str, key: &[u8], end: &[u8]) {
+    pub(crate) fn add_read(&self, done: KeyAction, key: &[u8], end: &[u8]) {
         self.update(|RecordState { entry, .. }| {
             if entry.reads != ReadKeys::Ignored {
-                entry.keys.add(done, key, end, KeyDetail::Nothing);
+                entry.keys.add(Some(done), key, end, KeyDetail::Nothing);
             }
         });
     }
@@ -186,11 +185,10 @@ impl CallRecord {
     /// Writes the line; only the first call has an effect.
     pub(crate) fn finish(&self, code: Code, message: &str) {
         let Some(call) = &self.0 else { return };
-        let mut state = call.lock();
-        if let Some(state) = &mut *state {
+        let state = call.lock().take();
+        if let Some(state) = state {
             call.recorder.write(state, call.begun, code, message);
         }
-        *state = None;
     }
 
     /// Writes the line of a call whose client has gone, unless it has one. Some calls go on, to delete
@@ -198,8 +196,8 @@ impl CallRecord {
     fn abandon(&self) {
         let Some(call) = &self.0 else { return };
         self.update(|state| {
-            call.recorder.write(state, call.begun, Code::Cancelled, GONE);
-            state.entry = state.entry.rest();
+            let rest = RecordState { entry: state.entry.rest(), proposed: None };
+            call.recorder.write(std::mem::replace(state, rest), call.begun, Code::Cancelled, GONE);
         });
     }
 }
@@ -216,9 +214,9 @@ impl CallRecorder {
         self.audit.0.as_deref().filter(|log| writes || log.level == AuditLevel::All)
     }
 
-    fn write(&self, state: &mut RecordState, begun: Instant, code: Code, message: &str) {
-        let (entry, proposed) = (&mut state.entry, state.proposed.take());
-        let log = self.log_for(state.writes);
+    fn write(&self, state: RecordState, begun: Instant, code: Code, message: &str) {
+        let RecordState { mut entry, proposed } = state;
+        let log = self.log_for(entry.writes);
         if log.is_none() && !self.counts.are_wanted() {
             return;
         }
@@ -228,10 +226,11 @@ impl CallRecorder {
         let now = self.timing.now();
         let took = now.since(begun);
         if self.counts.are_wanted() {
-            count(&self.counts, entry, now, took);
+            count(&self.counts, &entry, now, took);
         }
         if let Some(log) = log {
-            log.queue.push(entry, (log.date)(), Some(CallResult { code, message, took }));
+            let result = Some(CallResult { code, message: message.into(), took });
+            log.queue.push(AuditLine { time: (log.date)(), entry, result });
         }
     }
 }
@@ -240,7 +239,7 @@ impl Drop for ActiveCall {
     /// Nothing works for the call any more.
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(state) = state.as_mut().filter(|state| state.entry.is_described()) {
+        if let Some(state) = state.take_if(|state| state.entry.is_described()) {
             self.recorder.write(state, self.begun, Code::Ok, AFTERWARDS);
         }
     }
@@ -248,10 +247,10 @@ impl Drop for ActiveCall {
 
 /// Counts a call that has ended.
 fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant, took: Duration) {
-    let Some(call) = counted(entry, 1, entry.keys.volume) else { return };
+    let Some(call) = counted(entry, 1, entry.keys.volume.into()) else { return };
     counts.add(now, &call, |more| {
         for key in entry.keys.iter() {
-            more.add_key(key.key, key.volume);
+            more.add_key(key.key, key.volume.into());
         }
         if call.rpc.kind == Kind::Unary {
             let first = entry.keys.iter().next().map_or(&[][..], |key| key.key);
@@ -262,7 +261,7 @@ fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant, took: Duration) 
 
 fn counted(entry: &AuditEntry, calls: u64, bytes: u64) -> Option<CountedCall<'_>> {
     let AuditedCall { rpc, client } = entry.call.as_ref()?;
-    let user = entry.user.as_ref();
+    let user = entry.user.as_deref();
     Some(CountedCall { rpc, client, user, calls, bytes })
 }
 
@@ -273,5 +272,16 @@ pub(crate) struct RecordGuard(pub(crate) CallRecord);
 impl Drop for RecordGuard {
     fn drop(&mut self) {
         self.0.abandon();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_of_a_call_fits_four_cache_lines() {
+        let counts_of_arc = 2 * size_of::<usize>();
+        assert!(counts_of_arc + size_of::<ActiveCall>() <= 256, "{}", size_of::<ActiveCall>());
     }
 }

@@ -1,6 +1,6 @@
 //! The lines that wait, and the writer that takes them to the outputs.
 
-use super::entry::{AuditEntry, CallResult};
+use super::line::AuditLine;
 use super::text::DateText;
 use crate::runtime::logger::{Level, SinkState};
 use crate::runtime::{LogSink, Logger, Time, format_timestamp};
@@ -12,10 +12,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The bytes of lines that are written together, apart from the last line.
+/// The memory of the lines that are written together, apart from the last line, in bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// The most batches that wait to be written.
-const BATCHES_MAX: usize = 64;
+const BATCHES_MAX: usize = 128;
 /// How long the end of the server waits for the last lines.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,7 +45,6 @@ struct WaitingLines {
     missed: u64,
     /// The time of the newest line, even of one that found no room.
     latest: Duration,
-    dates: DateText,
     /// Whether the writer waits for a signal. While lines keep coming it needs none.
     is_writer_idle: bool,
     has_ended: bool,
@@ -53,8 +52,9 @@ struct WaitingLines {
 
 /// Lines that are written together.
 struct LineBatch {
-    text: String,
-    lines: u64,
+    lines: Vec<AuditLine>,
+    /// The memory that they take.
+    bytes: usize,
     /// The lines before these that found no room.
     missed: u64,
     /// When it began, since 1970.
@@ -82,10 +82,10 @@ impl SharedLines {
 }
 
 impl WaitingLines {
-    /// Adds the line of an entry; returns whether there was room.
-    fn add(&mut self, entry: &AuditEntry, time: Duration, result: Option<CallResult<'_>>) -> bool {
-        self.latest = time;
-        if self.batches.back().is_none_or(|batch| batch.text.len() >= BATCH_BYTES) {
+    /// Adds a line; returns whether there was room.
+    fn add(&mut self, line: AuditLine) -> bool {
+        self.latest = line.time;
+        if self.batches.back().is_none_or(|batch| batch.bytes >= BATCH_BYTES) {
             if self.batches.len() >= BATCHES_MAX {
                 self.missed += 1;
                 return false;
@@ -93,15 +93,15 @@ impl WaitingLines {
             self.begin_batch();
         }
         let batch = self.batches.back_mut().expect("one has begun");
-        entry.write(&mut batch.text, &mut self.dates, time, result);
-        batch.lines += 1;
+        batch.bytes += line.memory_bytes();
+        batch.lines.push(line);
         true
     }
 
     fn begin_batch(&mut self) {
-        let text = String::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
+        let lines = Vec::with_capacity(BATCH_BYTES.div_ceil(size_of::<AuditLine>()));
         let missed = std::mem::take(&mut self.missed);
-        self.batches.push_back(LineBatch { text, lines: 0, missed, time: self.latest });
+        self.batches.push_back(LineBatch { lines, bytes: 0, missed, time: self.latest });
     }
 
     /// The oldest batch. Lines that were missed after the last one are told by an empty one.
@@ -127,13 +127,13 @@ impl AuditQueue {
         (AuditQueue { shared, done: Mutex::new(Some(done)) }, writer)
     }
 
-    /// Queues the line of an entry that ends at a time since 1970, or counts it as lost.
-    pub(super) fn push(&self, entry: &AuditEntry, time: Duration, result: Option<CallResult<'_>>) {
+    /// Queues a line, or counts it as lost.
+    pub(super) fn push(&self, line: AuditLine) {
         let mut waiting = self.shared.lock();
         if waiting.has_ended {
             return;
         }
-        let had_room = waiting.add(entry, time, result);
+        let had_room = waiting.add(line);
         let wakes = std::mem::take(&mut waiting.is_writer_idle);
         drop(waiting);
         if !had_room {
@@ -196,20 +196,27 @@ impl AuditWriter {
     /// Writes the batches that wait now; returns whether there were any.
     fn write_waiting(&self, outputs: &mut [SinkState]) -> bool {
         let waiting = self.shared.lock().batches.len();
-        let batches = std::iter::from_fn(|| self.shared.lock().take()).take(waiting.max(1));
-        batches.map(|batch| self.write(outputs, &batch)).count() > 0
+        let (mut text, mut dates) = (String::new(), DateText::default());
+        for written in 0..waiting.max(1) {
+            let Some(batch) = self.shared.lock().take() else { return written > 0 };
+            text.clear();
+            batch.lines.iter().for_each(|line| line.write(&mut text, &mut dates));
+            self.write(outputs, &batch, &text);
+        }
+        true
     }
 
-    /// Writes the lines, after a line with the number of those that were lost before.
-    fn write(&self, outputs: &mut [SinkState], batch: &LineBatch) {
+    /// Writes the text of a batch, after a line with the number of those that were lost before.
+    fn write(&self, outputs: &mut [SinkState], batch: &LineBatch, text: &str) {
+        let lines = batch.lines.len() as u64;
         // The last line may have been cut off, so this one begins with a line break.
         let notice = |lost: u64| {
             format!("\n{{\"time\":\"{}\",\"lost\":{lost}}}\n", format_timestamp(batch.time))
         };
         for output in outputs {
             output.lost += batch.missed;
-            if !output.write(Level::Info, "", &batch.text, batch.lines, notice) {
-                self.shared.lose(batch.lines);
+            if !output.write(Level::Info, "", text, lines, notice) {
+                self.shared.lose(lines);
             }
         }
     }
@@ -217,6 +224,9 @@ impl AuditWriter {
 
 #[cfg(test)]
 mod tests {
+    use super::super::entry::AuditEntry;
+    use super::super::keys::KeyDetail;
+    use super::super::line::CallResult;
     use super::super::{AuditLevel, AuditLog};
     use super::*;
     use crate::runtime::host::{FixedHost, now};
@@ -260,5 +270,34 @@ mod tests {
         assert_eq!(lines[0], format!("{date}{expired}"));
         assert_eq!(lines[queued - 1], format!(r#"{date}"lost":1}}"#), "where it is missing");
         assert_eq!(lines.len(), queued, "one was lost, and one says so");
+    }
+
+    #[test]
+    fn long_texts_of_clients_take_the_room_of_many_lines() {
+        let long = "x".repeat(BATCH_BYTES);
+        let fills: [fn(&mut AuditLine, &str); 4] = [
+            |line, text| line.entry.user = Some(text.into()),
+            |line, text| line.entry.add_detail("role", text),
+            |line, text| {
+                let (code, took) = (tonic::Code::Unknown, Duration::ZERO);
+                line.result = Some(CallResult { code, message: text.into(), took });
+            },
+            |line, text| {
+                for key in text.as_bytes().chunks(1024) {
+                    line.entry.keys.add(None, key, &[], KeyDetail::Nothing);
+                }
+            },
+        ];
+        for (nth, fill) in fills.into_iter().enumerate() {
+            let mut waiting = WaitingLines::default();
+            let lines = std::iter::repeat_with(|| {
+                let entry = AuditEntry::of_expiry(LeaseId(7));
+                let mut line = AuditLine { time: Duration::ZERO, entry, result: None };
+                fill(&mut line, &long);
+                waiting.add(line)
+            });
+            // A line keeps only a quarter of these keys.
+            assert!(lines.take_while(|had_room| *had_room).count() <= 4 * BATCHES_MAX, "{nth}");
+        }
     }
 }

@@ -245,11 +245,13 @@ impl Call {
     }
 
     /// Records the end of a call with one response, or that the call was refused before it began.
-    pub(crate) fn end_unary(&self, code: Code, message: &str) {
+    pub(crate) fn end_unary(mut self, code: Code, message: &str) {
         if let Some(method) = self.method.as_ref().filter(|method| method.kind == Kind::Unary) {
             method.count_messages();
         }
         self.count(code, message);
+        // Spares the guard a look at a record that has ended.
+        self.record.0 = CallRecord::default();
     }
 
     /// Records that the call was refused before it began.

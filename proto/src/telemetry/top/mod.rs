@@ -50,6 +50,8 @@ struct LiveCounts {
     caller: CallerName,
     /// Until when each is kept, the slowest first.
     slowest: Vec<(Instant, pb::SlowCall)>,
+    /// Until when a call has to take more than so many microseconds to be one of those.
+    slow_above: (Instant, u64),
 }
 
 /// Whom calls are counted for.
@@ -64,7 +66,7 @@ struct CallerName {
 pub(super) struct CountedCall<'a> {
     pub(super) rpc: &'static Rpc,
     pub(super) client: &'a ClientInfo,
-    pub(super) user: Option<&'a String>,
+    pub(super) user: Option<&'a str>,
     pub(super) calls: u64,
     pub(super) bytes: u64,
 }
@@ -92,8 +94,8 @@ impl CallCounts {
         let method = live.methods.entry((rpc.service, rpc.name)).or_default();
         *method = (method.0 + calls, method.1 + bytes);
         client.host.clone_into(&mut live.caller.address);
-        if live.caller.user.as_ref() != user {
-            live.caller.user = user.cloned();
+        if live.caller.user.as_deref() != user {
+            live.caller.user = user.map(String::from);
         }
         client.certificate.clone_into(&mut live.caller.certificate);
         live.clients.add(&live.caller, calls, bytes);
@@ -121,6 +123,7 @@ impl LiveCounts {
             clients: HeavyHitters::new(NAMES_MAX),
             caller: CallerName::default(),
             slowest: Vec::new(),
+            slow_above: (now, 0),
         }
     }
 
@@ -166,21 +169,26 @@ impl PrefixCounts<'_> {
     /// Keeps a call if it is one of the slowest.
     pub(super) fn add_duration(&mut self, call: &CountedCall<'_>, key: &[u8], took: Duration) {
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let (until, least) = self.live.slow_above;
+        if self.now < until && microseconds <= least {
+            return;
+        }
         let slowest = &mut self.live.slowest;
         slowest.retain(|(until, _)| self.now < *until);
         let at = slowest.partition_point(|(_, other)| other.microseconds >= microseconds);
-        if at >= SLOWEST {
-            return;
-        }
         let slow = pb::SlowCall {
             method: format!("/{}/{}", call.rpc.service, call.rpc.name),
             key: key.to_vec().into(),
             address: call.client.host.clone(),
-            user: call.user.cloned().unwrap_or_default(),
+            user: call.user.unwrap_or_default().to_owned(),
             microseconds,
         };
         slowest.insert(at, (self.now.after(SLOW_FOR), slow));
         slowest.truncate(SLOWEST);
+        if let Some((_, last)) = slowest.get(SLOWEST - 1) {
+            let first_gone = slowest.iter().map(|(until, _)| *until).min();
+            self.live.slow_above = (first_gone.unwrap_or(self.now), last.microseconds);
+        }
     }
 }
 
@@ -220,7 +228,7 @@ mod tests {
         let call = CountedCall {
             rpc: rpc.expect("a method"),
             client: &client,
-            user: Some(&String::from("ann")),
+            user: Some("ann"),
             calls: 1,
             bytes: 7,
         };
@@ -241,7 +249,10 @@ mod tests {
         assert_eq!((seen.clients[0].address.as_str(), seen.clients[0].calls), ("10.0.0.7", 20));
         let slowest: Vec<u64> = seen.slowest.iter().map(|call| call.microseconds / 1000).collect();
         assert_eq!(slowest, [19, 18, 17, 16, 15, 14, 13, 12, 11, 10]);
-        assert!(counts.look(at(40)).slowest.is_empty(), "they ended long ago");
+        put(31, 5);
+        assert!(counts.look(at(40)).slowest.is_empty(), "they ended long ago, or were too fast");
+        put(40, 5);
+        assert_eq!(counts.look(at(40)).slowest[0].microseconds, 5000, "now it is the slowest");
         put(100, 1);
         assert!(!counts.are_wanted(), "nobody has looked for a minute");
         assert_eq!(counts.look(at(101)).counted_ms, 0);
