@@ -202,13 +202,14 @@ impl LineWriter {
         (now >= self.read_due).then_some(ArchiveTask::ReadLog)
     }
 
-    /// A checkpoint is due when the log since the last one weighs as much as that, so that a restore
-    /// reads at most twice the state; and a few times in the retention, so that old ones can go. One that
+    /// A checkpoint is due when the log since the last one weighs a few times as much as that, which bounds
+    /// what a restore replays; and a few times in the retention, so that old ones can go. One that
     /// was taken while the clock was ahead says nothing about its age.
     fn is_checkpoint_due(&self, date: u64) -> bool {
         let quarter = u64::try_from(self.options.retention.as_millis() / 4).unwrap_or(u64::MAX);
         let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint.time) > quarter;
-        let long = self.log_bytes >= self.state_bytes.max(self.options.checkpoint_log_bytes);
+        let enough = self.state_bytes.saturating_mul(self.options.checkpoint_log_ratio);
+        let long = self.log_bytes >= enough.max(self.options.checkpoint_log_bytes);
         self.needs_checkpoint || long || old
     }
 

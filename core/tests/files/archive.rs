@@ -344,6 +344,30 @@ fn members_that_both_write_do_no_harm() {
 }
 
 #[test]
+fn a_checkpoint_follows_when_the_log_outweighs_the_last_one_and_the_least_size() {
+    // Each checkpoint of this store has 100 bytes.
+    for (least, expected) in [(1, 400), (1000, 1000)] {
+        let mut options = ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, MONTH);
+        options.checkpoint_log_bytes = least;
+        let mut planner = ArchivePlanner::new(options, Instant(0));
+        let (mut log, mut store) = (MemberLog::new(), ObjectMap::default());
+        // The bytes of all runs, each time there is one more.
+        let mut logged = Vec::new();
+        for now in (0..).step_by(10) {
+            write(&mut log, now, 1);
+            store.archive(&log, now, &mut planner);
+            let (line, checkpoints) = store.lines().pop_first().expect("there is one");
+            logged.push(store.below(&line.log_folder(CLUSTER)).iter().map(|run| run.1).sum());
+            if checkpoints.len() > 1 {
+                break;
+            }
+        }
+        let [before, at]: [u64; 2] = *logged.last_chunk().expect("one run is not enough");
+        assert!(before < expected && expected <= at, "{logged:?}");
+    }
+}
+
+#[test]
 fn a_clock_that_jumps_takes_no_moment_away() {
     const RETENTION: u64 = 1000;
     const YEARS: u64 = 300_000_000;

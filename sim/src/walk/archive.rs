@@ -43,6 +43,7 @@ impl Archiver {
             run_bytes: 2 << 10,
             piece_bytes: 4 << 10,
             checkpoint_log_bytes: 16 << 10,
+            checkpoint_log_ratio: 1,
             ..ArchiveOptions::new(CLUSTER, member, interval, interval * 20)
         };
         Archiver { planner: ArchivePlanner::new(options, now), snapshot: Bytes::new() }

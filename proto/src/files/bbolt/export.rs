@@ -63,7 +63,8 @@ impl Survey {
         let high_water = self.run.sheets.next();
         let run = Run::new(self.run.buckets, PageSink::kept(FIRST));
         let head = head(root, high_water);
-        Export { run, root, high_water, done: false, head: head.freeze(), left: Bytes::new() }
+        let (head, left, buffer) = (head.freeze(), Bytes::new(), BytesMut::new());
+        Export { run, root, high_water, done: false, head, left, buffer }
     }
 }
 
@@ -78,6 +79,9 @@ pub struct Export {
     head: Bytes,
     /// The rest of the newest slice.
     left: Bytes,
+    /// The memory of the last piece, which the next one takes if that was dropped. New memory would cost
+    /// more than to fill it.
+    buffer: BytesMut,
 }
 
 impl Export {
@@ -91,16 +95,18 @@ impl Export {
     /// is bounded by `max` and one page, whatever the size of the file.
     pub fn next_piece(&mut self, max: usize) -> Option<Bytes> {
         assert!(max > 0, "a piece holds at least a byte");
-        let mut piece = BytesMut::with_capacity(max);
-        while piece.len() < max {
+        if !self.buffer.try_reclaim(max) {
+            self.buffer = BytesMut::with_capacity(max);
+        }
+        while self.buffer.len() < max {
             let Some(mut slice) = self.next_slice() else { break };
-            let room = max - piece.len();
+            let room = max - self.buffer.len();
             if slice.len() > room {
                 self.left = slice.split_off(room);
             }
-            piece.put_slice(&slice);
+            self.buffer.put_slice(&slice);
         }
-        (!piece.is_empty()).then(|| piece.freeze())
+        (!self.buffer.is_empty()).then(|| self.buffer.split().freeze())
     }
 
     /// The next bytes, of any number.
