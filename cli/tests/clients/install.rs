@@ -60,8 +60,8 @@ fn go(version: &str) -> Result<Command, Missing> {
     let files = [("main.go", include_str!("go/main.go")), ("go.mod", module)];
     let client = format!("go.etcd.io/etcd/client/v3@{version}");
     let dir = once("go", &client, &files, |dir| {
-        fetched(Command::new("go").args(["get", &client]).current_dir(dir))?;
-        built(Command::new("go").args(["build", "-o", "client", "."]).current_dir(dir));
+        fetched(releases::go_tool(dir).args(["get", &client]))?;
+        built(releases::go_tool(dir).args(["build", "-o", "client", "."]));
         Ok(())
     })?;
     Ok(Command::new(dir.join("client")))

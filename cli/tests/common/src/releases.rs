@@ -80,8 +80,20 @@ fn build(version: &str) -> Result<PathBuf, String> {
     Ok(dir)
 }
 
+/// Go's tool, set to build quickly: without debug information, and with less garbage collection in the
+/// compiler. The programs are as fast as ever. All builds use it, since they share packages only if their
+/// flags are equal.
+#[must_use]
+pub fn go_tool(dir: &Path) -> Command {
+    let flags = std::env::var("GOFLAGS").unwrap_or_default();
+    let mut go = Command::new("go");
+    go.env("GOFLAGS", flags + " -gcflags=all=-dwarf=false -ldflags=-w");
+    go.env("GOGC", "400").current_dir(dir);
+    go
+}
+
 fn go(dir: &Path, verb: &[&str], what: &[&str]) -> Result<(), String> {
-    let run = Command::new("go").args(verb).args(what).current_dir(dir).output();
+    let run = go_tool(dir).args(verb).args(what).output();
     match run {
         Err(error) => Err(format!("go cannot be run ({error}): install Go 1.26 or later")),
         Ok(out) if out.status.success() => Ok(()),
