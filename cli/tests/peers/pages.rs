@@ -87,7 +87,9 @@ async fn probed(addr: &str) -> (health::HealthListResponse, Code, Vec<String>) {
         maintenance.alarm(raise).await.expect("anybody may");
     }
     let status = maintenance.status(pb::StatusRequest {}).await.expect("it stands somehow");
-    let mut errors = status.into_inner().errors;
+    // Go's protobuf puts one space or two between fields, by a hash of the program.
+    let mut errors: Vec<_> =
+        status.get_ref().errors.iter().map(|it| it.replace("  ", " ")).collect();
     errors.sort();
     (all, unknown.code(), errors)
 }
