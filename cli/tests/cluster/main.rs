@@ -14,6 +14,7 @@ mod net;
 mod partition;
 mod repair;
 mod slow;
+mod source_address;
 mod space;
 mod stop;
 mod tls;
