@@ -32,6 +32,10 @@ use std::time::Duration;
 /// How long lines of the audit log wait for others, with which they are written.
 const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(50);
 
+/// The nice value of the audit log's thread. It does not take the core from a thread that serves calls
+/// whenever it wakes, and still gets a quarter of a busy core, which is more than it needs.
+const AUDIT_NICENESS: i32 = 5;
+
 /// Pause between checks of a port that is in use, and their number: an etcd that was asked to stop
 /// may listen for up to eight more seconds while its clients disconnect.
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -144,7 +148,11 @@ pub(crate) fn open_logger(log: &LogConfig, clock: Clock) -> Result<Logger, Failu
 /// Names the file that cannot be opened.
 pub fn start_audit_log(outputs: &[LogOutput], writer: AuditWriter) -> Result<(), Failure> {
     let sinks = open_sinks("--audit-log-outputs", outputs, &Clock::machine())?;
-    let body = move || writer.run(sinks, || thread::sleep(AUDIT_BATCH_DELAY));
+    let body = move || {
+        // If the priority cannot be changed, the thread runs with the usual one.
+        let _ = rustix::process::setpriority_process(None, AUDIT_NICENESS);
+        writer.run(sinks, || thread::sleep(AUDIT_BATCH_DELAY));
+    };
     let thread = thread::Builder::new().name(String::from("keel-audit")).spawn(body);
     thread.map(drop).map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
 }

@@ -4,6 +4,7 @@ use super::entry::{AuditEntry, AuditedCall, lease_text};
 use super::keys::KeyDetail;
 use super::text::{DateText, fraction, number, quote, quote_bytes};
 use crate::telemetry::metrics::code_name;
+use keel_core::Instant;
 use serde_json::Value;
 use std::fmt::Write;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use tonic::Code;
 /// A call that has ended, or a lease that has expired.
 #[derive(Debug)]
 pub(super) struct AuditLine {
-    /// When that was, since 1970.
-    pub(super) time: Duration,
+    /// When that was.
+    pub(super) time: Instant,
     pub(super) entry: AuditEntry,
     /// `None` for an expired lease.
     pub(super) result: Option<CallResult>,
@@ -41,11 +42,11 @@ impl AuditLine {
             + self.result.as_ref().map_or(0, |result| result.message.len())
     }
 
-    /// Appends its text.
-    pub(super) fn write(&self, line: &mut String, dates: &mut DateText) {
+    /// Appends its text. `date` is its time, since 1970.
+    pub(super) fn write(&self, line: &mut String, date: Duration, dates: &mut DateText) {
         let entry = &self.entry;
         line.push_str(r#"{"time":""#);
-        dates.write(line, self.time);
+        dates.write(line, date);
         line.push('"');
         if let Some(user) = &entry.user {
             line.push_str(r#","user":"#);

@@ -23,11 +23,10 @@ pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 use crate::runtime::{Logger, Time};
 use crate::telemetry::Metrics;
 use entry::AuditEntry;
-use keel_core::LeaseId;
+use keel_core::{Instant, LeaseId};
 use line::AuditLine;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 use text::quote;
 use writer::AuditQueue;
 
@@ -76,8 +75,7 @@ pub struct AuditLog(Option<Arc<AuditState>>);
 
 struct AuditState {
     level: AuditLevel,
-    /// The time since 1970.
-    date: Box<dyn Fn() -> Duration + Send + Sync>,
+    now: Box<dyn Fn() -> Instant + Send + Sync>,
     queue: AuditQueue,
 }
 
@@ -96,16 +94,16 @@ impl AuditLog {
         logger: &Logger,
         metrics: &Metrics,
     ) -> (AuditLog, AuditWriter) {
-        let (queue, writer) = AuditQueue::new(logger, metrics);
-        let date = Box::new(move || time.unix());
-        (AuditLog(Some(Arc::new(AuditState { level, date, queue }))), writer)
+        let (queue, writer) = AuditQueue::new(time.clone(), logger, metrics);
+        let now = Box::new(move || time.now());
+        (AuditLog(Some(Arc::new(AuditState { level, now, queue }))), writer)
     }
 
     /// Records that a lease has expired, with which its keys go.
     pub(crate) fn lease_expired(&self, lease: LeaseId) {
         if let Some(log) = &self.0 {
             let entry = AuditEntry::of_expiry(lease);
-            log.queue.push(AuditLine { time: (log.date)(), entry, result: None });
+            log.queue.push(AuditLine { time: (log.now)(), entry, result: None });
         }
     }
 

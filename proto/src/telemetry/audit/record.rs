@@ -230,7 +230,7 @@ impl CallRecorder {
         }
         if let Some(log) = log {
             let result = Some(CallResult { code, message: message.into(), took });
-            log.queue.push(AuditLine { time: (log.date)(), entry, result });
+            log.queue.push(AuditLine { time: now, entry, result });
         }
     }
 }

@@ -5,6 +5,7 @@ use super::text::DateText;
 use crate::runtime::logger::{Level, SinkState};
 use crate::runtime::{LogSink, Logger, Time, format_timestamp};
 use crate::telemetry::Metrics;
+use keel_core::Instant;
 use prometheus::IntCounter;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +15,8 @@ use tokio::sync::oneshot;
 
 /// The memory of the lines that are written together, apart from the last line, in bytes.
 const BATCH_BYTES: usize = 64 * 1024;
+/// The number of lines that move into a batch together.
+const STAGED_MAX: usize = 16;
 /// The most batches that wait to be written.
 const BATCHES_MAX: usize = 128;
 /// How long the end of the server waits for the last lines.
@@ -41,10 +44,13 @@ struct SharedLines {
 #[derive(Default)]
 struct WaitingLines {
     batches: VecDeque<LineBatch>,
+    /// The newest lines of the last batch. This memory stays in the processor's cache, while each write
+    /// to that of a batch waits for a miss.
+    staged: Vec<AuditLine>,
     /// The lines that found no room since the last batch began.
     missed: u64,
     /// The time of the newest line, even of one that found no room.
-    latest: Duration,
+    latest: Instant,
     /// Whether the writer waits for a signal. While lines keep coming it needs none.
     is_writer_idle: bool,
     has_ended: bool,
@@ -57,8 +63,8 @@ struct LineBatch {
     bytes: usize,
     /// The lines before these that found no room.
     missed: u64,
-    /// When it began, since 1970.
-    time: Duration,
+    /// When it began.
+    time: Instant,
 }
 
 impl SharedLines {
@@ -94,11 +100,21 @@ impl WaitingLines {
         }
         let batch = self.batches.back_mut().expect("one has begun");
         batch.bytes += line.memory_bytes();
-        batch.lines.push(line);
+        self.staged.push(line);
+        if self.staged.len() == STAGED_MAX {
+            self.unstage();
+        }
         true
     }
 
+    fn unstage(&mut self) {
+        if let Some(batch) = self.batches.back_mut() {
+            batch.lines.append(&mut self.staged);
+        }
+    }
+
     fn begin_batch(&mut self) {
+        self.unstage();
         let lines = Vec::with_capacity(BATCH_BYTES.div_ceil(size_of::<AuditLine>()));
         let missed = std::mem::take(&mut self.missed);
         self.batches.push_back(LineBatch { lines, bytes: 0, missed, time: self.latest });
@@ -106,6 +122,7 @@ impl WaitingLines {
 
     /// The oldest batch. Lines that were missed after the last one are told by an empty one.
     fn take(&mut self) -> Option<LineBatch> {
+        self.unstage();
         if self.batches.is_empty() && self.missed > 0 {
             self.begin_batch();
         }
@@ -114,7 +131,11 @@ impl WaitingLines {
 }
 
 impl AuditQueue {
-    pub(super) fn new(logger: &Logger, metrics: &Metrics) -> (AuditQueue, AuditWriter) {
+    pub(super) fn new(
+        time: impl Time,
+        logger: &Logger,
+        metrics: &Metrics,
+    ) -> (AuditQueue, AuditWriter) {
         let (end, done) = oneshot::channel();
         let shared = Arc::new(SharedLines {
             waiting: Mutex::default(),
@@ -123,7 +144,8 @@ impl AuditQueue {
             told: AtomicBool::new(false),
             logger: logger.clone(),
         });
-        let writer = AuditWriter { shared: Arc::clone(&shared), end };
+        let clocks = Box::new(move || ClockReading { now: time.now(), date: time.unix() });
+        let writer = AuditWriter { shared: Arc::clone(&shared), clocks, end };
         (AuditQueue { shared, done: Mutex::new(Some(done)) }, writer)
     }
 
@@ -163,8 +185,24 @@ impl Drop for AuditQueue {
 /// Writes the lines of an audit log, on a thread of its own.
 pub struct AuditWriter {
     shared: Arc<SharedLines>,
+    clocks: Box<dyn Fn() -> ClockReading + Send>,
     /// Dropped at the end.
     end: oneshot::Sender<()>,
+}
+
+/// Both clocks at one moment. It tells the date of a call, which then has to read only one of them.
+#[derive(Clone, Copy)]
+struct ClockReading {
+    now: Instant,
+    /// Since 1970.
+    date: Duration,
+}
+
+impl ClockReading {
+    /// The date of an earlier moment.
+    fn date_of(self, time: Instant) -> Duration {
+        self.date.saturating_sub(self.now.since(time))
+    }
 }
 
 impl AuditWriter {
@@ -200,19 +238,22 @@ impl AuditWriter {
         for written in 0..waiting.max(1) {
             let Some(batch) = self.shared.lock().take() else { return written > 0 };
             text.clear();
-            batch.lines.iter().for_each(|line| line.write(&mut text, &mut dates));
-            self.write(outputs, &batch, &text);
+            let clocks = (self.clocks)();
+            for line in &batch.lines {
+                line.write(&mut text, clocks.date_of(line.time), &mut dates);
+            }
+            self.write(outputs, &batch, clocks.date_of(batch.time), &text);
         }
         true
     }
 
-    /// Writes the text of a batch, after a line with the number of those that were lost before.
-    fn write(&self, outputs: &mut [SinkState], batch: &LineBatch, text: &str) {
+    /// Writes the text of a batch that began at `date`, after a line with the number of those that were
+    /// lost before.
+    fn write(&self, outputs: &mut [SinkState], batch: &LineBatch, date: Duration, text: &str) {
         let lines = batch.lines.len() as u64;
         // The last line may have been cut off, so this one begins with a line break.
-        let notice = |lost: u64| {
-            format!("\n{{\"time\":\"{}\",\"lost\":{lost}}}\n", format_timestamp(batch.time))
-        };
+        let notice =
+            |lost: u64| format!("\n{{\"time\":\"{}\",\"lost\":{lost}}}\n", format_timestamp(date));
         for output in outputs {
             output.lost += batch.missed;
             if !output.write(Level::Info, "", text, lines, notice) {
@@ -273,6 +314,36 @@ mod tests {
     }
 
     #[test]
+    fn lines_leave_in_their_order_whenever_the_writer_takes_them() {
+        let per_batch = BATCH_BYTES / size_of::<AuditLine>();
+        for every in [1, STAGED_MAX - 1, STAGED_MAX, STAGED_MAX + 1, per_batch, 3 * per_batch] {
+            let (mut waiting, mut taken) = (WaitingLines::default(), Vec::new());
+            for nth in 1..=2000 {
+                let entry = AuditEntry::of_expiry(LeaseId(7));
+                assert!(waiting.add(AuditLine { time: Instant(nth as u64), entry, result: None }));
+                if nth % every == 0 {
+                    taken.extend(waiting.take());
+                }
+            }
+            taken.extend(std::iter::from_fn(|| waiting.take()));
+            for batch in &taken {
+                assert_eq!(
+                    batch.bytes,
+                    batch.lines.iter().map(AuditLine::memory_bytes).sum::<usize>()
+                );
+            }
+            let times = taken.iter().flat_map(|batch| &batch.lines).map(|line| line.time.0);
+            assert!(times.eq(1..=2000), "taken after each {every}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_has_waited_has_the_date_of_its_call() {
+        let clocks = ClockReading { now: Instant(5_000_000_000), date: Duration::from_secs(100) };
+        assert_eq!(clocks.date_of(Instant(3_500_000_000)), Duration::from_millis(98_500));
+    }
+
+    #[test]
     fn long_texts_of_clients_take_the_room_of_many_lines() {
         let long = "x".repeat(BATCH_BYTES);
         let fills: [fn(&mut AuditLine, &str); 4] = [
@@ -292,7 +363,7 @@ mod tests {
             let mut waiting = WaitingLines::default();
             let lines = std::iter::repeat_with(|| {
                 let entry = AuditEntry::of_expiry(LeaseId(7));
-                let mut line = AuditLine { time: Duration::ZERO, entry, result: None };
+                let mut line = AuditLine { time: Instant(0), entry, result: None };
                 fill(&mut line, &long);
                 waiting.add(line)
             });
