@@ -186,9 +186,8 @@ impl<'a> Recovery<'a> {
             Some(snapshot) => snapshot,
             None => self.copy_pieces(&place, &manifest).await?,
         };
-        // The manifest has the checksum of every piece, so the hash at the end is not needed.
-        let (database, hash) = split_hash(snapshot);
-        hash.ok_or_else(|| damaged(&place, "it is cut short"))?;
+        // The manifest has the checksum of every piece, so a hash at the end is not needed.
+        let (database, _) = split_hash(snapshot);
         let state = restore_database(self.catalog.cluster, &database, 0, &mut *self.spill).await;
         if let Some(check) = check {
             // It says more than an error that follows from the damage.

@@ -79,6 +79,26 @@ fn a_lost_cluster_comes_back_from_its_archive() {
     });
 }
 
+/// The archive has a checkpoint with `a` and `b` that ends with a SHA-256, then a put of `c` and the
+/// deletion of `a`.
+#[test]
+fn an_archive_of_format_1_stays_readable() {
+    run(async |dir| {
+        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl/archive-1.tar.gz");
+        let mut tar = Command::new("tar");
+        let unpacked =
+            tar.args(["--extract", "--gzip", "--file"]).arg(packed).current_dir(dir).status();
+        assert!(unpacked.expect("tar can be run").success());
+        let url = url(dir);
+        let said = utl(dir, &["archive", "verify", &url]);
+        assert!(said.starts_with("sound: "), "{said}");
+        let cluster = restored_by(dir, &["archive", "restore", &url], 1, &[], false).await;
+        for (key, value) in [("a", None), ("b", Some("2")), ("c", Some("3"))] {
+            assert_eq!(get(&cluster.addrs()[0], key).await.as_deref(), value, "{key}");
+        }
+    });
+}
+
 /// The objects of an archive, in order.
 fn objects(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 const MAGIC: &[u8; 8] = b"keel.arc";
 const VERSION: u32 = 1;
 
-/// Describes a snapshot, which is the file of etcd's `Maintenance.Snapshot` cut into pieces.
+/// Describes a snapshot, which is a database file of etcd's format cut into pieces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveManifest {
     /// The cluster's id.

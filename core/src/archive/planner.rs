@@ -32,9 +32,6 @@ pub struct ArchiveOptions {
     pub piece_bytes: usize,
     /// The smallest size of the runs between two checkpoints, in bytes.
     pub checkpoint_log_bytes: u64,
-    /// The same, as a multiple of the last checkpoint's size. A byte of a checkpoint costs the server three
-    /// times as much as one of the log, but a restore has to replay the log.
-    pub checkpoint_log_ratio: u64,
 }
 
 impl ArchiveOptions {
@@ -54,8 +51,7 @@ impl ArchiveOptions {
             retention,
             run_bytes: 4 * MIB,
             piece_bytes: 8 * MIB,
-            checkpoint_log_bytes: 256 * MIB as u64,
-            checkpoint_log_ratio: 4,
+            checkpoint_log_bytes: 64 * MIB as u64,
         }
     }
 

@@ -18,6 +18,13 @@ use bytes::Bytes;
 /// command to recognize the log.
 const ENTRIES_BEFORE: u64 = 64;
 
+/// A busy cluster takes a checkpoint after so many times the log of a calm one. A checkpoint takes CPU
+/// from commits, and without one a restore has more to replay.
+const BUSY_LOG_FACTOR: u64 = 4;
+
+/// A cluster is busy if its log grows by more than one part in so many of a full run between two reads.
+const BUSY_RUN_FRACTION: usize = 4;
+
 /// A run that is being written.
 #[derive(Debug)]
 struct PendingRun {
@@ -79,6 +86,10 @@ pub(super) struct LineWriter {
     needs_checkpoint: bool,
     state_bytes: u64,
     log_bytes: u64,
+    /// Bytes of runs since the log was read to its end.
+    recent_bytes: usize,
+    /// Whether the log has grown fast before its last read.
+    is_busy: bool,
     sweep: Option<ArchiveSweep>,
     job: WriterJob,
     /// Whether a run was written since the last piece of a checkpoint: they take turns.
@@ -106,6 +117,8 @@ impl LineWriter {
             needs_checkpoint: !end.whole,
             state_bytes: end.state_bytes,
             log_bytes: end.log_bytes,
+            recent_bytes: 0,
+            is_busy: false,
             sweep: None,
             job: WriterJob::Run,
             yields: false,
@@ -140,6 +153,8 @@ impl LineWriter {
             needs_checkpoint: false,
             state_bytes: 0,
             log_bytes: 0,
+            recent_bytes: 0,
+            is_busy: false,
             sweep: None,
             job: WriterJob::Run,
             yields: false,
@@ -202,14 +217,15 @@ impl LineWriter {
         (now >= self.read_due).then_some(ArchiveTask::ReadLog)
     }
 
-    /// A checkpoint is due when the log since the last one weighs a few times as much as that, which bounds
+    /// A checkpoint is due when the log since the last one weighs as much as that, which bounds
     /// what a restore replays; and a few times in the retention, so that old ones can go. One that
     /// was taken while the clock was ahead says nothing about its age.
     fn is_checkpoint_due(&self, date: u64) -> bool {
         let quarter = u64::try_from(self.options.retention.as_millis() / 4).unwrap_or(u64::MAX);
         let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint.time) > quarter;
-        let enough = self.state_bytes.saturating_mul(self.options.checkpoint_log_ratio);
-        let long = self.log_bytes >= enough.max(self.options.checkpoint_log_bytes);
+        let enough = self.state_bytes.max(self.options.checkpoint_log_bytes);
+        let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
+        let long = self.log_bytes >= enough.saturating_mul(factor);
         self.needs_checkpoint || long || old
     }
 
@@ -246,6 +262,7 @@ impl LineWriter {
     fn run_done(&mut self, now: Instant) {
         let Some(run) = self.run.take() else { return };
         self.log_bytes += run.bytes.len() as u64;
+        self.count_growth(run.bytes.len(), run.end);
         self.archived = self.archived.max(run.last);
         self.mark = run.mark.or(self.mark);
         if run.end && self.restorable {
@@ -253,6 +270,13 @@ impl LineWriter {
         }
         self.yields = true;
         self.read_due = if run.end { self.read_at.after(self.options.interval / 2) } else { now };
+    }
+
+    /// Counts the bytes of a read of the log, which has reached its end or not.
+    fn count_growth(&mut self, bytes: usize, end: bool) {
+        let recent = self.recent_bytes.saturating_add(bytes);
+        self.is_busy = recent > self.options.run_bytes / BUSY_RUN_FRACTION;
+        self.recent_bytes = if end { 0 } else { recent };
     }
 
     fn checkpoint_done(&mut self, result: TaskResult, date: u64, notes: &mut Vec<ArchiveNote>) {
@@ -292,6 +316,7 @@ impl LineWriter {
         match read {
             CommittedEntries::Read { entries, end } if entries.is_empty() => {
                 self.read_due = now.after(self.options.interval / 2);
+                self.count_growth(0, end);
                 if applied.0 < next && end {
                     self.stalled = None;
                     self.complete_at = if self.restorable { now } else { self.complete_at };

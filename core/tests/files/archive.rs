@@ -343,28 +343,56 @@ fn members_that_both_write_do_no_harm() {
     }
 }
 
+/// The only line's bytes of runs, and the number of its checkpoints.
+fn weight(store: &ObjectMap) -> (u64, usize) {
+    let (line, checkpoints) = store.lines().pop_first().expect("there is one");
+    (store.below(&line.log_folder(CLUSTER)).iter().map(|run| run.1).sum(), checkpoints.len())
+}
+
+/// A planner for which a write of one entry between two reads is calm, and one of five is busy.
+fn planner_with_least_log(checkpoint_log_bytes: u64) -> ArchivePlanner {
+    let options = ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, MONTH);
+    ArchivePlanner::new(
+        ArchiveOptions { checkpoint_log_bytes, run_bytes: 600, ..options },
+        Instant(0),
+    )
+}
+
 #[test]
 fn a_checkpoint_follows_when_the_log_outweighs_the_last_one_and_the_least_size() {
-    // Each checkpoint of this store has 100 bytes.
-    for (least, expected) in [(1, 400), (1000, 1000)] {
-        let mut options = ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, MONTH);
-        options.checkpoint_log_bytes = least;
-        let mut planner = ArchivePlanner::new(options, Instant(0));
+    // Each checkpoint of this store has 100 bytes. Of the last case, a full run and a short one are read.
+    let cases = [(1, 1, 100), (1000, 1, 1000), (1, 5, 400), (1000, 5, 4000), (1000, 31, 4000)];
+    for (least, entries, expected) in cases {
+        let mut planner = planner_with_least_log(least);
         let (mut log, mut store) = (MemberLog::new(), ObjectMap::default());
-        // The bytes of all runs, each time there is one more.
+        // The bytes of all runs, after each read.
         let mut logged = Vec::new();
         for now in (0..).step_by(10) {
-            write(&mut log, now, 1);
+            write(&mut log, now, entries);
             store.archive(&log, now, &mut planner);
-            let (line, checkpoints) = store.lines().pop_first().expect("there is one");
-            logged.push(store.below(&line.log_folder(CLUSTER)).iter().map(|run| run.1).sum());
-            if checkpoints.len() > 1 {
+            let (bytes, checkpoints) = weight(&store);
+            logged.push(bytes);
+            if checkpoints > 1 {
                 break;
             }
         }
         let [before, at]: [u64; 2] = *logged.last_chunk().expect("one run is not enough");
-        assert!(before < expected && expected <= at, "{logged:?}");
+        assert!(before < expected && expected <= at, "{least}, {entries}: {logged:?}");
     }
+}
+
+#[test]
+fn a_checkpoint_that_was_put_off_follows_when_the_writes_end() {
+    let mut planner = planner_with_least_log(1000);
+    let (mut log, mut store) = (MemberLog::new(), ObjectMap::default());
+    for now in (0..100).step_by(10) {
+        write(&mut log, now, 5);
+        store.archive(&log, now, &mut planner);
+    }
+    let (bytes, checkpoints) = weight(&store);
+    assert!(bytes > 1000 && checkpoints == 1, "{checkpoints} after {bytes} bytes");
+    store.archive(&log, 100, &mut planner);
+    assert_eq!(weight(&store), (bytes, 2));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use keel_core::archive::{
     ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
 };
 use keel_core::{Index, Order, Reply};
-use keel_proto::files::bbolt::SnapshotFile;
+use keel_proto::files::bbolt::{Contents, Export, export};
 use keel_proto::runtime::{Failure, Time};
 use keel_proto::server::archive::{ArchiveParts, ArchiveWriter};
 use serde_json::Value;
@@ -56,7 +56,7 @@ struct ArchiveThread {
     parts: ArchiveParts,
     planner: ArchivePlanner,
     segments: SegmentDir,
-    snapshot: Option<SnapshotFile>,
+    snapshot: Option<Export>,
     clock: Clock,
     /// Whether the last request to the store failed.
     fails: bool,
@@ -208,7 +208,8 @@ impl ArchiveThread {
             while !hasher.step(HASH_STEP) {}
             hasher.hash()
         });
-        let file = SnapshotFile::new(&state);
+        // Without the SHA-256 of etcd's snapshots, which would be half the cost: each piece has a checksum.
+        let file = export(Contents::of(&state));
         let info = SnapshotInfo {
             index: state.index,
             term: state.term,

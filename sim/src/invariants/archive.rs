@@ -10,7 +10,7 @@ use keel_core::archive::{
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
 use keel_proto::files::MemorySpill;
-use keel_proto::files::restore::snapshot;
+use keel_proto::files::restore::restore_database;
 use keel_proto::messages::convert::decode_entry;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -100,7 +100,7 @@ fn restore(
         let piece = objects.get(&name).filter(|piece| manifest.fits(number, piece));
         file.extend_from_slice(piece.ok_or_else(|| broken(format!("{name} is missing or wrong")))?);
     }
-    let state = block_on(snapshot(cluster, &file, &mut MemorySpill::default()));
+    let state = block_on(restore_database(cluster, &file, 0, &mut MemorySpill::default()));
     let state = state.map_err(|why| broken(why.to_string()))?;
     let hash = state.store.view().hash(0).map_err(|why| broken(format!("{why:?}")))?;
     let told = manifest.snapshot;

@@ -16,7 +16,7 @@ use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
 use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
-use keel_proto::files::bbolt::SnapshotFile;
+use keel_proto::files::bbolt::{Contents, export};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -43,7 +43,6 @@ impl Archiver {
             run_bytes: 2 << 10,
             piece_bytes: 4 << 10,
             checkpoint_log_bytes: 16 << 10,
-            checkpoint_log_ratio: 1,
             ..ArchiveOptions::new(CLUSTER, member, interval, interval * 20)
         };
         Archiver { planner: ArchivePlanner::new(options, now), snapshot: Bytes::new() }
@@ -54,7 +53,9 @@ impl Archiver {
         let result = match reply {
             Ok(Reply::Point(view)) => TaskResult::Confirmed(view.index),
             Ok(Reply::Export(state)) => {
-                self.snapshot = SnapshotFile::new(&state).into_bytes();
+                let mut file = export(Contents::of(&state));
+                let len = usize::try_from(file.total_len()).expect("it fits memory");
+                self.snapshot = file.next_piece(len).expect("a database has pages");
                 let hash = state.kv.hash(0).expect("the newest revision has a hash");
                 TaskResult::Snapshot(SnapshotInfo {
                     index: state.index,
