@@ -1,6 +1,7 @@
 //! The audit log: which call gives which line, where it came from, and what is never written.
 
 use crate::{ctl, dir};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
 use keel_testing::certificates::Authority;
@@ -152,13 +153,7 @@ fn a_line_says_where_a_call_came_from() {
     assert_eq!(ctl(&["--endpoints", &socket, "put", "by-socket", "x"]).stdout, b"OK\n");
     let proxy = Proxy::start("grpc-proxy", &plain, &[]);
     assert_eq!(ctl(&["--endpoints", &proxy.endpoint, "put", "by-proxy", "x"]).stdout, b"OK\n");
-    let body = r#"{"key": "YnktanNvbg==", "value": "eA=="}"#;
-    let mut stream = TcpStream::connect(&plain).expect("it listens");
-    let head = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-    stream.write_all((head + body).as_bytes()).expect("it reads");
-    let from = stream.local_addr().expect("it is connected").to_string();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
+    let (from, answer) = post_put(&plain, r#"{"key": "YnktanNvbg==", "value": "eA=="}"#);
     assert!(answer.contains("200 OK"), "{answer}");
 
     assert!(server.stop(), "its end waits for the last lines");
@@ -171,6 +166,50 @@ fn a_line_says_where_a_call_came_from() {
     assert_eq!(line("by-socket")["client"], "unix");
     assert!(line("by-proxy")["client"].as_str().is_some_and(|at| at.starts_with("127.0.0.1:")));
     assert_eq!(line("by-json")["client"], from);
+}
+
+/// Puts over gRPC have a record of their own kind.
+#[test]
+fn a_put_has_the_same_line_over_grpc_and_as_json() {
+    let mut audited = Audited::start(&["--audit-log-level=writes", "--max-request-bytes=100"]);
+    let endpoint = audited.server.endpoint().to_owned();
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
+    let _: pb::LeaseGrantResponse =
+        block_on(retry(&endpoint, "/etcdserverpb.Lease/LeaseGrant", &grant));
+    audited.new_lines();
+    let large = "v".repeat(200);
+    let cases = [
+        ("k", "v", 0, r#"[{"put":"k"}],"revision":N,"code":"OK"}"#),
+        ("k", "v", 7, r#"[{"put":"k","lease":"ID"}],"revision":N,"code":"OK"}"#),
+        ("k", "v", 8, r#"[{"put":"k","lease":"ID"}],"code":"NotFound""#),
+        ("", "v", 0, r#"[{"put":""}],"code":"InvalidArgument""#),
+        ("k", &large, 0, r#"[{"put":"k"}],"code":"InvalidArgument""#),
+    ];
+    let mut revision = 1;
+    for (key, value, lease, expected) in cases {
+        let put = pb::PutRequest { lease, ..put_request(key, value) };
+        drop(block_on(call::<pb::PutResponse>(&endpoint, "/etcdserverpb.KV/Put", &put)));
+        let [key, value] = [key, value].map(|text| BASE64_STANDARD.encode(text));
+        let body = format!(r#"{{"key": "{key}", "value": "{value}", "lease": {lease}}}"#);
+        post_put(&endpoint, &body);
+        let lines = audited.new_lines();
+        let [grpc, json] = [&lines[0], &lines[1]].map(|line| {
+            revision += usize::from(line.contains(r#""code":"OK""#));
+            normalized(line).replace(&format!(r#""revision":{revision},"#), r#""revision":N,"#)
+        });
+        assert!(lines.len() == 2 && grpc == json && grpc.contains(expected), "{lines:#?}");
+    }
+}
+
+/// Sends a put as JSON. Returns the client's address, and the response.
+fn post_put(addr: &str, body: &str) -> (String, String) {
+    let mut stream = TcpStream::connect(addr).expect("it listens");
+    let head = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+    stream.write_all((head + body).as_bytes()).expect("it reads");
+    let from = stream.local_addr().expect("it is connected").to_string();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("it answers");
+    (from, answer)
 }
 
 /// The server's own locks delete the key of a client that has gone.

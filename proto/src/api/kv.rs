@@ -15,7 +15,7 @@ use keel_core::command::{
 };
 
 use keel_core::node::put_cost;
-use keel_core::{Order, Proposal, Refusal, Reply, Ticket, View};
+use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use pb::response_op::Response as Inner;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -116,6 +116,7 @@ impl ServiceContext {
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
         let by = by.putting(&request);
+        by.record.add_put(&request.key, LeaseId(request.lease), request.value.len());
         let command = match request::put(request.clone()) {
             Ok(put) => Command::Put(put),
             Err(bad) => {

@@ -343,11 +343,22 @@ impl Services {
         request: &Request<B>,
         client: &Arc<ClientInfo>,
     ) -> BegunCall {
+        let begun = self.servers.context.info.timing.now();
+        let record = CallRecord::begin(rpc, &self.servers.recorder, client, begun);
+        self.begin_with(rpc, request, record, begun)
+    }
+
+    /// Begins the counters and the trace span of a call that has this record.
+    fn begin_with<B>(
+        &self,
+        rpc: Option<usize>,
+        request: &Request<B>,
+        record: CallRecord,
+        begun: Instant,
+    ) -> BegunCall {
         let ServiceContext { info, metrics, .. } = &*self.servers.context;
         let timing = &info.timing;
         let span = info.spans.call(request);
-        let begun = timing.now();
-        let record = CallRecord::begin(rpc, &self.servers.recorder, client, begun);
         let done = metrics.begin_at(rpc, timing).with_span(&span).with_record(record.clone());
         BegunCall { done, span, record, begun }
     }

@@ -5,10 +5,10 @@
 //! invalid ones.
 
 use super::identity::CallerIdentity;
-use super::{GRPC_OVERHEAD, ServiceContext, Services};
+use super::{BegunCall, GRPC_OVERHEAD, ServiceContext, Services};
 use crate::messages::rpcs::{self, RPCS};
 use crate::messages::wire::etcdserverpb as pb;
-use crate::telemetry::audit::ClientInfo;
+use crate::telemetry::audit::{CallRecord, ClientInfo, PutRecord};
 use bytes::{BufMut, Bytes};
 use http::{Method, Request, header};
 use prost::{DecodeError, Message};
@@ -124,19 +124,25 @@ impl Services {
     ) -> Option<KvCall> {
         let message = whole_message(body, self.framed_max())?;
         let message = (method.decode)(message).ok()?;
-        let begun = self.begin(Some(method.rpc), request, client);
+        let (begun, mut put) = self.begin_records(method, request, &message, client);
         let context = Arc::clone(&self.servers.context);
         let done = begun.done;
         if let Err(status) = context.check_call(request, Some(true)) {
             done.end(&status);
+            if let Some(put) = &mut put {
+                put.finish(Err(&status));
+            }
             return Some(Box::pin(std::future::ready(Err(status))));
         }
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
         macro_rules! call {
-            ($serve:ident, $request:ident, $response:path) => {
+            ($serve:ident, $request:ident, $response:path $(, $record:ident)?) => {
                 Box::pin(async move {
                     let result = ServiceContext::$serve(&context, by, $request).await;
+                    $(if let Some(record) = &mut $record {
+                        record.finish(result.as_ref());
+                    })?
                     match &result {
                         Ok(_) => done.end_unary(Code::Ok, ""),
                         Err(status) => done.end_unary(status.code(), status.message()),
@@ -147,12 +153,31 @@ impl Services {
         }
         Some(match message {
             KvRequest::Range(request) => call!(serve_range, request, KvResponse::Range),
-            KvRequest::Put(request) => call!(serve_put, request, KvResponse::Put),
+            KvRequest::Put(request) => call!(serve_put, request, KvResponse::Put, put),
             KvRequest::Txn(request) => call!(serve_txn, request, KvResponse::Txn),
             KvRequest::DeleteRange(request) => {
                 call!(serve_delete, request, KvResponse::DeleteRange)
             }
         })
+    }
+
+    /// Begins the records of a call. A put that has no user to record gets the cheaper kind.
+    fn begin_records<B>(
+        &self,
+        method: KvMethod,
+        request: &Request<B>,
+        message: &KvRequest,
+        client: &Arc<ClientInfo>,
+    ) -> (BegunCall, Option<PutRecord>) {
+        let (context, recorder) = (&self.servers.context, &self.servers.recorder);
+        match message {
+            KvRequest::Put(put) if !context.handle.is_auth_enabled() => {
+                let begun = context.info.timing.now();
+                let put = PutRecord::begin(&RPCS[method.rpc], recorder, client, begun, put);
+                (self.begin_with(Some(method.rpc), request, CallRecord::default(), begun), put)
+            }
+            _ => (self.begin(Some(method.rpc), request, client), None),
+        }
     }
 }
 

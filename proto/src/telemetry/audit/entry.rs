@@ -6,7 +6,7 @@ use crate::messages::rpcs::Rpc;
 use bytes::Bytes;
 use keel_core::auth::{Access, Request};
 use keel_core::command::{
-    AlarmAction, AlarmKind, Command, Delete, Op, OpReply, Put, Reply, Txn, TxnReply,
+    AlarmAction, AlarmKind, Command, Delete, Op, OpReply, Reply, Txn, TxnReply,
 };
 use keel_core::{LeaseId, NodeId};
 use serde_json::Value;
@@ -47,8 +47,8 @@ pub(super) enum ReadKeys {
 }
 
 impl AuditEntry {
-    pub(super) fn of_call(rpc: &'static Rpc, client: &Arc<ClientInfo>) -> AuditEntry {
-        AuditEntry::new(Some(AuditedCall { rpc, client: Arc::clone(client) }))
+    pub(super) fn of_call(rpc: &'static Rpc, client: Arc<ClientInfo>) -> AuditEntry {
+        AuditEntry::new(Some(AuditedCall { rpc, client }))
     }
 
     pub(super) fn of_expiry(lease: LeaseId) -> AuditEntry {
@@ -98,7 +98,8 @@ impl AuditEntry {
     /// transaction count.
     pub(super) fn describe(&mut self, command: &Command, reply: Option<&Reply>) {
         match (command, reply) {
-            (Command::Put(put), _) => self.put(put),
+            // Its request was described, which is the same whatever the reply.
+            (Command::Put(_), _) => {}
             (Command::Delete(delete), Some(Reply::Delete(reply))) => {
                 self.delete(delete, KeyDetail::Deleted(reply.deleted));
             }
@@ -131,13 +132,13 @@ impl AuditEntry {
         self.revision = reply.map_or(0, revision);
     }
 
-    fn put(&mut self, put: &Put) {
-        let about = match put.lease {
+    pub(super) fn add_put(&mut self, key: &[u8], lease: LeaseId, value_bytes: usize) {
+        let about = match lease {
             LeaseId::NONE => KeyDetail::Nothing,
             lease => KeyDetail::Lease(lease),
         };
-        self.keys.add(Some(KeyAction::Put), &put.key, &[], about);
-        self.keys.add_volume(put.value.len());
+        self.keys.add(Some(KeyAction::Put), key, &[], about);
+        self.keys.add_volume(value_bytes);
     }
 
     fn delete(&mut self, delete: &Delete, about: KeyDetail) {
@@ -157,7 +158,7 @@ impl AuditEntry {
 
     fn operation(&mut self, op: &Op, reply: Option<&OpReply>) {
         match (op, reply) {
-            (Op::Put(put), _) => self.put(put),
+            (Op::Put(put), _) => self.add_put(&put.key, put.lease, put.value.len()),
             (Op::Delete(delete), Some(OpReply::Delete(reply))) => {
                 self.delete(delete, KeyDetail::Deleted(reply.deleted));
             }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   call ─► CallRecord ─► AuditEntry ─► AuditLine ─► AuditWriter ─► outputs
-//!             ▲ what the services learn                (a thread of the runtime)
+//!           (or PutRecord)                             (a thread of the runtime)
 //! ```
 //!
 //! The threads that serve clients queue lines, and neither format them nor wait for an output. What finds
@@ -11,6 +11,7 @@
 mod entry;
 mod keys;
 mod line;
+mod put;
 mod record;
 mod text;
 mod writer;
@@ -18,6 +19,7 @@ mod writer;
 pub use writer::AuditWriter;
 
 pub(crate) use keys::KeyAction;
+pub(crate) use put::PutRecord;
 pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 
 use crate::runtime::{Logger, Time};

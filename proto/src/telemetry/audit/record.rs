@@ -9,14 +9,15 @@ use crate::telemetry::timing::Timing;
 use crate::telemetry::top::{CallCounts, CountedCall};
 use bytes::Bytes;
 use keel_core::command::{Command, RangeReply, Reply, Txn, TxnReply};
-use keel_core::{Instant, NodeId, Refusal};
+use keel_core::{Instant, LeaseId, NodeId, Refusal};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
-const GONE: &str = "the client has gone, or its deadline has passed; a change may have been made";
+pub(super) const GONE: &str =
+    "the client has gone, or its deadline has passed; a change may have been made";
 /// What a second line says of such a call, if it has changed more since.
 const AFTERWARDS: &str = "done after the client had gone";
 
@@ -47,6 +48,16 @@ struct RecordState {
     proposed: Option<Arc<Command>>,
 }
 
+impl RecordState {
+    /// What is known at the end of the call.
+    fn into_entry(mut self) -> AuditEntry {
+        if let Some(command) = &self.proposed {
+            self.entry.describe(command, None);
+        }
+        self.entry
+    }
+}
+
 impl fmt::Debug for CallRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("CallRecord").field(&self.0.is_some()).finish()
@@ -66,7 +77,7 @@ impl CallRecord {
         if log.is_none() && rpc.kind == Kind::Unary && !counts.are_wanted() {
             return CallRecord::default();
         }
-        let mut entry = AuditEntry::of_call(rpc, client);
+        let mut entry = AuditEntry::of_call(rpc, Arc::clone(client));
         entry.reads = match log {
             Some(log) if log.level == AuditLevel::All => ReadKeys::Logged,
             _ if counts.are_wanted() => ReadKeys::Counted,
@@ -128,6 +139,11 @@ impl CallRecord {
         });
     }
 
+    /// Names the key of a put.
+    pub(crate) fn add_put(&self, key: &[u8], lease: LeaseId, value_bytes: usize) {
+        self.update(|state| state.entry.add_put(key, lease, value_bytes));
+    }
+
     /// Describes the response to a read.
     pub(crate) fn add_range(&self, reply: &RangeReply) {
         self.update(|RecordState { entry, .. }| {
@@ -164,13 +180,11 @@ impl CallRecord {
         self.update(|state| state.entry.describe(command, None));
     }
 
-    /// Keeps a command until its reply, or the end of the call, comes. A put is the same whatever its reply,
-    /// so it is described while its key is in the processor's cache.
+    /// Keeps a command until its reply, or the end of the call, comes. A put is described already.
     pub(crate) fn proposed(&self, command: &Arc<Command>) {
-        self.update(|state| match **command {
-            Command::Put(_) => state.entry.describe(command, None),
-            _ => state.proposed = Some(Arc::clone(command)),
-        });
+        if !matches!(**command, Command::Put(_)) {
+            self.update(|state| state.proposed = Some(Arc::clone(command)));
+        }
     }
 
     /// Describes the proposed command by its reply.
@@ -187,7 +201,7 @@ impl CallRecord {
         let Some(call) = &self.0 else { return };
         let state = call.lock().take();
         if let Some(state) = state {
-            call.recorder.write(state, call.begun, code, message);
+            call.recorder.write(state.into_entry(), call.begun, code, message);
         }
     }
 
@@ -197,7 +211,8 @@ impl CallRecord {
         let Some(call) = &self.0 else { return };
         self.update(|state| {
             let rest = RecordState { entry: state.entry.rest(), proposed: None };
-            call.recorder.write(std::mem::replace(state, rest), call.begun, Code::Cancelled, GONE);
+            let entry = std::mem::replace(state, rest).into_entry();
+            call.recorder.write(entry, call.begun, Code::Cancelled, GONE);
         });
     }
 }
@@ -214,21 +229,22 @@ impl CallRecorder {
         self.audit.0.as_deref().filter(|log| writes || log.level == AuditLevel::All)
     }
 
-    fn write(&self, state: RecordState, begun: Instant, code: Code, message: &str) {
-        let RecordState { mut entry, proposed } = state;
-        let log = self.log_for(entry.writes);
-        if log.is_none() && !self.counts.are_wanted() {
+    /// Whether such a call has a line or is counted.
+    pub(super) fn wants(&self, writes: bool) -> bool {
+        self.log_for(writes).is_some() || self.counts.are_wanted()
+    }
+
+    /// Counts a call that has ended, and queues its line.
+    pub(super) fn write(&self, entry: AuditEntry, begun: Instant, code: Code, message: &str) {
+        if !self.wants(entry.writes) {
             return;
-        }
-        if let Some(command) = proposed {
-            entry.describe(&command, None);
         }
         let now = self.timing.now();
         let took = now.since(begun);
         if self.counts.are_wanted() {
             count(&self.counts, &entry, now, took);
         }
-        if let Some(log) = log {
+        if let Some(log) = self.log_for(entry.writes) {
             let result = Some(CallResult { code, message: message.into(), took });
             log.queue.push(AuditLine { time: now, entry, result });
         }
@@ -240,7 +256,7 @@ impl Drop for ActiveCall {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(state) = state.take_if(|state| state.entry.is_described()) {
-            self.recorder.write(state, self.begun, Code::Ok, AFTERWARDS);
+            self.recorder.write(state.into_entry(), self.begun, Code::Ok, AFTERWARDS);
         }
     }
 }

@@ -268,9 +268,13 @@ mod tests {
     use super::super::entry::AuditEntry;
     use super::super::keys::KeyDetail;
     use super::super::line::CallResult;
-    use super::super::{AuditLevel, AuditLog};
+    use super::super::{AuditLevel, AuditLog, CallRecorder, ClientInfo, PutRecord};
     use super::*;
+    use crate::messages::rpcs::{self, RPCS};
+    use crate::messages::wire::etcdserverpb as pb;
     use crate::runtime::host::{FixedHost, now};
+    use crate::telemetry::timing::Timing;
+    use crate::telemetry::top::CallCounts;
     use keel_core::LeaseId;
     use std::io::{self, Write};
 
@@ -288,6 +292,37 @@ mod tests {
         }
     }
 
+    /// Ends a log, and returns all that its writer writes.
+    fn written(log: &AuditLog, writer: AuditWriter) -> String {
+        let ended = now(log.finish(&FixedHost(Duration::ZERO)));
+        assert!(ended.is_none(), "nobody has written yet");
+        let text = SharedText::default();
+        writer.run(vec![Box::new(text.clone())], || {});
+        let text = text.0.lock().expect("no test thread panics with it").clone();
+        String::from_utf8(text).expect("it is text")
+    }
+
+    #[test]
+    fn a_put_has_one_line_whether_it_ends_or_is_dropped() {
+        let time = FixedHost(Duration::ZERO);
+        let (log, writer) =
+            AuditLog::new(AuditLevel::Writes, time, &Logger::silent(), &Metrics::new());
+        let (counts, timing) = (CallCounts::default(), Timing::still());
+        let recorder = Arc::new(CallRecorder { audit: log.clone(), counts, timing });
+        let rpc = &RPCS[rpcs::find_by_path("/etcdserverpb.KV/Put").expect("a method")];
+        let client = Arc::new(ClientInfo::new("10.0.0.7:51234", None));
+        let begin = |key: &'static str| {
+            let request = pb::PutRequest { key: key.into(), ..Default::default() };
+            PutRecord::begin(rpc, &recorder, &client, Instant(0), &request).expect("it is logged")
+        };
+        begin("ended").finish(Ok(&pb::PutResponse::default()));
+        drop(begin("dropped"));
+        let text = written(&log, writer);
+        let [ended, dropped] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
+        assert!(ended.contains(r#"[{"put":"ended"}],"code":"OK""#), "{ended}");
+        assert!(dropped.contains(r#"[{"put":"dropped"}],"code":"Canceled""#), "{dropped}");
+    }
+
     #[test]
     fn an_expired_lease_has_a_line_and_what_found_no_room_is_told() {
         let time = FixedHost(Duration::from_secs(1_787_238_795));
@@ -300,11 +335,7 @@ mod tests {
             log.lease_expired(LeaseId(7));
             queued += 1;
         }
-        let text = SharedText::default();
-        assert!(now(log.finish(&time)).is_none(), "nobody has written yet");
-        writer.run(vec![Box::new(text.clone())], || {});
-        let text = text.0.lock().expect("no test thread panics with it").clone();
-        let text = String::from_utf8(text).expect("it is text");
+        let text = written(&log, writer);
         let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).collect();
         let date = r#"{"time":"2026-08-20T15:13:15.000000Z","#;
         let expired = r#""method":"lease expired","lease":"000000000000001f"}"#;
