@@ -3,4 +3,5 @@
 
 pub mod cluster;
 pub mod http2;
+mod ports;
 pub mod process;

@@ -1,11 +1,11 @@
 //! A server process under load: started, pinned, measured and stopped.
 
+use super::ports::ClaimedPorts;
 use std::fs;
 use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How to start a server.
@@ -245,25 +245,12 @@ fn spawn(launch: &Launch) -> io::Result<Child> {
         .spawn()
 }
 
-/// Ports that systems do not assign to outgoing connections.
-const PORTS: std::ops::Range<u32> = 10_000..30_000;
-
-/// A loopback address that is not in use, and was not returned before. A port assigned by the
-/// system could become the local end of another connection before a server listens on it, or during
-/// its restart: a client that connects to it could even reach itself.
+/// A loopback address that is not in use, and was not returned before, in this process or in another one
+/// that still runs.
 pub fn free_addr() -> io::Result<String> {
-    static TOLD: AtomicU32 = AtomicU32::new(0);
-    // Processes that search at the same time start far from each other.
-    let first = process::id().wrapping_mul(997);
-    let count = PORTS.end - PORTS.start;
-    for _ in 0..count {
-        let port = PORTS.start + first.wrapping_add(TOLD.fetch_add(1, Ordering::Relaxed)) % count;
-        let addr = format!("127.0.0.1:{port}");
-        if TcpListener::bind(&addr).is_ok() {
-            return Ok(addr);
-        }
-    }
-    Err(io::ErrorKind::AddrNotAvailable.into())
+    static PORTS: Mutex<ClaimedPorts> = Mutex::new(ClaimedPorts::new());
+    let port = PORTS.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+    Ok(format!("127.0.0.1:{port}"))
 }
 
 /// One `GET /health` over HTTP/1.1.
