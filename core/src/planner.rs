@@ -117,6 +117,12 @@ impl Planner {
         self.log.staged()
     }
 
+    /// The bytes of the records in the log's next plan.
+    #[must_use]
+    pub fn staged_bytes(&self) -> u64 {
+        self.log.staged_bytes()
+    }
+
     /// Queues a checkpoint. It replaces a queued one whose writing has not started.
     pub fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
         let image = CheckpointImage::without_chunks(&checkpoint);

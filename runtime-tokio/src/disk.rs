@@ -30,6 +30,7 @@ pub use fault::name_unreadable_files;
 use files::Files;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::wal::GroupCommit;
 use keel_proto::files::Spill;
 use keel_proto::files::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
 pub use keel_proto::files::disk::{Completion, Disk, DiskFailure, PolledDisk};
@@ -40,6 +41,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use worker::Worker;
@@ -60,6 +62,8 @@ pub struct MapDisk {
     log_plans_in_flight: usize,
     /// A plan that was completed during `submit`, until [`Disk::done`] returns it.
     immediate_completion: Option<Completion>,
+    /// Whether the threads of the lanes share their core with the driver.
+    has_one_core: bool,
 }
 
 impl MapDisk {
@@ -100,6 +104,7 @@ impl MapDisk {
             completions: ends,
             log_plans_in_flight: 0,
             immediate_completion: None,
+            has_one_core: thread::available_parallelism().is_ok_and(|cores| cores.get() == 1),
         })
     }
 
@@ -169,7 +174,8 @@ impl Disk for MapDisk {
         if plan.lane == Lane::Bulk {
             return self.bulk.submit(plan.id, plan.ops, self.files.mean_commit_bytes());
         }
-        self.files.count_logged(plan.ops.iter().map(DiskOp::written).sum());
+        let bytes = plan.ops.iter().map(DiskOp::written).sum();
+        self.files.count_logged(bytes);
         // Behind another plan nothing may be copied yet: that plan may have to publish files first.
         let first = self.log_plans_in_flight == 0;
         self.log_plans_in_flight += 1;
@@ -181,6 +187,11 @@ impl Disk for MapDisk {
                     Some(Completion { plan: plan.id, lane: Lane::Log, result: Ok(()) });
             }
             rest => self.log.submit(plan.id, rest),
+        }
+        if self.has_one_core && !self.log.writes() && GroupCommit::is_large(bytes as u64) {
+            // The sync would start only when this thread has read all further requests. Started now,
+            // it keeps the device busy meanwhile.
+            thread::yield_now();
         }
     }
 

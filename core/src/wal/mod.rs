@@ -357,6 +357,11 @@ impl LogPlanner {
         (!self.staged.is_empty()).then_some(entries)
     }
 
+    /// The bytes of the records of the next batch.
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        self.group().1
+    }
+
     /// The operations for the next batch; `None` if there is nothing to do or a batch is in flight.
     pub(crate) fn poll(&mut self) -> Option<Vec<DiskOp>> {
         if self.flight.is_some() {

@@ -5,9 +5,10 @@ use keel_core::entry::{HardState, Write};
 use keel_core::planner::{FileOptions, Planner};
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Mark, NodeId, Term};
+use keel_core::wal::GroupCommit;
 use std::collections::BTreeMap;
 
-use crate::model::{World, entry};
+use crate::model::{World, entry, options, payload};
 use bytes::Bytes;
 
 const MIB: u64 = 1 << 20;
@@ -111,5 +112,15 @@ fn a_defragmentation_shortens_the_log_of_a_store_that_shrank() {
         member.checkpoint(2);
         let log = member.log_size();
         assert!(log <= 12, "{log} MiB of log for 2 MiB after {checkpoints} checkpoints");
+    }
+}
+
+#[test]
+fn a_commit_is_large_by_the_bytes_of_all_its_writes() {
+    let mut planner = Planner::create(FileOptions { group_bytes: 1 << 20, ..options() });
+    for (index, is_large) in [(1, false), (2, false), (3, true)] {
+        let entries = vec![entry(1, index, payload(index, 50_000))];
+        planner.persist(Mark(index), Write { entries, ..Write::default() });
+        assert_eq!(GroupCommit::is_large(planner.staged_bytes()), is_large, "{index} writes");
     }
 }

@@ -395,7 +395,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
         // At the end no more writes are expected.
         let staged =
             self.planner.staged().filter(|_| self.shutdown == ShutdownPhase::NotRequested)?;
-        self.group_commit.until(self.now(), staged)
+        let until = self.group_commit.until(self.now(), staged);
+        until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
     }
 
     /// Submits the next plan of each idle lane. Returns until when that of the log waits, if it

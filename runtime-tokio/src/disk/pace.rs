@@ -3,7 +3,7 @@
 //! A bulk flush delays commits by a factor of 20, so the background writes piece by piece, and
 //! pauses while there are commits. But the log grows into segments that the background creates: if
 //! the background were slower than the log, commits would have to wait for the next segment. So it
-//! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of at most [`BURST_BYTES_MAX`].
+//! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of a limited length.
 
 use super::map::write_out;
 use std::fs;
@@ -21,8 +21,12 @@ const COMMIT_PAUSE: Duration = Duration::from_millis(2);
 /// goes into a state file, and one moves live data out of a file that is rewritten.
 const BACKGROUND_SHARE: u64 = 3;
 
-/// The most bytes between two pauses, however much the log has grown meanwhile.
+/// The most bytes between two pauses beside small commits, however much the log has grown meanwhile.
 const BURST_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The same beside large ones, as a number of commits. With a pause after each megabyte the background
+/// would be slower than the log on a fast disk.
+const BURST_COMMITS_MAX: u64 = 32;
 
 /// The newest commit is one part in so many of the mean.
 const MEAN_OF: u64 = 8;
@@ -70,7 +74,8 @@ impl WriteTotals {
         let since = self.written_since_pause.load(Relaxed).saturating_add(bytes);
         let (commits, logged) = (self.commits.load(Relaxed), self.logged.load(Relaxed));
         let grown = logged.saturating_sub(self.logged_at_pause.load(Relaxed));
-        let share = (BACKGROUND_SHARE * grown).min(BURST_BYTES_MAX);
+        let burst = BURST_BYTES_MAX.max(BURST_COMMITS_MAX * self.mean_commit_bytes());
+        let share = (BACKGROUND_SHARE * grown).min(burst);
         let too_fast = commits != self.commits_at_pause.load(Relaxed) && since >= share;
         if too_fast {
             self.commits_at_pause.store(commits, Relaxed);
@@ -165,10 +170,12 @@ mod tests {
     /// The log's growth during an idle time of the background is no reason to delay commits.
     #[test]
     fn a_background_that_rested_begins_with_one_burst() {
-        let traffic = WriteTotals::default();
-        traffic.logged(1 << 30);
-        traffic.committed();
-        assert_eq!(bytes_until_pause(&traffic), BURST_BYTES_MAX);
+        for (commit, burst) in [(4096, BURST_BYTES_MAX), (256 << 10, 8 << 20)] {
+            let traffic = WriteTotals::default();
+            (0..10_000).for_each(|_| traffic.logged(commit));
+            traffic.committed();
+            assert_eq!(bytes_until_pause(&traffic), burst, "beside commits of {commit} bytes");
+        }
     }
 
     /// Bytes that are written before the first pause.
