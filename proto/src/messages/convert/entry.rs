@@ -13,6 +13,10 @@ use keel_core::{LeaseId, NodeId, Proposal, Ticket};
 use prost::Message;
 use std::sync::Arc;
 
+/// The size from which on a proposal's command is parsed again from its entry. It then shares that
+/// memory, and the request's own is free at once instead of when the entry leaves the log.
+const SHARED_FROM_BYTES: usize = 16 * 1024;
+
 /// Makes a proposal of a command and its encoded operation, on behalf of the user `by`.
 ///
 /// # Errors
@@ -31,7 +35,12 @@ pub fn propose(
     if operation.encoded_len() > bytes_max {
         return Err(BadRequest::RequestTooLarge);
     }
-    let bytes = operation.encode_to_vec().into();
+    let bytes = Bytes::from(operation.encode_to_vec());
+    if bytes.len() >= SHARED_FROM_BYTES
+        && let Ok(shared) = proposal(bytes.clone())
+    {
+        return Ok(shared);
+    }
     Ok(Proposal { bytes, ticket, command: Arc::new(command), by: by.map(Arc::new) })
 }
 
@@ -135,5 +144,28 @@ fn command(request: pb::InternalRaftRequest) -> Result<Command, DecodeError> {
         None => Err(DecodeError::Message(String::from(
             "it contains an operation that this version does not know",
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_proposal_says_the_same_and_does_not_hold_its_request() {
+        for (size, holds_request) in [(SHARED_FROM_BYTES / 2, true), (SHARED_FROM_BYTES, false)] {
+            let value = Bytes::from(vec![7; size]);
+            let (key, lease) = (Bytes::from_static(b"k"), 9);
+            let put = pb::PutRequest { key, value: value.clone(), lease, ..Default::default() };
+            let command = Command::Put(request::put(put.clone()).expect("it is valid"));
+            let expected = format!("{command:?}");
+            let operation = pb::InternalRaftRequest { put: Some(put), ..Default::default() };
+            let by = Identity { user: String::from("ann"), revision: 4 };
+            let proposal = propose(Ticket(5), command, operation, Some(by.clone()), usize::MAX);
+            let proposal = proposal.expect("it is within the limit");
+            assert_eq!((proposal.ticket, proposal.by.as_deref()), (Ticket(5), Some(&by)));
+            assert!(format!("{:?}", proposal.command) == expected, "{size} bytes");
+            assert_eq!(!value.is_unique(), holds_request, "{size} bytes");
+        }
     }
 }
