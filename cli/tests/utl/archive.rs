@@ -4,6 +4,7 @@ use crate::faulty_proxy::FaultyProxy;
 use crate::restore::{get, hash, restored_by, run, told};
 use crate::{utl, utl_fails};
 use keel_cli::load::cluster::{Cluster, leader};
+use keel_core::archive::{CheckpointFolder, RunName};
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal};
 use keel_testing::minio::{BUCKET, Minio};
@@ -122,6 +123,10 @@ fn runs(dir: &Path) -> Vec<PathBuf> {
     objects(dir).into_iter().filter(is_run).collect()
 }
 
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).expect("an object has a name")
+}
+
 /// Changes a bit of a file.
 fn flip(path: &Path) {
     let mut bytes = fs::read(path).expect("it can be read");
@@ -201,17 +206,23 @@ fn each_moment_can_be_read_and_damage_is_named() {
 
         let damaged = all.last().expect("the archive has runs");
         flip(damaged);
-        let name = damaged.file_name().expect("it has a name").to_string_lossy().into_owned();
+        let name = name_of(damaged);
         let said = damage(dir, &url);
-        assert!(said.contains(&name), "{said}");
+        assert!(said.contains(name), "{said}");
         let refused = utl_fails(dir, &restore);
-        assert!(refused.contains(&name), "{refused}");
+        assert!(refused.contains(name), "{refused}");
         let advice = refused.trim().rsplit("use ").next().expect("a flag").to_owned();
         assert!(advice < format!("--revision={last}"), "{refused}");
         utl(dir, &["archive", "restore", &url, "--data-dir=now", &advice]);
-        // The newest checkpoint stays, and what follows it.
+        // The only checkpoint stays, and what follows it. Whether a run ends before it depends on how
+        // soon the first put came.
+        let checkpoint = piece.parent().and_then(|folder| CheckpointFolder::parse(name_of(folder)));
+        let covered = checkpoint.expect("a piece is in a checkpoint's folder").index;
+        let follows = |run: &&PathBuf| RunName::parse(name_of(run)).expect("a run").last > covered;
+        let kept: Vec<PathBuf> = all.iter().filter(follows).cloned().collect();
         let pruned = utl(dir, &["archive", "prune", &url, "--retention=0s"]);
-        assert_eq!(pruned, "deleted objects: 1\n");
+        assert_eq!(pruned, format!("deleted objects: {}\n", all.len() - kept.len()));
+        assert_eq!(runs(dir), kept);
         utl(dir, &["archive", "restore", &url, "--data-dir=pruned", &advice]);
     });
 }
