@@ -41,7 +41,8 @@ pub(crate) async fn run(server: &mut Server, keys: usize) -> io::Result<Vec<Figu
 
     add("restart s", server.restart().await?.as_secs_f64());
     count(&server.addr, keys).await?;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    // Allocators return what the start has freed only after a while.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     add("anonymous MB after restart", server.usage()?.anonymous as f64 / 1e6);
 
     load(&server.addr, keys).await?;
