@@ -9,9 +9,11 @@
 //!
 //! If the bit of a position is not set, its record was dead when the chunk was last rewritten.
 
+use super::checksum::PrefixChecksum;
 use super::record::{self, Fields};
 use crate::types::Revision;
 use crate::varint;
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -43,11 +45,13 @@ pub(crate) struct ScatteredChunk {
     pub(crate) front: Bytes,
     /// The records that follow it.
     pub(crate) records: Vec<Bytes>,
+    pub(crate) checksum: PrefixChecksum,
 }
 
 impl From<Chunk> for ScatteredChunk {
     fn from(Chunk { number, version, bytes }: Chunk) -> ScatteredChunk {
-        ScatteredChunk { number, version, front: bytes, records: Vec::new() }
+        let (records, checksum) = Default::default();
+        ScatteredChunk { number, version, front: bytes, records, checksum }
     }
 }
 
@@ -155,7 +159,7 @@ pub(super) enum ChunkBody {
     /// Encoded as in a file.
     Packed(Bytes),
     /// Each record in its own allocation: the tail, and chunks of large values.
-    Unpacked(alloc::sync::Arc<Vec<Bytes>>),
+    Unpacked(Arc<Vec<Bytes>>, PrefixChecksum),
 }
 
 /// A chunk's records, and the positions that have one.
@@ -171,7 +175,7 @@ impl ChunkRecords {
     pub(super) fn get(&self, slot: u32) -> Option<&[u8]> {
         let at = self.nth(slot)?;
         match &self.body {
-            ChunkBody::Unpacked(records) => records.get(at).map(AsRef::as_ref),
+            ChunkBody::Unpacked(records, _) => records.get(at).map(AsRef::as_ref),
             ChunkBody::Packed(bytes) => {
                 let (from, to) = bounds(bytes, self.present, at)?;
                 bytes.get(from..to)
@@ -183,7 +187,7 @@ impl ChunkRecords {
     pub(super) fn share(&self, slot: u32) -> Option<Bytes> {
         let at = self.nth(slot)?;
         match &self.body {
-            ChunkBody::Unpacked(records) => records.get(at).cloned(),
+            ChunkBody::Unpacked(records, _) => records.get(at).cloned(),
             ChunkBody::Packed(bytes) => {
                 let (from, to) = bounds(bytes, self.present, at)?;
                 (from <= to && to <= bytes.len()).then(|| bytes.slice(from..to))
@@ -200,7 +204,7 @@ impl ChunkRecords {
     pub(super) fn weight(&self) -> usize {
         match &self.body {
             ChunkBody::Packed(bytes) => bytes.len(),
-            ChunkBody::Unpacked(records) => records.iter().map(Bytes::len).sum(),
+            ChunkBody::Unpacked(records, _) => records.iter().map(Bytes::len).sum(),
         }
     }
 
@@ -216,7 +220,8 @@ impl ChunkRecords {
     /// A copy of the chunk with only the records in `live`.
     pub(super) fn copy_live(&self, live: u64) -> ChunkRecords {
         let (present, kept) = self.select_live(live);
-        ChunkRecords { base: self.base, present, body: pack(self.base, present, kept) }
+        let body = pack(self.base, present, kept, PrefixChecksum::default());
+        ChunkRecords { base: self.base, present, body }
     }
 
     /// Like [`copy_live`](ChunkRecords::copy_live), but without copying: the remaining records share
@@ -227,7 +232,7 @@ impl ChunkRecords {
         ChunkRecords {
             base: self.base,
             present,
-            body: ChunkBody::Unpacked(alloc::sync::Arc::new(kept)),
+            body: ChunkBody::Unpacked(Arc::new(kept), PrefixChecksum::default()),
         }
     }
 
@@ -240,7 +245,7 @@ impl ChunkRecords {
     pub(super) fn to_bytes(&self) -> Bytes {
         match &self.body {
             ChunkBody::Packed(bytes) => bytes.clone(),
-            ChunkBody::Unpacked(records) => packed(self.base, self.present, records),
+            ChunkBody::Unpacked(records, _) => packed(self.base, self.present, records),
         }
     }
 
@@ -248,9 +253,10 @@ impl ChunkRecords {
     pub(super) fn scattered(&self, number: u64) -> ScatteredChunk {
         let version = self.present;
         match &self.body {
-            ChunkBody::Unpacked(records) if self.weight() > PACKED_MAX => {
+            ChunkBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
                 let front = encode_front(self.base, self.present, records, 0).into();
-                ScatteredChunk { number, version, front, records: records.to_vec() }
+                let (records, checksum) = (records.to_vec(), *checksum);
+                ScatteredChunk { number, version, front, records, checksum }
             }
             _ => Chunk { number, version, bytes: self.to_bytes() }.into(),
         }
@@ -283,10 +289,15 @@ pub(super) fn set_bits(mut bits: u64) -> impl Iterator<Item = u32> {
 }
 
 /// Packs the records into one buffer, unless they are too large.
-pub(super) fn pack(base: i64, present: u64, records: Vec<Bytes>) -> ChunkBody {
+pub(super) fn pack(
+    base: i64,
+    present: u64,
+    records: Vec<Bytes>,
+    checksum: PrefixChecksum,
+) -> ChunkBody {
     let weight: usize = records.iter().map(Bytes::len).sum();
     if weight > PACKED_MAX {
-        return ChunkBody::Unpacked(alloc::sync::Arc::new(records));
+        return ChunkBody::Unpacked(Arc::new(records), checksum);
     }
     ChunkBody::Packed(packed(base, present, &records))
 }
@@ -414,7 +425,7 @@ mod tests {
     fn large_records_are_shared_and_small_ones_copied_together() {
         for (size, shared) in [(PACKED_MAX / 3, 0), (PACKED_MAX / 3 + 1, 3)] {
             let records: Vec<Bytes> = (0..3).map(|fill| vec![fill; size].into()).collect();
-            let body = ChunkBody::Unpacked(alloc::sync::Arc::new(records.clone()));
+            let body = ChunkBody::Unpacked(Arc::new(records.clone()), PrefixChecksum::default());
             let chunk = ChunkRecords { base: 7, present: 0b1101, body };
             let scattered = chunk.scattered(9);
             let addresses = |all: &[Bytes]| all.iter().map(|one| one.as_ptr()).collect::<Vec<_>>();

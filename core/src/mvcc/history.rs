@@ -14,6 +14,7 @@
 
 mod recording;
 
+use super::checksum::PrefixChecksum;
 use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
     pack, set_bits, step_back,
@@ -61,7 +62,14 @@ struct ChunkGroup {
 struct HistoryTail {
     base: i64,
     records: Arc<Vec<Bytes>>,
+    checksum: PrefixChecksum,
     live: u64,
+}
+
+impl HistoryTail {
+    fn new(base: i64, records: Vec<Bytes>, live: u64) -> HistoryTail {
+        HistoryTail { base, records: Arc::new(records), checksum: PrefixChecksum::default(), live }
+    }
 }
 
 /// A reference to one version.
@@ -189,15 +197,16 @@ impl History {
         self.live_records += 1;
         self.tail.live |= 1 << self.tail.records.len();
         Arc::make_mut(&mut self.tail.records).push(raw);
+        self.tail.checksum.appended(&self.tail.records);
         if self.tail.records.len() as u64 == CHUNK_POSITIONS {
             self.seal();
         }
     }
 
     fn seal(&mut self) {
-        let HistoryTail { base, records, live } = core::mem::take(&mut self.tail);
-        let records = Arc::unwrap_or_clone(records);
-        let segment = ChunkRecords { base, present: u64::MAX, body: pack(base, u64::MAX, records) };
+        let HistoryTail { base, records, checksum, live } = core::mem::take(&mut self.tail);
+        let body = pack(base, u64::MAX, Arc::unwrap_or_clone(records), checksum);
+        let segment = ChunkRecords { base, present: u64::MAX, body };
         self.push_chunk(Some(segment), live, base);
         self.rewrite_chunk_if_dead(self.sealed - 1, 2, ChunkRecords::copy_live);
     }
@@ -235,6 +244,7 @@ impl History {
             self.tail.live &= !bit;
             self.total_bytes -= weight - DEAD.len() as u64;
             Arc::make_mut(&mut self.tail.records)[slot(at) as usize] = Bytes::from_static(DEAD);
+            self.tail.checksum = PrefixChecksum::default();
             return;
         }
         let (mid, nth) = group_and_index(chunk);
@@ -369,10 +379,10 @@ impl History {
     /// The encoded tail. It starts with its chunk number, so that removed chunks before it are
     /// detected.
     pub(super) fn tail(&self) -> Bytes {
-        let HistoryTail { base, records, .. } = &self.tail;
+        let HistoryTail { base, records, checksum, .. } = &self.tail;
         let present = (1_u64 << records.len()) - 1;
-        let segment =
-            ChunkRecords { base: *base, present, body: ChunkBody::Unpacked(Arc::clone(records)) };
+        let body = ChunkBody::Unpacked(Arc::clone(records), *checksum);
+        let segment = ChunkRecords { base: *base, present, body };
         let mut out = Vec::from(self.sealed.to_le_bytes());
         out.extend_from_slice(&segment.to_bytes());
         Bytes::from(out)
@@ -476,8 +486,7 @@ impl History {
             return Err("the tail of the history has gaps");
         }
         history.count(&segment);
-        let live = segment.present;
-        history.tail = HistoryTail { base: segment.base, records: Arc::new(records), live };
+        history.tail = HistoryTail::new(segment.base, records, segment.present);
         Ok(history)
     }
 
@@ -504,7 +513,7 @@ impl History {
 /// The size of a chunk's records alone, whether packed or not.
 fn chunk_record_bytes(segment: &ChunkRecords) -> usize {
     match &segment.body {
-        ChunkBody::Unpacked(_) => segment.weight(),
+        ChunkBody::Unpacked(..) => segment.weight(),
         ChunkBody::Packed(bytes) => bytes.len() - 16 - 4 * segment.present.count_ones() as usize,
     }
 }
@@ -516,4 +525,29 @@ fn slot(at: u64) -> u32 {
 fn group_and_index(chunk: u64) -> (usize, usize) {
     let chunk = usize::try_from(chunk).expect("the history fits memory");
     (chunk / CHUNKS_PER_GROUP, chunk % CHUNKS_PER_GROUP)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_of_large_records_knows_their_checksum_even_if_one_died_in_the_tail() {
+        for dies_after in [None, Some(0), Some(30), Some(62)] {
+            let mut history = History::default();
+            for nth in 0..64 {
+                let value = [nth; 10_000];
+                let fields = record::Fields { key: b"k", value: &value, ..Default::default() };
+                history.append(Revision { main: nth.into(), sub: 0 }, false, None, &fields);
+                if dies_after == Some(nth) {
+                    history.mark_dead(0);
+                }
+            }
+            let chunk = history.first_chunk_from(0).expect("it is full");
+            let (crc, unread) = chunk.checksum.continue_from(0, &chunk.records);
+            let expected = crc32fast::hash(&chunk.records.concat());
+            assert_eq!((crc, unread.len()), (expected, 0), "{dies_after:?}");
+            assert_eq!(chunk.records.len(), 64);
+        }
+    }
 }

@@ -13,6 +13,7 @@
 //! revision; a view never changes; and a compaction keeps the version of each key that is current
 //! at the compacted revision.
 
+mod checksum;
 mod chunk;
 mod compact;
 mod events;
@@ -34,6 +35,7 @@ mod txn;
 mod view;
 mod write;
 
+pub(crate) use checksum::PrefixChecksum;
 pub use chunk::Chunk;
 pub(crate) use chunk::ScatteredChunk;
 pub use compact::{Compaction, CompactionHash, UnfinishedCompaction};

@@ -10,7 +10,7 @@
 //! starts after them.
 
 use crate::limits::SECTOR;
-use crate::mvcc::ScatteredChunk;
+use crate::mvcc::{PrefixChecksum, ScatteredChunk};
 use crate::state::codec::FieldReader;
 use crate::wal::checksum;
 use alloc::vec::Vec;
@@ -89,24 +89,32 @@ pub(super) struct Frame {
     pub body: Bytes,
     /// The rest of the body, if it is a chunk of large values that is to be written.
     pub records: Vec<Bytes>,
+    /// What is known of their checksum.
+    pub checksum: PrefixChecksum,
 }
 
 impl Frame {
+    /// A frame whose body is in one piece.
+    pub(super) fn new(kind: FrameKind, number: u64, version: u64, body: Bytes) -> Frame {
+        let (records, checksum) = Default::default();
+        Frame { kind, number, version, body, records, checksum }
+    }
+
     /// A frame of a kind whose newest frame replaces all earlier ones.
     pub(super) fn single(kind: FrameKind, body: Bytes) -> Frame {
-        Frame { kind, number: 0, version: 0, body, records: Vec::new() }
+        Frame::new(kind, 0, 0, body)
     }
 
     /// The frame of a chunk.
     pub(super) fn chunk(chunk: ScatteredChunk) -> Frame {
-        let ScatteredChunk { number, version, front: body, records } = chunk;
-        Frame { kind: FrameKind::Chunk, number, version, body, records }
+        let ScatteredChunk { number, version, front: body, records, checksum } = chunk;
+        Frame { kind: FrameKind::Chunk, number, version, body, records, checksum }
     }
 
     /// The first frame of a file.
     pub(super) fn head(number: u64, cluster: u64, node: u64) -> Frame {
         let body = Bytes::from([cluster.to_le_bytes(), node.to_le_bytes()].concat());
-        Frame { kind: FrameKind::Head, number, version: VERSION, body, records: Vec::new() }
+        Frame::new(FrameKind::Head, number, VERSION, body)
     }
 
     /// The size of the whole body.
@@ -128,7 +136,8 @@ impl Frame {
         front[16..24].copy_from_slice(&self.version.to_le_bytes());
         front[24..32].copy_from_slice(&(len as u64).to_le_bytes());
         let crc = checksum(chain, &[&front[4..], &self.body]);
-        let crc = self.records.iter().fold(crc, |crc, record| checksum(crc, &[record]));
+        let (crc, unread) = self.checksum.continue_from(crc, &self.records);
+        let crc = checksum(crc, &unread.iter().map(AsRef::as_ref).collect::<Vec<_>>());
         front[..4].copy_from_slice(&crc.to_le_bytes());
         let fill = Bytes::from_static(&[0; 8]).slice(..len.next_multiple_of(8) - len);
         let begin = [Bytes::from(front.to_vec()), self.body.clone()];
@@ -191,7 +200,7 @@ impl<'a> Frames<'a> {
         }
         let body_at = self.offset + FRAME_BYTES;
         let body = self.bytes.slice(body_at..body_at + len);
-        let frame = Frame { kind, number, version, body, records: Vec::new() };
+        let frame = Frame::new(kind, number, version, body);
         Some(FrameRef { frame, body_at: body_at as u64 })
     }
 

@@ -191,7 +191,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     let body = list(any::<u8>(), 0..60).prop_map(Bytes::from);
     prop_oneof![
         3 => (0u64..6, 0u64..3, body.clone()).prop_map(|(number, version, body)| {
-            Frame { kind: FrameKind::Chunk, number, version, body, records: Vec::new() }
+            Frame::new(FrameKind::Chunk, number, version, body)
         }),
         2 => list(0u64..8, 0..4).prop_map(|gone| Frame::single(FrameKind::RemovedChunks, encode_numbers(&gone))),
         1 => body.clone().prop_map(|body| Frame::single(FrameKind::RemovedChunks, body)),

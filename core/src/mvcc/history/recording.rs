@@ -5,7 +5,6 @@ use super::super::chunk::{ChunkRecords, RecordLink, set_bits};
 use super::super::record;
 use super::{CHUNK_POSITIONS, History, HistoryTail, chunk_record_bytes, group_and_index};
 use crate::recording::{Code, Reader, Writer};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -30,7 +29,7 @@ impl History {
                 core::mem::take(&mut out).pieces(each)?;
             }
         }
-        let HistoryTail { base, records, live } = &self.tail;
+        let HistoryTail { base, records, live, .. } = &self.tail;
         base.encode(&mut out);
         out.fixed(*live);
         records.encode(&mut out);
@@ -73,7 +72,7 @@ impl History {
         // The records are copied, as they were in the original: slices would keep the whole
         // recording in memory.
         let records = records.iter().map(|raw| Bytes::copy_from_slice(raw)).collect();
-        history.tail = HistoryTail { base, records: Arc::new(records), live };
+        history.tail = HistoryTail::new(base, records, live);
         Some(history)
     }
 

@@ -1,0 +1,69 @@
+//! The checksum of a chunk's large records, computed while they are in the CPU's cache.
+//!
+//! When a checkpoint writes them, they have long left it, and the same sum would hold up the event loop
+//! several times as long.
+
+use bytes::Bytes;
+use crc32fast::Hasher;
+
+/// The size from which on a record is worth it. Chunks of small records are packed.
+const LARGE_BYTES: usize = 8 * 1024;
+
+/// The CRC-32 of the first records of a chunk. The default covers none, so it suits any chunk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PrefixChecksum {
+    records: usize,
+    crc: u32,
+}
+
+impl PrefixChecksum {
+    /// Covers all these records if the last one, which is new, is large.
+    pub(super) fn appended(&mut self, records: &[Bytes]) {
+        if records.last().is_some_and(|last| last.len() >= LARGE_BYTES) {
+            let mut hasher = Hasher::new_with_initial(self.crc);
+            records[self.records..].iter().for_each(|record| hasher.update(record));
+            *self = PrefixChecksum { records: records.len(), crc: hasher.finalize() };
+        }
+    }
+
+    /// Continues a CRC-32 over the records that this one covers, without reading them. Also returns the
+    /// other records.
+    pub(crate) fn continue_from(self, crc: u32, records: &[Bytes]) -> (u32, &[Bytes]) {
+        let (covered, rest) = records.split_at(self.records);
+        let len = covered.iter().map(|record| record.len() as u64).sum();
+        let mut hasher = Hasher::new_with_initial(crc);
+        hasher.combine(&Hasher::new_with_initial_len(self.crc, len));
+        (hasher.finalize(), rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    #[test]
+    fn it_covers_the_records_up_to_the_last_large_one() {
+        const LARGE: usize = LARGE_BYTES;
+        // The sizes of records, and how many are left to read.
+        let table: [(&[usize], usize); 5] = [
+            (&[], 0),
+            (&[10, LARGE - 1], 2),
+            (&[LARGE, LARGE + 3], 0),
+            (&[10, 20, LARGE], 0),
+            (&[10, LARGE, 20, 3 * LARGE, 30, 40], 2),
+        ];
+        for (sizes, left) in table {
+            let (mut sum, mut records) = (PrefixChecksum::default(), Vec::new());
+            for (fill, size) in (1..).zip(sizes) {
+                records.push(Bytes::from(vec![fill; *size]));
+                sum.appended(&records);
+            }
+            let (crc, rest) = sum.continue_from(crc32fast::hash(b"front"), &records);
+            let covered = records[..sizes.len() - left].concat();
+            assert_eq!(crc, crc32fast::hash(&[b"front", &covered[..]].concat()), "{sizes:?}");
+            assert_eq!(rest.len(), left, "{sizes:?}");
+        }
+    }
+}
