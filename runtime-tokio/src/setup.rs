@@ -29,8 +29,9 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// How long lines of the audit log wait for others, with which they are written.
-const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(50);
+/// How long lines of the audit log wait for others, with which they are written. The writer then
+/// keeps its core so briefly that no commit waits for long behind it.
+const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// The nice value of the audit log's thread. It does not take the core from a thread that serves calls
 /// whenever it wakes, and still gets a quarter of a busy core, which is more than it needs.

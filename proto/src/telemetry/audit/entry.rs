@@ -1,8 +1,7 @@
 //! What is learnt about a call while it runs.
 
-use super::ClientInfo;
 use super::keys::{KeyAction, KeyDetail, NamedKeys};
-use crate::messages::rpcs::Rpc;
+use super::line::{AuditedCall, lease_text};
 use bytes::Bytes;
 use keel_core::auth::{Access, Request};
 use keel_core::command::{
@@ -10,14 +9,12 @@ use keel_core::command::{
 };
 use keel_core::{LeaseId, NodeId};
 use serde_json::Value;
-use std::sync::Arc;
 
-/// What is known of a call, or of a lease that has expired. Each call in progress has one, so its size
-/// counts: the cache has lost it when the call ends.
+/// What is known of a call. Each call in progress has one, so its size counts: the cache has lost it when
+/// the call ends.
 #[derive(Debug)]
 pub(super) struct AuditEntry {
-    /// `None` for an expired lease.
-    pub(super) call: Option<AuditedCall>,
+    pub(super) call: AuditedCall,
     /// Whether the call changes something, or tries to.
     pub(super) writes: bool,
     pub(super) reads: ReadKeys,
@@ -31,12 +28,6 @@ pub(super) struct AuditEntry {
     pub(super) revision: i64,
 }
 
-#[derive(Clone, Debug)]
-pub(super) struct AuditedCall {
-    pub(super) rpc: &'static Rpc,
-    pub(super) client: Arc<ClientInfo>,
-}
-
 /// What becomes of the keys that a call only reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadKeys {
@@ -47,19 +38,9 @@ pub(super) enum ReadKeys {
 }
 
 impl AuditEntry {
-    pub(super) fn of_call(rpc: &'static Rpc, client: Arc<ClientInfo>) -> AuditEntry {
-        AuditEntry::new(Some(AuditedCall { rpc, client }))
-    }
-
-    pub(super) fn of_expiry(lease: LeaseId) -> AuditEntry {
-        let mut entry = AuditEntry::new(None);
-        entry.add_detail("lease", lease_text(lease));
-        entry
-    }
-
-    fn new(call: Option<AuditedCall>) -> AuditEntry {
+    pub(super) fn new(call: AuditedCall) -> AuditEntry {
         AuditEntry {
-            writes: call.as_ref().is_none_or(|call| call.rpc.writes),
+            writes: call.rpc.writes,
             call,
             reads: ReadKeys::Ignored,
             user: None,
@@ -82,7 +63,7 @@ impl AuditEntry {
 
     /// Whether it names any key or fact.
     pub(super) fn is_described(&self) -> bool {
-        self.keys.iter().next().is_some() || !self.details.is_empty()
+        !self.keys.list().keys.is_empty() || !self.details.is_empty()
     }
 
     /// Adds a fact; a later one of the same name replaces it.
@@ -133,11 +114,7 @@ impl AuditEntry {
     }
 
     pub(super) fn add_put(&mut self, key: &[u8], lease: LeaseId, value_bytes: usize) {
-        let about = match lease {
-            LeaseId::NONE => KeyDetail::Nothing,
-            lease => KeyDetail::Lease(lease),
-        };
-        self.keys.add(Some(KeyAction::Put), key, &[], about);
+        self.keys.add(Some(KeyAction::Put), key, &[], KeyDetail::of_put(lease));
         self.keys.add_volume(value_bytes);
     }
 
@@ -233,11 +210,6 @@ impl AuditEntry {
             }
         }
     }
-}
-
-/// A lease's id as `etcdctl` shows it.
-pub(super) fn lease_text(lease: LeaseId) -> String {
-    format!("{:016x}", lease.0)
 }
 
 /// The revision in a reply.

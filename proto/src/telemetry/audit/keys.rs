@@ -22,8 +22,17 @@ pub(super) struct NamedKeys {
     pub(super) more: u32,
 }
 
-#[derive(Debug)]
-struct NamedKey {
+/// Keys that somebody else holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct KeyList<'a> {
+    pub(super) keys: &'a [NamedKey],
+    /// The bytes of all keys and range ends, one after the other.
+    pub(super) bytes: &'a [u8],
+}
+
+/// A key without its bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NamedKey {
     done: Option<KeyAction>,
     /// The lengths of the key and of the range end.
     key: u16,
@@ -76,6 +85,13 @@ pub(super) enum KeyDetail {
     Deleted(i64),
 }
 
+impl KeyDetail {
+    /// That of a key which is put with this lease.
+    pub(super) fn of_put(lease: LeaseId) -> KeyDetail {
+        if lease == LeaseId::NONE { KeyDetail::Nothing } else { KeyDetail::Lease(lease) }
+    }
+}
+
 /// A key as it is written.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KeyText<'a> {
@@ -91,6 +107,29 @@ pub(super) struct KeyText<'a> {
     pub(super) volume: u32,
 }
 
+impl NamedKey {
+    /// Also returns as much of the key and of the range end as is logged.
+    pub(super) fn new<'a>(
+        done: Option<KeyAction>,
+        key: &'a [u8],
+        end: &'a [u8],
+        about: KeyDetail,
+    ) -> (NamedKey, &'a [u8], &'a [u8]) {
+        let volume = add_bytes(0, key.len());
+        let cut = key.len() > KEY_MAX || end.len() > KEY_MAX;
+        let (key, end) = (&key[..key.len().min(KEY_MAX)], &end[..end.len().min(KEY_MAX)]);
+        let named =
+            NamedKey { done, key: key.len() as u16, end: end.len() as u16, cut, about, volume };
+        (named, key, end)
+    }
+
+    /// Adds bytes that were read or written with it; returns the sum.
+    pub(super) fn add_volume(&mut self, bytes: usize) -> u32 {
+        self.volume = add_bytes(self.volume, bytes);
+        self.volume
+    }
+}
+
 impl NamedKeys {
     /// Adds a key, or a range if `end` is not empty.
     pub(super) fn add(
@@ -100,25 +139,22 @@ impl NamedKeys {
         end: &[u8],
         about: KeyDetail,
     ) {
-        let volume = add_bytes(0, key.len());
         self.volume = add_bytes(self.volume, key.len());
-        let cut = key.len() > KEY_MAX || end.len() > KEY_MAX;
-        let (key, end) = (&key[..key.len().min(KEY_MAX)], &end[..end.len().min(KEY_MAX)]);
+        let (named, key, end) = NamedKey::new(done, key, end, about);
         if self.bytes.len() + key.len() + end.len() > KEYS_MAX {
             self.more += 1;
             return;
         }
         self.bytes.extend_from_slice(key);
         self.bytes.extend(end.iter().copied());
-        let (key, end) = (key.len() as u16, end.len() as u16);
-        self.keys.push(NamedKey { done, key, end, cut, about, volume });
+        self.keys.push(named);
     }
 
     /// Adds bytes that were read or written with the last key.
     pub(super) fn add_volume(&mut self, bytes: usize) {
         self.volume = add_bytes(self.volume, bytes);
         if let Some(last) = self.keys.last_mut() {
-            last.volume = add_bytes(last.volume, bytes);
+            last.add_volume(bytes);
         }
     }
 
@@ -132,15 +168,28 @@ impl NamedKeys {
         }
     }
 
-    /// About how much memory they take beside this value.
-    pub(super) fn heap_bytes(&self) -> usize {
-        let bytes = if self.bytes.spilled() { self.bytes.capacity() } else { 0 };
-        let keys = if self.keys.spilled() { self.keys.capacity() } else { 0 };
-        bytes + keys * size_of::<NamedKey>()
+    pub(super) fn list(&self) -> KeyList<'_> {
+        KeyList { keys: &self.keys, bytes: &self.bytes }
+    }
+}
+
+impl<'a> KeyList<'a> {
+    pub(super) fn memory_bytes(self) -> usize {
+        size_of_val(self.keys) + self.bytes.len()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = KeyText<'_>> {
-        let mut bytes = self.bytes.as_slice();
+    /// Removes the first `count` keys, and returns them.
+    pub(super) fn split_off(&mut self, count: usize) -> KeyList<'a> {
+        let keys;
+        (keys, self.keys) = self.keys.split_at(count);
+        let len = keys.iter().map(|named| usize::from(named.key) + usize::from(named.end)).sum();
+        let bytes;
+        (bytes, self.bytes) = self.bytes.split_at(len);
+        KeyList { keys, bytes }
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = KeyText<'a>> {
+        let mut bytes = self.bytes;
         self.keys.iter().map(move |named| {
             let (key, rest) = bytes.split_at(named.key.into());
             let (end, rest) = rest.split_at(named.end.into());
@@ -168,7 +217,7 @@ mod tests {
         for _ in 0..100 {
             keys.add(Some(KeyAction::Put), &[b'y'; KEY_MAX], &[], KeyDetail::Nothing);
         }
-        let named: Vec<KeyText<'_>> = keys.iter().collect();
+        let named: Vec<KeyText<'_>> = keys.list().iter().collect();
         let all = KeyText {
             done: Some(KeyAction::Delete),
             key: &[0],

@@ -1,13 +1,14 @@
 //! The audit log: one line of JSON for each call, without values and passwords.
 //!
 //! ```text
-//!   call ─► CallRecord ─► AuditEntry ─► AuditLine ─► AuditWriter ─► outputs
-//!           (or PutRecord)                             (a thread of the runtime)
+//!   call ─► CallRecord ─► AuditEntry ─┬─► AuditLine ─► PackedLines ─► AuditWriter ─► outputs
+//!   put ──► PutRecord ────────────────┘                               (a thread of the runtime)
 //! ```
 //!
 //! The threads that serve clients queue lines, and neither format them nor wait for an output. What finds
 //! no room in the queue is lost, and counted.
 
+mod batch;
 mod entry;
 mod keys;
 mod line;
@@ -24,8 +25,8 @@ pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 
 use crate::runtime::{Logger, Time};
 use crate::telemetry::Metrics;
-use entry::AuditEntry;
 use keel_core::{Instant, LeaseId};
+use keys::KeyList;
 use line::AuditLine;
 use std::fmt;
 use std::sync::Arc;
@@ -104,8 +105,7 @@ impl AuditLog {
     /// Records that a lease has expired, with which its keys go.
     pub(crate) fn lease_expired(&self, lease: LeaseId) {
         if let Some(log) = &self.0 {
-            let entry = AuditEntry::of_expiry(lease);
-            log.queue.push(AuditLine { time: (log.now)(), entry, result: None });
+            log.queue.push(AuditLine::of_expiry((log.now)(), lease), KeyList::default());
         }
     }
 

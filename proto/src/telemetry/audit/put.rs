@@ -4,7 +4,8 @@
 //! call's future, and needs neither the memory nor the lock of a [`CallRecord`](super::CallRecord).
 
 use super::ClientInfo;
-use super::entry::AuditEntry;
+use super::keys::{KeyAction, KeyDetail, KeyList, NamedKey};
+use super::line::{AuditLine, AuditedCall, RareFields};
 use super::record::{CallRecorder, GONE};
 use crate::messages::rpcs::Rpc;
 use crate::messages::wire::etcdserverpb as pb;
@@ -16,10 +17,8 @@ use tonic::{Code, Status};
 /// A put in progress. If it is dropped, its line says that the client has gone.
 pub(crate) struct PutRecord {
     recorder: Arc<CallRecorder>,
-    rpc: &'static Rpc,
     /// `None` once the call has ended.
-    client: Option<Arc<ClientInfo>>,
-    begun: Instant,
+    call: Option<AuditedCall>,
     key: Bytes,
     lease: LeaseId,
     value_bytes: usize,
@@ -36,9 +35,7 @@ impl PutRecord {
     ) -> Option<PutRecord> {
         recorder.wants(rpc.writes).then(|| PutRecord {
             recorder: Arc::clone(recorder),
-            rpc,
-            client: Some(Arc::clone(client)),
-            begun,
+            call: Some(AuditedCall { rpc, client: Arc::clone(client), begun }),
             key: request.key.clone(),
             lease: LeaseId(request.lease),
             value_bytes: request.value.len(),
@@ -50,23 +47,32 @@ impl PutRecord {
         match result {
             Ok(response) => {
                 let revision = response.header.as_ref().map_or(0, |header| header.revision);
-                self.write(revision, Code::Ok, "");
+                self.write(revision, Code::Ok, None);
             }
-            Err(status) => self.write(0, status.code(), status.message()),
+            Err(status) => self.fail(status.code(), status.message()),
         }
     }
 
-    fn write(&mut self, revision: i64, code: Code, message: &str) {
-        let Some(client) = self.client.take() else { return };
-        let mut entry = AuditEntry::of_call(self.rpc, client);
-        entry.add_put(&self.key, self.lease, self.value_bytes);
-        entry.revision = revision;
-        self.recorder.write(entry, self.begun, code, message);
+    fn fail(&mut self, code: Code, message: &str) {
+        if self.call.is_some() {
+            let rare = RareFields { message: message.into(), ..RareFields::default() };
+            self.write(0, code, rare.boxed());
+        }
+    }
+
+    fn write(&mut self, revision: i64, code: Code, rare: Option<Box<RareFields>>) {
+        let call @ Some(_) = self.call.take() else { return };
+        let about = KeyDetail::of_put(self.lease);
+        let (mut key, bytes, _) = NamedKey::new(Some(KeyAction::Put), &self.key, &[], about);
+        let volume = key.add_volume(self.value_bytes);
+        let time = self.recorder.timing.now();
+        let line = AuditLine { time, call, code, revision, succeeded: None, rare };
+        self.recorder.record(line, KeyList { keys: &[key], bytes }, volume, true);
     }
 }
 
 impl Drop for PutRecord {
     fn drop(&mut self) {
-        self.write(0, Code::Cancelled, GONE);
+        self.fail(Code::Cancelled, GONE);
     }
 }

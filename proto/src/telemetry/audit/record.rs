@@ -1,8 +1,8 @@
 //! The record of a call in progress, to which the services add what they learn.
 
-use super::entry::{AuditEntry, AuditedCall, ReadKeys};
-use super::keys::{KeyAction, KeyDetail};
-use super::line::{AuditLine, CallResult};
+use super::entry::{AuditEntry, ReadKeys};
+use super::keys::{KeyAction, KeyDetail, KeyList};
+use super::line::{AuditLine, AuditedCall, RareFields};
 use super::{AuditLevel, AuditLog, AuditState, ClientInfo};
 use crate::messages::rpcs::{Kind, RPCS};
 use crate::telemetry::timing::Timing;
@@ -12,7 +12,6 @@ use keel_core::command::{Command, RangeReply, Reply, Txn, TxnReply};
 use keel_core::{Instant, LeaseId, NodeId, Refusal};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
@@ -36,7 +35,6 @@ pub(crate) struct CallRecord(Option<Arc<ActiveCall>>);
 
 struct ActiveCall {
     recorder: Arc<CallRecorder>,
-    begun: Instant,
     /// `None` once the call has ended.
     state: Mutex<Option<RecordState>>,
 }
@@ -77,14 +75,14 @@ impl CallRecord {
         if log.is_none() && rpc.kind == Kind::Unary && !counts.are_wanted() {
             return CallRecord::default();
         }
-        let mut entry = AuditEntry::of_call(rpc, Arc::clone(client));
+        let mut entry = AuditEntry::new(AuditedCall { rpc, client: Arc::clone(client), begun });
         entry.reads = match log {
             Some(log) if log.level == AuditLevel::All => ReadKeys::Logged,
             _ if counts.are_wanted() => ReadKeys::Counted,
             _ => ReadKeys::Ignored,
         };
         let state = Mutex::new(Some(RecordState { entry, proposed: None }));
-        CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), begun, state })))
+        CallRecord(Some(Arc::new(ActiveCall { recorder: Arc::clone(recorder), state })))
     }
 
     /// The record that came with a request.
@@ -161,9 +159,8 @@ impl CallRecord {
         }
         let (now, bytes) = (timing.now(), volume() as u64);
         self.update(|RecordState { entry, .. }| {
-            if let Some(counted) = counted(entry, messages, bytes) {
-                counts.add(now, &counted, |_| {});
-            }
+            let (AuditedCall { rpc, client, .. }, user) = (&entry.call, entry.user.as_deref());
+            counts.add(now, &CountedCall { rpc, client, user, calls: messages, bytes }, |_| {});
         });
     }
 
@@ -201,7 +198,7 @@ impl CallRecord {
         let Some(call) = &self.0 else { return };
         let state = call.lock().take();
         if let Some(state) = state {
-            call.recorder.write(state.into_entry(), call.begun, code, message);
+            call.recorder.write(state.into_entry(), code, message);
         }
     }
 
@@ -212,7 +209,7 @@ impl CallRecord {
         self.update(|state| {
             let rest = RecordState { entry: state.entry.rest(), proposed: None };
             let entry = std::mem::replace(state, rest).into_entry();
-            call.recorder.write(entry, call.begun, Code::Cancelled, GONE);
+            call.recorder.write(entry, Code::Cancelled, GONE);
         });
     }
 }
@@ -234,19 +231,25 @@ impl CallRecorder {
         self.log_for(writes).is_some() || self.counts.are_wanted()
     }
 
-    /// Counts a call that has ended, and queues its line.
-    pub(super) fn write(&self, entry: AuditEntry, begun: Instant, code: Code, message: &str) {
+    /// Records a call that ends now.
+    fn write(&self, entry: AuditEntry, code: Code, message: &str) {
         if !self.wants(entry.writes) {
             return;
         }
-        let now = self.timing.now();
-        let took = now.since(begun);
+        let AuditEntry { call, writes, user, keys, succeeded, details, revision, .. } = entry;
+        let rare = RareFields { user, more: keys.more, details, message: message.into() }.boxed();
+        let time = self.timing.now();
+        let line = AuditLine { time, call: Some(call), code, revision, succeeded, rare };
+        self.record(line, keys.list(), keys.volume, writes);
+    }
+
+    /// Counts a call that has read or written `volume` bytes, and queues its line.
+    pub(super) fn record(&self, line: AuditLine, keys: KeyList<'_>, volume: u32, writes: bool) {
         if self.counts.are_wanted() {
-            count(&self.counts, &entry, now, took);
+            count(&self.counts, &line, keys, volume);
         }
-        if let Some(log) = self.log_for(entry.writes) {
-            let result = Some(CallResult { code, message: message.into(), took });
-            log.queue.push(AuditLine { time: now, entry, result });
+        if let Some(log) = self.log_for(writes) {
+            log.queue.push(line, keys);
         }
     }
 }
@@ -256,29 +259,25 @@ impl Drop for ActiveCall {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(state) = state.take_if(|state| state.entry.is_described()) {
-            self.recorder.write(state.into_entry(), self.begun, Code::Ok, AFTERWARDS);
+            self.recorder.write(state.into_entry(), Code::Ok, AFTERWARDS);
         }
     }
 }
 
 /// Counts a call that has ended.
-fn count(counts: &CallCounts, entry: &AuditEntry, now: Instant, took: Duration) {
-    let Some(call) = counted(entry, 1, entry.keys.volume.into()) else { return };
-    counts.add(now, &call, |more| {
-        for key in entry.keys.iter() {
+fn count(counts: &CallCounts, line: &AuditLine, keys: KeyList<'_>, volume: u32) {
+    let Some(AuditedCall { rpc, client, begun }) = &line.call else { return };
+    let user = line.rare.as_ref().and_then(|rare| rare.user.as_deref());
+    let call = CountedCall { rpc, client, user, calls: 1, bytes: volume.into() };
+    counts.add(line.time, &call, |more| {
+        for key in keys.iter() {
             more.add_key(key.key, key.volume.into());
         }
-        if call.rpc.kind == Kind::Unary {
-            let first = entry.keys.iter().next().map_or(&[][..], |key| key.key);
-            more.add_duration(&call, first, took);
+        if rpc.kind == Kind::Unary {
+            let first = keys.iter().next().map_or(&[][..], |key| key.key);
+            more.add_duration(&call, first, line.time.since(*begun));
         }
     });
-}
-
-fn counted(entry: &AuditEntry, calls: u64, bytes: u64) -> Option<CountedCall<'_>> {
-    let AuditedCall { rpc, client } = entry.call.as_ref()?;
-    let user = entry.user.as_deref();
-    Some(CountedCall { rpc, client, user, calls, bytes })
 }
 
 /// Writes the line of a call that is dropped before it has a result.

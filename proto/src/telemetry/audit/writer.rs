@@ -1,5 +1,7 @@
 //! The lines that wait, and the writer that takes them to the outputs.
 
+use super::batch::PackedLines;
+use super::keys::KeyList;
 use super::line::AuditLine;
 use super::text::DateText;
 use crate::runtime::logger::{Level, SinkState};
@@ -16,7 +18,7 @@ use tokio::sync::oneshot;
 /// The memory of the lines that are written together, apart from the last line, in bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// The number of lines that move into a batch together.
-const STAGED_MAX: usize = 16;
+const STAGED_MAX: usize = 32;
 /// The most batches that wait to be written.
 const BATCHES_MAX: usize = 128;
 /// How long the end of the server waits for the last lines.
@@ -46,7 +48,9 @@ struct WaitingLines {
     batches: VecDeque<LineBatch>,
     /// The newest lines of the last batch. This memory stays in the processor's cache, while each write
     /// to that of a batch waits for a miss.
-    staged: Vec<AuditLine>,
+    staged: PackedLines,
+    /// Memory for the next batch. The writer provides it, which spares calls the allocations.
+    spare: PackedLines,
     /// The lines that found no room since the last batch began.
     missed: u64,
     /// The time of the newest line, even of one that found no room.
@@ -58,7 +62,7 @@ struct WaitingLines {
 
 /// Lines that are written together.
 struct LineBatch {
-    lines: Vec<AuditLine>,
+    lines: PackedLines,
     /// The memory that they take.
     bytes: usize,
     /// The lines before these that found no room.
@@ -89,7 +93,7 @@ impl SharedLines {
 
 impl WaitingLines {
     /// Adds a line; returns whether there was room.
-    fn add(&mut self, line: AuditLine) -> bool {
+    fn add(&mut self, line: AuditLine, keys: KeyList<'_>) -> bool {
         self.latest = line.time;
         if self.batches.back().is_none_or(|batch| batch.bytes >= BATCH_BYTES) {
             if self.batches.len() >= BATCHES_MAX {
@@ -99,8 +103,8 @@ impl WaitingLines {
             self.begin_batch();
         }
         let batch = self.batches.back_mut().expect("one has begun");
-        batch.bytes += line.memory_bytes();
-        self.staged.push(line);
+        batch.bytes += line.memory_bytes() + keys.memory_bytes();
+        self.staged.push(line, keys);
         if self.staged.len() == STAGED_MAX {
             self.unstage();
         }
@@ -115,7 +119,7 @@ impl WaitingLines {
 
     fn begin_batch(&mut self) {
         self.unstage();
-        let lines = Vec::with_capacity(BATCH_BYTES.div_ceil(size_of::<AuditLine>()));
+        let lines = std::mem::take(&mut self.spare);
         let missed = std::mem::take(&mut self.missed);
         self.batches.push_back(LineBatch { lines, bytes: 0, missed, time: self.latest });
     }
@@ -150,12 +154,12 @@ impl AuditQueue {
     }
 
     /// Queues a line, or counts it as lost.
-    pub(super) fn push(&self, line: AuditLine) {
+    pub(super) fn push(&self, line: AuditLine, keys: KeyList<'_>) {
         let mut waiting = self.shared.lock();
         if waiting.has_ended {
             return;
         }
-        let had_room = waiting.add(line);
+        let had_room = waiting.add(line, keys);
         let wakes = std::mem::take(&mut waiting.is_writer_idle);
         drop(waiting);
         if !had_room {
@@ -234,15 +238,17 @@ impl AuditWriter {
     /// Writes the batches that wait now; returns whether there were any.
     fn write_waiting(&self, outputs: &mut [SinkState]) -> bool {
         let waiting = self.shared.lock().batches.len();
-        let (mut text, mut dates) = (String::new(), DateText::default());
+        let (mut text, mut dates) = (String::with_capacity(2 * BATCH_BYTES), DateText::default());
         for written in 0..waiting.max(1) {
-            let Some(batch) = self.shared.lock().take() else { return written > 0 };
+            let Some(mut batch) = self.shared.lock().take() else { return written > 0 };
             text.clear();
             let clocks = (self.clocks)();
-            for line in &batch.lines {
-                line.write(&mut text, clocks.date_of(line.time), &mut dates);
+            for (line, keys) in batch.lines.iter() {
+                line.write(&mut text, keys, clocks.date_of(line.time), &mut dates);
             }
             self.write(outputs, &batch, clocks.date_of(batch.time), &text);
+            batch.lines.clear();
+            self.shared.lock().spare = batch.lines;
         }
         true
     }
@@ -265,9 +271,8 @@ impl AuditWriter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::AuditEntry;
-    use super::super::keys::KeyDetail;
-    use super::super::line::CallResult;
+    use super::super::keys::{KeyDetail, NamedKeys};
+    use super::super::line::RareFields;
     use super::super::{AuditLevel, AuditLog, CallRecorder, ClientInfo, PutRecord};
     use super::*;
     use crate::messages::rpcs::{self, RPCS};
@@ -344,27 +349,40 @@ mod tests {
         assert_eq!(lines.len(), queued, "one was lost, and one says so");
     }
 
+    /// The keys of a line in a test: none to two, which tell its number.
+    fn keys_of(nth: usize) -> NamedKeys {
+        let mut keys = NamedKeys::default();
+        for at in 0..nth % 3 {
+            keys.add(None, nth.to_string().as_bytes(), &b"end"[..at * 3], KeyDetail::Nothing);
+        }
+        keys
+    }
+
     #[test]
-    fn lines_leave_in_their_order_whenever_the_writer_takes_them() {
-        let per_batch = BATCH_BYTES / size_of::<AuditLine>();
+    fn lines_leave_in_their_order_and_with_their_keys_whenever_the_writer_takes_them() {
+        let line = |nth: usize| AuditLine::of_expiry(Instant(nth as u64), LeaseId(7));
+        let per_batch = BATCH_BYTES / line(0).memory_bytes();
         for every in [1, STAGED_MAX - 1, STAGED_MAX, STAGED_MAX + 1, per_batch, 3 * per_batch] {
             let (mut waiting, mut taken) = (WaitingLines::default(), Vec::new());
             for nth in 1..=2000 {
-                let entry = AuditEntry::of_expiry(LeaseId(7));
-                assert!(waiting.add(AuditLine { time: Instant(nth as u64), entry, result: None }));
+                assert!(waiting.add(line(nth), keys_of(nth).list()));
                 if nth % every == 0 {
                     taken.extend(waiting.take());
                 }
             }
             taken.extend(std::iter::from_fn(|| waiting.take()));
+            let mut nth = 0;
             for batch in &taken {
-                assert_eq!(
-                    batch.bytes,
-                    batch.lines.iter().map(AuditLine::memory_bytes).sum::<usize>()
-                );
+                let mut bytes = 0;
+                for (line, keys) in batch.lines.iter() {
+                    nth += 1;
+                    assert_eq!(line.time.0, nth as u64, "taken after each {every}");
+                    assert!(keys.iter().eq(keys_of(nth).list().iter()), "line {nth}: {keys:?}");
+                    bytes += line.memory_bytes() + keys.memory_bytes();
+                }
+                assert_eq!(batch.bytes, bytes);
             }
-            let times = taken.iter().flat_map(|batch| &batch.lines).map(|line| line.time.0);
-            assert!(times.eq(1..=2000), "taken after each {every}");
+            assert_eq!(nth, 2000);
         }
     }
 
@@ -377,26 +395,24 @@ mod tests {
     #[test]
     fn long_texts_of_clients_take_the_room_of_many_lines() {
         let long = "x".repeat(BATCH_BYTES);
-        let fills: [fn(&mut AuditLine, &str); 4] = [
-            |line, text| line.entry.user = Some(text.into()),
-            |line, text| line.entry.add_detail("role", text),
-            |line, text| {
-                let (code, took) = (tonic::Code::Unknown, Duration::ZERO);
-                line.result = Some(CallResult { code, message: text.into(), took });
-            },
-            |line, text| {
+        let fills: [fn(&mut RareFields, &mut NamedKeys, &str); 4] = [
+            |rare, _, text| rare.user = Some(text.into()),
+            |rare, _, text| rare.details.push(("role", text.into())),
+            |rare, _, text| rare.message = text.into(),
+            |_, keys, text| {
                 for key in text.as_bytes().chunks(1024) {
-                    line.entry.keys.add(None, key, &[], KeyDetail::Nothing);
+                    keys.add(None, key, &[], KeyDetail::Nothing);
                 }
             },
         ];
         for (nth, fill) in fills.into_iter().enumerate() {
             let mut waiting = WaitingLines::default();
             let lines = std::iter::repeat_with(|| {
-                let entry = AuditEntry::of_expiry(LeaseId(7));
-                let mut line = AuditLine { time: Instant(0), entry, result: None };
-                fill(&mut line, &long);
-                waiting.add(line)
+                let (mut rare, mut keys) = Default::default();
+                fill(&mut rare, &mut keys, &long);
+                let rare = rare.boxed();
+                let line = AuditLine { rare, ..AuditLine::of_expiry(Instant(0), LeaseId(7)) };
+                waiting.add(line, keys.list())
             });
             // A line keeps only a quarter of these keys.
             assert!(lines.take_while(|had_room| *had_room).count() <= 4 * BATCHES_MAX, "{nth}");

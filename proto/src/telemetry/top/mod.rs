@@ -6,11 +6,11 @@
 mod heavy_hitters;
 
 use super::audit::ClientInfo;
-use crate::messages::rpcs::Rpc;
+use crate::messages::rpcs::{RPCS, Rpc};
 use crate::messages::wire::tree::keelpb as pb;
 use heavy_hitters::HeavyHitters;
 use keel_core::Instant;
-use std::collections::BTreeMap;
+use memchr::memchr_iter;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -43,11 +43,13 @@ struct LiveCounts {
     begun: Instant,
     /// When the last look was.
     looked: Instant,
-    methods: BTreeMap<(&'static str, &'static str), (u64, u64)>,
+    /// Calls and bytes, by the position of a method in the table.
+    methods: Vec<(u64, u64)>,
     prefixes: HeavyHitters<Vec<u8>>,
     clients: HeavyHitters<CallerName>,
-    /// That of the last call, whose memory the next one takes.
-    caller: CallerName,
+    /// Whom the last call came from, and the calls and bytes that `clients` lacks of it. Calls come in
+    /// runs, which spares most of them the search.
+    caller: (CallerName, u64, u64),
     /// Until when each is kept, the slowest first.
     slowest: Vec<(Instant, pb::SlowCall)>,
     /// Until when a call has to take more than so many microseconds to be one of those.
@@ -60,6 +62,23 @@ struct CallerName {
     address: String,
     user: Option<String>,
     certificate: Option<String>,
+}
+
+impl CallerName {
+    fn is(&self, client: &ClientInfo, user: Option<&str>) -> bool {
+        self.address == client.host
+            && self.user.as_deref() == user
+            && self.certificate == client.certificate
+    }
+
+    /// Becomes another name, in the same memory if it can.
+    fn set(&mut self, client: &ClientInfo, user: Option<&str>) {
+        client.host.clone_into(&mut self.address);
+        if self.user.as_deref() != user {
+            self.user = user.map(String::from);
+        }
+        client.certificate.clone_into(&mut self.certificate);
+    }
 }
 
 /// Calls to count, or the progress of a stream.
@@ -91,14 +110,14 @@ impl CallCounts {
             return;
         };
         let CountedCall { rpc, client, user, calls, bytes } = *call;
-        let method = live.methods.entry((rpc.service, rpc.name)).or_default();
+        let method = &mut live.methods[RPCS.element_offset(rpc).expect("all are in the table")];
         *method = (method.0 + calls, method.1 + bytes);
-        client.host.clone_into(&mut live.caller.address);
-        if live.caller.user.as_deref() != user {
-            live.caller.user = user.map(String::from);
+        if !live.caller.0.is(client, user) {
+            live.end_run();
+            live.caller.0.set(client, user);
         }
-        client.certificate.clone_into(&mut live.caller.certificate);
-        live.clients.add(&live.caller, calls, bytes);
+        live.caller.1 += calls;
+        live.caller.2 += bytes;
         more(&mut PrefixCounts { live, now });
     }
 
@@ -108,6 +127,7 @@ impl CallCounts {
         let kept = counts.take().filter(|live| now.since(live.looked) < COUNTED_FOR);
         let live = counts.insert(kept.unwrap_or_else(|| LiveCounts::begin(now)));
         live.looked = now;
+        live.end_run();
         self.0.wanted.store(true, Ordering::Relaxed);
         live.response(now)
     }
@@ -118,18 +138,27 @@ impl LiveCounts {
         LiveCounts {
             begun: now,
             looked: now,
-            methods: BTreeMap::new(),
+            methods: vec![(0, 0); RPCS.len()],
             prefixes: HeavyHitters::new(NAMES_MAX),
             clients: HeavyHitters::new(NAMES_MAX),
-            caller: CallerName::default(),
+            caller: Default::default(),
             slowest: Vec::new(),
             slow_above: (now, 0),
         }
     }
 
+    /// Counts the last calls for their client.
+    fn end_run(&mut self) {
+        let (name, calls, bytes) = &mut self.caller;
+        if (*calls, *bytes) != (0, 0) {
+            self.clients.add(name, std::mem::take(calls), std::mem::take(bytes));
+        }
+    }
+
     fn response(&self, now: Instant) -> pb::TopResponse {
-        let methods = self.methods.iter().map(|((service, name), (calls, bytes))| pb::Tally {
-            name: format!("/{service}/{name}").into(),
+        let methods = RPCS.iter().zip(&self.methods).filter(|(_, counts)| **counts != (0, 0));
+        let methods = methods.map(|(rpc, (calls, bytes))| pb::Tally {
+            name: format!("/{}/{}", rpc.service, rpc.name).into(),
             calls: *calls,
             bytes: *bytes,
         });
@@ -194,7 +223,7 @@ impl PrefixCounts<'_> {
 
 /// The first levels of a key; the whole key if it has none.
 fn prefix(key: &[u8]) -> &[u8] {
-    let ends = (1..key.len()).filter(|at| key[*at] == b'/').map(|at| at + 1);
+    let ends = memchr_iter(b'/', key.get(1..).unwrap_or_default()).map(|at| at + 2);
     let end = ends.take(LEVELS).last().unwrap_or(key.len());
     &key[..end.min(PREFIX_MAX)]
 }
@@ -216,6 +245,39 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(prefix(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+    }
+
+    #[test]
+    fn each_call_counts_for_its_own_caller() {
+        let counts = CallCounts::default();
+        counts.look(Instant(0));
+        // An address, a certificate and a user.
+        let callers = [
+            ("10.0.0.7:1", None, None),
+            ("10.0.0.7:2", None, None),
+            ("10.0.0.8:1", None, None),
+            ("10.0.0.7:1", Some("api"), None),
+            ("10.0.0.7:1", Some("api"), Some("ann")),
+            ("10.0.0.7:1", None, None),
+        ];
+        for (bytes, (address, certificate, user)) in (1..).zip(callers) {
+            let client = &ClientInfo::new(address, certificate);
+            let call = CountedCall { rpc: &RPCS[0], client, user, calls: 1, bytes };
+            counts.add(Instant(0), &call, |_| {});
+        }
+        let expected = [
+            "10.0.0.7//: 3, 9",
+            "10.0.0.7/api/ann: 1, 5",
+            "10.0.0.7/api/: 1, 4",
+            "10.0.0.8//: 1, 3",
+        ];
+        for _ in 0..2 {
+            let seen = counts.look(Instant(0)).clients.into_iter().map(|tally| {
+                let pb::ClientTally { address, certificate, user, calls, bytes } = tally;
+                format!("{address}/{certificate}/{user}: {calls}, {bytes}")
+            });
+            assert_eq!(seen.collect::<Vec<_>>(), expected);
         }
     }
 
