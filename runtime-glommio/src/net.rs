@@ -6,6 +6,7 @@ use glommio::net::{TcpListener, TcpStream};
 use glommio::{GlommioError, Latency, Shares, TaskQueueHandle};
 use hyper_util::rt::TokioIo;
 use keel_proto::messages::urls::socket_path;
+use keel_proto::runtime::BoxedTask;
 use keel_proto::runtime::tls::Connector;
 use keel_proto::server::config::{ListenAddress, SOCKET_CLIENT};
 use keel_proto::server::{Host, Listener, ServerRuntime, SocketFile, yield_now};
@@ -87,7 +88,7 @@ impl Host for Ring {
         addresses(place).await?.first().copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn spawn(&self, task: impl Future<Output: 'static> + 'static) {
+    fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
         glommio::spawn_local(task).detach();
     }
 }
@@ -123,20 +124,20 @@ impl ServerRuntime for Ring {
         Ring { accept_queue: Some(queue), ..self.clone() }
     }
 
-    fn spawn_acceptor(&self, task: impl Future<Output = ()> + 'static) {
+    fn spawn_acceptor(&self, task: BoxedTask) {
         match self.accept_queue {
             Some(queue) => spawn_into(queue, task),
-            None => self.spawn(task),
+            None => self.spawn_boxed(task),
         }
     }
 
-    fn spawn_connection(&self, task: impl Future<Output = ()> + 'static) {
+    fn spawn_connection(&self, task: BoxedTask) {
         spawn_into(TaskQueueHandle::default(), task);
     }
 }
 
 /// Spawns a task in another queue than that of the task that runs.
-fn spawn_into(queue: TaskQueueHandle, task: impl Future<Output = ()> + 'static) {
+fn spawn_into(queue: TaskQueueHandle, task: BoxedTask) {
     glommio::spawn_local_into(task, queue).expect("this executor has the queue").detach();
 }
 

@@ -3,8 +3,8 @@
 use crate::clock::Clock;
 use hyper_util::rt::TokioIo;
 use keel_proto::messages::urls::socket_path;
-use keel_proto::runtime::Host;
 use keel_proto::runtime::tls::Connector;
+use keel_proto::runtime::{BoxedTask, Host};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -50,7 +50,7 @@ impl Host for ClientHost {
         look_up(place)
     }
 
-    fn spawn(&self, task: impl Future<Output: 'static> + 'static) {
+    fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
         tokio::task::spawn_local(task);
     }
 }

@@ -5,6 +5,7 @@ use crate::connect::{as_tcp, connect, keepalive, look_up};
 use crate::timer::MovableTimer;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_proto::messages::urls::socket_path;
+use keel_proto::runtime::BoxedTask;
 use keel_proto::runtime::tls::Connector;
 pub use keel_proto::server::Listener;
 use keel_proto::server::config::{ListenAddress, SOCKET_CLIENT};
@@ -132,7 +133,7 @@ impl<N: Net> Host for TokioHost<N> {
         self.net.look_up(place)
     }
 
-    fn spawn(&self, task: impl Future<Output: 'static> + 'static) {
+    fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
         tokio::task::spawn_local(task);
     }
 }

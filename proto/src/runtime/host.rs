@@ -141,15 +141,24 @@ pub trait Host: Clone + 'static {
 
     /// Spawns a task on the same thread. Its output is dropped: a caller that needs a result passes
     /// a channel.
-    fn spawn(&self, task: impl Future<Output: 'static> + 'static);
+    fn spawn(&self, task: impl Future<Output: 'static> + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// The same for a task in a box.
+    fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>);
 
     /// Spawns a task that ends when the returned guard is dropped.
     fn spawn_guarded(&self, task: impl Future<Output = ()> + 'static) -> TaskGuard {
-        let (guard, task) = TaskGuard::new(task);
-        self.spawn(task);
+        let (guard, task) = TaskGuard::new(Box::pin(task));
+        self.spawn_boxed(task);
         guard
     }
 }
+
+/// A task whose type is hidden. An executor's code would be compiled anew for each type, and the server has
+/// dozens.
+pub type BoxedTask<T = ()> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Ends its task when it is dropped.
 #[derive(Debug)]
@@ -157,9 +166,7 @@ pub struct TaskGuard(oneshot::Sender<()>);
 
 impl TaskGuard {
     /// A guard, and its task, which is still to be spawned.
-    pub(crate) fn new(
-        task: impl Future<Output = ()> + 'static,
-    ) -> (TaskGuard, impl Future<Output = ()> + 'static) {
+    pub(crate) fn new(task: BoxedTask) -> (TaskGuard, BoxedTask) {
         let (guard, gone) = oneshot::channel();
         let task = async move {
             tokio::select! {
@@ -168,7 +175,7 @@ impl TaskGuard {
                 () = task => {}
             }
         };
-        (TaskGuard(guard), task)
+        (TaskGuard(guard), Box::pin(task))
     }
 
     /// Waits until the task has ended.
@@ -240,7 +247,7 @@ impl Host for FixedHost {
         place.parse().map_err(|_| io::ErrorKind::NotFound.into())
     }
 
-    fn spawn(&self, _: impl Future<Output: 'static> + 'static) {}
+    fn spawn_boxed<T>(&self, _: BoxedTask<T>) {}
 }
 
 /// The output of a future that is ready at once.

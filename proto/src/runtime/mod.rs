@@ -19,7 +19,7 @@ mod yielding;
 pub(crate) use date::http_date;
 pub use date::{format_timestamp, timestamp};
 pub use failure::{Failure, REPAIR_ADVICE, UNAVAILABLE};
-pub use host::{Host, Spawner, TaskGuard, Time, TimedOut};
+pub use host::{BoxedTask, Host, Spawner, TaskGuard, Time, TimedOut};
 pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};
 pub use peer_urls::advertised_as_listed;
 pub(crate) use peer_urls::check_same_urls;

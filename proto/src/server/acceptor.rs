@@ -56,14 +56,14 @@ pub(super) async fn serve<R, A>(
             move |cx| batch.send(cx),
         );
         let cut = cutter.0.clone();
-        server.host.spawn_connection(async move {
+        server.host.spawn_connection(Box::pin(async move {
             tokio::select! {
                 biased;
                 () = cut.triggered() => {}
                 () = connection => {}
             }
             drop(slot);
-        });
+        }));
     };
     {
         let mut accepting = pin!(accept(&server, listener, &limit));

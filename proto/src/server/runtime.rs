@@ -3,6 +3,7 @@
 
 use super::config::ListenAddress;
 use super::{Host, yield_now};
+use crate::runtime::BoxedTask;
 use keel_core::Instant;
 use std::io;
 use std::net::SocketAddr;
@@ -46,13 +47,13 @@ pub trait ServerRuntime: Host {
     }
 
     /// Spawns the task that accepts a listener's connections.
-    fn spawn_acceptor(&self, task: impl Future<Output = ()> + 'static) {
-        self.spawn(task);
+    fn spawn_acceptor(&self, task: BoxedTask) {
+        self.spawn_boxed(task);
     }
 
     /// Spawns the task of a connection, from the task that accepts them.
-    fn spawn_connection(&self, task: impl Future<Output = ()> + 'static) {
-        self.spawn(task);
+    fn spawn_connection(&self, task: BoxedTask) {
+        self.spawn_boxed(task);
     }
 }
 

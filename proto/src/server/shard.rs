@@ -126,7 +126,7 @@ impl<R: ServerRuntime> Shard<R> {
                 logger: logger.clone(),
                 stop: stop.clone(),
             };
-            let (guard, acceptor) = TaskGuard::new(serve(server, listener, share));
+            let (guard, acceptor) = TaskGuard::new(Box::pin(serve(server, listener, share)));
             host.spawn_acceptor(acceptor);
             acceptors.push(guard);
         }
