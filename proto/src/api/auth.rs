@@ -22,7 +22,7 @@ macro_rules! entry {
 }
 
 #[tonic::async_trait]
-impl pb::auth_server::Auth for ServiceContext {
+impl pb::AuthService for ServiceContext {
     async fn auth_enable(
         &self,
         request: Request<pb::AuthEnableRequest>,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
-impl pb::cluster_server::Cluster for ServiceContext {
+impl pb::ClusterService for ServiceContext {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,

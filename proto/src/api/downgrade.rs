@@ -5,9 +5,9 @@
 
 use super::ServiceContext;
 use super::identity::CallerIdentity;
+use crate::messages::pb::membershippb;
 use crate::messages::refusal::{self, BadRequest};
 use crate::messages::wire::etcdserverpb as pb;
-use crate::messages::wire::tree::membershippb;
 use keel_core::command::Command;
 use keel_core::members::{Cluster, minor};
 use pb::downgrade_request::DowngradeAction;

@@ -11,10 +11,10 @@ use super::open_streams::StreamEnd;
 use crate::messages::wire::tree::v3electionpb as election;
 use crate::messages::wire::{Stored, etcdserverpb as pb};
 use bytes::Bytes;
-use election::election_server::Election;
+use election::ElectionService;
 use keel_core::Keys;
 use keel_core::mvcc::record;
-use pb::kv_server::Kv;
+use pb::KvService;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio_stream::Stream;
@@ -24,7 +24,7 @@ const NO_LEADER_KEY: &str = "\"leader\" field must be provided";
 const NOT_LEADER: &str = "election: not leader";
 
 #[tonic::async_trait]
-impl Election for ServiceContext {
+impl ElectionService for ServiceContext {
     async fn campaign(
         &self,
         request: Request<election::CampaignRequest>,

@@ -19,7 +19,7 @@ impl ServiceContext {
 }
 
 #[tonic::async_trait]
-impl pb::health_server::Health for ServiceContext {
+impl pb::HealthService for ServiceContext {
     async fn check(
         &self,
         request: Request<pb::HealthCheckRequest>,

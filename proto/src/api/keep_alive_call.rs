@@ -55,7 +55,7 @@ impl Services {
         request: &Request<B>,
         client: &Arc<ClientInfo>,
     ) -> Result<KeepAliveCall, Status> {
-        let context = &self.servers.context;
+        let context = &self.context;
         let begun = self.begin(Some(rpc), request, client);
         context.check_call(request, Some(false)).inspect_err(|status| begun.done.end(status))?;
         let mut by = CallerIdentity::of(request.headers(), request.extensions());

@@ -27,7 +27,7 @@ const FIRST_KEYS: usize = 10;
 const KEYS_AT_ONCE: usize = 64;
 
 #[tonic::async_trait]
-impl pb::kv_server::Kv for ServiceContext {
+impl pb::KvService for ServiceContext {
     async fn range(
         &self,
         request: Request<pb::RangeRequest>,

@@ -2,9 +2,9 @@
 
 use super::ServiceContext;
 use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
+use crate::messages::pb::leasepb;
 use crate::messages::refusal;
 use crate::messages::wire::etcdserverpb as pb;
-use crate::messages::wire::tree::leasepb;
 use crate::node::LeaderResponse;
 use http::StatusCode;
 use keel_core::auth::{Denial, Use};
@@ -14,7 +14,7 @@ use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 #[tonic::async_trait]
-impl pb::lease_server::Lease for ServiceContext {
+impl pb::LeaseService for ServiceContext {
     async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,

@@ -4,11 +4,11 @@ use super::ServiceContext;
 use super::key_queue::{QueueHead, QueueRequest, to_unknown_error};
 use crate::messages::wire::etcdserverpb as pb;
 use crate::messages::wire::tree::v3lockpb as lock;
-use pb::kv_server::Kv;
+use pb::KvService;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
-impl lock::lock_server::Lock for ServiceContext {
+impl lock::LockService for ServiceContext {
     async fn lock(
         &self,
         request: Request<lock::LockRequest>,

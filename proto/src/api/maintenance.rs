@@ -27,7 +27,7 @@ const SUM_STEP: usize = 16 * 1024;
 const SURVEY_STEP: usize = 128;
 
 #[tonic::async_trait]
-impl pb::maintenance_server::Maintenance for ServiceContext {
+impl pb::MaintenanceService for ServiceContext {
     async fn alarm(
         &self,
         request: Request<pb::AlarmRequest>,

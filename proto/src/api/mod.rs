@@ -1,6 +1,6 @@
 //! etcd's gRPC services, their JSON gateway and the HTTP pages, for every runtime.
 //!
-//! A request's path selects the generated server, which decodes messages and encodes the status.
+//! A request's path selects a method of a service, whose trait is generated from the schema.
 //! Requests that are not gRPC are for the gateway or a page.
 
 mod access;
@@ -37,19 +37,11 @@ pub use paths::redirect;
 pub(crate) use unary::{KvCall, KvMethod, KvResponse};
 
 use crate::identity::Authentication;
+use crate::messages::grpc_call::{GrpcCall, GrpcResponse};
 use crate::messages::refusal;
 use crate::messages::rpcs::{self, RPCS};
 use crate::messages::wire::etcdserverpb as pb;
-use crate::messages::wire::etcdserverpb::auth_server::AuthServer;
-use crate::messages::wire::etcdserverpb::cluster_server::ClusterServer;
-use crate::messages::wire::etcdserverpb::kv_server::KvServer;
-use crate::messages::wire::etcdserverpb::lease_server::LeaseServer;
-use crate::messages::wire::etcdserverpb::maintenance_server::MaintenanceServer;
-use crate::messages::wire::etcdserverpb::watch_server::WatchServer;
-use crate::messages::wire::tree::health::health_server::HealthServer;
-use crate::messages::wire::tree::keelpb::load_server::LoadServer;
-use crate::messages::wire::tree::v3electionpb::election_server::ElectionServer;
-use crate::messages::wire::tree::v3lockpb::lock_server::LockServer;
+use crate::messages::wire::tree;
 use crate::node::LeaderClient;
 use crate::node::handle::Handle;
 use crate::node::hub::HubHandle;
@@ -64,18 +56,17 @@ use bytes::Bytes;
 use cleanup::Cleanups;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
-use http_body_util::{BodyExt, Either};
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
 use keel_core::{Instant, NodeId, Refusal, Term, View};
 use open_streams::OpenStreams;
-use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::{BoxFuture, CompressionEncoding, Service, StdError};
+use tonic::codegen::StdError;
 
+pub use crate::messages::grpc_call::RequestBody;
 pub use crate::messages::{CLUSTER_VERSION, VERSION};
 
 /// Bytes of a message that are accepted on top of the largest request.
@@ -122,53 +113,10 @@ pub struct MemberInfo {
 /// All services for clients; clones share them.
 #[derive(Clone, Debug)]
 pub struct Services {
-    servers: Arc<Servers>,
-    /// Who makes the calls, for the audit log.
-    client: Arc<ClientInfo>,
-}
-
-#[derive(Debug)]
-struct Servers {
     context: Arc<ServiceContext>,
     recorder: Arc<CallRecorder>,
-    kv: KvServer<ServiceContext>,
-    watch: WatchServer<ServiceContext>,
-    lease: LeaseServer<ServiceContext>,
-    auth: AuthServer<ServiceContext>,
-    cluster: ClusterServer<ServiceContext>,
-    maintenance: MaintenanceServer<ServiceContext>,
-    health: HealthServer<ServiceContext>,
-    lock: LockServer<ServiceContext>,
-    election: ElectionServer<ServiceContext>,
-    load: LoadServer<ServiceContext>,
-}
-
-/// The body of a request: a client's, or one that was made here. It is a single type, because all servers
-/// are compiled for each.
-pub type RequestBody = Either<Incoming, Body>;
-
-impl Servers {
-    /// Begins a gRPC call. This is no `async` function, which each runtime would compile again, and with it
-    /// all servers.
-    fn call(
-        &self,
-        request: Request<RequestBody>,
-    ) -> Result<BoxFuture<Response<Body>, Infallible>, Status> {
-        let service = request.uri().path().split('/').nth(1).unwrap_or_default();
-        Ok(match service {
-            "etcdserverpb.KV" => self.kv.clone().call(request),
-            "etcdserverpb.Watch" => self.watch.clone().call(request),
-            "etcdserverpb.Lease" => self.lease.clone().call(request),
-            "etcdserverpb.Auth" => self.auth.clone().call(request),
-            "etcdserverpb.Cluster" => self.cluster.clone().call(request),
-            "etcdserverpb.Maintenance" => self.maintenance.clone().call(request),
-            "grpc.health.v1.Health" => self.health.clone().call(request),
-            "v3lockpb.Lock" => self.lock.clone().call(request),
-            "v3electionpb.Election" => self.election.clone().call(request),
-            "keelpb.Load" => self.load.clone().call(request),
-            service => return Err(Status::unimplemented(format!("unknown service {service}"))),
-        })
-    }
+    /// Who makes the calls, for the audit log.
+    client: Arc<ClientInfo>,
 }
 
 /// The records of a call that has begun.
@@ -211,39 +159,19 @@ impl Services {
     }
 
     fn of(context: ServiceContext) -> Services {
-        let most = context.info.request_bytes + GRPC_OVERHEAD;
-        let context = Arc::new(context);
-        macro_rules! server {
-            ($server:ident) => {
-                $server::from_arc(Arc::clone(&context))
-                    .accept_compressed(CompressionEncoding::Gzip)
-                    .send_compressed(CompressionEncoding::Gzip)
-                    .max_decoding_message_size(most)
-                    .max_encoding_message_size(usize::MAX)
-            };
-        }
         let MemberInfo { audit, counts, timing, .. } = MemberInfo::clone(&context.info);
-        let servers = Arc::new(Servers {
-            recorder: Arc::new(CallRecorder { audit, counts, timing }),
-            kv: server!(KvServer),
-            watch: server!(WatchServer),
-            lease: server!(LeaseServer),
-            auth: server!(AuthServer),
-            cluster: server!(ClusterServer),
-            maintenance: server!(MaintenanceServer),
-            health: server!(HealthServer),
-            lock: server!(LockServer),
-            election: server!(ElectionServer),
-            load: server!(LoadServer),
-            context,
-        });
-        Services { servers, client: Arc::default() }
+        let recorder = Arc::new(CallRecorder { audit, counts, timing });
+        Services { context: Arc::new(context), recorder, client: Arc::default() }
     }
 
     /// The same services for the calls of one client.
     #[must_use]
     pub fn for_client(&self, client: Arc<ClientInfo>) -> Services {
-        Services { servers: Arc::clone(&self.servers), client }
+        Services {
+            context: Arc::clone(&self.context),
+            recorder: Arc::clone(&self.recorder),
+            client,
+        }
     }
 
     /// The same services for the clients of one of `shards` shards, on whose thread this is called.
@@ -251,7 +179,7 @@ impl Services {
     /// thread, and batching would only delay it by two turns of the executor.
     #[must_use]
     pub fn on_shard<H: Host>(&self, host: &H, shards: NonZeroUsize) -> Services {
-        let mut context = ServiceContext::clone(&self.servers.context);
+        let mut context = ServiceContext::clone(&self.context);
         context.cleanups = Cleanups::run_by(host);
         if shards.get() > 1 {
             context.handle = context.handle.with_batched_reads(host);
@@ -261,53 +189,53 @@ impl Services {
 
     /// The common context of all services.
     pub(crate) fn context(&self) -> Arc<ServiceContext> {
-        Arc::clone(&self.servers.context)
+        Arc::clone(&self.context)
     }
 
     /// Checks whether the member knows a leader: to be called every election timeout. Streams of
     /// clients that require a leader end after too long without one.
     pub fn look_for_leader(&self) {
-        let context = &self.servers.context;
+        let context = &self.context;
         context.open_streams.record_leader_check(context.handle.status().leader != NodeId::NONE);
     }
 
     /// Ends all clients' streams because the member stops, so that they continue at another one.
     pub fn end_streams(&self) {
-        self.servers.context.open_streams.stop();
+        self.context.open_streams.stop();
     }
 
     /// Waits until calls have deleted the keys that they wrote, even if their clients have gone.
     pub async fn wait_for_cleanups(&self) {
-        self.servers.context.cleanups.wait_for_calls().await;
+        self.context.cleanups.wait_for_calls().await;
     }
 
     /// The newest applied state.
     #[must_use]
     pub fn view(&self) -> keel_core::View {
-        self.servers.context.handle.latest()
+        self.context.handle.latest()
     }
 
     /// The counters of bytes received from clients and sent to them.
     #[must_use]
     pub fn traffic(&self) -> (prometheus::IntCounter, prometheus::IntCounter) {
-        self.servers.context.metrics.traffic()
+        self.context.metrics.traffic()
     }
 
     /// The member's metrics.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
-        &self.servers.context.metrics
+        &self.context.metrics
     }
 
     /// Answers a request at a listener for pages only, without any access check.
     pub async fn answer_without_access_check<B>(&self, request: Request<B>) -> Response<Body> {
-        self.servers.context.page_without_access_check(&request).await
+        self.context.page_without_access_check(&request).await
     }
 
     /// Answers a request: gRPC by its content type, otherwise a JSON call or a page.
     pub async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
         let kind = request.headers().get(http::header::CONTENT_TYPE);
-        let context = &self.servers.context;
+        let context = &self.context;
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             self.call(request).await
         } else if context.info.access.gateway && gateway::is_gateway_path(request.uri().path()) {
@@ -332,7 +260,7 @@ impl Services {
         Box::pin(async {
             let (head, body) = request.into_parts();
             drain_body(body).await;
-            self.servers.context.page(&Request::from_parts(head, ())).await
+            self.context.page(&Request::from_parts(head, ())).await
         })
     }
 
@@ -343,8 +271,8 @@ impl Services {
         request: &Request<B>,
         client: &Arc<ClientInfo>,
     ) -> BegunCall {
-        let begun = self.servers.context.info.timing.now();
-        let record = CallRecord::begin(rpc, &self.servers.recorder, client, begun);
+        let begun = self.context.info.timing.now();
+        let record = CallRecord::begin(rpc, &self.recorder, client, begun);
         self.begin_with(rpc, request, record, begun)
     }
 
@@ -356,7 +284,7 @@ impl Services {
         record: CallRecord,
         begun: Instant,
     ) -> BegunCall {
-        let ServiceContext { info, metrics, .. } = &*self.servers.context;
+        let ServiceContext { info, metrics, .. } = &*self.context;
         let timing = &info.timing;
         let span = info.spans.call(request);
         let done = metrics.begin_at(rpc, timing).with_span(&span).with_record(record.clone());
@@ -365,8 +293,7 @@ impl Services {
 
     /// Makes one gRPC call, from a client or from the gateway.
     async fn call(&self, mut request: Request<RequestBody>) -> Response<Body> {
-        let servers = &*self.servers;
-        let context = &servers.context;
+        let context = &self.context;
         match_request_encoding(request.headers_mut());
         let path = request.uri().path();
         if path.strip_prefix('/').and_then(|path| path.split_once('/')).is_none() {
@@ -380,32 +307,55 @@ impl Services {
         if record.is_active() {
             request.extensions_mut().insert(record);
         }
-        let (timing, path) = (&context.info.timing, request.uri().path());
-        let (service, method) = path[1..].split_once('/').unwrap_or_default();
-        if let Err(status) = context.check_call(&request, done.is_unary()) {
-            done.end(&status);
-            return status.into_http();
-        }
-        if rpc.is_none() && RPCS.iter().any(|rpc| rpc.service == service) {
-            let status =
-                Status::unimplemented(format!("unknown method {method} for service {service}"));
-            done.end(&status);
-            return status.into_http();
-        }
-        let call = match servers.call(request) {
-            Ok(call) => call,
+        let timing = &context.info.timing;
+        let checked = context.check_call(&request, done.is_unary());
+        let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
+            Ok(response) => response.await,
             Err(status) => {
                 done.end(&status);
                 return status.into_http();
             }
         };
-        let Ok(response) = call.await;
         // The service `KV` reports its own calls, with more details.
         if let Some(path) = done.unary().filter(|path| !path.starts_with("/etcdserverpb.KV/")) {
             timing.request(path, timing.since(begun), || None);
         }
         done.answered(to_etcd_error(response))
     }
+}
+
+/// Passes a call to the method at this position in the table. This is no `async` function, which each
+/// runtime would compile again, and with it all services.
+fn dispatch(
+    context: &Arc<ServiceContext>,
+    rpc: Option<usize>,
+    request: Request<RequestBody>,
+) -> Result<GrpcResponse, Status> {
+    let Some(rpc) = rpc.map(|at| &RPCS[at]) else { return Err(unknown(request.uri().path())) };
+    let dispatch = match rpc.service {
+        rpcs::AUTH => pb::AuthService::dispatch,
+        rpcs::CLUSTER => pb::ClusterService::dispatch,
+        rpcs::KV => pb::KvService::dispatch,
+        rpcs::LEASE => pb::LeaseService::dispatch,
+        rpcs::MAINTENANCE => pb::MaintenanceService::dispatch,
+        rpcs::WATCH => pb::WatchService::dispatch,
+        rpcs::HEALTH => tree::health::HealthService::dispatch,
+        rpcs::LOAD => tree::keelpb::LoadService::dispatch,
+        rpcs::ELECTION => tree::v3electionpb::ElectionService::dispatch,
+        rpcs::LOCK => tree::v3lockpb::LockService::dispatch,
+        other => unreachable!("the table has no service {other}"),
+    };
+    let call = GrpcCall { request, message_max: context.info.request_bytes + GRPC_OVERHEAD };
+    Ok(dispatch(Arc::clone(context), rpc.name, call).expect("the table agrees with the schema"))
+}
+
+/// grpc-go's error for a path that names no method.
+fn unknown(path: &str) -> Status {
+    let (service, method) = path[1..].split_once('/').unwrap_or_default();
+    Status::unimplemented(match RPCS.iter().any(|rpc| rpc.service == service) {
+        true => format!("unknown method {method} for service {service}"),
+        false => format!("unknown service {service}"),
+    })
 }
 
 /// Compresses the response only if the request is compressed, as in etcd: clients always offer

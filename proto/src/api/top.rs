@@ -5,7 +5,7 @@ use crate::messages::wire::tree::keelpb as pb;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
-impl pb::load_server::Load for ServiceContext {
+impl pb::LoadService for ServiceContext {
     async fn top(
         &self,
         request: Request<pb::TopRequest>,

@@ -110,7 +110,7 @@ impl KvResponse {
 impl Services {
     /// The largest request of these methods, with its prefix.
     pub(crate) fn framed_max(&self) -> usize {
-        PREFIX + self.servers.context.info.request_bytes + GRPC_OVERHEAD
+        PREFIX + self.context.info.request_bytes + GRPC_OVERHEAD
     }
 
     /// Begins a call with a whole body. `None` if that is no valid message, which tonic explains to the
@@ -125,7 +125,7 @@ impl Services {
         let message = whole_message(body, self.framed_max())?;
         let message = (method.decode)(message).ok()?;
         let (begun, mut put) = self.begin_records(method, request, &message, client);
-        let context = Arc::clone(&self.servers.context);
+        let context = Arc::clone(&self.context);
         let done = begun.done;
         if let Err(status) = context.check_call(request, Some(true)) {
             done.end(&status);
@@ -169,7 +169,7 @@ impl Services {
         message: &KvRequest,
         client: &Arc<ClientInfo>,
     ) -> (BegunCall, Option<PutRecord>) {
-        let (context, recorder) = (&self.servers.context, &self.servers.recorder);
+        let (context, recorder) = (&self.context, &self.recorder);
         match message {
             KvRequest::Put(put) if !context.handle.is_auth_enabled() => {
                 let begun = context.info.timing.now();

@@ -23,7 +23,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 #[tonic::async_trait]
-impl pb::watch_server::Watch for ServiceContext {
+impl pb::WatchService for ServiceContext {
     type WatchStream = WatchStream;
 
     async fn watch(

@@ -3,6 +3,7 @@
 pub mod codec;
 pub mod convert;
 mod decode_error;
+pub mod grpc_call;
 pub mod ids;
 pub mod initial_cluster;
 pub mod members;

@@ -2,7 +2,7 @@
 
 use crate::messages::DecodeError;
 use crate::messages::convert::decode_entry;
-use crate::messages::wire::tree::raftpb;
+use crate::messages::pb::raftpb;
 use bytes::Bytes;
 use keel_core::entry::{Entry, EntryKind, Payload, RawEntry};
 use keel_core::raft::{Body, Configuration, Hint, Message};

@@ -72,16 +72,16 @@ impl Rpc {
     }
 }
 
-const AUTH: &str = "etcdserverpb.Auth";
-const CLUSTER: &str = "etcdserverpb.Cluster";
-const KV: &str = "etcdserverpb.KV";
-const LEASE: &str = "etcdserverpb.Lease";
-const MAINTENANCE: &str = "etcdserverpb.Maintenance";
-const WATCH: &str = "etcdserverpb.Watch";
-const HEALTH: &str = "grpc.health.v1.Health";
-const LOAD: &str = "keelpb.Load";
-const ELECTION: &str = "v3electionpb.Election";
-const LOCK: &str = "v3lockpb.Lock";
+pub(crate) const AUTH: &str = "etcdserverpb.Auth";
+pub(crate) const CLUSTER: &str = "etcdserverpb.Cluster";
+pub(crate) const KV: &str = "etcdserverpb.KV";
+pub(crate) const LEASE: &str = "etcdserverpb.Lease";
+pub(crate) const MAINTENANCE: &str = "etcdserverpb.Maintenance";
+pub(crate) const WATCH: &str = "etcdserverpb.Watch";
+pub(crate) const HEALTH: &str = "grpc.health.v1.Health";
+pub(crate) const LOAD: &str = "keelpb.Load";
+pub(crate) const ELECTION: &str = "v3electionpb.Election";
+pub(crate) const LOCK: &str = "v3lockpb.Lock";
 
 /// All of them, ordered by service and name.
 pub(crate) static RPCS: [Rpc; 53] = [

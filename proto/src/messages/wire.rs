@@ -79,21 +79,22 @@ fn field(out: &mut BytesMut, tag: u32, body: &[u8]) {
     out.put_slice(body);
 }
 
-/// The generated modules.
+/// The generated modules: services, and the messages that contain stored versions. All others are the
+/// ordinary ones.
 #[allow(missing_docs, clippy::all, reason = "generated code is not ours to document")]
 pub mod tree {
     macro_rules! packages {
         ($($name:ident),+ $(,)?) => {
             $(pub mod $name {
+                pub use crate::messages::pb::$name::*;
                 include!(concat!(env!("OUT_DIR"), "/server/", stringify!($name), ".rs"));
             })+
         };
     }
-    packages! {
-        authpb, etcdserverpb, keelpb, leasepb, membershippb, raftpb, v3electionpb, v3lockpb, walpb
-    }
+    packages! { etcdserverpb, keelpb, v3electionpb, v3lockpb }
 
     pub mod health {
+        pub use crate::messages::pb::grpc::health::v1::*;
         include!(concat!(env!("OUT_DIR"), "/server/grpc.health.v1.rs"));
     }
 }

@@ -5,8 +5,8 @@
 //! connection.
 
 use crate::messages::DecodeError;
+use crate::messages::pb::raftpb;
 use crate::messages::raft::{appended, check_term_and_index, decode, encode, entry};
-use crate::messages::wire::tree::raftpb;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
 use keel_core::raft::{Body, Message};

@@ -8,8 +8,8 @@ use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::raft::{Body, Configuration, Hint, Message};
 use keel_core::{Index, Term};
 use keel_proto::messages::convert::decode_entry;
+use keel_proto::messages::pb::raftpb;
 use keel_proto::messages::raft::{bytes, decode, entry};
-use keel_proto::messages::wire::tree::raftpb;
 use keel_proto::peer::{Channel, StreamReader};
 use prost::Message as _;
 

@@ -9,8 +9,8 @@ use keel_core::auth::{Identity, ROOT};
 use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::{Command, Input, Keys, Refusal, Reply, View};
 use keel_proto::messages::convert::{auth, propose};
+use keel_proto::messages::pb::authpb;
 use keel_proto::messages::wire::etcdserverpb as pb;
-use keel_proto::messages::wire::tree::authpb;
 
 /// The clients' user, and the name of its role.
 const CLIENT: &str = "client";

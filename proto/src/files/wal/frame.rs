@@ -4,8 +4,8 @@
 //! repeated or foreign.
 
 use super::{Snapshot, WalRecord};
+use crate::messages::pb::{raftpb, walpb};
 use crate::messages::raft::{conf_state, config};
-use crate::messages::wire::tree::{raftpb, walpb};
 use bytes::{BufMut, Bytes, BytesMut};
 use crc::{CRC_32_ISCSI, Crc, Table};
 use keel_core::entry::EntryKind;

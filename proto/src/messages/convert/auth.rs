@@ -1,8 +1,8 @@
 //! Users, roles and requests about them: between etcd's messages and the core's types.
 
 use crate::messages::DecodeError;
+use crate::messages::pb::authpb;
 use crate::messages::wire::etcdserverpb as pb;
-use crate::messages::wire::tree::authpb;
 use base64::Engine;
 use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};

@@ -2,7 +2,7 @@
 
 use crate::messages::DecodeError;
 use crate::messages::members;
-use crate::messages::wire::tree::raftpb;
+use crate::messages::pb::raftpb;
 use bytes::Bytes;
 use keel_core::entry::{HardState, Write};
 use keel_core::members::{Cluster, Member};

@@ -2,9 +2,9 @@
 
 use super::PeerServerState;
 use super::bodies::{RequestError, collect, protobuf};
+use crate::messages::pb::leasepb;
 use crate::messages::refusal;
 use crate::messages::wire::etcdserverpb as pb;
-use crate::messages::wire::tree::leasepb;
 use crate::peer::leases;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};

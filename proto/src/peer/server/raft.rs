@@ -2,8 +2,8 @@
 
 use super::PeerServerState;
 use super::bodies::{RequestError, collect, empty, forbidden, next_bytes};
+use crate::messages::pb::raftpb;
 use crate::messages::raft::decode;
-use crate::messages::wire::tree::raftpb;
 use crate::peer::headers;
 use crate::peer::input::{DatabasePart, PeerInput};
 use crate::peer::snapshot::{SnapshotAnnouncement, SnapshotHead};
