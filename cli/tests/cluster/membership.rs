@@ -22,14 +22,14 @@ fn three_five_three_members_while_clients_write() {
     let extra = ["--snapshot-count=200", "--snapshot-catchup-entries=100"];
     with_cluster(3, &extra, async |cluster| {
         let history = History::begin(cluster.addrs(), 4);
-        tokio::time::sleep(CONNECTED).await;
+        history.let_pass(CONNECTED).await;
         for first in [JoinAs::Learner, JoinAs::Voter] {
             add_member(cluster, &ours(), first).await;
             history.move_to(cluster.addrs());
             equal_meanwhile(cluster).await;
         }
         assert_eq!(cluster.members.len(), 5);
-        tokio::time::sleep(CONNECTED).await;
+        history.let_pass(CONNECTED).await;
         for _ in 0..2 {
             let rest: Vec<String> = cluster.addrs().split_off(1);
             history.move_to(rest);
@@ -63,7 +63,7 @@ fn a_member_whose_disk_is_lost_is_refused_until_it_is_added_anew() {
             retry(&addr, "/etcdserverpb.Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
                 .await;
         history.wait_for_more(100).await;
-        tokio::time::sleep(CONNECTED).await;
+        history.let_pass(CONNECTED).await;
         add_member(cluster, &ours(), JoinAs::Learner).await;
         history.move_to(cluster.addrs());
         history.wait_for_more(100).await;

@@ -22,7 +22,7 @@ fn members_with_certificates_let_nobody_else_in() {
     with_cluster(3, &flags, async |cluster| {
         let history = History::begin(cluster.addrs(), 4);
         history.wait_for_more(400).await;
-        tokio::time::sleep(CONNECTED).await;
+        history.let_pass(CONNECTED).await;
         add_member(cluster, &ours(), JoinAs::Learner).await;
         history.move_to(cluster.addrs());
         history.wait_for_more(100).await;

@@ -189,7 +189,7 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
     history.wait_for_more(300).await;
     for next in by {
         for nth in 0..3 {
-            tokio::time::sleep(CONNECTED).await;
+            history.let_pass(CONNECTED).await;
             let first = if nth == 1 { JoinAs::Voter } else { JoinAs::Learner };
             add_member(&mut cluster, next, first).await;
             equal_meanwhile(&cluster).await;
@@ -197,7 +197,7 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
             history.move_to(rest.clone());
             beside.move_to(rest.clone());
             told.move_to(rest);
-            tokio::time::sleep(CONNECTED).await;
+            history.let_pass(CONNECTED).await;
             remove_first_member(&mut cluster).await;
             history.wait_for_more(50).await;
             equal_meanwhile(&cluster).await;

@@ -12,7 +12,7 @@ use keel_sim::invariants;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// An operation that got a response.
 #[derive(Clone, Debug)]
@@ -54,6 +54,8 @@ pub struct History {
     /// By the value of the write.
     unanswered: Rc<RefCell<BTreeMap<String, Unanswered>>>,
     stop: Rc<Cell<bool>>,
+    /// Whether clients pause between their operations.
+    is_slow: Rc<Cell<bool>>,
     addrs: Rc<RefCell<Vec<String>>>,
 }
 
@@ -80,6 +82,9 @@ impl History {
         for turn in 0.. {
             if self.stop.get() {
                 return;
+            }
+            if self.is_slow.get() {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let addr = {
                 let addrs = self.addrs.borrow();
@@ -138,6 +143,15 @@ impl History {
             assert!(begun.elapsed() < TIMEOUT, "clients get no responses any more");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Lets time pass in which nothing happens to the cluster. Clients go on slowly, which leaves the cores
+    /// to other tests, and are back at full speed on return.
+    pub async fn let_pass(&self, span: Duration) {
+        self.is_slow.set(true);
+        tokio::time::sleep(span).await;
+        self.is_slow.set(false);
+        self.wait_for_more(20).await;
     }
 
     /// Stops the clients, and checks their operations against the final state.

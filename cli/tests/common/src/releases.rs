@@ -10,6 +10,10 @@ use std::sync::OnceLock;
 /// can replace all of them.
 pub const RELEASES: [&str; 3] = ["v3.7.4", "v3.6.17", "v3.5.36"];
 
+/// How the older releases are built: they do little work in the tests, and nothing is measured beside
+/// them. The standard library keeps the flags of [`go_tool`], and so is built once.
+const UNOPTIMISED: [&str; 2] = ["-gcflags=all=-dwarf=false -N -l", "-gcflags=std=-dwarf=false"];
+
 /// The programs of one release.
 #[derive(Debug)]
 pub struct Release {
@@ -73,8 +77,12 @@ fn build(version: &str) -> Result<PathBuf, String> {
         .map_err(|error| error.to_string())?;
     let versions = programs.each_ref().map(|name| format!("{name}@{version}"));
     go(&dir, &["get"], &versions.each_ref().map(String::as_str))?;
+    let mut build = vec!["build", "-o", "."];
+    if version != RELEASES[0] {
+        build.extend(UNOPTIMISED);
+    }
     // In one command, so that all cores are busy until the end.
-    go(&dir, &["build", "-o", "."], &programs.each_ref().map(String::as_str))?;
+    go(&dir, &build, &programs.each_ref().map(String::as_str))?;
     fs::rename(dir.join("server"), dir.join("etcd")).map_err(|error| error.to_string())?;
     fs::write(done, "").map_err(|error| error.to_string())?;
     Ok(dir)
