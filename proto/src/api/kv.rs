@@ -63,7 +63,7 @@ impl pb::KvService for ServiceContext {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         let by = self.extract_caller(&request);
-        self.serve_put(by, request.into_inner()).await.map(Response::new)
+        self.serve_put(by, request.into_inner()).await.map(|put| Response::new(put.reply))
     }
 
     async fn delete_range(
@@ -114,7 +114,7 @@ impl ServiceContext {
         &self,
         by: CallerIdentity,
         request: pb::PutRequest,
-    ) -> Result<pb::PutResponse, Status> {
+    ) -> Result<TimedReply<pb::PutResponse>, Status> {
         let by = by.putting(&request);
         by.record.add_put(&request.key, LeaseId(request.lease), request.value.len());
         let command = match request::put(request.clone()) {
@@ -125,10 +125,11 @@ impl ServiceContext {
             }
         };
         let operation = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await? {
+        let TimedReply { reply, time } = self.propose_and_wait(&by, command, operation).await?;
+        match reply {
             Reply::Put(reply) => {
                 let header = self.header_now(reply.revision);
-                Ok(put_response(header, reply))
+                Ok(TimedReply { reply: put_response(header, reply), time })
             }
             other => unreachable!("a put is not answered with {other:?}"),
         }
@@ -143,7 +144,7 @@ impl ServiceContext {
         let command = Command::Delete(request::delete(request.clone())?);
         let operation =
             pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await? {
+        match self.propose_and_wait(&by, command, operation).await?.reply {
             Reply::Delete(reply) => {
                 let header = self.header_now(reply.revision);
                 Ok(delete_response(header, reply))
@@ -174,7 +175,7 @@ impl ServiceContext {
             return answer;
         }
         let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, Command::Txn(txn), operation).await? {
+        match self.propose_and_wait(&by, Command::Txn(txn), operation).await?.reply {
             Reply::Txn(reply) => {
                 let header = self.header_now(reply.revision);
                 Ok(txn_response(header, reply))
@@ -246,7 +247,7 @@ impl ServiceContext {
         by: &CallerIdentity,
         command: Command,
         operation: pb::InternalRaftRequest,
-    ) -> Result<Reply, Status> {
+    ) -> Result<TimedReply<Reply>, Status> {
         let CallerIdentity { span, record, .. } = by;
         // A request for a token is not authenticated yet.
         let by = match &operation.authenticate {
@@ -266,13 +267,20 @@ impl ServiceContext {
         record.answered(&reply);
         // As in etcd, an error of the state machine is a result like any other.
         let answered = !reply.as_ref().is_err_and(|refusal| is_lost(*refusal));
-        self.record_change(kind, &entry, begun, answered);
+        let time = self.info.timing.now();
+        self.record_change(kind, &entry, time.since(begun), answered);
         match &reply {
             Err(refusal) if is_lost(*refusal) => self.metrics.proposal_failed(),
             _ => span.event("Receive raft result"),
         }
-        reply.map_err(refusal::status)
+        reply.map(|reply| TimedReply { reply, time }).map_err(refusal::status)
     }
+}
+
+/// The reply to a proposal, and when it came: reading the clock again would cost a put half a percent.
+pub(crate) struct TimedReply<T> {
+    pub(super) reply: T,
+    pub(super) time: keel_core::Instant,
 }
 
 /// The bytes that a transaction may add to the database, even if it is invalid: those of its more

@@ -43,7 +43,7 @@ impl pb::MaintenanceService for ServiceContext {
         let request = request.into_inner();
         let command = request::alarm(&request);
         let operation = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-        let alarms = match self.propose_and_wait(&by, command, operation).await? {
+        let alarms = match self.propose_and_wait(&by, command, operation).await?.reply {
             Reply::Alarms(alarms) => alarms,
             other => unreachable!("an alarm is not answered with {other:?}"),
         };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use keel_core::Instant;
 use keel_core::command::Kind;
 use prost::Message;
+use std::time::Duration;
 use tonic::Status;
 
 impl ServiceContext {
@@ -85,8 +86,7 @@ impl ServiceContext {
     }
 
     /// Records a change, whether it has a result or not; `entry` is its log entry.
-    pub(super) fn record_change(&self, kind: Kind, entry: &Bytes, begun: Instant, success: bool) {
-        let took = self.info.timing.since(begun);
+    pub(super) fn record_change(&self, kind: Kind, entry: &Bytes, took: Duration, success: bool) {
         self.metrics.request(RequestKind::Change(kind), success, took);
         let method = match kind {
             Kind::Put => "/etcdserverpb.KV/Put",

@@ -5,7 +5,8 @@
 //! invalid ones.
 
 use super::identity::CallerIdentity;
-use super::{BegunCall, GRPC_OVERHEAD, ServiceContext, Services};
+use super::kv::TimedReply;
+use super::{BegunCall, GRPC_OVERHEAD, Services};
 use crate::messages::rpcs::{self, RPCS};
 use crate::messages::wire::etcdserverpb as pb;
 use crate::telemetry::audit::{CallRecord, ClientInfo, PutRecord};
@@ -130,19 +131,16 @@ impl Services {
         if let Err(status) = context.check_call(request, Some(true)) {
             done.end(&status);
             if let Some(put) = &mut put {
-                put.finish(Err(&status));
+                put.fail(status.code(), status.message());
             }
             return Some(Box::pin(std::future::ready(Err(status))));
         }
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
         macro_rules! call {
-            ($serve:ident, $request:ident, $response:path $(, $record:ident)?) => {
+            ($response:path, $served:expr) => {
                 Box::pin(async move {
-                    let result = ServiceContext::$serve(&context, by, $request).await;
-                    $(if let Some(record) = &mut $record {
-                        record.finish(result.as_ref());
-                    })?
+                    let result = $served;
                     match &result {
                         Ok(_) => done.end_unary(Code::Ok, ""),
                         Err(status) => done.end_unary(status.code(), status.message()),
@@ -152,11 +150,15 @@ impl Services {
             };
         }
         Some(match message {
-            KvRequest::Range(request) => call!(serve_range, request, KvResponse::Range),
-            KvRequest::Put(request) => call!(serve_put, request, KvResponse::Put, put),
-            KvRequest::Txn(request) => call!(serve_txn, request, KvResponse::Txn),
+            KvRequest::Range(request) => {
+                call!(KvResponse::Range, context.serve_range(by, request).await)
+            }
+            KvRequest::Put(request) => {
+                call!(KvResponse::Put, end_put(&mut put, context.serve_put(by, request).await))
+            }
+            KvRequest::Txn(request) => call!(KvResponse::Txn, context.serve_txn(by, request).await),
             KvRequest::DeleteRange(request) => {
-                call!(serve_delete, request, KvResponse::DeleteRange)
+                call!(KvResponse::DeleteRange, context.serve_delete(by, request).await)
             }
         })
     }
@@ -179,6 +181,19 @@ impl Services {
             _ => (self.begin(Some(method.rpc), request, client), None),
         }
     }
+}
+
+/// Ends the record of a put, if it has one of its own.
+fn end_put(
+    record: &mut Option<PutRecord>,
+    result: Result<TimedReply<pb::PutResponse>, Status>,
+) -> Result<pb::PutResponse, Status> {
+    match (record, &result) {
+        (Some(record), Ok(put)) => record.succeed(&put.reply, put.time),
+        (Some(record), Err(status)) => record.fail(status.code(), status.message()),
+        (None, _) => {}
+    }
+    result.map(|put| put.reply)
 }
 
 /// Appends the prefix of an uncompressed message; both have this length together.

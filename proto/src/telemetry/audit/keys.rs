@@ -39,7 +39,8 @@ pub(super) struct NamedKey {
     end: u16,
     cut: bool,
     about: KeyDetail,
-    volume: u32,
+    /// The bytes of keys and values that were read or written with it.
+    pub(super) volume: u32,
 }
 
 /// What is done to a key.
@@ -123,10 +124,9 @@ impl NamedKey {
         (named, key, end)
     }
 
-    /// Adds bytes that were read or written with it; returns the sum.
-    pub(super) fn add_volume(&mut self, bytes: usize) -> u32 {
+    /// Adds bytes that were read or written with it.
+    pub(super) fn add_volume(&mut self, bytes: usize) {
         self.volume = add_bytes(self.volume, bytes);
-        self.volume
     }
 }
 

@@ -9,19 +9,19 @@ use super::line::{AuditLine, AuditedCall, RareFields};
 use super::record::{CallRecorder, GONE};
 use crate::messages::rpcs::Rpc;
 use crate::messages::wire::etcdserverpb as pb;
-use bytes::Bytes;
 use keel_core::{Instant, LeaseId};
+use smallvec::SmallVec;
 use std::sync::Arc;
-use tonic::{Code, Status};
+use tonic::Code;
 
 /// A put in progress. If it is dropped, its line says that the client has gone.
 pub(crate) struct PutRecord {
     recorder: Arc<CallRecorder>,
     /// `None` once the call has ended.
     call: Option<AuditedCall>,
-    key: Bytes,
-    lease: LeaseId,
-    value_bytes: usize,
+    key: NamedKey,
+    /// Copied while the request is in the cache.
+    key_bytes: SmallVec<[u8; 48]>,
 }
 
 impl PutRecord {
@@ -33,41 +33,36 @@ impl PutRecord {
         begun: Instant,
         request: &pb::PutRequest,
     ) -> Option<PutRecord> {
-        recorder.wants(rpc.writes).then(|| PutRecord {
-            recorder: Arc::clone(recorder),
-            call: Some(AuditedCall { rpc, client: Arc::clone(client), begun }),
-            key: request.key.clone(),
-            lease: LeaseId(request.lease),
-            value_bytes: request.value.len(),
-        })
-    }
-
-    /// Writes the line; only the first call has an effect.
-    pub(crate) fn finish(&mut self, result: Result<&pb::PutResponse, &Status>) {
-        match result {
-            Ok(response) => {
-                let revision = response.header.as_ref().map_or(0, |header| header.revision);
-                self.write(revision, Code::Ok, None);
-            }
-            Err(status) => self.fail(status.code(), status.message()),
+        if !recorder.wants(rpc.writes) {
+            return None;
         }
+        let recorder = Arc::clone(recorder);
+        let call = Some(AuditedCall { rpc, client: Arc::clone(client), begun });
+        let about = KeyDetail::of_put(LeaseId(request.lease));
+        let (mut key, bytes, _) = NamedKey::new(Some(KeyAction::Put), &request.key, &[], about);
+        key.add_volume(request.value.len());
+        Some(PutRecord { recorder, call, key, key_bytes: SmallVec::from_slice(bytes) })
     }
 
-    fn fail(&mut self, code: Code, message: &str) {
+    /// Writes the line of a put whose reply came at `time`.
+    pub(crate) fn succeed(&mut self, response: &pb::PutResponse, time: Instant) {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        self.write(time, revision, Code::Ok, None);
+    }
+
+    /// Writes the line of a put that fails now, unless it has one.
+    pub(crate) fn fail(&mut self, code: Code, message: &str) {
         if self.call.is_some() {
             let rare = RareFields { message: message.into(), ..RareFields::default() };
-            self.write(0, code, rare.boxed());
+            self.write(self.recorder.timing.now(), 0, code, rare.boxed());
         }
     }
 
-    fn write(&mut self, revision: i64, code: Code, rare: Option<Box<RareFields>>) {
-        let call @ Some(_) = self.call.take() else { return };
-        let about = KeyDetail::of_put(self.lease);
-        let (mut key, bytes, _) = NamedKey::new(Some(KeyAction::Put), &self.key, &[], about);
-        let volume = key.add_volume(self.value_bytes);
-        let time = self.recorder.timing.now();
+    fn write(&mut self, time: Instant, revision: i64, code: Code, rare: Option<Box<RareFields>>) {
+        let call = Some(self.call.take().expect("a call ends once"));
         let line = AuditLine { time, call, code, revision, succeeded: None, rare };
-        self.recorder.record(line, KeyList { keys: &[key], bytes }, volume, true);
+        let keys = KeyList { keys: std::slice::from_ref(&self.key), bytes: &self.key_bytes };
+        self.recorder.record(line, keys, self.key.volume, true);
     }
 }
 

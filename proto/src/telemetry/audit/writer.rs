@@ -214,9 +214,12 @@ impl AuditWriter {
     /// written together.
     pub fn run(self, outputs: Vec<LogSink>, pause: impl Fn()) {
         let mut outputs: Vec<SinkState> = outputs.into_iter().map(SinkState::new).collect();
+        let (mut text, mut dates) = (String::new(), DateText::default());
         while self.wait_for_lines() {
             pause();
-            while self.write_waiting(&mut outputs) && !self.shared.lock().has_ended {
+            while self.write_waiting(&mut outputs, &mut text, &mut dates)
+                && !self.shared.lock().has_ended
+            {
                 pause();
             }
         }
@@ -236,17 +239,22 @@ impl AuditWriter {
     }
 
     /// Writes the batches that wait now; returns whether there were any.
-    fn write_waiting(&self, outputs: &mut [SinkState]) -> bool {
+    fn write_waiting(
+        &self,
+        outputs: &mut [SinkState],
+        text: &mut String,
+        dates: &mut DateText,
+    ) -> bool {
         let waiting = self.shared.lock().batches.len();
-        let (mut text, mut dates) = (String::with_capacity(2 * BATCH_BYTES), DateText::default());
         for written in 0..waiting.max(1) {
             let Some(mut batch) = self.shared.lock().take() else { return written > 0 };
             text.clear();
+            text.shrink_to(4 * BATCH_BYTES);
             let clocks = (self.clocks)();
             for (line, keys) in batch.lines.iter() {
-                line.write(&mut text, keys, clocks.date_of(line.time), &mut dates);
+                line.write(text, keys, clocks.date_of(line.time), dates);
             }
-            self.write(outputs, &batch, clocks.date_of(batch.time), &text);
+            self.write(outputs, &batch, clocks.date_of(batch.time), text);
             batch.lines.clear();
             self.shared.lock().spare = batch.lines;
         }
@@ -320,7 +328,7 @@ mod tests {
             let request = pb::PutRequest { key: key.into(), ..Default::default() };
             PutRecord::begin(rpc, &recorder, &client, Instant(0), &request).expect("it is logged")
         };
-        begin("ended").finish(Ok(&pb::PutResponse::default()));
+        begin("ended").succeed(&pb::PutResponse::default(), Instant(0));
         drop(begin("dropped"));
         let text = written(&log, writer);
         let [ended, dropped] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
