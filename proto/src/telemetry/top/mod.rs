@@ -252,14 +252,14 @@ mod tests {
     fn each_call_counts_for_its_own_caller() {
         let counts = CallCounts::default();
         counts.look(Instant(0));
-        // An address, a certificate and a user.
+        // An address, a certificate and a user. Neighbours differ in one of them.
         let callers = [
             ("10.0.0.7:1", None, None),
             ("10.0.0.7:2", None, None),
             ("10.0.0.8:1", None, None),
+            ("10.0.0.7:1", None, None),
             ("10.0.0.7:1", Some("api"), None),
             ("10.0.0.7:1", Some("api"), Some("ann")),
-            ("10.0.0.7:1", None, None),
         ];
         for (bytes, (address, certificate, user)) in (1..).zip(callers) {
             let client = &ClientInfo::new(address, certificate);
@@ -267,9 +267,9 @@ mod tests {
             counts.add(Instant(0), &call, |_| {});
         }
         let expected = [
-            "10.0.0.7//: 3, 9",
-            "10.0.0.7/api/ann: 1, 5",
-            "10.0.0.7/api/: 1, 4",
+            "10.0.0.7//: 3, 7",
+            "10.0.0.7/api/ann: 1, 6",
+            "10.0.0.7/api/: 1, 5",
             "10.0.0.8//: 1, 3",
         ];
         for _ in 0..2 {
