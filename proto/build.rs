@@ -13,6 +13,12 @@ const STORED: [(&str, &str); 2] = [
     (".mvccpb.Event", "crate::messages::wire::Change"),
 ];
 
+/// The messages whose ordinary form is written by hand.
+const HANDWRITTEN: [(&str, &str); 2] = [
+    (".etcdserverpb.TxnRequest", "crate::messages::txn::TxnRequest"),
+    (".etcdserverpb.TxnResponse", "crate::messages::txn::TxnResponse"),
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let schema = Path::new("schema");
     println!("cargo:rerun-if-changed=schema");
@@ -31,7 +37,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         Ok(config)
     };
     let clients = tonic_prost_build::configure().build_transport(false).build_server(false);
-    tree("client", clients.service_generator())?.compile_fds(descriptors.clone())?;
+    let mut client = tree("client", clients.service_generator())?;
+    for (name, rust) in HANDWRITTEN {
+        client.extern_path(name, rust);
+    }
+    client.compile_fds(descriptors.clone())?;
     let mut server = tree("server", Box::new(ServiceTraits))?;
     for (name, rust) in STORED {
         server.extern_path(name, rust);

@@ -15,6 +15,7 @@ mod import;
 mod json;
 mod metrics;
 mod mixed;
+mod nesting;
 mod pages;
 mod proxy;
 mod put_back;

@@ -11,6 +11,7 @@ pub mod pb;
 pub mod raft;
 pub mod refusal;
 pub(crate) mod rpcs;
+pub mod txn;
 pub mod urls;
 pub(crate) mod v2_store;
 pub mod wire;

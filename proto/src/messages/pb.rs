@@ -14,8 +14,12 @@ macro_rules! packages {
 }
 
 packages! {
-    authpb, etcdserverpb, keelpb, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb, v3lockpb,
-    walpb,
+    authpb, keelpb, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb, v3lockpb, walpb,
+}
+
+pub mod etcdserverpb {
+    pub use crate::messages::txn::{TxnRequest, TxnResponse};
+    include!(concat!(env!("OUT_DIR"), "/client/etcdserverpb.rs"));
 }
 
 pub mod grpc {

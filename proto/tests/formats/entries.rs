@@ -9,6 +9,7 @@ use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::{Index, NodeId, Payload, Proposal, Term, Ticket};
 use keel_proto::messages::convert::decode_entry;
 use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_proto::messages::txn::TXN_LEVELS_MAX;
 use proptest::prelude::*;
 use prost::Message;
 
@@ -96,6 +97,23 @@ fn every_sample_is_an_entry() {
         let raw = RawEntry { term: Term(2), index: Index(3), kind: EntryKind::Normal, bytes };
         let entry = decode_entry(raw).expect("a request that the log may hold");
         assert!(matches!(entry.payload, Payload::Command(_)));
+    }
+}
+
+#[test]
+fn a_transaction_is_valid_in_an_entry_if_it_is_valid_alone() {
+    let mut txn = pb::TxnRequest::default();
+    for levels in 1..=TXN_LEVELS_MAX + 1 {
+        let alone = pb::TxnRequest::decode(&txn.encode_to_vec()[..]).ok();
+        assert!(alone == (levels <= TXN_LEVELS_MAX).then(|| txn.clone()), "{levels} levels");
+        let request = pb::InternalRaftRequest { txn: Some(txn.clone()), ..Default::default() };
+        let bytes = Bytes::from(request.encode_to_vec());
+        let raw = RawEntry { term: Term(2), index: Index(3), kind: EntryKind::Normal, bytes };
+        assert_eq!(decode_entry(raw).is_ok(), alone.is_some(), "{levels} levels");
+        // Each list in turn.
+        let ops = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(txn)) }];
+        let (success, failure) = if levels % 2 == 0 { (ops, vec![]) } else { (vec![], ops) };
+        txn = pb::TxnRequest { compare: vec![], success, failure };
     }
 }
 
