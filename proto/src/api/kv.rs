@@ -2,7 +2,7 @@
 
 use super::ServiceContext;
 use super::identity::CallerIdentity;
-use crate::messages::convert::{propose, request};
+use crate::messages::convert::{Operation, propose, request};
 use crate::messages::refusal::{self, BadRequest};
 use crate::messages::wire::Stored;
 use crate::messages::wire::etcdserverpb as pb;
@@ -63,7 +63,7 @@ impl pb::KvService for ServiceContext {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         let by = self.extract_caller(&request);
-        self.serve_put(by, request.into_inner()).await.map(|put| Response::new(put.reply))
+        self.serve_put(by, request.into_inner(), None).await.map(|put| Response::new(put.reply))
     }
 
     async fn delete_range(
@@ -79,7 +79,7 @@ impl pb::KvService for ServiceContext {
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let by = self.extract_caller(&request);
-        self.serve_txn(by, request.into_inner()).await.map(Response::new)
+        self.serve_txn(by, request.into_inner(), None).await.map(Response::new)
     }
 
     async fn compact(
@@ -110,10 +110,12 @@ impl ServiceContext {
         answer
     }
 
+    /// `framed` is the buffer from which the request was decoded, if that is known.
     pub(super) async fn serve_put(
         &self,
         by: CallerIdentity,
         request: pb::PutRequest,
+        framed: Option<Bytes>,
     ) -> Result<TimedReply<pb::PutResponse>, Status> {
         let by = by.putting(&request);
         by.record.add_put(&request.key, LeaseId(request.lease), request.value.len());
@@ -124,7 +126,7 @@ impl ServiceContext {
                 return Err(self.reject_bad_request(cost, bad).await);
             }
         };
-        let operation = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
+        let operation = Operation::put(request, framed);
         let TimedReply { reply, time } = self.propose_and_wait(&by, command, operation).await?;
         match reply {
             Reply::Put(reply) => {
@@ -153,10 +155,12 @@ impl ServiceContext {
         }
     }
 
+    /// `framed` is the same as for a put.
     pub(super) async fn serve_txn(
         &self,
         by: CallerIdentity,
         request: pb::TxnRequest,
+        framed: Option<Bytes>,
     ) -> Result<pb::TxnResponse, Status> {
         let by = by.transacting(&request);
         let read_only = request::is_read_only(&request);
@@ -174,7 +178,7 @@ impl ServiceContext {
             self.record_read_txn(&request, begun, &answer);
             return answer;
         }
-        let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
+        let operation = Operation::txn(request, framed);
         match self.propose_and_wait(&by, Command::Txn(txn), operation).await?.reply {
             Reply::Txn(reply) => {
                 let header = self.header_now(reply.revision);
@@ -246,13 +250,14 @@ impl ServiceContext {
         &self,
         by: &CallerIdentity,
         command: Command,
-        operation: pb::InternalRaftRequest,
+        operation: impl Into<Operation>,
     ) -> Result<TimedReply<Reply>, Status> {
+        let operation = operation.into();
         let CallerIdentity { span, record, .. } = by;
         // A request for a token is not authenticated yet.
-        let by = match &operation.authenticate {
-            None => self.identify(by).await.inspect_err(|_| record.refused(&command))?,
-            Some(_) => None,
+        let by = match operation.authenticates() {
+            false => self.identify(by).await.inspect_err(|_| record.refused(&command))?,
+            true => None,
         };
         let ticket = Ticket(self.handle.next_id());
         let begun = self.info.timing.now();

@@ -154,9 +154,16 @@ impl Services {
                 call!(KvResponse::Range, context.serve_range(by, request).await)
             }
             KvRequest::Put(request) => {
-                call!(KvResponse::Put, end_put(&mut put, context.serve_put(by, request).await))
+                let framed = Some(body.clone());
+                call!(
+                    KvResponse::Put,
+                    end_put(&mut put, context.serve_put(by, request, framed).await)
+                )
             }
-            KvRequest::Txn(request) => call!(KvResponse::Txn, context.serve_txn(by, request).await),
+            KvRequest::Txn(request) => {
+                let framed = Some(body.clone());
+                call!(KvResponse::Txn, context.serve_txn(by, request, framed).await)
+            }
             KvRequest::DeleteRange(request) => {
                 call!(KvResponse::DeleteRange, context.serve_delete(by, request).await)
             }

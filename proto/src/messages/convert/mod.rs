@@ -10,5 +10,5 @@ pub mod request;
 mod v2;
 
 pub use change::{bootstrap, change, decode_change, force_new_cluster};
-pub use entry::{decode_entry, propose};
+pub use entry::{ENTRY_HEADER_ROOM, Operation, decode_entry, propose};
 pub use keys::keys;

@@ -9,6 +9,7 @@ use super::respond::{
 use super::wakers::CallWakers;
 use crate::api::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod, RequestBody};
 use crate::http2::{Event, Http2Connection, StreamKey};
+use crate::messages::convert::ENTRY_HEADER_ROOM;
 use crate::runtime::Time;
 use crate::runtime::deadline::{self, respond_within_timeout};
 use crate::server::http_server::Answer;
@@ -143,10 +144,14 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             services.begin_kv(method, &head.request, &body, &self.client)
         });
         let call = match kv {
-            Some(call) => ConnectionCall::Kv(match head.timeout {
-                Some(span) => deadline::call_within(self.time.clone(), span, call),
-                None => call,
-            }),
+            Some(call) => {
+                // The call may write to the buffer if it is its only owner.
+                drop(body);
+                ConnectionCall::Kv(match head.timeout {
+                    Some(span) => deadline::call_within(self.time.clone(), span, call),
+                    None => call,
+                })
+            }
             None if body.is_empty() => self.http_call(head, None, Body::empty()),
             None => self.http_call(head, None, Body::new(Full::new(body))),
         };
@@ -327,12 +332,14 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 }
 
 /// Makes room for the next data of a message, and for the rest that it announces. A client may announce
-/// more than it sends, so that counts only up to a multiple of what has arrived.
+/// more than it sends, so that counts only up to a multiple of what has arrived. The buffer may become a
+/// log entry, so it gets room for that one's header, and no more.
 fn reserve_for(body: &mut Vec<u8>, data: &[u8]) {
     let arrived = body.len() + data.len();
-    if arrived > body.capacity() {
-        let announced = framed_len(if body.is_empty() { data } else { body });
-        body.reserve(announced.clamp(arrived, RESERVE_FACTOR * arrived) - body.len());
+    let announced = framed_len(if body.is_empty() { data } else { body });
+    if arrived > body.capacity() && arrived <= announced {
+        let room = announced.min(RESERVE_FACTOR * arrived) + ENTRY_HEADER_ROOM;
+        body.reserve_exact(room - body.len());
     }
 }
 
