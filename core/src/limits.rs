@@ -5,6 +5,13 @@ use core::time::Duration;
 /// Entries applied in one step. If more are committed, `deadline()` is due at once.
 pub const APPLY_MAX: usize = 4096;
 
+/// The size from which on the cost of an entry lies in its bytes.
+pub const LARGE_ENTRY_BYTES: usize = 16 * 1024;
+
+/// Bytes of large entries after which a step applies no more. So their first clients are answered
+/// while the others are applied.
+pub const APPLY_LARGE_BYTES: usize = 64 * 1024;
+
 /// History records visited by one step of a compaction.
 pub const COMPACT_MAX: usize = 256;
 

@@ -12,10 +12,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 impl Node {
-    /// Applies committed entries, at most [`APPLY_MAX`] of them. If there are more, the next
-    /// deadline is due at once.
+    /// Applies committed entries, at most [`APPLY_MAX`] of them.
     pub(super) fn apply_committed(&mut self) {
-        let entries = self.raft.next_committed(APPLY_MAX);
+        self.apply_committed_within(usize::MAX);
+    }
+
+    /// The same, until the large ones have `large_bytes`. If more are committed, the next deadline is
+    /// due at once.
+    pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
+        let entries = self.raft.next_committed_within(APPLY_MAX, large_bytes);
         if entries.is_empty() {
             return;
         }

@@ -41,6 +41,7 @@ use crate::command::{Event, Refusal, Reply};
 use crate::entry::Proposal;
 use crate::input::Input;
 use crate::lease::Lessor;
+use crate::limits::APPLY_LARGE_BYTES;
 use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::note::Note;
@@ -200,7 +201,7 @@ impl Node {
         self.raft.tick(now);
         self.run_due_timers();
         self.process_input(input);
-        self.apply_committed();
+        self.apply_committed_within(APPLY_LARGE_BYTES);
         if core::mem::take(&mut self.versions_moved) {
             self.update_cluster_version();
         }

@@ -2,6 +2,7 @@
 
 use super::Ready;
 use crate::entry::{Entry, Payload};
+use crate::limits::LARGE_ENTRY_BYTES;
 use crate::types::{Index, Term};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -187,9 +188,15 @@ impl RaftLog {
     /// not wait for the slowest disk. After a crash, the applied state is lost with them, or a
     /// checkpoint is ahead of the log, as after a snapshot. Only membership changes wait for the
     /// disk, since votes are counted by them.
-    pub(super) fn next_committed(&mut self, max: usize) -> Vec<Entry> {
+    pub(super) fn next_committed(&mut self, max: usize, large_bytes: usize) -> Vec<Entry> {
         let from = usize::try_from(self.handed.0 - self.base.0.0).expect("the entry is in memory");
         let fit = self.entries.range(from..).take(max).take_while(|entry| self.can_apply(entry));
+        let mut taken = 0;
+        let fit = fit.take_while(|entry| {
+            let has_room = taken < large_bytes;
+            taken += Some(weight(entry)).filter(|bytes| *bytes >= LARGE_ENTRY_BYTES).unwrap_or(0);
+            has_room
+        });
         let entries: Vec<Entry> = fit.cloned().collect();
         self.handed = entries.last().map_or(self.handed, |entry| entry.index);
         entries

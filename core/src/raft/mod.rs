@@ -476,7 +476,12 @@ impl Raft {
 
     /// The next committed entries to apply.
     pub fn next_committed(&mut self, max: usize) -> Vec<Entry> {
-        self.log.next_committed(max)
+        self.next_committed_within(max, usize::MAX)
+    }
+
+    /// The same, but none after the one with which the large entries reach `large_bytes`.
+    pub(crate) fn next_committed_within(&mut self, max: usize, large_bytes: usize) -> Vec<Entry> {
+        self.log.next_committed(max, large_bytes)
     }
 
     /// Whether there are committed entries to apply.

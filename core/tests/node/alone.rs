@@ -224,6 +224,33 @@ impl World {
 }
 
 #[test]
+fn large_entries_are_applied_and_answered_in_several_steps() {
+    const KIB: usize = 1024;
+    // The sizes of entries that are committed together, and how many each step answers.
+    let table: [(&[usize], &[usize]); 4] = [
+        (&[15 * KIB; 40], &[40]),
+        (&[32 * KIB; 5], &[2, 2, 1]),
+        (&[64 * KIB, 1024 * KIB, 64 * KIB], &[1, 1, 1]),
+        (&[10, 40 * KIB, 10, 30 * KIB, 10, 16 * KIB, 10], &[4, 3]),
+    ];
+    for (sizes, expected) in table {
+        let mut world = World::start(config());
+        for size in sizes {
+            let (ticket, bytes) = (world.ticket(), Bytes::from(vec![0; *size]));
+            let command = Arc::new(Command::Put(Put { key: "k".into(), ..Put::default() }));
+            world.step(Input::Propose { proposal: Proposal { bytes, ticket, command, by: None } });
+        }
+        world.sync();
+        let mut answered = vec![std::mem::take(&mut world.replies).len()];
+        while world.node.deadline().is_some_and(|due| due <= world.now) {
+            world.step(Input::Tick);
+            answered.push(std::mem::take(&mut world.replies).len());
+        }
+        assert_eq!(answered, expected, "{sizes:?}");
+    }
+}
+
+#[test]
 fn a_cluster_of_one_leads_at_once_and_publishes_itself() {
     let world = World::start(config());
     assert_eq!(world.node.status().leader, ME);

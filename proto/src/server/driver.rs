@@ -461,6 +461,10 @@ impl<H: Host, D: Disk> Driver<H, D> {
             self.node.step(now, Input::Stored { mark, chunks: chunks? });
         }
         if let Some(mark) = done.persisted {
+            // The disk writes a large commit while the one before it is applied.
+            if GroupCommit::is_large(self.planner.staged_bytes()) {
+                self.submit_plans();
+            }
             self.publisher.prepare();
             self.node.step(now, Input::Persisted { mark });
         }
