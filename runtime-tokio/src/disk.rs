@@ -64,6 +64,8 @@ pub struct MapDisk {
     immediate_completion: Option<Completion>,
     /// Whether the threads of the lanes share their core with the driver.
     has_one_core: bool,
+    /// Whether the log's thread syncs a large commit, on the driver's core.
+    syncs_on_this_core: bool,
 }
 
 impl MapDisk {
@@ -105,6 +107,7 @@ impl MapDisk {
             log_plans_in_flight: 0,
             immediate_completion: None,
             has_one_core: thread::available_parallelism().is_ok_and(|cores| cores.get() == 1),
+            syncs_on_this_core: false,
         })
     }
 
@@ -122,6 +125,15 @@ impl MapDisk {
             }
         }
         Ok(ops.len())
+    }
+
+    /// Lets the log's thread go on with a large commit. A sync needs the core to begin, and after each of
+    /// its requests to the device. It would get it only when this thread has read all further requests,
+    /// and the device would be idle meanwhile.
+    fn yield_to_sync(&self) {
+        if self.syncs_on_this_core {
+            thread::yield_now();
+        }
     }
 
     /// The mapped tail of the log. Only one segment is mapped for writing: naming another one
@@ -188,11 +200,9 @@ impl Disk for MapDisk {
             }
             rest => self.log.submit(plan.id, rest),
         }
-        if self.has_one_core && !self.log.writes() && GroupCommit::is_large(bytes as u64) {
-            // The sync would start only when this thread has read all further requests. Started now,
-            // it keeps the device busy meanwhile.
-            thread::yield_now();
-        }
+        self.syncs_on_this_core =
+            self.has_one_core && !self.log.writes() && GroupCommit::is_large(bytes as u64);
+        self.yield_to_sync();
     }
 
     fn writes_on_submit(&self) -> bool {
@@ -232,6 +242,9 @@ impl PolledDisk for MapDisk {
         let end = match self.immediate_completion.take() {
             Some(end) => end,
             None => {
+                if self.completions.is_empty() {
+                    self.yield_to_sync();
+                }
                 let end = ready!(self.completions.poll_recv(cx));
                 end.expect("a disk's threads live as long as it")
             }
@@ -239,7 +252,10 @@ impl PolledDisk for MapDisk {
         // A failed plan stays counted. So no later plan is copied here, and the helper thread fails
         // every one of them.
         match (end.lane, &end.result) {
-            (Lane::Log, Ok(())) => self.log_plans_in_flight -= 1,
+            (Lane::Log, Ok(())) => {
+                self.log_plans_in_flight -= 1;
+                self.syncs_on_this_core = false;
+            }
             (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),
             (_, Err(_)) => {}
         }
