@@ -50,7 +50,7 @@ impl<W: LogLane> BulkLane<W> {
         }
         self.plans += 1;
         let thread = if self.is_eager { &mut self.eager } else { &mut self.usual };
-        thread.submit(plan, Ok(ops));
+        thread.submit(plan, Ok(join_writes(ops)));
     }
 
     pub(super) fn plan_succeeded(&mut self) {
@@ -58,9 +58,33 @@ impl<W: LogLane> BulkLane<W> {
     }
 }
 
+/// Makes one write of those that continue each other, so that the pacing decides on its pieces.
+fn join_writes(ops: Vec<DiskOp>) -> Vec<DiskOp> {
+    let mut joined = Vec::new();
+    let mut end = 0;
+    for op in ops {
+        let written = op.written() as u64;
+        match (joined.last_mut(), op) {
+            (
+                Some(DiskOp::Write { file, bytes, .. }),
+                DiskOp::Write { file: next, at, bytes: more },
+            ) if *file == next && at == end => bytes.extend(more),
+            (_, op) => {
+                if let DiskOp::Write { at, .. } = op {
+                    end = at;
+                }
+                joined.push(op);
+            }
+        }
+        end += written;
+    }
+    joined
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keel_core::disk::File;
 
     /// The plans that a thread was given.
     #[derive(Debug, Default)]
@@ -83,5 +107,25 @@ mod tests {
             (0..succeed).for_each(|_| lane.plan_succeeded());
         }
         assert_eq!((lane.usual.0, lane.eager.0), (vec![1, 2, 6], vec![3, 4, 5]));
+    }
+
+    #[test]
+    fn only_writes_that_continue_each_other_are_joined() {
+        let write = |file, at, pieces: &[&'static str]| {
+            let bytes = pieces.iter().map(|piece| (*piece).into()).collect();
+            DiskOp::Write { file: File::State(file), at, bytes }
+        };
+        let sync = || DiskOp::Sync { file: File::State(1) };
+        let run = vec![write(1, 5, &["ab", "c"]), write(1, 8, &["d"]), write(1, 9, &["ef"])];
+        assert_eq!(join_writes(run), [write(1, 5, &["ab", "c", "d", "ef"])]);
+        let apart = [
+            vec![write(1, 5, &["ab"]), write(1, 8, &["c"])],
+            vec![write(1, 5, &["ab"]), write(1, 5, &["c"])],
+            vec![write(1, 5, &["ab"]), write(2, 7, &["c"])],
+            vec![write(1, 5, &["ab"]), sync(), write(1, 7, &["c"])],
+        ];
+        for ops in apart {
+            assert_eq!(join_writes(ops.clone()), ops);
+        }
     }
 }

@@ -250,10 +250,11 @@ impl Files {
         let handle = self.handle(file)?;
         let fail = |e| self.failure("write", file, e);
         let mut pace = Pace::new(&self.write_totals, &handle, at);
-        let mut parts = pieces.iter().flat_map(|piece| piece.chunks(PIECE_BYTES)).peekable();
+        let most = pace.piece_bytes;
+        let mut parts = pieces.iter().flat_map(|piece| piece.chunks(most)).peekable();
         while parts.peek().is_some() {
             let (mut slices, mut len) = (Vec::new(), 0);
-            while let Some(part) = parts.next_if(|part| len + part.len() <= PIECE_BYTES) {
+            while let Some(part) = parts.next_if(|part| len + part.len() <= most) {
                 slices.push(IoSlice::new(part));
                 len += part.len();
             }

@@ -6,6 +6,7 @@
 //! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of a limited length.
 
 use super::map::write_out;
+use keel_core::wal::GroupCommit;
 use std::fs;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,6 +14,10 @@ use std::time::Duration;
 
 /// Bytes of a background write that are sent to the device at once.
 pub(super) const PIECE_BYTES: usize = 128 * 1024;
+
+/// The same beside large commits, which such a piece delays little. Each piece waits for the device and
+/// then for a core, so with smaller ones the state files would fall behind the log.
+const LARGE_PIECE_BYTES: usize = 2 * PIECE_BYTES;
 
 /// Length of one pause in favor of commits.
 const COMMIT_PAUSE: Duration = Duration::from_millis(2);
@@ -61,6 +66,14 @@ impl WriteTotals {
         self.mean_commit.load(Relaxed)
     }
 
+    /// The size of a background write's pieces, beside the recent commits.
+    fn piece_bytes(&self) -> usize {
+        match GroupCommit::is_large(self.mean_commit_bytes()) {
+            true => LARGE_PIECE_BYTES,
+            false => PIECE_BYTES,
+        }
+    }
+
     /// Counts bytes written in the background, and pauses if commits have to go first.
     pub(super) fn pause_for_commits(&self, bytes: u64) {
         if self.is_too_fast(bytes) {
@@ -90,6 +103,8 @@ impl WriteTotals {
 pub(super) struct Pace<'a> {
     traffic: &'a WriteTotals,
     handle: &'a fs::File,
+    /// The size of its pieces.
+    pub piece_bytes: usize,
     /// The offset of the next byte.
     pub offset: u64,
     /// The offset of the first byte that was not sent to the device.
@@ -98,13 +113,13 @@ pub(super) struct Pace<'a> {
 
 impl<'a> Pace<'a> {
     pub(super) fn new(traffic: &'a WriteTotals, handle: &'a fs::File, at: u64) -> Pace<'a> {
-        Pace { traffic, handle, offset: at, flushed: at }
+        Pace { traffic, handle, piece_bytes: traffic.piece_bytes(), offset: at, flushed: at }
     }
 
     /// Counts written bytes, and sends them to the device once they make a whole piece.
     pub(super) fn count_written(&mut self, len: usize) -> io::Result<()> {
         self.offset += len as u64;
-        if self.offset - self.flushed < PIECE_BYTES as u64 { Ok(()) } else { self.flush() }
+        if self.offset - self.flushed < self.piece_bytes as u64 { Ok(()) } else { self.flush() }
     }
 
     /// Sends the written bytes to the device.
@@ -165,6 +180,15 @@ mod tests {
         }
         traffic.logged(0);
         assert!(traffic.mean_commit_bytes() > 150 << 10, "a single one changes little");
+    }
+
+    #[test]
+    fn pieces_are_larger_beside_large_commits() {
+        let traffic = WriteTotals::default();
+        for (commit, piece) in [(100 << 10, 128 << 10), (200 << 10, 256 << 10), (4096, 128 << 10)] {
+            (0..100).for_each(|_| traffic.logged(commit));
+            assert_eq!(traffic.piece_bytes(), piece, "beside commits of {commit} bytes");
+        }
     }
 
     /// The log's growth during an idle time of the background is no reason to delay commits.
