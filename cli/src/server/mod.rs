@@ -21,6 +21,7 @@ mod tls;
 mod values;
 
 pub use config::config;
+pub use runtime::why_not_glommio;
 pub use settings::{Invocation, Settings, help};
 
 use crate::exit::{ExitError, exit_code};

@@ -91,6 +91,13 @@ impl Runtime {
     }
 }
 
+/// Why `--runtime=glommio` does not work with this build on this machine; `None` if it does.
+#[must_use]
+pub fn why_not_glommio() -> Option<String> {
+    let (runtime, why) = best();
+    why.filter(|_| runtime == Runtime::Tokio)
+}
+
 #[cfg(feature = "glommio")]
 fn glommio() -> Result<Runtime, ExitError> {
     Ok(Runtime::Glommio)

@@ -55,12 +55,13 @@ pub fn ours() -> PathBuf {
 /// The flag of each runtime that is available in this build and on this machine; prints the reason
 /// if there is only one.
 pub fn runtimes() -> Vec<&'static str> {
-    #[cfg(feature = "glommio")]
-    match keel_runtime_glommio::probe() {
-        Ok(()) => return vec!["--runtime=tokio", "--runtime=glommio"],
-        Err(failure) => eprintln!("SKIPPED: {failure}"),
+    match keel_cli::server::why_not_glommio() {
+        None => vec!["--runtime=tokio", "--runtime=glommio"],
+        Some(why) => {
+            eprintln!("SKIPPED: {why}");
+            vec!["--runtime=tokio"]
+        }
     }
-    vec!["--runtime=tokio"]
 }
 
 /// Runs a test on a runtime of its own, where it can spawn local tasks.
