@@ -1,6 +1,6 @@
 //! etcdctl, command by command and format by format: it has to print what etcd's own prints.
 //!
-//! `tests/ctl/*.txt` contain the expected output, recorded from etcd 3.7.4:
+//! `tests/ctl/*.txt` contain the expected output, recorded from etcd 3.7.5:
 //! `RECORD=<folder with etcd and etcdctl> cargo test -p keel-cli --test ctl` records it again.
 //! `SERVER=<etcd's server>` runs keel's etcdctl against that server: it shows whether a difference
 //! comes from the server or from the client. `common/src/sessions/mod.rs` describes

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test -p keel-cli --test lines` writes the
-//! lines `etcd:` again, from etcd 3.7.4.
+//! lines `etcd:` again, from etcd 3.7.5.
 
 use keel_testing::ours;
 use keel_testing::server::Server;

@@ -50,7 +50,7 @@ fn a_running_cluster_of_3_6_becomes_ours_member_by_member_and_goes_home() {
 
 #[test]
 fn a_running_cluster_of_3_7_becomes_ours_member_by_member_and_goes_home() {
-    with_release("v3.7.4", async |etcd| take_over(etcd, "3.7").await.all_go_home().await);
+    with_release("v3.7.5", async |etcd| take_over(etcd, "3.7").await.all_go_home().await);
 }
 
 /// Keys of the v2 API are written through the same log, and keel does not support them.

@@ -1,4 +1,4 @@
-//! The output of etcdutl, command by command and format by format, as etcd 3.7.4's own tool printed
+//! The output of etcdutl, command by command and format by format, as etcd 3.7.5's own tool printed
 //! it.
 //!
 //! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test -p keel-cli --test utl` records it

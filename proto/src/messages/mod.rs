@@ -20,7 +20,7 @@ pub use convert::bootstrap;
 pub use decode_error::DecodeError;
 
 /// The etcd release whose API this is.
-pub const VERSION: &str = "3.7.4";
+pub const VERSION: &str = "3.7.5";
 /// The version of that API, which clients name in each call.
 pub const API_VERSION: &str = "3.7";
 /// The highest cluster version that its members support.

@@ -351,7 +351,7 @@ async fn resident(client: &CtlClient, when: &str) -> Result<f64, ExitError> {
 mod tests {
     use super::*;
 
-    /// The messages are those of etcd 3.7.4.
+    /// The messages are those of etcd 3.7.5.
     #[test]
     fn a_load_is_judged_as_etcd_judges_it() {
         let told = |took: &[u64], span| {
