@@ -1,5 +1,6 @@
 //! The members of the cluster.
 
+use crate::raft::Configuration;
 use crate::types::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -34,6 +35,26 @@ impl Cluster {
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, &Member)> {
         self.members.iter().filter(|(_, member)| !member.learner).map(|(id, member)| (*id, member))
     }
+
+    /// Raft's configuration without the changes that this list has refused. Earlier releases
+    /// counted those when they imported etcd's log, and passed them on in snapshots.
+    ///
+    /// An invented voter has never voted, so each quorum that counted it holds a quorum of the real
+    /// voters: members may be mended one at a time.
+    #[must_use]
+    pub fn mended(&self, config: &Configuration) -> Configuration {
+        let mut mended = config.clone();
+        // A member that a joint change removes leaves the list at once, and votes until its end.
+        if config.is_joint() {
+            return mended;
+        }
+        mended.voters.retain(|id| self.members.contains_key(id));
+        mended.learners.retain(|id| self.members.contains_key(id));
+        // No change makes a learner of a voter.
+        let voters = mended.learners.extract_if(.., |id| !self.members[id].learner);
+        mended.voters.extend(voters);
+        mended
+    }
 }
 
 /// The major and minor number of a version; `None` if it cannot be parsed.
@@ -64,5 +85,32 @@ impl Member {
     #[must_use]
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(voters: &[u64], learners: &[u64]) -> Configuration {
+        let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
+        Configuration { voters: ids(voters), learners: ids(learners), ..Configuration::default() }
+    }
+
+    #[test]
+    fn refused_changes_are_taken_out_of_a_configuration() {
+        let member = |id| (NodeId(id), Member { learner: id == 3, ..Member::default() });
+        let cluster = Cluster { members: [1, 2, 3].map(member).into(), ..Cluster::default() };
+        let right = config(&[1, 2], &[3]);
+        for (found, why) in [
+            (right.clone(), "nothing was refused"),
+            (config(&[1, 2, 9], &[3]), "a voter was added, or an unknown member promoted"),
+            (config(&[1, 2], &[3, 9]), "a learner was added"),
+            (config(&[1], &[2, 3]), "a voter was added again, as a learner"),
+        ] {
+            assert_eq!(cluster.mended(&found), right, "{why}");
+        }
+        let joint = Configuration { outgoing: [1, 2, 9].map(NodeId).into(), ..right };
+        assert_eq!(cluster.mended(&joint), joint);
     }
 }

@@ -5,7 +5,7 @@ use crate::takeover::take_home;
 use crate::{start, with_peers};
 use keel_cli::load::process::{Launch, Server};
 use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_testing::calls::{put_request, retry};
+use keel_testing::calls::{call, put_request, retry};
 use keel_testing::runtimes;
 use std::fs;
 use std::path::Path;
@@ -81,6 +81,23 @@ fn an_etcd_that_was_killed_goes_on_as_ours_and_as_etcd_again() {
         let back = start("member", &peers.etcd, dir.path(), &flags()).await;
         assert_eq!(hash(&back.addr).await, expected);
         assert_eq!(puts(&back.addr, 1).await, expected.1 + 1);
+    });
+}
+
+#[test]
+fn a_member_that_etcd_has_refused_to_add_does_not_vote() {
+    with_peers(async |peers| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut theirs = start("member", &peers.etcd, dir.path(), &[]).await;
+        let peer_ur_ls = vec![theirs.launched().peer_url()];
+        let add = pb::MemberAddRequest { peer_ur_ls, is_learner: false };
+        let added: Result<pb::MemberAddResponse, _> =
+            call(&theirs.addr, "/etcdserverpb.Cluster/MemberAdd", &add).await;
+        added.expect_err("its peer URL exists");
+        let revision = puts(&theirs.addr, 1).await;
+        theirs.stop().expect("it stops");
+        let taken = start("member", ours(), dir.path(), &[]).await;
+        assert_eq!(puts(&taken.addr, 1).await, revision + 1);
     });
 }
 

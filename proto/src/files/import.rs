@@ -80,7 +80,7 @@ pub async fn import(
         )
         .into());
     }
-    state.config = match wal.config_at(index)? {
+    state.config = match wal.applied_config_at(index, &state.cluster)? {
         Some(config) => config,
         None => config_of(&state.cluster),
     };
@@ -122,9 +122,12 @@ mod tests {
     use crate::files::MemorySpill;
     use crate::files::bbolt::strip;
     use crate::files::wal::{Snapshot, WalRecord, WalWriter};
+    use crate::messages::convert::change;
+    use crate::messages::members::promotion;
     use bytes::Bytes;
     use keel_core::entry::EntryKind;
-    use keel_core::{RawEntry, Term};
+    use keel_core::raft::ChangeStep;
+    use keel_core::{RawEntry, Term, Ticket};
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
@@ -135,11 +138,25 @@ mod tests {
 
     /// Imports it with a log that begins at entry 51.
     fn imported(config: Option<Configuration>, last: u64) -> Result<Restored, FileError> {
+        imported_with(config, &[], last)
+    }
+
+    /// The same, with changes as the log's first entries, and whether each is a promotion.
+    fn imported_with(
+        config: Option<Configuration>,
+        changes: &[(ChangeStep, bool)],
+        last: u64,
+    ) -> Result<Restored, FileError> {
         let mut writer = WalWriter::new(7, VOTER);
         let (index, term) = (Index(50), Term(2));
         writer.record(&WalRecord::Snapshot(Snapshot { index, term, config }));
+        let mut changes = changes.iter().map(|(step, promotes)| {
+            let context = if *promotes { promotion(NodeId::NONE) } else { String::new() };
+            (EntryKind::Change, change(Ticket::default(), *step, &context).0)
+        });
         for index in (51..=last).map(Index) {
-            writer.entry(&RawEntry { term, index, kind: EntryKind::Normal, bytes: Bytes::new() });
+            let (kind, bytes) = changes.next().unwrap_or((EntryKind::Normal, Bytes::new()));
+            writer.entry(&RawEntry { term, index, kind, bytes });
         }
         writer.record(&WalRecord::State(HardState { term, vote: VOTER, commit: Index(last) }));
         let (name, bytes) = writer.take();
@@ -173,7 +190,33 @@ mod tests {
     }
 
     #[test]
-    fn raft_has_the_last_word_on_who_belongs_to_the_cluster() {
+    fn changes_that_etcd_has_refused_do_not_count() {
+        use ChangeStep::{AddLearner, AddVoter, Remove};
+        let (stranger, added) = (NodeId(9), (AddLearner(LEARNER), false));
+        let expected = Configuration { learners: [LEARNER].into(), ..config(&[VOTER]) };
+        for (changes, why) in [
+            ([added, (AddVoter(stranger), false)], "its peer URL exists"),
+            ([added, (AddLearner(stranger), false)], "there are too many learners"),
+            ([added, (AddVoter(LEARNER), false)], "its id exists"),
+            ([added, (AddLearner(VOTER), false)], "its id exists"),
+            ([added, (AddVoter(stranger), true)], "there is no such learner"),
+            ([(AddVoter(LEARNER), true), added], "there is no such learner yet"),
+            ([(Remove(LEARNER), false), added], "there is no such member yet"),
+        ] {
+            let state = imported_with(Some(config(&[VOTER])), &changes, 90).expect("all is there");
+            assert_eq!(state.config, expected, "{changes:?}: {why}");
+            assert_eq!(config_of(&state.cluster), expected, "{changes:?}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_voter_that_an_earlier_release_has_invented_does_not_return_through_etcd() {
+        let state = imported(Some(config(&[VOTER, NodeId(9)])), 90).expect("all is there");
+        assert_eq!(state.config, config(&[VOTER]));
+    }
+
+    #[test]
+    fn raft_has_the_last_word_on_who_was_promoted_or_removed() {
         let promoted = imported(Some(config(&[VOTER, LEARNER])), 90).expect("all is there");
         assert!(!promoted.cluster.members[&LEARNER].learner);
         let removed = imported(Some(config(&[VOTER])), 90).expect("all is there");

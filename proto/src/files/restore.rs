@@ -26,9 +26,9 @@ const SERVING: Pace = Pace { step: 64, heap_bytes: 1024 * 1024 };
 /// On a thread of its own. Every spill may wait for another thread, which takes long on a busy machine.
 const ALONE: Pace = Pace { step: 1 << 14, heap_bytes: 8 * 1024 * 1024 };
 
-/// Makes the list of members agree with the raft configuration, which takes precedence. A database
-/// of an early 3.5 release may still list removed members, and list promoted ones as learners: that
-/// release kept a second list elsewhere, and read that one.
+/// Makes the list of members and the raft configuration agree. A database of an early 3.5 release may
+/// still list removed members, and list promoted ones as learners: that release kept a second list
+/// elsewhere, and read that one. But who is not in the list was never added.
 pub(crate) fn reconcile_members(state: &mut Restored) {
     let (cluster, config) = (&mut state.cluster, &state.config);
     if config.voters.is_empty() {
@@ -42,6 +42,7 @@ pub(crate) fn reconcile_members(state: &mut Restored) {
             member.learner = false;
         }
     }
+    state.config = state.cluster.mended(&state.config);
 }
 
 /// Restores the state from a file of `Maintenance.Snapshot`: a database and its hash.

@@ -5,8 +5,8 @@ use super::{Snapshot, WalDamage, WalRecord, parse_name};
 use crate::messages::convert::decode_change;
 use bytes::Bytes;
 use keel_core::entry::EntryKind;
-use keel_core::members::minor;
-use keel_core::raft::Configuration;
+use keel_core::members::{Cluster, minor};
+use keel_core::raft::{Change, ChangeStep, Configuration};
 use keel_core::{HardState, Index, NodeId, RawEntry};
 use prost::Message;
 
@@ -181,11 +181,33 @@ impl Wal {
 
     /// The raft configuration as of a committed entry: that of the newest snapshot before it, with
     /// the changes between both. `None` if a version before 3.5 took that snapshot, since it did
-    /// not log the configuration.
+    /// not log the configuration. The log alone does not tell which additions etcd has refused: see
+    /// [`applied_config_at`](Wal::applied_config_at).
     ///
     /// # Errors
     /// Those entries are missing, or a change is invalid.
     pub fn config_at(&self, index: Index) -> Result<Option<Configuration>, WalDamage> {
+        self.replay_changes(index, |_, _| true)
+    }
+
+    /// The same without the changes that etcd has refused. `cluster` is the list of members in a
+    /// database that ends at this entry.
+    ///
+    /// # Errors
+    /// As [`config_at`](Wal::config_at).
+    pub fn applied_config_at(
+        &self,
+        index: Index,
+        cluster: &Cluster,
+    ) -> Result<Option<Configuration>, WalDamage> {
+        self.replay_changes(index, |config, change| was_applied(change, config, cluster))
+    }
+
+    fn replay_changes(
+        &self,
+        index: Index,
+        counts: impl Fn(&Configuration, &Change) -> bool,
+    ) -> Result<Option<Configuration>, WalDamage> {
         let before = self.snapshots().filter(|snapshot| snapshot.index <= index);
         let from = before.max_by_key(|snapshot| snapshot.index).cloned().unwrap_or_default();
         let mut config = match from.config {
@@ -203,8 +225,22 @@ impl Wal {
                 at: 0,
                 why: "a change of the membership cannot be read",
             })?;
-            config = config.after(&change);
+            if counts(&config, &change) {
+                config = config.after(&change);
+            }
         }
         Ok(Some(config))
     }
+}
+
+/// Whether a change has left its mark. etcd logs a change before it checks it, by flags and peer
+/// URLs of that time, so only the later list of members tells whether an addition has passed. One
+/// whose member was removed since need not count.
+fn was_applied(change: &Change, before: &Configuration, later: &Cluster) -> bool {
+    change.steps.iter().all(|step| match *step {
+        ChangeStep::AddVoter(id) if change.promote => before.learners.contains(&id),
+        ChangeStep::AddVoter(id) => later.members.get(&id).is_some_and(|member| !member.learner),
+        ChangeStep::AddLearner(id) => later.members.contains_key(&id) && !before.votes(id),
+        ChangeStep::Remove(_) | ChangeStep::Update(_) => true,
+    })
 }
