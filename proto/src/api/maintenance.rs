@@ -1,7 +1,10 @@
 //! The service `Maintenance`.
 
-use super::{CLUSTER_VERSION, ServiceContext, VERSION, downgrade};
-use crate::files::bbolt::{Contents, Export, Survey, Trailer, WholeHash, storage_version, survey};
+use super::{ServiceContext, VERSION, downgrade};
+use crate::files::bbolt::{
+    Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, storage_version,
+    survey,
+};
 use crate::messages::convert::request;
 use crate::messages::refusal;
 use crate::messages::wire::etcdserverpb as pb;
@@ -142,6 +145,7 @@ impl pb::MaintenanceService for ServiceContext {
         let begun = self.info.timing.now();
         let reading = self.metrics.long_read();
         let state = self.export().await?;
+        check_names(&state.auth).map_err(Status::failed_precondition)?;
         let mut survey: Survey = survey(Contents::of(&state));
         while !survey.step(SURVEY_STEP) {
             yield_now().await;
@@ -151,7 +155,8 @@ impl pb::MaintenanceService for ServiceContext {
             let _until_dropped = &reading;
             metrics.snapshot_sent(info.timing.since(begun));
         });
-        Ok(Response::new(SnapshotStream::new(survey.finish(), sent)))
+        let version = stated_version(&state.cluster).unwrap_or_default();
+        Ok(Response::new(SnapshotStream::new(survey.finish(), version, sent)))
     }
 
     async fn move_leader(
@@ -223,6 +228,8 @@ fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
 /// The stream of `Snapshot`: a database in pieces, and then its hash.
 pub(crate) struct SnapshotStream {
     export: Export,
+    /// The version of the storage schema that the database states.
+    version: &'static str,
     trailer: Option<Trailer>,
     /// The next message, and how many of its bytes are in the trailer's hash.
     piece: Option<(Bytes, usize)>,
@@ -232,9 +239,16 @@ pub(crate) struct SnapshotStream {
 }
 
 impl SnapshotStream {
-    fn new(export: Export, sent: Box<dyn Fn() + Send>) -> SnapshotStream {
+    fn new(export: Export, version: &'static str, sent: Box<dyn Fn() + Send>) -> SnapshotStream {
         let remaining = export.total_len();
-        SnapshotStream { export, trailer: Some(Trailer::new()), piece: None, remaining, sent }
+        SnapshotStream {
+            export,
+            version,
+            trailer: Some(Trailer::new()),
+            piece: None,
+            remaining,
+            sent,
+        }
     }
 
     /// Does a bounded piece of work. Returns a message once it is complete, and `None` after the
@@ -278,7 +292,7 @@ impl tokio_stream::Stream for SnapshotStream {
             cx.waker().wake_by_ref();
         }
         step.map(|blob| {
-            let (remaining_bytes, version) = (self.remaining, CLUSTER_VERSION.to_owned());
+            let (remaining_bytes, version) = (self.remaining, self.version.to_owned());
             Some(Ok(pb::SnapshotResponse { header: None, remaining_bytes, blob: blob?, version }))
         })
     }

@@ -1,5 +1,6 @@
 //! A member's state as etcd's buckets: the input of the writer.
 
+use super::page::KEY_MAX;
 use super::values::{
     ConfState, Downgrade, alarm_key, json, lease_item, member_key, member_value, revision_key,
 };
@@ -7,7 +8,7 @@ use crate::messages::convert::auth::{role_item, user_item};
 use bytes::Bytes;
 use keel_core::auth::Auth;
 use keel_core::command::AlarmKind;
-use keel_core::members::Cluster;
+use keel_core::members::{Cluster, minor};
 use keel_core::state::{Checkpoint, LeaseRecord};
 use keel_core::{Index, NodeId, Revision, Term, mvcc};
 use std::sync::Arc;
@@ -16,14 +17,40 @@ use std::sync::Arc;
 const STORAGE_VERSION: &str = "3.7.0";
 /// The version before, whose schema is the same.
 const STORAGE_VERSION_BEFORE: &str = "3.6.0";
+/// The last version that does not write its number into the database.
+const STORAGE_VERSION_UNSTATED: &str = "3.5.0";
 
 /// The version of the storage schema for a cluster: that of the cluster, if it is a known one.
 #[must_use]
 pub fn storage_version(cluster: &Cluster) -> &'static str {
-    match cluster.version.as_str() {
-        STORAGE_VERSION_BEFORE => STORAGE_VERSION_BEFORE,
+    match minor(&cluster.version) {
+        Some(version) if version < (3, 6) => STORAGE_VERSION_UNSTATED,
+        Some((3, 6)) => STORAGE_VERSION_BEFORE,
         _ => STORAGE_VERSION,
     }
+}
+
+/// The version that a cluster's database states. There is none while a member may run 3.5: it would
+/// keep the field, and the next version would refuse it or skip its migration.
+#[must_use]
+pub fn stated_version(cluster: &Cluster) -> Option<&'static str> {
+    minor(&cluster.version).filter(|version| *version >= (3, 6)).map(|_| storage_version(cluster))
+}
+
+/// Checks that a database can hold all users and roles. Earlier releases took longer names.
+///
+/// # Errors
+///
+/// Names the command that makes snapshots possible again.
+pub fn check_names(auth: &Auth) -> Result<(), String> {
+    let users = auth.users().keys().map(|name| ("user", name));
+    let mut all = users.chain(auth.roles().keys().map(|name| ("role", name)));
+    let Some((kind, name)) = all.find(|(_, name)| name.len() > KEY_MAX) else { return Ok(()) };
+    let (start, len) = (name.chars().take(16).collect::<String>(), name.len());
+    Err(format!(
+        "no snapshot can hold the {kind} {start:?}..., whose name has {len} bytes, more than \
+         {KEY_MAX}: remove it with `etcdctl {kind} delete`"
+    ))
 }
 
 /// The items of a bucket, in strictly ascending order of their keys.
@@ -117,14 +144,18 @@ impl Contents {
         let mut meta = vec![
             ("confState", json(&self.conf_state)),
             ("consistent_index", big_endian(self.index.0)),
-            ("storageVersion", Bytes::from_static(storage_version(&self.cluster).as_bytes())),
             ("term", big_endian(self.term.0)),
         ];
-        if self.kv.compacted() >= 0 {
-            let at = Revision { main: self.kv.compacted(), sub: 0 };
-            let at = revision_key(at, false);
-            meta.push(("finishedCompactRev", at.clone()));
-            meta.push(("scheduledCompactRev", at));
+        if let Some(version) = stated_version(&self.cluster) {
+            meta.push(("storageVersion", Bytes::from_static(version.as_bytes())));
+        }
+        // etcd removes the versions between both, which this state still holds.
+        let scheduled = self.kv.compacted();
+        let finished = self.kv.unfinished_compaction().map_or(scheduled, |it| it.previous);
+        for (name, main) in [("scheduledCompactRev", scheduled), ("finishedCompactRev", finished)] {
+            if main >= 0 {
+                meta.push((name, revision_key(Revision { main, sub: 0 }, false)));
+            }
         }
         named(meta)
     }

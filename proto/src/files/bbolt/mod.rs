@@ -22,7 +22,7 @@ mod trailer;
 mod values;
 
 pub use backend::{Backend, Records};
-pub use contents::{Bucket, Contents, Items, storage_version};
+pub use contents::{Bucket, Contents, Items, check_names, stated_version, storage_version};
 pub use copy::{at_version, copy};
 pub use export::{Export, Survey, export, survey};
 pub use hash::WholeHash;

@@ -3,6 +3,7 @@
 use super::{LinkContext, SILENCE_TIMEOUT};
 use crate::Metrics;
 use crate::files::Spill;
+use crate::files::bbolt::check_names;
 use crate::peer::DatabasePart;
 use crate::peer::PeerInput;
 use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, restored};
@@ -34,6 +35,7 @@ async fn post<H: Host>(
     message: &Message,
     state: &Checkpoint,
 ) -> io::Result<()> {
+    check_names(&state.auth).map_err(io::Error::other)?;
     let url = way.url().ok_or(io::ErrorKind::NotFound)?;
     let mut connection =
         way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??;

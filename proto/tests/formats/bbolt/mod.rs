@@ -367,3 +367,44 @@ fn a_trailer_is_checked_and_taken_off() {
     file[9000] ^= 1;
     assert_eq!(strip(&file).unwrap_err().at, db.len() as u64);
 }
+
+#[test]
+fn a_database_states_no_newer_version_than_its_cluster_has() {
+    for (cluster, stated) in [
+        ("", None),
+        ("3.0.0", None),
+        ("3.5.0", None),
+        ("3.6.0", Some("3.6.0")),
+        ("3.7.0", Some("3.7.0")),
+    ] {
+        let mut contents = sample::contents(3, -1);
+        Arc::make_mut(&mut contents.cluster).version = cluster.into();
+        let db = file(export(contents), 32_768);
+        let found = Backend::open(&db).unwrap().storage_version().unwrap();
+        assert_eq!(found.as_deref(), stated, "{cluster}");
+    }
+}
+
+#[test]
+fn a_database_states_that_a_compaction_is_not_finished() {
+    let mut store = keel_core::mvcc::Store::from_records(sample::records(9), 1, 3).unwrap();
+    store.compact(6).unwrap();
+    let db = file(export(Contents { kv: store.view(), ..sample::contents(0, -1) }), 32_768);
+    let backend = Backend::open(&db).unwrap();
+    assert_eq!(backend.finished_compaction().unwrap(), Some(3));
+    assert_eq!(backend.scheduled_compaction().unwrap(), Some(6));
+}
+
+#[test]
+fn a_name_that_no_database_can_hold_is_found_before_the_export() {
+    use keel_core::auth::{Auth, Role};
+    use keel_proto::files::bbolt::check_names;
+    let with_role = |len: usize| {
+        Auth::new(None, 1, Default::default(), [("r".repeat(len), Role::default())].into())
+    };
+    let why = check_names(&with_role(32_769)).unwrap_err();
+    assert!(why.contains("32769 bytes") && why.contains("etcdctl role delete"), "{why}");
+    let auth = Arc::new(with_role(32_768));
+    assert_eq!(check_names(&auth), Ok(()));
+    check(&file(export(Contents { auth, ..sample::contents(0, -1) }), 32_768));
+}
