@@ -7,7 +7,7 @@ use keel_core::members::Member;
 use keel_proto::messages::members;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{
-    POLL_INTERVAL, TIMEOUT, equal_meanwhile, put_request, retry, wait_until_equal,
+    POLL_INTERVAL, TIMEOUT, call, equal_meanwhile, put_request, retry, wait_until_equal,
 };
 use keel_testing::history::History;
 use keel_testing::members::{CONNECTED, JoinAs, add_member, member_id, remove_first_member};
@@ -320,5 +320,44 @@ fn who_comes_back_and_does_not_belong_any_more_is_told_so_in_a_line() {
                        with an empty data directory";
         assert!(words.contains(removed), "{words}");
         assert_eq!(words.lines().count(), 1, "{words}");
+    });
+}
+
+#[test]
+fn a_removed_member_that_is_forced_to_go_on_names_the_way_to_its_data() {
+    with_cluster(2, &["--strict-reconfig-check=false"], async |cluster| {
+        // A leader has applied its own removal when it leaves.
+        let leader = keel_cli::load::cluster::leader(cluster).await.expect("one leads");
+        let mut gone = cluster.members.remove(leader);
+        let put = put_request("/kept", "yes");
+        let _: pb::PutResponse = retry(&gone.addr, "/etcdserverpb.KV/Put", &put).await;
+        let remove = pb::MemberRemoveRequest { id: member_id(&gone).await };
+        // It may leave before it responds.
+        let _: Result<pb::MemberRemoveResponse, _> =
+            call(&gone.addr, "/etcdserverpb.Cluster/MemberRemove", &remove).await;
+        let begun = Instant::now();
+        while !gone.has_ended().expect("it can be waited for") {
+            assert!(begun.elapsed() < TIMEOUT, "a removed member does not stop");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let launch = gone.launched().clone();
+        let forced = Launch { extra: vec![String::from("--force-new-cluster")], ..launch.clone() };
+        let mut forced = Server::launch(forced).expect("it can be started");
+        let said = forced.ready().await.expect_err("its id is gone for good").to_string();
+        let commands: Vec<&str> = said.split('`').skip(1).step_by(2).collect();
+        assert_eq!(commands.len(), 2, "{said}");
+        let home = launch.dir.join("restored");
+        std::fs::create_dir(&home).expect("there is room");
+        for command in commands {
+            let words = command.split(' ').skip(1).map(|word| word.replace("NEW_DIR", "data"));
+            let mut etcdutl = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
+            let done = etcdutl.args(words).current_dir(&home).output().expect("it can be started");
+            assert!(done.status.success(), "{command}: {done:?}");
+        }
+        let mut back = Server::launch(Launch { dir: home, ..launch }).expect("it can be started");
+        back.ready().await.expect("it is a cluster of its own");
+        let range = pb::RangeRequest { key: "/kept".into(), ..Default::default() };
+        let range: pb::RangeResponse = retry(&back.addr, "/etcdserverpb.KV/Range", &range).await;
+        assert_eq!(range.count, 1);
     });
 }

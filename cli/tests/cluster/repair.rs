@@ -2,11 +2,12 @@
 
 use crate::with_cluster;
 use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::Server;
+use keel_cli::load::process::{Launch, Server};
 use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, wait_until_equal};
+use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
 use keel_testing::history::History;
-use keel_testing::members::member_id;
+use keel_testing::members::{member_id, mix_runtimes};
+use keel_testing::{block_on, ours};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -158,5 +159,66 @@ fn a_repair_waits_until_every_other_voter_has_named_its_term() {
         lost.ready().await.expect("now it can");
         cluster.members.extend([lost, silent]);
         wait_until_equal(cluster).await;
+    });
+}
+
+const REPAIRING: [&str; 2] = ["--self-repair", "--log-level=warn"];
+/// The line of a member that does not know yet whether it is new.
+const WAITS: &str = "waiting for all other members";
+
+async fn wait_for_line(member: &Server, line: &str) {
+    let begun = Instant::now();
+    while !member.last_words().contains(line) {
+        assert!(begun.elapsed() < TIMEOUT, "no {line:?}: {}", member.last_words());
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// With the member that lags, it would be a majority that lacks the write.
+#[test]
+fn a_member_without_its_directory_founds_no_cluster_with_one_that_lags() {
+    with_cluster(3, &REPAIRING, async |cluster| {
+        let [holder, lost, lagging] = &mut cluster.members[..] else { panic!("three members") };
+        lagging.kill().expect("it lives");
+        let put = put_request("acknowledged", "yes");
+        let _: pb::PutResponse = retry(&holder.addr, "/etcdserverpb.KV/Put", &put).await;
+        holder.kill().expect("it lives");
+        lost.kill().expect("it lives");
+        fs::remove_dir_all(lost.launched().dir.join("data")).expect("it has data");
+        lost.relaunch().expect("it can be started");
+        wait_for_line(lost, WAITS).await;
+        lagging.relaunch().expect("it can be started");
+        wait_for_line(lost, "the other members cannot give their state yet").await;
+        holder.revive().await.expect("it has a majority with the one that lags");
+        lost.ready().await.expect("it takes their state");
+        let range = pb::RangeRequest { key: "acknowledged".into(), ..Default::default() };
+        let found: pb::RangeResponse = retry(&lost.addr, "/etcdserverpb.KV/Range", &range).await;
+        assert_eq!(found.count, 1);
+        wait_until_equal(cluster).await;
+    });
+}
+
+#[test]
+fn a_new_cluster_comes_up_although_its_members_start_apart_and_are_killed_meanwhile() {
+    block_on(async {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let flags = REPAIRING.map(String::from);
+        let mut plan = Cluster::plan(dir.path(), &vec![ours(); 3], None, &flags).expect("ports");
+        mix_runtimes(plan.iter_mut());
+        let all: Vec<_> = plan.iter().map(|it| format!("{}={}", it.name, it.peer_url())).collect();
+        let mut members: Vec<Server> = Vec::new();
+        for launch in plan {
+            if let Some(earlier) = members.last_mut() {
+                wait_for_line(earlier, WAITS).await;
+                earlier.kill().expect("it waits");
+                earlier.relaunch().expect("it can be started");
+            }
+            fs::create_dir(&launch.dir).expect("there is room");
+            let launch = Launch { cluster: all.join(","), ..launch };
+            members.push(Server::launch(launch).expect("it can be started"));
+        }
+        for member in &mut members {
+            member.ready().await.expect("all have answered");
+        }
     });
 }

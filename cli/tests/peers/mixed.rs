@@ -251,3 +251,19 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     });
 }
+
+#[test]
+fn members_of_ours_that_may_repair_themselves_found_a_cluster_with_etcds() {
+    with_peers(async |peers| {
+        for second in [peers.etcd.clone(), ours()] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let binaries = [peers.etcd.clone(), second, ours()];
+            let mut plan = Cluster::plan(dir.path(), &binaries, None, &[]).expect("ports");
+            for launch in plan.iter_mut().filter(|launch| launch.binary == ours()) {
+                launch.extra.push(String::from("--self-repair"));
+            }
+            let cluster = Cluster::launch(dir.path(), plan).await.expect("all have answered");
+            wait_until_equal(&cluster).await;
+        }
+    });
+}

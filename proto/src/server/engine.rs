@@ -8,6 +8,7 @@ use super::disk::Disk;
 use super::driver::{Driver, ShutdownPhase};
 use super::links::PeerLinks;
 use super::peers::PeerServices;
+use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
 use super::{
     Config, Failure, Host, InitialState, Logger, Notes, OpenRecorder, RecordedNode, StatePublisher,
@@ -54,7 +55,7 @@ impl Engine {
     ///
     /// The disk's data is unusable, or this member does not fit the cluster.
     #[expect(clippy::too_many_arguments, reason = "each is a part of the server")]
-    pub(super) async fn make<H: Host, D: Disk>(
+    pub(super) async fn make<H: ServerRuntime, D: Disk>(
         config: &Config,
         host: H,
         mut disk: D,

@@ -3,18 +3,24 @@
 
 use super::config::{Config, InitialMembership};
 use super::disk::Disk;
+use super::empty_start::{EmptyStart, wait_for_peers};
 use super::failure::{Failure, REPAIR_ADVICE};
 use super::join;
+use super::peer_reports::LogState;
+use super::peers::while_answering;
 use super::recovery::{boot, recover};
 use super::repair::repair;
-use super::{Corruption, Host};
-use crate::messages::convert::force_new_cluster;
+use super::{Corruption, Host, ServerRuntime};
+use crate::files::bbolt::check_names;
+use crate::messages::convert::{force_new_cluster, is_removed};
 use crate::peer::headers::PeerIdentity;
 use crate::runtime::logger::Logger;
 use keel_core::disk::File;
 use keel_core::members::Cluster;
+use keel_core::node::Restored;
 use keel_core::planner::FileOptions;
-use keel_core::{Boot, Planner};
+use keel_core::{Boot, HardState, NodeId, Planner, Term};
+use std::collections::BTreeSet;
 
 /// The state from which a member starts.
 pub struct InitialState {
@@ -30,9 +36,9 @@ pub struct InitialState {
 
 /// Reads the disk. If its data is damaged and `--self-repair` is set, the state of the other
 /// members replaces it first.
-pub async fn load_initial_state<H: Host, D: Disk>(
+pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
     config: &Config,
-    host: &H,
+    host: &R,
     disk: &mut D,
     logger: &Logger,
 ) -> Result<InitialState, Failure> {
@@ -42,15 +48,21 @@ pub async fn load_initial_state<H: Host, D: Disk>(
             "{at}: a repair was begun and did not end; {REPAIR_ADVICE}"
         )));
     }
-    if config.self_repair {
-        let lost = disk.is_unsettled() || is_fresh(disk)? && join::has_run(host, config).await;
-        if lost {
-            repair(host, disk, config, logger).await?;
-            return read(config, host, disk, logger).await;
-        }
+    let mut start = EmptyStart::AsNew(Term::default());
+    if disk.is_unsettled() {
+        start = EmptyStart::Repair;
+    } else if config.self_repair && config.initial != InitialMembership::Alone && is_fresh(disk)? {
+        join::check_advertised(host, config).await?;
+        let answers = wait_for_peers(host, config, logger);
+        start = while_answering(host, config, logger, LogState::Empty, answers).await?;
     }
+    let EmptyStart::AsNew(voted_until) = start else {
+        repair(host, disk, config, logger).await?;
+        return read(config, host, disk, logger).await;
+    };
     match read(config, host, disk, logger).await {
-        Ok(remembered) => {
+        Ok(mut remembered) => {
+            abstain(&mut remembered.boot, remembered.node_config.id, voted_until);
             if !config.self_repair || !remembered.boot.is_corrupt(remembered.node_config.id) {
                 return Ok(remembered);
             }
@@ -63,6 +75,14 @@ pub async fn load_initial_state<H: Host, D: Disk>(
     }
     repair(host, disk, config, logger).await?;
     read(config, host, disk, logger).await
+}
+
+/// Makes a member that founds its cluster count as having voted in a term, as it may have done.
+fn abstain(boot: &mut Boot, me: NodeId, term: Term) {
+    if let Some(write) = boot.unwritten.as_mut().filter(|_| term > boot.hard.term) {
+        boot.hard = HardState { term, vote: me, ..boot.hard };
+        write.hard = Some(boot.hard);
+    }
 }
 
 /// Whether the disk holds no member's data.
@@ -115,7 +135,16 @@ async fn read<H: Host, D: Disk>(
         (mine.cluster_id, mine.id) = (cluster, node);
     }
     let mut boot = boot(recovered, config)?;
+    if let Some(state) = &mut boot.checkpoint {
+        mend_voters(state, config, logger)?;
+        if let Err(why) = check_names(&state.auth) {
+            logger.warn("this member cannot send snapshots", &[("error", why.into())]);
+        }
+    }
     if config.initial == InitialMembership::Alone {
+        if is_removed(&boot, mine.id) {
+            return Err(removed_member(config));
+        }
         boot = force_new_cluster(boot, mine.id, &config.advertise_peer_urls);
     }
     if config.checks.at_start {
@@ -128,4 +157,35 @@ async fn read<H: Host, D: Disk>(
         check.at_start(config, &boot).await?;
     }
     Ok(InitialState { node_config: mine, initial_cluster: introduced, planner, boot })
+}
+
+/// Takes membership changes that etcd refused out of the state that an earlier release imported.
+fn mend_voters(state: &mut Restored, config: &Config, logger: &Logger) -> Result<(), Failure> {
+    let mended = state.cluster.mended(&state.config);
+    if mended == state.config {
+        return Ok(());
+    }
+    if mended.voters.is_empty() {
+        let at = config.data_dir.display();
+        return Err(Failure::damage(format!(
+            "{at}: the list of members has none of raft's voters; {REPAIR_ADVICE}"
+        )));
+    }
+    let ids = |ids: &BTreeSet<NodeId>| ids.iter().map(NodeId::to_string).collect::<Vec<_>>();
+    let fields =
+        [("voters", ids(&mended.voters).into()), ("before", ids(&state.config.voters).into())];
+    logger.warn("dropped refused membership changes from raft's configuration", &fields);
+    state.config = mended;
+    Ok(())
+}
+
+/// The error for `--force-new-cluster` on a removed member, whose id can never be added again.
+fn removed_member(config: &Config) -> Failure {
+    let at = config.data_dir.display();
+    Failure::new(format!(
+        "--force-new-cluster: the member in {at} was removed from its cluster; use the directory of \
+         another member, or go on from this one's data with `etcdutl migrate --data-dir {at} \
+         --target-version 3.7 --output-dir COPY` and `etcdutl snapshot restore COPY/member/snap/db \
+         --skip-hash-check --data-dir NEW_DIR`"
+    ))
 }

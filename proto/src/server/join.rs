@@ -1,7 +1,8 @@
 //! What a member must learn from the others before its first start.
 
-use super::config::Config;
+use super::config::{Config, InitialMembership};
 use super::failure::Failure;
+use super::peer_reports::MEMBERS_PATH;
 use super::{Host, Time};
 use crate::messages::members;
 use crate::peer::headers;
@@ -19,16 +20,51 @@ const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIES: u32 = 10;
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The largest list of members, in bytes.
-const LIST_MAX: usize = 4 * 1024 * 1024;
+pub(super) const LIST_MAX: usize = 4 * 1024 * 1024;
 
 /// A member's response about its cluster.
+#[derive(Clone, Debug)]
 pub(crate) struct ClusterAnswer {
     pub(crate) cluster: u64,
     pub(crate) members: BTreeMap<NodeId, Member>,
 }
 
+/// What the flags say about the cluster of a member without data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InitialFlags<'a> {
+    pub(super) initial: InitialMembership,
+    pub(super) cluster: &'a Cluster,
+    /// This member's id in `cluster`. The running cluster may know it by another one.
+    pub(super) me: NodeId,
+    pub(super) advertised: &'a [String],
+}
+
+impl InitialFlags<'_> {
+    pub(super) fn of(config: &Config) -> InitialFlags<'_> {
+        let (initial, me) = (config.initial, config.node.id);
+        InitialFlags {
+            initial,
+            cluster: &config.cluster,
+            me,
+            advertised: &config.advertise_peer_urls,
+        }
+    }
+
+    /// Whether a member has the peer URLs that this one advertises, or has in `--initial-cluster`.
+    pub(super) fn is_me(&self, member: &Member) -> bool {
+        let listed = self.cluster.members.get(&self.me);
+        same_urls(&member.peer_urls, self.advertised)
+            || listed.is_some_and(|me| same_urls(&member.peer_urls, &me.peer_urls))
+    }
+}
+
+/// Whether two lists have the same URLs, in any order.
+pub(super) fn same_urls(one: &[String], other: &[String]) -> bool {
+    BTreeSet::from_iter(one) == BTreeSet::from_iter(other)
+}
+
 /// Queries the other initial members in turn until one responds.
-pub(crate) async fn fetch_members<H: Host>(
+async fn fetch_members<H: Host>(
     host: &H,
     config: &Config,
     patience: Duration,
@@ -37,7 +73,7 @@ pub(crate) async fn fetch_members<H: Host>(
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
     let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
     for url in others {
-        let Ok((headers, body)) = http1::get(host, url, "/members", LIST_MAX, patience).await
+        let Ok((headers, body)) = http1::get(host, url, MEMBERS_PATH, LIST_MAX, patience).await
         else {
             continue;
         };
@@ -48,16 +84,6 @@ pub(crate) async fn fetch_members<H: Host>(
         }
     }
     None
-}
-
-/// Whether the other members know this one as one that has run before.
-pub(crate) async fn has_run<H: Host>(host: &H, config: &Config) -> bool {
-    let patience = config.node.election + Duration::from_secs(1);
-    let Some(told) = fetch_members(host, config, patience).await else { return false };
-    let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
-    let mut members = told.members.values();
-    let me = members.find(|member| member.peer_urls.iter().collect::<BTreeSet<_>>() == mine);
-    me.is_some_and(|member| !member.client_urls.is_empty())
 }
 
 /// Checks that this member advertises the peer URLs that `--initial-cluster` has for it.
@@ -178,10 +204,9 @@ async fn find_configured_member<'a, H: Host>(
     config: &'a Config,
     told: &Member,
 ) -> Option<&'a Member> {
-    let urls: BTreeSet<&String> = told.peer_urls.iter().collect();
     let listed = config.cluster.members.values();
     for member in listed.clone() {
-        if member.peer_urls.iter().collect::<BTreeSet<_>>() == urls {
+        if same_urls(&member.peer_urls, &told.peer_urls) {
             return Some(member);
         }
     }

@@ -2,8 +2,9 @@
 //! beside the driver, and start before the first election.
 
 use super::acceptor::serve_alone;
-use super::config::{LISTEN_PEER, Limits};
+use super::config::{LISTEN_PEER, Limits, Listen};
 use super::links::serve_leader_calls;
+use super::peer_reports::{LogState, MEMBERS_PATH};
 use super::runtime::ServerRuntime;
 use super::{
     BoxedService, Config, Failure, Host, HttpServer, Logger, Stop, Time, format_timestamp,
@@ -11,11 +12,14 @@ use super::{
 use crate::node::LeaderCall;
 use crate::peer::headers::PeerIdentity;
 use crate::peer::{self, PeerInput};
+use crate::runtime::BoxedTask;
 use crate::runtime::tls::Endpoint;
 use crate::{Handle, Services};
 use keel_core::NodeId;
 use prometheus::IntCounter;
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -49,26 +53,21 @@ impl PeerServices {
         logger: &Logger,
         stop: &Stop,
     ) -> Result<(), Failure> {
+        let handle = self.handle.clone();
         let answers = self.answer(host, config, services);
-        for listen in &config.listen_peer {
-            let listener = host.listen(&listen.addr).await;
-            let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
+        let service = BoxedService::new(move |request| {
+            let log = (request.uri().path() == MEMBERS_PATH).then(|| LogState::of(&handle));
             let answers = answers.clone();
-            let answer = BoxedService::new(move |request| {
-                let answers = answers.clone();
-                async move { answers.answer(request).await }
-            });
-            let server = HttpServer {
-                answer: answer.into_handler(),
-                limits: Limits::default(),
-                host: host.clone(),
-                connections: CONNECTIONS,
-                traffic: unread_counters()?,
-                tls: config.acceptor(listen, Endpoint::Peer)?,
-                logger: logger.clone(),
-                stop: stop.clone(),
-            };
-            host.spawn(serve_alone(server, listener));
+            async move {
+                let mut response = answers.answer(request).await;
+                if let Some(log) = log {
+                    log.write(response.headers_mut());
+                }
+                response
+            }
+        });
+        for listen in &config.listen_peer {
+            host.spawn_boxed(open_port(host, config, listen, &service, logger, stop).await?);
             let fields = [("address", listen.addr.to_string().into())];
             logger.info("serving peer traffic", &fields);
         }
@@ -90,6 +89,52 @@ impl PeerServices {
         let date = Box::new(move || format_timestamp(time.unix()));
         peer::PeerServer::new(me, services, introduced, heard, date)
     }
+}
+
+/// Does the work of a member that has no log yet, and says so meanwhile at its peer ports. They are
+/// closed when it returns.
+pub(super) async fn while_answering<R: ServerRuntime, T>(
+    host: &R,
+    config: &Config,
+    logger: &Logger,
+    log: LogState,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let (service, never) = (log.service(), Stop::new());
+    let mut ports = Vec::new();
+    for listen in &config.listen_peer {
+        ports.push(open_port(host, config, listen, &service, logger, &never).await?);
+    }
+    let mut work = pin!(work);
+    let both = poll_fn(|cx| {
+        ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
+        work.as_mut().poll(cx)
+    });
+    Ok(both.await)
+}
+
+/// Listens on an address for peers. Returns the task that serves it.
+async fn open_port<R: ServerRuntime>(
+    host: &R,
+    config: &Config,
+    listen: &Listen,
+    service: &BoxedService,
+    logger: &Logger,
+    stop: &Stop,
+) -> Result<BoxedTask, Failure> {
+    let listener = host.listen(&listen.addr).await;
+    let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
+    let server = HttpServer {
+        answer: service.clone().into_handler(),
+        limits: Limits::default(),
+        host: host.clone(),
+        connections: CONNECTIONS,
+        traffic: unread_counters()?,
+        tls: config.acceptor(listen, Endpoint::Peer)?,
+        logger: logger.clone(),
+        stop: stop.clone(),
+    };
+    Ok(Box::pin(serve_alone(server, listener)))
 }
 
 /// Byte counters that are not exported: traffic between members is counted by peer instead.

@@ -11,9 +11,11 @@
 use super::config::Config;
 use super::disk::{Disk, carry_out};
 use super::failure::{AttemptError, Failure};
-use super::join::{self, ClusterAnswer};
+use super::join::{ClusterAnswer, InitialFlags};
 use super::links::GrpcConnection;
-use super::{Host, Time};
+use super::peer_reports::{LogState, PeerReport, ask, ask_all};
+use super::peers::while_answering;
+use super::{Host, ServerRuntime, Time};
 use crate::api::debug_vars;
 use crate::files::Spill;
 use crate::files::restore::snapshot;
@@ -24,9 +26,8 @@ use crate::runtime::logger::Logger;
 use keel_core::members::Member;
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::planner::FileOptions;
-use keel_core::{Index, Mark, NodeId, Planner};
+use keel_core::{Index, Mark, NodeId, Planner, Term};
 use pb::maintenance_client::MaintenanceClient;
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -47,24 +48,15 @@ struct FetchedState {
 
 /// Queries the other members until all have responded, then writes the state from which an ordinary
 /// start continues. The previous files are kept beside it.
-pub(crate) async fn repair<H: Host, D: Disk>(
-    host: &H,
+pub(crate) async fn repair<R: ServerRuntime, D: Disk>(
+    host: &R,
     disk: &mut D,
     config: &Config,
     logger: &Logger,
 ) -> Result<(), Failure> {
     logger.warn("taking the state from the other members", &[]);
-    let found = loop {
-        match attempt(host, disk, config).await {
-            Ok(found) => break found,
-            Err(AttemptError::Permanent(failure)) => return Err(failure),
-            Err(AttemptError::Transient(why)) => {
-                let fields = [("error", why.into())];
-                logger.warn("the other members cannot give their state yet", &fields);
-                host.time().sleep(PAUSE).await;
-            }
-        }
-    };
+    let fetch = fetch_state(host, disk, config, logger);
+    let found = while_answering(host, config, logger, LogState::Repairing, fetch).await??;
     let FetchedState { cluster, me, state, named } = found;
     let index = state.index;
     let (write, checkpoint) = repaired(me, state, &named).map_err(Failure::new)?;
@@ -80,6 +72,25 @@ pub(crate) async fn repair<H: Host, D: Disk>(
     Ok(())
 }
 
+async fn fetch_state<H: Host, D: Disk>(
+    host: &H,
+    disk: &mut D,
+    config: &Config,
+    logger: &Logger,
+) -> Result<FetchedState, Failure> {
+    loop {
+        match attempt(host, disk, config).await {
+            Ok(found) => return Ok(found),
+            Err(AttemptError::Permanent(failure)) => return Err(failure),
+            Err(AttemptError::Transient(why)) => {
+                let fields = [("error", why.into())];
+                logger.warn("the other members cannot give their state yet", &fields);
+                host.time().sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
 async fn attempt<H: Host, D: Disk>(
     host: &H,
     disk: &mut D,
@@ -90,19 +101,15 @@ async fn attempt<H: Host, D: Disk>(
             "--self-repair: --initial-cluster names no other member to take the state from",
         )));
     }
-    let told = join::fetch_members(host, config, REPAIR_REQUEST_TIMEOUT).await;
-    // All other requests go to client ports.
-    let host = &host.clone().with_tls(config.tls.to_clients.clone());
-    let told =
-        told.ok_or_else(|| AttemptError::Transient("no other initial member answers".into()))?;
-    let me = find_me(&told, config)?;
+    let (me, told) = find_me(host, config).await?;
+    let to_clients = &host.clone().with_tls(config.tls.to_clients.clone());
     let mut state = None;
     for (id, member) in &told.members {
         if *id == me || member.learner {
             continue;
         }
         for url in &member.client_urls {
-            match fetch_snapshot(host, disk, told.cluster, *id, url).await {
+            match fetch_snapshot(to_clients, disk, told.cluster, *id, url).await {
                 Ok(taken) => state = Some(Ok(taken)),
                 Err(why) => {
                     state.get_or_insert_with(|| Err(format!("{url}: {why}")));
@@ -124,39 +131,61 @@ async fn attempt<H: Host, D: Disk>(
     // The voters are those in the state: the list of members may come from one that lags behind.
     let mut named = Named::default();
     for (id, member) in state.cluster.voters().filter(|(id, _)| *id != me) {
-        if !fetch_term(host, member, &mut named).await {
-            let why = format!("member {id} does not report its term: start it, or remove it");
-            return Err(AttemptError::Transient(why));
-        }
+        let term = match ask(host, config, member).await {
+            Some(PeerReport { list: Some(list), .. }) if list.cluster != told.cluster => None,
+            Some(PeerReport { log: Some(LogState::Running { term, .. }), .. }) => Some(term),
+            // It is no candidate any more. Had it won, the state would be of its term or a later one.
+            Some(PeerReport { log: Some(LogState::Empty | LogState::Repairing), .. }) => continue,
+            Some(PeerReport { log: None, .. }) | None => fetch_term(to_clients, member).await,
+        };
+        let why = || format!("member {id} does not report its term: start it, or remove it");
+        named.hear(term.ok_or_else(|| AttemptError::Transient(why()))?);
     }
     Ok(FetchedState { cluster: told.cluster, me, state, named })
 }
 
-/// Finds this member by its peer URLs.
-fn find_me(told: &ClusterAnswer, config: &Config) -> Result<NodeId, AttemptError> {
-    let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
-    let me = |member: &Member| member.peer_urls.iter().collect::<BTreeSet<_>>() == mine;
-    let found = told.members.iter().find(|(_, member)| me(member));
-    found.map(|(id, _)| *id).ok_or_else(|| {
-        AttemptError::Permanent(Failure::new(format!(
-            "--self-repair: the cluster has no member with the peer URLs {mine:?}: add it with \
-             `etcdctl member add`, and start it with an empty directory"
-        )))
-    })
+/// Finds this member by its peer URLs, in the list that knows of most client URLs: others may lag.
+async fn find_me<H: Host>(
+    host: &H,
+    config: &Config,
+) -> Result<(NodeId, ClusterAnswer), AttemptError> {
+    let (flags, peers) = (InitialFlags::of(config), ask_all(host, config).await);
+    let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
+    let serving = |list: &ClusterAnswer| {
+        list.members.values().filter(|member| !member.client_urls.is_empty()).count()
+    };
+    let with_me = lists().filter_map(|list| {
+        let (me, _) = list.members.iter().find(|(_, member)| flags.is_me(member))?;
+        Some((*me, list))
+    });
+    if let Some((me, list)) = with_me.max_by_key(|(_, list)| serving(list)) {
+        return Ok((me, list.clone()));
+    }
+    if lists().all(|list| list.members.is_empty()) {
+        return Err(AttemptError::Transient("no other initial member answers".into()));
+    }
+    let why = format!(
+        "--self-repair: the cluster has no member with the peer URLs {:?}: add it with `etcdctl \
+         member add`, and start it with an empty directory",
+        config.advertise_peer_urls
+    );
+    match peers.iter().all(|(_, report)| report.is_some()) {
+        true => Err(AttemptError::Permanent(Failure::new(why))),
+        false => Err(AttemptError::Transient(why)),
+    }
 }
 
-/// Requests a member's current term.
-async fn fetch_term<H: Host>(host: &H, member: &Member, named: &mut Named) -> bool {
+/// Requests the current term of a member that does not report it at its peer port.
+async fn fetch_term<H: Host>(host: &H, member: &Member) -> Option<Term> {
     for url in &member.client_urls {
         if let Ok((_, page)) =
             http1::get(host, url, debug_vars::PATH, PAGE_MAX, REPAIR_REQUEST_TIMEOUT).await
             && let Some(term) = debug_vars::term(&page)
         {
-            named.hear(term);
-            return true;
+            return Some(term);
         }
     }
-    false
+    None
 }
 
 /// A member's state, which includes everything that any majority had committed before the call.

@@ -6,7 +6,9 @@ use crate::messages::pb::raftpb;
 use bytes::Bytes;
 use keel_core::entry::{HardState, Write};
 use keel_core::members::{Cluster, Member};
-use keel_core::raft::{Change, ChangeStep, Configuration};
+use keel_core::node::still;
+use keel_core::raft::{Change, ChangeStep};
+use keel_core::state::Checkpoint;
 use keel_core::{Boot, Entry, Index, NodeId, Payload, Term, Ticket};
 use prost::Message;
 use std::sync::Arc;
@@ -50,16 +52,8 @@ pub fn bootstrap(cluster: &Cluster) -> Boot {
 /// acknowledged writes must not be lost; etcd truncates the log at that index.
 #[must_use]
 pub fn force_new_cluster(mut boot: Boot, me: NodeId, peer_urls: &[String]) -> Boot {
-    let (base, mut config) = match &boot.checkpoint {
-        Some(checkpoint) => (checkpoint.index, checkpoint.config.clone()),
-        None => (Index(0), Configuration::default()),
-    };
-    let last = boot.entries.last().map_or(base, |entry| entry.index);
-    for entry in &boot.entries {
-        if let Payload::Change { change, .. } = &entry.payload {
-            config = config.after(change);
-        }
-    }
+    let state = after_whole_log(&boot, me);
+    let (last, config) = (state.index, &state.config);
     let mut steps = Vec::new();
     if config.learners.contains(&me) {
         steps.push((ChangeStep::AddVoter(me), members::promotion(me)));
@@ -82,6 +76,19 @@ pub fn force_new_cluster(mut boot: Boot, me: NodeId, peer_urls: &[String]) -> Bo
     boot.unwritten = Some(Write { hard: Some(boot.hard), cut_from: None, entries: made.clone() });
     boot.entries.extend(made);
     boot
+}
+
+/// Whether a member's own log removes it. [`force_new_cluster`] cannot add such a one again.
+#[must_use]
+pub fn is_removed(boot: &Boot, me: NodeId) -> bool {
+    after_whole_log(boot, me).cluster.removed.contains(&me)
+}
+
+/// The state if all entries are committed. Only applying them tells which changes are refused.
+fn after_whole_log(boot: &Boot, me: NodeId) -> Arc<Checkpoint> {
+    let commit = boot.entries.last().map_or(boot.hard.commit, |entry| entry.index);
+    let hard = HardState { commit, ..boot.hard };
+    still(me, 0, Boot { hard, unwritten: None, ..boot.clone() })
 }
 
 /// A membership change for the log: its encoded bytes and the parsed form.
@@ -172,6 +179,37 @@ mod tests {
         };
         assert_eq!(&decode_change(bytes, false).map(Arc::new).expect("a change"), change);
         assert_eq!(bytes[..6], [0x08, 0, 0x10, 0, 0x18, 7], "etcd writes zeros here, too");
+    }
+
+    /// The log of a cluster of one, with further changes that are not known to be committed.
+    fn changed(steps: &[(ChangeStep, &str)]) -> Boot {
+        let member = |url: &str| Member { peer_urls: vec![url.into()], ..Member::default() };
+        let members = [(NodeId(1), member("http://m1"))].into();
+        let mut boot = bootstrap(&Cluster { members, ..Cluster::default() });
+        for ((step, url), index) in steps.iter().zip(2..) {
+            let context = members::member_json(NodeId(2), &member(url));
+            let (bytes, change) = change(Ticket::default(), *step, &context);
+            let payload = Payload::Change { bytes, change };
+            boot.entries.push(Entry { term: Term(1), index: Index(index), payload });
+        }
+        boot
+    }
+
+    #[test]
+    fn alone_counts_no_change_that_is_refused() {
+        let me = NodeId(2);
+        let (learner, voter) = (ChangeStep::AddLearner(me), ChangeStep::AddVoter(me));
+        let boot = changed(&[(learner, "http://m2"), (voter, "http://m2")]);
+        let state = still(me, 0, force_new_cluster(boot, me, &[]));
+        assert!(state.config.only_voter_is(me), "{:?}", state.config);
+    }
+
+    #[test]
+    fn a_member_is_removed_only_by_a_change_that_is_applied() {
+        let me = NodeId(2);
+        let (add, remove) = ((ChangeStep::AddVoter(me), "http://m2"), (ChangeStep::Remove(me), ""));
+        assert!(is_removed(&changed(&[add, remove]), me));
+        assert!(!is_removed(&changed(&[remove, add]), me));
     }
 
     #[test]

@@ -9,6 +9,6 @@ mod keys;
 pub mod request;
 mod v2;
 
-pub use change::{bootstrap, change, decode_change, force_new_cluster};
+pub use change::{bootstrap, change, decode_change, force_new_cluster, is_removed};
 pub use entry::{ENTRY_HEADER_ROOM, Operation, decode_entry, propose};
 pub use keys::keys;
