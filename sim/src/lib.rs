@@ -45,6 +45,7 @@ mod time_limit;
 mod trace;
 pub mod walk;
 mod watch_model;
+pub mod ways;
 pub mod world;
 
 pub use invariants::Violation;

@@ -88,15 +88,20 @@ impl HttpBody for SnapshotBody {
 /// The beginning of a received snapshot: the announcing message, and the part of the database that
 /// was received with it.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotHead(BytesMut);
+pub struct SnapshotHead(BytesMut);
 
 impl SnapshotHead {
-    pub(super) fn feed(&mut self, bytes: &[u8]) {
+    /// Takes the next bytes of the request.
+    pub fn feed(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
     /// The message, once it is complete, and the first bytes of the database.
-    pub(super) fn take(&mut self) -> Result<Option<(raftpb::Message, Bytes)>, String> {
+    ///
+    /// # Errors
+    ///
+    /// The message is too long, or cannot be decoded.
+    pub fn take(&mut self) -> Result<Option<(raftpb::Message, Bytes)>, String> {
         let Some(len) = self.0.first_chunk().map(|len| u64::from_be_bytes(*len)) else {
             return Ok(None);
         };
@@ -130,7 +135,9 @@ pub struct SnapshotAnnouncement {
 }
 
 impl SnapshotAnnouncement {
-    pub(super) fn of(message: raftpb::Message) -> Option<SnapshotAnnouncement> {
+    /// What a message announces; `None` if it is of another kind.
+    #[must_use]
+    pub fn of(message: raftpb::Message) -> Option<SnapshotAnnouncement> {
         let from = NodeId(message.from());
         let Message { term, body } = decode(message).ok()?;
         let Body::Snapshot { index, term: at, config } = body else { return None };
