@@ -21,7 +21,9 @@ pub fn same_state(expected: &Checkpoint, found: &Checkpoint) -> Result<(), Strin
     same_items("the keys of leases", expected.leased(), found.leased())?;
     let all = Range::of(Keys::All);
     same("the keys", expected.range(&all), found.range(&all))?;
-    same("the space in use", expected.usage().in_use, found.usage().in_use)
+    // Sizes in bytes may differ: they include links between versions, which a way makes anew.
+    let counts = |kv: &KvView| (kv.usage().keys, kv.usage().records);
+    same("the numbers of keys and versions", counts(&expected), counts(&found))
 }
 
 /// Compares everything whose size does not follow that of the store.
