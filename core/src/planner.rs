@@ -6,19 +6,24 @@
 //! Each lane has one plan in flight, and neither waits for the other. The log's plans are urgent.
 //! The plans of the bulk lane are small; the driver pauses between them and starts the write-back
 //! of each, because flushing much data at once stalls every commit.
+//!
+//! Before it polls, the driver tells the time with [`Planner::tick`], so that an idle log is sealed.
 
 pub(crate) mod layout;
 mod recovery;
+mod salvage;
 
 pub use layout::{FileOptions, Placed};
 pub use recovery::{Recovered, Recovery};
+pub use salvage::{Salvaged, salvage};
 
+use crate::command::{Command, Refusal};
 use crate::disk::{DiskOp, File, Lane};
 use crate::entry::Write;
 use crate::mvcc::Chunk;
 use crate::state::image::{CheckpointImage, Chunks};
 use crate::state::{Checkpoint, StateFiles};
-use crate::types::{Index, Mark};
+use crate::types::{Index, Instant, Mark};
 use crate::wal::LogPlanner;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -71,6 +76,10 @@ pub struct Planner {
     next_id: u64,
     log_flight: Option<u64>,
     bulk_flight: Option<(u64, BulkJob)>,
+    /// The free space that a start and its first checkpoint may need, in bytes.
+    startup_bytes: u64,
+    /// Whether there was less at the start, and still is.
+    is_disk_full: bool,
 }
 
 impl Planner {
@@ -91,6 +100,8 @@ impl Planner {
             next_id: 1,
             log_flight: None,
             bulk_flight: None,
+            startup_bytes: 0,
+            is_disk_full: false,
         }
     }
 
@@ -103,6 +114,44 @@ impl Planner {
     /// keeps it for an archive of the cluster.
     pub fn set_time(&mut self, millis: u64) {
         self.log.set_time(millis);
+    }
+
+    /// Takes the time of the driver's clock, before a poll. Returns when it has to be called again at
+    /// the latest. A log that was idle for a moment gets a plan that seals it: from then on damage in
+    /// its last write is no longer taken for an unfinished write.
+    pub fn tick(&mut self, now: Instant) -> Option<Instant> {
+        self.log.tick(now)
+    }
+
+    /// Seals the log without waiting until it was idle, after the last write of a process.
+    pub fn seal(&mut self) {
+        self.log.seal();
+    }
+
+    /// Takes the free space on the disk, in bytes: before the first poll after a recovery, and then for
+    /// as long as [`is_disk_full`](Planner::is_disk_full).
+    pub fn set_free_space(&mut self, bytes: u64) {
+        if bytes >= self.startup_bytes {
+            self.is_disk_full = false;
+        } else if self.next_id == 1 {
+            self.is_disk_full |= self.log.start_in_place();
+        }
+    }
+
+    /// Whether the member has started without room for new files, and still has none. Meanwhile the log
+    /// continues in the segments that exist, and checkpoints wait.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
+    /// The answer to a client's command that must not be proposed. On a full disk the rest of the log is
+    /// kept for what reads need, such as elections, so commands that add data are refused.
+    #[must_use]
+    pub fn refusal(&self, command: &Command) -> Option<Refusal> {
+        let adds_data =
+            matches!(command, Command::Put(_) | Command::Txn(_) | Command::Grant { .. });
+        (self.is_disk_full && adds_data).then_some(Refusal::NoSpace)
     }
 
     /// Keeps the log's entries after `after` for an archive, even those that a checkpoint covers,
@@ -141,7 +190,9 @@ impl Planner {
     /// Makes the next queued checkpoint remove nearly all dead bytes from the state files, and
     /// shortens the log.
     pub fn defragment(&mut self) {
-        self.log.defragment();
+        if !self.is_disk_full {
+            self.log.defragment();
+        }
         self.files.defragment();
     }
 
@@ -183,13 +234,15 @@ impl Planner {
         if let Some(file) = self.obsolete_segments.pop_front() {
             return Some(remove(file));
         }
-        if let Some(ops) = self.log.poll_spare() {
+        if !self.is_disk_full
+            && let Some(ops) = self.log.poll_spare()
+        {
             return Some((BulkJob::Spare, ops));
         }
         if let Some(file) = self.removals.pop_front() {
             return Some(remove(file));
         }
-        if !self.log.has_begun() {
+        if self.is_disk_full || !self.log.has_begun() {
             return None;
         }
         Some((BulkJob::State, self.files.poll()?))

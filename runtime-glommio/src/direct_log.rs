@@ -6,8 +6,7 @@
 //! the device, and no thread waits. On one core this gives a fifth more puts with 100 clients. A
 //! blocking thread would gain nothing from direct I/O, so the tokio runtime does not use it.
 //!
-//! Direct I/O works in whole pages. So a write starts with the existing contents of its first page,
-//! and ends with zeros: nothing behind the last batch is of use.
+//! Direct I/O works in whole pages, and so does the log.
 
 use crate::net::to_io_error;
 use bytes::Bytes;
@@ -33,28 +32,24 @@ const DEVICE_ATTRIBUTES: [&str; 9] = [
     "slaves",
 ];
 
-/// A log segment that is written from its beginning to its end.
+/// A log segment that is open for direct I/O.
 #[derive(Debug)]
 pub(crate) struct DirectSegment {
     /// The file as the disk opened it.
     file: Arc<File>,
     /// The same file, opened for direct I/O.
     direct_file: DmaFile,
-    /// The offset of the last page that was written, and its contents.
-    last_page: (u64, Vec<u8>),
 }
 
 impl DirectSegment {
-    /// Opens a segment, which has no batch yet, for direct I/O. `at` is the offset of the first
-    /// write.
+    /// Opens a segment for direct I/O.
     ///
     /// # Errors
     ///
-    /// [`cannot`] is true for the error if `at` is not the segment's beginning, or if direct I/O is
-    /// not available.
-    pub(crate) async fn begin(file: Arc<File>, at: u64) -> io::Result<DirectSegment> {
+    /// [`is_direct_io_unavailable`] is true for the error if that is not possible.
+    pub(crate) async fn begin(file: Arc<File>) -> io::Result<DirectSegment> {
         let none = io::Error::from(io::ErrorKind::Unsupported);
-        if at > 0 || !has_device_attributes(&file) {
+        if !has_device_attributes(&file) {
             return Err(none);
         }
         let place = format!("/proc/self/fd/{}", file.as_raw_fd());
@@ -67,7 +62,7 @@ impl DirectSegment {
         let cached = Arc::clone(&file);
         let forget = move || fadvise(&*cached, 0, None, Advice::DontNeed);
         glommio::spawn_local(glommio::executor().spawn_blocking(forget)).detach();
-        Ok(DirectSegment { file, direct_file: ring, last_page: (0, Vec::new()) })
+        Ok(DirectSegment { file, direct_file: ring })
     }
 
     /// Whether this is the given file.
@@ -75,37 +70,24 @@ impl DirectSegment {
         Arc::ptr_eq(&self.file, file)
     }
 
-    /// Writes pieces one after the other, behind everything written before except the zeros at its
-    /// end. On return they are durable.
+    /// Writes pieces one after the other. On return they are durable.
     ///
     /// # Errors
     ///
-    /// The system's error. If [`cannot`] is true for it, the whole batch must be written through
-    /// the page cache.
-    pub(crate) async fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<()> {
-        let (begun, held) = &self.last_page;
-        let from = at - at % PAGE as u64;
-        let overwritten = at.checked_sub(*begun).map(|from| held.iter().skip(from as usize));
-        if overwritten.is_none_or(|mut bytes| bytes.any(|byte| *byte != 0)) {
+    /// The system's error. If [`is_direct_io_unavailable`] is true for it, as for a part of a page, the
+    /// whole batch must be written through the page cache.
+    pub(crate) async fn write(&self, at: u64, pieces: &[Bytes]) -> io::Result<()> {
+        let len = pieces.iter().map(Bytes::len).sum::<usize>();
+        if len == 0 || !len.is_multiple_of(PAGE) || !at.is_multiple_of(PAGE as u64) {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let head = (at - from) as usize;
-        let end = head + pieces.iter().map(Bytes::len).sum::<usize>();
-        let mut buffer = self.direct_file.alloc_dma_buffer(end.next_multiple_of(PAGE).max(PAGE));
-        let pages = buffer.as_bytes_mut();
-        let held = if from == *begun { &held[..held.len().min(head)] } else { &[] };
-        pages[..held.len()].copy_from_slice(held);
-        pages[held.len()..head].fill(0);
-        let mut rest = &mut pages[head..];
+        let mut buffer = self.direct_file.alloc_dma_buffer(len);
+        let mut rest = buffer.as_bytes_mut();
         for piece in pieces {
             rest[..piece.len()].copy_from_slice(piece);
             rest = &mut rest[piece.len()..];
         }
-        rest.fill(0);
-        let last = end.saturating_sub(1) / PAGE * PAGE;
-        self.last_page = (from + last as u64, pages[last..end].to_vec());
-        let len = pages.len();
-        let wrote = self.direct_file.write_at(buffer, from).await.map_err(to_io_error)?;
+        let wrote = self.direct_file.write_at(buffer, at).await.map_err(to_io_error)?;
         // The cause of a short write shows when the batch is written again.
         if wrote == len { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
     }

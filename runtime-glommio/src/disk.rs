@@ -139,9 +139,9 @@ impl CommitTask {
     ) -> Result<bool, DiskFailure> {
         let handle = files.handle(file)?;
         let wrote = async {
-            let mut tail = match self.tail.take() {
+            let tail = match self.tail.take() {
                 Some(tail) if tail.is_same_file(&handle) => tail,
-                _ => DirectSegment::begin(handle, at).await?,
+                _ => DirectSegment::begin(handle).await?,
             };
             tail.write(at, pieces).await?;
             self.tail = Some(tail);

@@ -1,4 +1,4 @@
-//! A member's disk, simulated as a device with sectors. Synced data survives a power failure; each
+//! A member's disk, simulated as a device with sectors of 4 KiB. Synced data survives a power failure; each
 //! sector that was not synced may afterwards be old, new, torn or garbage.
 //!
 //! The device knows nothing of logs and checkpoints: it carries out the operations of the core's
@@ -10,10 +10,10 @@ use keel_core::disk::{DiskOp, File, SEGMENT_ZEROS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The unit in which a write can be torn.
-const SECTOR: usize = keel_core::limits::SECTOR;
+/// The unit in which a write can be torn: also the bytes of it that the write has not touched.
+const SECTOR: usize = keel_core::limits::PAGE;
 
-/// Bytes at the end of a file in which no bits are flipped.
+/// Bytes at the end of a state file or manifest in which no bits are flipped.
 const PROTECTED_TAIL: usize = 8 << 10;
 
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,8 @@ struct Image {
     dirty: BTreeMap<usize, Box<[u8]>>,
     /// Where the writes to this file end. What follows is of a removed one.
     written: usize,
+    /// Where the data begins that the last sync made durable.
+    last_synced: usize,
 }
 
 /// Owner of the bytes that a reader holds.
@@ -95,7 +97,9 @@ impl Image {
     }
 
     fn sync(&mut self) {
-        self.dirty.clear();
+        if let Some((first, _)) = std::mem::take(&mut self.dirty).first_key_value() {
+            self.last_synced = first * SECTOR;
+        }
     }
 
     /// The device writes one dirty sector by itself.
@@ -112,13 +116,24 @@ impl Image {
             let range = range(sector, &self.visible_bytes);
             match random.below(8) {
                 0..3 => {}
-                3..6 => continue,
+                3..5 => continue,
+                // The device's own sectors may be smaller.
+                5 => {
+                    let new = self.visible_bytes[range].chunks(SECTOR / 8);
+                    for (old, new) in held.chunks_mut(SECTOR / 8).zip(new) {
+                        if random.happens(500) {
+                            old.copy_from_slice(new);
+                        }
+                    }
+                }
                 6 => {
                     let torn = usize::try_from(random.below(range.len() as u64)).expect("small");
                     let part = range.start..range.start + torn;
                     held[..torn].copy_from_slice(&self.visible_bytes[part]);
                 }
-                _ => held.iter_mut().for_each(|byte| *byte = random.number().to_le_bytes()[0]),
+                _ => held.chunks_mut(8).for_each(|word| {
+                    word.copy_from_slice(&random.number().to_le_bytes()[..word.len()]);
+                }),
             }
             self.put(sector, &held);
         }
@@ -280,19 +295,26 @@ impl Device {
         }
     }
 
-    /// Flips one bit of old data; returns false if there is none. The latest bytes are left alone:
-    /// damage at the end of a log cannot be distinguished from a torn write.
+    /// Flips one bit of old data; returns false if there is none. What the last sync of a segment has
+    /// covered is left alone: damage there cannot be distinguished from a torn write. In an idle log
+    /// that is only the seal.
     pub fn rot_somewhere(&mut self, random: &mut Random) -> bool {
         let old = |(file, image): (&File, &Image)| {
-            Some((*file, image.last()?.checked_sub(PROTECTED_TAIL).filter(|end| *end > 0)?))
+            let end = match file {
+                File::Segment(_) => image.last_synced,
+                File::State(_) | File::Manifest => image.last()?.checked_sub(PROTECTED_TAIL)?,
+            };
+            // Most zeros only fill a sector.
+            let data = (0..end).filter(|at| image.visible_bytes[*at] != 0).collect::<Vec<_>>();
+            (!data.is_empty()).then_some((*file, data))
         };
-        let files: Vec<(File, usize)> = self.files.iter().filter_map(old).collect();
+        let files: Vec<(File, Vec<usize>)> = self.files.iter().filter_map(old).collect();
         if files.is_empty() {
             return false;
         }
-        let (file, end) = *random.pick(&files);
-        let at = usize::try_from(random.below(end as u64)).expect("it is within the file");
-        self.rot(file, at, random.number().to_le_bytes()[0] % 8)
+        let (file, data) = random.pick(&files);
+        let at = *random.pick(data);
+        self.rot(*file, at, random.number().to_le_bytes()[0] % 8)
     }
 
     /// Flips one bit of a published file; returns false if there is no such file.
@@ -370,7 +392,7 @@ mod tests {
             fates.insert(match (first, last) {
                 (0, 0) => "old",
                 (2, 2) => "new",
-                (2, 0) => "torn",
+                (2, 0) | (0, 2) => "torn",
                 _ => "garbage",
             });
         }

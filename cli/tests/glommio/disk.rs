@@ -44,7 +44,7 @@ fn a_failed_sync_is_told_and_ends_the_lane() {
 }
 
 #[test]
-fn batches_that_share_pages_are_durable_whole_and_in_no_cache() {
+fn batches_are_durable_whole_and_in_no_cache() {
     const FILE: File = File::Segment(1);
     const PAGE: usize = 4096;
     // Not in the directory for temporary files, which may be in memory.
@@ -55,19 +55,14 @@ fn batches_that_share_pages_are_durable_whole_and_in_no_cache() {
         let len = expected.len() as u64;
         let make = vec![DiskOp::Allocate { file: FILE, len }, DiskOp::Publish { file: FILE }];
         suite::must(&mut disk, Lane::Bulk, make).await;
-        // The header, then, from the second page on, one batch after the other. Each begins in the
-        // zeros that end the write before.
-        let sectors = [1, 9, 3, 20, 1, 1, 40, 8, 5, 1, 7, 2].into_iter().zip(1_u8..);
         let mut at = 0;
-        for (sectors, fill) in sectors {
-            let batch = vec![fill; sectors * 512];
+        for (pages, fill) in [1, 9, 3, 20, 1, 1, 8].into_iter().zip(1_u8..) {
+            let batch = vec![fill; pages * PAGE];
             expected[at..at + batch.len()].copy_from_slice(&batch);
-            let (head, rest) = batch.split_at(100);
-            let zeros = vec![0; PAGE - (at + batch.len()) % PAGE];
-            let bytes = [head, rest, &zeros].map(Bytes::copy_from_slice).into();
+            let bytes = [&batch[..100], &batch[100..]].map(Bytes::copy_from_slice).into();
             let write = DiskOp::Write { file: FILE, at: at as u64, bytes };
             suite::must(&mut disk, Lane::Log, vec![write, DiskOp::Sync { file: FILE }]).await;
-            at = (at + batch.len()).max(PAGE);
+            at += batch.len();
         }
         let path = home.path().join(FILE.name());
         let file = std::fs::File::open(&path).expect("it is published");

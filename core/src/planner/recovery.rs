@@ -155,10 +155,12 @@ impl Recovery {
         let unnamed = |file: &&File| matches!(file, File::State(_)) && !named.contains(file);
         removals.extend(files.keys().filter(unnamed));
         let stored = checkpoint.as_ref().map_or(Index(0), |image| image.index);
+        let checkpoint_bytes = checkpoint_bytes(&options, &files, &log);
         let resumed = LogPlanner::resume(options, &log, stored, settle);
+        let startup_bytes = resumed.startup_bytes() + checkpoint_bytes;
         let (hard, entries, unfinished) = (log.hard, log.entries.into(), log.unfinished);
         let recovered = Recovered { owner, hard, checkpoint, passed_over, unfinished, entries };
-        Ok((Planner::with(resumed, state, removals), recovered))
+        Ok((Planner { startup_bytes, ..Planner::with(resumed, state, removals) }, recovered))
     }
 }
 
@@ -181,6 +183,15 @@ fn find_older_checkpoint(
         let read = scan.read(states).ok()?;
         (same && !longer.entries_void && !log.entries_void).then_some((nth, longer, read))
     })
+}
+
+/// The space that the first checkpoint may take: the entries since the last one, and the rest of a new
+/// state file.
+fn checkpoint_bytes(options: &FileOptions, files: &BTreeMap<File, u64>, log: &RecoveredLog) -> u64 {
+    let entries: u64 = log.entries.iter().map(|entry| entry.bytes.len() as u64).sum();
+    let states = files.iter().filter(|(file, _)| matches!(file, File::State(_)));
+    let state = entries + states.map(|(_, len)| len).sum::<u64>();
+    entries + state.clamp(options.state_bytes / 32, options.state_bytes)
 }
 
 /// A number above those of all state files in the directory.

@@ -12,11 +12,11 @@ use super::retention::RetainedCheckpoints;
 use super::search::ChunkSearch;
 use super::usage::SpaceUsage;
 use crate::disk::{DiskOp, File};
-use crate::limits::{PAGE, SECTOR};
+use crate::limits::PAGE;
 use crate::mvcc::Chunk;
 use crate::planner::layout::{FileOptions, Placed};
 use crate::types::{Index, Mark};
-use crate::wal::{StoredState, round_up};
+use crate::wal::{StoredState, round_up, zeros};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -153,7 +153,7 @@ impl StateFiles {
         let newest = ledger.files.last_key_value();
         let open = newest.zip(newest_len).map(|((&number, usage), len)| OpenFile {
             number,
-            len: len - len % SECTOR as u64,
+            len: len - len % PAGE as u64,
             written: usage.end,
             pending: VecDeque::new(),
             pending_bytes: 0,
@@ -301,13 +301,14 @@ impl StateFiles {
         Placed { number, version, file: File::State(file), at, len: frame.body_bytes() as u64 }
     }
 
-    /// Writes all encoded frames, if there are any, padded to the end of a sector.
+    /// Writes all encoded frames, if there are any, padded to the end of a page.
     fn write_all_pending(&mut self) -> Vec<DiskOp> {
         let Some(open) = self.open.as_mut().filter(|open| open.pending_bytes > 0) else {
             return Vec::new();
         };
-        let fill = round_up(open.pending_bytes, SECTOR) - open.pending_bytes;
-        open.pending.push_back(Bytes::from_static(&[0; SECTOR]).slice(..fill as usize));
+        let end = open.written + open.pending_bytes;
+        let fill = round_up(end, PAGE) - end;
+        open.pending.push_back(zeros(fill as usize));
         open.pending_bytes += fill;
         let usage = self.usage.files.entry(open.number).or_default();
         usage.end = open.written + open.pending_bytes;

@@ -6,8 +6,8 @@
 //!
 //! The CRC of each frame continues from the frame before it, and the manifest holds the final value
 //! of this chain for each file, so missing, repeated and misplaced frames are detected. Synced data
-//! ends at a sector boundary; the rest of the last sector is filled with zeros, and the next frame
-//! starts after them.
+//! ends where a page ends; the rest of the last page is filled with zeros, and the next frame
+//! starts after them. Zeros are skipped by sectors, which is where data format 1 ends them.
 
 use crate::limits::SECTOR;
 use crate::mvcc::{PrefixChecksum, ScatteredChunk};

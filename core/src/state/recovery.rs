@@ -87,6 +87,12 @@ pub(crate) struct ReadCheckpoint {
     appendable_len: Option<u64>,
 }
 
+impl ReadCheckpoint {
+    pub(crate) fn into_image(self) -> RestoredImage {
+        self.image
+    }
+}
+
 /// A checkpoint whose files are being read.
 #[derive(Debug)]
 pub(crate) struct CheckpointScan {
@@ -148,8 +154,10 @@ impl CheckpointScan {
                 bytes.ok_or(damage(0, "a state file that the manifest names is missing"))?;
             let format = add_frames(&mut ledger, &mut bodies, file, bytes)?;
             // The file's header holds its format. Files in an older format are not appended to, so
-            // that older programs recognize a new format.
-            open = (format == VERSION).then_some(bytes.len() as u64);
+            // that older programs recognize a new format. Nor is one that ends within a page, since a
+            // torn write there would damage this checkpoint.
+            let is_appendable = format == VERSION && file.len.is_multiple_of(PAGE as u64);
+            open = is_appendable.then_some(bytes.len() as u64);
         }
         let newest = listed.last().map(|file| File::State(file.number));
         let image = restored(&self.manifest, &ledger, bodies).ok_or(Damage {

@@ -6,7 +6,7 @@
 //! it is committed, too, by the log matching property of Raft.
 
 use super::record::{
-    BatchHeader, FIRST_BATCH, HEAD_BYTES, LogRecord, SegmentHeader, decode_front_batch,
+    BatchHeader, FIRST_BATCH, Framing, HEAD_BYTES, LogRecord, SegmentHeader, decode_front_batch,
 };
 use crate::entry::RawEntry;
 use crate::limits::SECTOR;
@@ -267,9 +267,9 @@ impl CursorPosition {
         loop {
             let read = source.read(self.segment.number, self.offset, len)?;
             let Some(bytes) = read else { return Ok(NextBatch::Removed) };
-            let seed = self.segment.seed();
+            let Framing { seed, block } = self.segment.framing();
             let head = BatchHeader::decode_front(&bytes, self.offset, seed);
-            let needed = head.and_then(|head| usize::try_from(head.end()? - self.offset).ok());
+            let needed = head.and_then(|head| usize::try_from(head.end(block)? - self.offset).ok());
             let whole = bytes.len();
             self.ahead = bytes;
             match needed {
@@ -290,9 +290,9 @@ impl CursorPosition {
         if self.ahead.len() < HEAD_BYTES {
             return None;
         }
-        let (offset, seed) = (self.offset, self.segment.seed());
-        let (head, records, chain) = decode_front_batch(&self.ahead, offset, self.chain, seed)?;
-        let end = head.end()?;
+        let (offset, framing) = (self.offset, self.segment.framing());
+        let (head, records, chain) = decode_front_batch(&self.ahead, offset, self.chain, framing)?;
+        let end = head.end(framing.block)?;
         let read = usize::try_from(end - offset).ok()?;
         self.ahead = self.ahead.slice(read..);
         (self.offset, self.chain) = (end, chain);

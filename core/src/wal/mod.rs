@@ -8,11 +8,11 @@
 //! # Assumptions about the disk
 //!
 //! 1. Data that a successful sync covers is kept unchanged, at its offset.
-//! 2. Before that, each written sector of 512 bytes may independently hold the old data, the new
-//!    data, a mixture of both, or garbage.
-//! 3. A sector that is not written keeps its data. So each batch ends at a sector boundary, no
-//!    sector with data is written twice, and synced data never shares a sector with data that is not
-//!    synced.
+//! 2. Before that, each written page of 4096 bytes may independently hold the old data, the new
+//!    data, a mixture of both, or garbage: the kernel writes whole pages, and the blocks of most
+//!    devices are as large.
+//! 3. A page that is not written keeps its data. So each batch ends where a page ends, and no page
+//!    with data is written twice.
 //! 4. A renamed file is durable under its new name once the directory was synced.
 //! 5. After a failed sync, nothing is known about the data on disk: the process ends.
 //!
@@ -29,24 +29,29 @@
 //! such proof was never acknowledged, and the log ends before it. A batch is used as a whole or not
 //! at all.
 //!
-//! Batches of a removed segment are invalid, since each segment has its own seed. Each batch is
-//! written together with at least a sector of zeros behind it, so that they are not taken for an unfinished
-//! write either.
+//! The last batch has no such proof until the next one comes. So a log that is idle for a moment is
+//! **sealed** ([`seal`]).
+//!
+//! Batches of a removed segment are invalid, since each segment has its own seed.
 //!
 //! A write that only advances the commit index is not synced: raft does not need it to be durable.
 
 mod cursor;
 mod group_commit;
+mod in_place;
 mod record;
 mod recovery;
+mod salvage;
+mod seal;
 #[cfg(test)]
 mod tests;
 
 pub use cursor::{CommittedEntries, LogCursor, LogSource, LoggedEntry, Unreadable};
 pub use group_commit::GroupCommit;
-pub(crate) use record::{checksum, index, round_up, term};
+pub(crate) use record::{checksum, index, round_up, term, zeros};
 pub use recovery::{LogContents, held};
 pub(crate) use recovery::{MISSING, RecoveredLog, replay};
+pub(crate) use salvage::salvage_log;
 
 use crate::disk::{DiskOp, File, SEGMENT_ZEROS};
 use crate::entry::{Entry, HardState, Payload, RawEntry, Write};
@@ -57,7 +62,9 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use in_place::InPlaceStart;
 use record::{FIRST_BATCH, LogRecord, SegmentHeader, batch_bytes, encode_batch};
+use seal::Seal;
 
 #[deprecated(note = "renamed to `GroupCommit`")]
 #[doc(hidden)]
@@ -185,6 +192,11 @@ pub(crate) struct LogPlanner {
     time: u64,
     /// What an archive still needs.
     hold: LogHold,
+    seal: Seal,
+    /// Whether nothing was written after the last batch that was synced.
+    ends_with_commit: bool,
+    /// After a start: how the log can continue without a new file.
+    in_place: Option<InPlaceStart>,
 }
 
 /// The part of the log that an archive still needs.
@@ -227,6 +239,9 @@ impl LogPlanner {
             replaced: None,
             time: 0,
             hold: LogHold::NONE,
+            seal: Seal::Present,
+            ends_with_commit: false,
+            in_place: None,
         }
     }
 
@@ -258,6 +273,7 @@ impl LogPlanner {
             needs_segment: fresh,
             entries_void: replay.entries_void,
             restated: restated(&options, replay),
+            in_place: InPlaceStart::of(replay),
             terms: replay.entries.iter().map(|entry| (entry.index, entry.term)).fold(
                 VecDeque::new(),
                 |mut terms, (index, term)| {
@@ -367,9 +383,12 @@ impl LogPlanner {
         if self.flight.is_some() {
             return None;
         }
+        if !self.startup_ops.is_empty() && !self.needs_segment {
+            return Some(self.settle_in_place());
+        }
         let (count, bytes) = self.group();
         if count == 0 && !self.needs_segment {
-            return None;
+            return self.poll_seal();
         }
         if bytes == 0 && !self.needs_segment {
             return Some(self.complete_empty_writes(count));
@@ -444,6 +463,7 @@ impl LogPlanner {
             hard: self.hard_written,
             entries_void: core::mem::take(&mut self.entries_void),
             restated: !self.restated.is_empty(),
+            block: PAGE,
         };
         ops.push(DiskOp::Write { file, at: 0, bytes: vec![header.encode()] });
         if !mutant!(HeaderUnsynced) {
@@ -453,7 +473,8 @@ impl LogPlanner {
             ops.push(DiskOp::Publish { file });
         }
         self.segments.push_back(LogSegment { number, first: self.next_written, len });
-        let seed = header.seed();
+        (self.seal, self.ends_with_commit) = (Seal::Present, false);
+        let seed = header.framing().seed;
         self.tail =
             Some(OpenSegment { number, len, offset: FIRST_BATCH, synced: FIRST_BATCH, seed });
     }
@@ -471,25 +492,29 @@ impl LogPlanner {
             self.hard_written = staged.hard;
             self.next_written = staged.next;
         }
-        let tail = self.tail.as_mut().expect("a batch has a segment");
-        let mut synced = tail.synced;
         if !records.is_empty() {
-            let file = File::Segment(tail.number);
             // Entries that are repeated were written at another time.
-            let time = if restated { 0 } else { self.time };
-            let (at, seed) = (tail.offset, tail.seed);
-            let mut batch = encode_batch(&records, at, synced, self.chain, seed, time);
-            assert!(batch.end <= tail.len, "a batch fits its segment");
-            batch.pieces.extend(zeros_behind(at, batch.end, tail.len));
-            ops.push(DiskOp::Write { file, at: tail.offset, bytes: batch.pieces });
-            self.chain = batch.chain;
-            tail.offset = batch.end;
-            if binding && !mutant!(LogUnsynced) {
-                ops.push(DiskOp::Sync { file });
-                synced = batch.end;
-            }
+            ops.push(self.append_batch(&records, if restated { 0 } else { self.time }));
+            self.ends_with_commit = binding;
+        }
+        let tail = self.tail.expect("a batch has a segment");
+        let mut synced = tail.synced;
+        if binding && !mutant!(LogUnsynced) {
+            ops.push(DiskOp::Sync { file: File::Segment(tail.number) });
+            synced = tail.offset;
+            self.seal = Seal::Missing { idle_since: None };
         }
         self.flight = Some(BatchInFlight { mark, synced, restated });
+    }
+
+    /// The write of a batch at the end of the log.
+    fn append_batch(&mut self, records: &[LogRecord], time: u64) -> DiskOp {
+        let tail = self.tail.as_mut().expect("a batch has a segment");
+        let at = tail.offset;
+        let batch = encode_batch(records, at, tail.synced, self.chain, tail.seed, time);
+        assert!(batch.end <= tail.len, "a batch fits its segment");
+        (self.chain, tail.offset) = (batch.chain, batch.end);
+        DiskOp::Write { file: File::Segment(tail.number), at, bytes: batch.pieces }
     }
 
     /// Whether the first segment after the start is durable.
@@ -536,6 +561,12 @@ impl LogPlanner {
             unreachable!("the bulk lane was at it")
         };
         self.spare = SpareSegment::Ready(len);
+    }
+
+    /// The space that the first segment after a start and the one after it take.
+    pub(crate) fn startup_bytes(&self) -> u64 {
+        let first = self.next_bytes(0);
+        first + self.next_bytes(first)
     }
 
     /// The length of the segment after one of `len` bytes. A start has to wait until the first
@@ -605,18 +636,6 @@ fn restated(options: &FileOptions, replay: &RecoveredLog) -> Vec<LogRecord> {
     if fits { records } else { Vec::new() }
 }
 
-/// The zeros that are written behind a batch from `at` to `end`, in a segment of `len` bytes: a sector, and
-/// the rest of its page if the write is the first to reach that. To write a part of a page that is not in
-/// its cache, the operating system would first read what a removed segment has left there.
-fn zeros_behind(at: u64, end: u64, len: u64) -> Option<Bytes> {
-    static ZEROS: [u8; PAGE] = [0; PAGE];
-    let sector_end = end + SECTOR as u64;
-    let page_end = round_up(sector_end, PAGE);
-    let until = if page_end - at > PAGE as u64 { page_end } else { sector_end };
-    let count = (until.min(len) - end) as usize;
-    (count > 0).then(|| Bytes::from_static(&ZEROS[..count]))
-}
-
 /// Adds the term of an appended entry.
 fn note_term(terms: &mut VecDeque<(Index, Term)>, index: Index, term: Term) {
     if terms.back().is_none_or(|&(_, last)| last != term) {
@@ -634,5 +653,5 @@ fn record(entry: Entry) -> LogRecord {
     LogRecord::Entry(entry.term, entry.index, kind, bytes)
 }
 
-const _: () = assert!(FIRST_BATCH.is_multiple_of(SECTOR as u64));
+const _: () = assert!(FIRST_BATCH.is_multiple_of(PAGE as u64));
 const _: () = assert!(FIRST_BATCH as usize + SECTOR <= SEGMENT_ZEROS);

@@ -1,8 +1,8 @@
 //! The bytes of a segment: its header, batches and records.
 //!
 //! ```text
-//! segment   | header, one page | batch | batch | ... | a sector of zeros | zeros, or an older segment |
-//! batch     | head | record | record | ... | zeros to the sector |
+//! segment   | header, one page | batch | batch | ... | zeros, or an older segment |
+//! batch     | head | record | record | ... | zeros to the end of the page |
 //! record    | crc u32 | len u32 | kind u8, 7 zeros | body | zeros to 8 bytes |
 //! ```
 //!
@@ -34,11 +34,16 @@ const ENTRY_BYTES: usize = 16;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"keel.log";
 const BATCH_MAGIC: u32 = 0x3162_6b6c;
-/// The format of a normal segment.
-const VERSION: u32 = 1;
-/// The format of a segment that starts by restating the log. It has its own version because older
-/// programs would misread it as a segment that voids all earlier entries.
-const VERSION_RESTATED: u32 = 2;
+/// The version of segments whose batches end on pages. No other is written.
+const VERSION: u32 = 3;
+/// The versions of data format 1, whose batches end on sectors: a normal segment, and one that starts
+/// by restating the log.
+const VERSION_SECTORS: u32 = 1;
+const VERSION_SECTORS_RESTATED: u32 = 2;
+
+/// The flags in a segment's header.
+const ENTRIES_VOID: u64 = 1;
+const RESTATED: u64 = 2;
 
 /// The CRC of `parts`, continued from `seed`.
 pub(crate) fn checksum(seed: u32, parts: &[&[u8]]) -> u32 {
@@ -55,6 +60,12 @@ pub(crate) fn checksum(seed: u32, parts: &[&[u8]]) -> u32 {
 /// `len` rounded up to a multiple of `unit`.
 pub(crate) fn round_up(len: u64, unit: usize) -> u64 {
     len.next_multiple_of(unit as u64)
+}
+
+/// Up to a page of zeros, which takes no memory.
+pub(crate) fn zeros(len: usize) -> Bytes {
+    static ZEROS: [u8; PAGE] = [0; PAGE];
+    Bytes::from_static(&ZEROS[..len])
 }
 
 /// Reads an index. Values that could overflow later are rejected.
@@ -92,6 +103,17 @@ pub(super) struct SegmentHeader {
     pub entries_void: bool,
     /// Whether the first batch restates all entries that are still needed.
     pub restated: bool,
+    /// Batches begin and end on multiples of this many bytes.
+    pub block: usize,
+}
+
+/// How the batches of one segment are recognized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Framing {
+    /// The initial CRC value for their headers.
+    pub seed: u32,
+    /// They begin and end on multiples of this many bytes.
+    pub block: usize,
 }
 
 /// The size of the part of the header that its checksum covers. The checksum follows it.
@@ -99,10 +121,12 @@ const HEADER_COVERED: usize = 88;
 
 impl SegmentHeader {
     pub(super) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(SECTOR);
+        assert_eq!(self.block, PAGE, "older versions are only read");
+        let flags =
+            u64::from(self.entries_void) * ENTRIES_VOID + u64::from(self.restated) * RESTATED;
+        let mut out = Vec::with_capacity(PAGE);
         out.extend_from_slice(SEGMENT_MAGIC);
-        let version = if self.restated { VERSION_RESTATED } else { VERSION };
-        out.extend_from_slice(&version.to_le_bytes());
+        out.extend_from_slice(&VERSION.to_le_bytes());
         out.extend_from_slice(&self.chain.to_le_bytes());
         out.extend_from_slice(&self.number.to_le_bytes());
         out.extend_from_slice(&self.first.0.to_le_bytes());
@@ -112,10 +136,10 @@ impl SegmentHeader {
         out.extend_from_slice(&self.hard.term.0.to_le_bytes());
         out.extend_from_slice(&self.hard.vote.0.to_le_bytes());
         out.extend_from_slice(&self.hard.commit.0.to_le_bytes());
-        out.extend_from_slice(&u64::from(self.entries_void).to_le_bytes());
+        out.extend_from_slice(&flags.to_le_bytes());
         let crc = checksum(0, &[&out]);
         out.extend_from_slice(&crc.to_le_bytes());
-        out.resize(SECTOR, 0);
+        out.resize(PAGE, 0);
         Bytes::from(out)
     }
 
@@ -125,40 +149,46 @@ impl SegmentHeader {
         if reader.take(SEGMENT_MAGIC.len()).ok_or(SHORT)? != SEGMENT_MAGIC {
             return Err("the segment has no header");
         }
-        let version = reader.u32().ok_or(SHORT)?;
-        if !matches!(version, VERSION | VERSION_RESTATED) {
-            return Err("the segment's format is of a version that this program cannot read");
-        }
-        let chain = reader.u32().ok_or(SHORT)?;
-        let header = SegmentHeader {
-            number: reader.u64().ok_or(SHORT)?,
-            first: index(&mut reader).ok_or(SHORT)?,
-            before_end: reader.u64().ok_or(SHORT)?,
-            chain,
-            cluster: reader.u64().ok_or(SHORT)?,
-            node: NodeId(reader.u64().ok_or(SHORT)?),
-            hard: HardState {
-                term: term(&mut reader).ok_or(SHORT)?,
-                vote: NodeId(reader.u64().ok_or(SHORT)?),
-                commit: index(&mut reader).ok_or(SHORT)?,
-            },
-            entries_void: reader.u64().ok_or(SHORT)? != 0,
-            restated: version == VERSION_RESTATED,
+        let (block, implied_flags) = match reader.u32().ok_or(SHORT)? {
+            VERSION => (PAGE, 0),
+            VERSION_SECTORS => (SECTOR, 0),
+            VERSION_SECTORS_RESTATED => (SECTOR, RESTATED),
+            _ => return Err("the segment's format is of a version that this program cannot read"),
         };
+        let chain = reader.u32().ok_or(SHORT)?;
+        let number = reader.u64().ok_or(SHORT)?;
+        let first = index(&mut reader).ok_or(SHORT)?;
+        let before_end = reader.u64().ok_or(SHORT)?;
+        let cluster = reader.u64().ok_or(SHORT)?;
+        let node = NodeId(reader.u64().ok_or(SHORT)?);
+        let hard = HardState {
+            term: term(&mut reader).ok_or(SHORT)?,
+            vote: NodeId(reader.u64().ok_or(SHORT)?),
+            commit: index(&mut reader).ok_or(SHORT)?,
+        };
+        let flags = reader.u64().ok_or(SHORT)? | implied_flags;
         let crc = reader.u32().ok_or(SHORT)?;
         let covered = FieldReader::new(bytes).take(HEADER_COVERED).ok_or(SHORT)?;
         if checksum(0, &[covered]) != crc {
             return Err("the segment's header has a wrong checksum");
         }
-        Ok(header)
+        Ok(SegmentHeader {
+            number,
+            first,
+            before_end,
+            chain,
+            cluster,
+            node,
+            hard,
+            entries_void: flags & ENTRIES_VOID != 0,
+            restated: flags & RESTATED != 0,
+            block,
+        })
     }
 
-    /// The initial CRC value for the batch headers of this segment.
-    pub(super) fn seed(&self) -> u32 {
-        checksum(
-            self.chain,
-            &[&self.number.to_le_bytes(), &self.cluster.to_le_bytes(), &self.node.0.to_le_bytes()],
-        )
+    pub(super) fn framing(&self) -> Framing {
+        let ids = [self.number, self.cluster, self.node.0].map(u64::to_le_bytes);
+        Framing { seed: checksum(self.chain, &[ids.as_flattened()]), block: self.block }
     }
 }
 
@@ -216,10 +246,10 @@ impl BatchHeader {
         (head.offset == at).then_some(head)
     }
 
-    /// The offset of the first sector after the batch.
-    pub(super) fn end(&self) -> Option<u64> {
+    /// The offset of the first block after the batch.
+    pub(super) fn end(&self, block: usize) -> Option<u64> {
         let end = self.offset.checked_add(HEAD_BYTES as u64)?.checked_add(self.bytes)?;
-        end.checked_next_multiple_of(SECTOR as u64)
+        end.checked_next_multiple_of(block as u64)
     }
 }
 
@@ -309,7 +339,7 @@ impl LogRecord {
 }
 
 pub(super) struct EncodedBatch {
-    /// Its consecutive parts, up to the end of a sector.
+    /// Its consecutive parts, up to the end of a page.
     pub pieces: Vec<Bytes>,
     /// The chain after its last record.
     pub chain: u32,
@@ -317,9 +347,9 @@ pub(super) struct EncodedBatch {
     pub end: u64,
 }
 
-/// The size of a batch with this many bytes of records, in whole sectors.
+/// The size of a batch with this many bytes of records, in whole pages.
 pub(super) fn batch_bytes(records: u64) -> u64 {
-    round_up(HEAD_BYTES as u64 + records, SECTOR)
+    round_up(HEAD_BYTES as u64 + records, PAGE)
 }
 
 /// Encodes records as the batch at offset `at`, written at `time`.
@@ -331,14 +361,14 @@ pub(super) fn encode_batch(
     seed: u32,
     time: u64,
 ) -> EncodedBatch {
-    assert!(at.is_multiple_of(SECTOR as u64), "a batch begins on a sector");
+    assert!(at.is_multiple_of(PAGE as u64), "a batch begins on a page");
     let bytes = records.iter().map(LogRecord::bytes).sum();
     let count = u32::try_from(records.len()).expect("a batch is bounded in bytes");
     let head = BatchHeader { offset: at, synced, bytes, count, chain, time };
-    let end = head.end().expect("a segment is far shorter than 2^64 bytes");
+    let end = head.end(PAGE).expect("a segment is far shorter than 2^64 bytes");
     // One buffer holds everything except the entries' data. `shared` holds the offsets in the
     // buffer where the data is inserted.
-    let mut own = Vec::with_capacity(records.len() * 40 + HEAD_BYTES + SECTOR);
+    let mut own = Vec::with_capacity(records.len() * 40 + HEAD_BYTES);
     let mut shared: Vec<(usize, Bytes)> = Vec::new();
     own.extend_from_slice(&head.encode(seed));
     let mut chain = chain;
@@ -346,9 +376,8 @@ pub(super) fn encode_batch(
         chain = encode_record(record, chain, &mut own, &mut shared);
     }
     let padding = end - at - HEAD_BYTES as u64 - bytes;
-    own.resize(own.len() + padding as usize, 0);
     let own = Bytes::from(own);
-    let mut pieces = Vec::with_capacity(shared.len() * 2 + 1);
+    let mut pieces = Vec::with_capacity(shared.len() * 2 + 2);
     let mut from = 0;
     for (to, bytes) in shared {
         pieces.push(own.slice(from..to));
@@ -356,6 +385,7 @@ pub(super) fn encode_batch(
         from = to;
     }
     pieces.push(own.slice(from..));
+    pieces.push(zeros(padding as usize));
     pieces.retain(|piece| !piece.is_empty());
     EncodedBatch { pieces, chain, end }
 }
@@ -395,10 +425,10 @@ pub(super) fn decode_batch(
     segment: &Bytes,
     at: u64,
     chain: u32,
-    seed: u32,
+    framing: Framing,
 ) -> Option<(BatchHeader, Vec<LogRecord>, u32)> {
     let from = usize::try_from(at).ok().filter(|from| *from <= segment.len())?;
-    decode_front_batch(&segment.slice(from..), at, chain, seed)
+    decode_front_batch(&segment.slice(from..), at, chain, framing)
 }
 
 /// Like [`decode_batch`], for a batch at the front of `bytes`, which begin at `at` in the segment.
@@ -406,10 +436,11 @@ pub(super) fn decode_front_batch(
     bytes: &Bytes,
     at: u64,
     chain: u32,
-    seed: u32,
+    framing: Framing,
 ) -> Option<(BatchHeader, Vec<LogRecord>, u32)> {
-    let head = BatchHeader::decode_front(bytes, at, seed)?;
-    if head.chain != chain || head.synced > at || head.end()? - at > bytes.len() as u64 {
+    let head = BatchHeader::decode_front(bytes, at, framing.seed)?;
+    if head.chain != chain || head.synced > at || head.end(framing.block)? - at > bytes.len() as u64
+    {
         return None;
     }
     let mut from = HEAD_BYTES;

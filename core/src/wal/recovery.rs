@@ -1,10 +1,10 @@
 //! Reads the log from the segment files and detects damage.
 
 use super::LogSegment;
-use super::record::{BatchHeader, FIRST_BATCH, LogRecord, SegmentHeader, decode_batch};
+use super::record::{BatchHeader, FIRST_BATCH, Framing, LogRecord, SegmentHeader, decode_batch};
 use crate::disk::{Damage, File};
 use crate::entry::{HardState, RawEntry};
-use crate::limits::SECTOR;
+use crate::limits::{PAGE, SECTOR};
 use crate::types::{Index, NodeId, Term};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -34,11 +34,27 @@ pub(crate) struct RecoveredLog {
     pub leftover: Vec<File>,
     /// The unfinished write after the last record, if there is one. It was never synced.
     pub unfinished: Option<Damage>,
+    /// The offsets after `end` at which headers of batches are left that were never synced.
+    pub unsynced_batches: Vec<u64>,
+    /// The framing of the newest segment.
+    pub(super) framing: Option<Framing>,
+    /// Whether the checkpoint has changed what the log says, which a new segment has to record.
+    pub overtaken: bool,
+    /// The segment after the newest one, if it exists.
+    pub spare: Option<UnusedSegment>,
+}
+
+/// A segment without records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnusedSegment {
+    pub len: u64,
+    /// Whether writing its header was interrupted.
+    pub is_torn: bool,
 }
 
 impl RecoveredLog {
     /// Truncates the log after `index`. If `index` is outside the log, the log restarts after it.
-    fn truncate_after(&mut self, index: Index) {
+    pub(super) fn truncate_after(&mut self, index: Index) {
         if index > self.last() || index < self.base {
             self.entries.clear();
             self.base = index;
@@ -93,7 +109,7 @@ pub fn held(segments: &BTreeMap<u64, Bytes>) -> Result<LogContents, Damage> {
 }
 
 /// The state of a segment file, judged by its first bytes.
-enum SegmentKind {
+pub(super) enum SegmentKind {
     /// It has a valid header and may contain records.
     Begun(SegmentHeader),
     /// It was created in advance, or writing its header was interrupted.
@@ -123,6 +139,10 @@ pub(crate) fn replay(
             len: segments[&header.number].len() as u64,
         })
         .collect();
+    replay.framing = Some(newest.framing());
+    replay.spare = segments
+        .get(&(newest.number + 1))
+        .map(|bytes| UnusedSegment { len: bytes.len() as u64, is_torn: !is_blank(bytes, 0) });
     // The entry at the checkpoint's index shows whether the log has the same history as the
     // checkpoint.
     let firsts: Vec<Index> =
@@ -162,7 +182,7 @@ fn first_covered_index(header: &SegmentHeader, bytes: &Bytes) -> Index {
 }
 
 fn first_batch(header: &SegmentHeader, bytes: &Bytes) -> Option<Vec<LogRecord>> {
-    let batch = decode_batch(bytes, FIRST_BATCH, header.chain, header.seed());
+    let batch = decode_batch(bytes, FIRST_BATCH, header.chain, header.framing());
     batch.map(|(_, records, _)| records)
 }
 
@@ -197,7 +217,7 @@ fn contiguous_segments(
     bad.map_or(Ok((kept, broken)), Err)
 }
 
-fn kind(number: u64, bytes: &Bytes) -> SegmentKind {
+pub(super) fn kind(number: u64, bytes: &Bytes) -> SegmentKind {
     let bad = |why| SegmentKind::Bad(Damage { file: File::Segment(number), at: 0, why });
     match SegmentHeader::decode(bytes) {
         Ok(header) if header.number == number => SegmentKind::Begun(header),
@@ -246,15 +266,15 @@ fn read_segment(
         replay.base = header.first.prev();
     }
     replay.truncate_after(header.first.prev());
-    let seed = header.seed();
+    let framing = header.framing();
     let mut at = FIRST_BATCH;
     while next.is_none_or(|next| next.before_end != at) {
-        let Some((head, records, chain)) = decode_batch(bytes, at, replay.chain, seed) else {
+        let Some((head, records, chain)) = decode_batch(bytes, at, replay.chain, framing) else {
             break;
         };
         apply(replay, records).map_err(|why| damage(at, why))?;
         replay.chain = chain;
-        at = head.end().expect("a batch that was read ends inside its segment");
+        at = head.end(framing.block).expect("a batch that was read ends inside its segment");
     }
     replay.end = at;
     if let Some(next) = next {
@@ -262,27 +282,26 @@ fn read_segment(
         let why = "a bad record before the end of a finished segment";
         return if whole { Ok(()) } else { Err(damage(at, why)) };
     }
-    let written = usize::try_from(at).is_ok_and(|at| !is_blank(bytes, at));
-    if (begun_after && written || has_sync_proof(bytes, at, seed)) && !mutant!(MiddleIsEnd) {
+    let later = batch_headers(bytes, at, framing);
+    let written = match framing.block {
+        // Only its header tells a batch from what a removed segment has left.
+        PAGE => later.first().is_some_and(|head| head.offset == at),
+        // In format 1 a sector of zeros follows each batch.
+        _ => usize::try_from(at).is_ok_and(|at| !is_blank(bytes, at)),
+    };
+    let was_synced = begun_after && written || later.iter().any(|head| head.synced > at);
+    if was_synced && !mutant!(MiddleIsEnd) {
         return Err(damage(at, "a bad record before the end of what was synced"));
     }
     replay.unfinished = written.then(|| damage(at, "an incomplete write"));
+    replay.unsynced_batches = later.iter().map(|head| head.offset).collect();
     Ok(())
 }
 
-/// Whether a valid batch header after `at` proves that the segment was synced beyond `at`.
-fn has_sync_proof(bytes: &Bytes, at: u64, seed: u32) -> bool {
-    // If the batch at `at` has a valid header, its contents are skipped: they cannot prove
-    // anything.
-    let own = BatchHeader::decode(bytes, at, seed).and_then(|head| head.end());
-    let mut from = own.unwrap_or(at + SECTOR as u64);
-    while from < bytes.len() as u64 {
-        if BatchHeader::decode(bytes, from, seed).is_some_and(|head| head.synced > at) {
-            return true;
-        }
-        from += SECTOR as u64;
-    }
-    false
+/// The valid batch headers from an offset on, whatever their records are.
+pub(super) fn batch_headers(bytes: &Bytes, from: u64, framing: Framing) -> Vec<BatchHeader> {
+    let offsets = (from..bytes.len() as u64).step_by(framing.block);
+    offsets.filter_map(|at| BatchHeader::decode(bytes, at, framing.seed)).collect()
 }
 
 fn apply(replay: &mut RecoveredLog, records: Vec<LogRecord>) -> Result<(), &'static str> {
@@ -316,6 +335,7 @@ fn check(replay: &mut RecoveredLog, stored: (Index, Term)) -> Result<(), Damage>
     if replay.hard.commit > replay.last().max(stored) {
         return Err(damage("the log ends before its commit index"));
     }
+    replay.overtaken = replay.last() < stored || replay.hard.term < term;
     let knew_more = replay.hard.commit > stored;
     replay.hard.commit = replay.hard.commit.max(stored);
     if replay.hard.term < term {
@@ -334,7 +354,7 @@ fn check(replay: &mut RecoveredLog, stored: (Index, Term)) -> Result<(), Damage>
             return Err(damage("the checkpoint replaces committed entries of the log"));
         }
         replay.entries.clear();
-        replay.entries_void = true;
+        (replay.entries_void, replay.overtaken) = (true, true);
     }
     replay.entries.drain(..held.min(replay.entries.len()));
     replay.base = stored;

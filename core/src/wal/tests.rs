@@ -2,11 +2,11 @@
 //! without a panic.
 
 use super::record::{
-    BatchHeader, FIRST_BATCH, LogRecord, SegmentHeader, decode_batch, encode_batch,
+    BatchHeader, FIRST_BATCH, Framing, LogRecord, SegmentHeader, decode_batch, encode_batch,
 };
-use super::{replay, round_up, zeros_behind};
+use super::{replay, round_up};
 use crate::entry::{EntryKind, HardState};
-use crate::limits::SECTOR;
+use crate::limits::PAGE;
 use crate::types::{Index, NodeId, Term};
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -38,12 +38,12 @@ fn segment(header: &SegmentHeader, batches: &[Vec<LogRecord>]) -> (Bytes, u32, u
     let mut chain = header.chain;
     for records in batches {
         let at = bytes.len() as u64;
-        let batch = encode_batch(records, at, at, chain, header.seed(), 0);
+        let batch = encode_batch(records, at, at, chain, header.framing().seed, 0);
         bytes.extend(batch.pieces.concat());
         chain = batch.chain;
     }
     let end = bytes.len() as u64;
-    bytes.resize(bytes.len() + 4 * SECTOR, 0);
+    bytes.resize(bytes.len() + 4 * PAGE, 0);
     (Bytes::from(bytes), chain, end)
 }
 
@@ -59,6 +59,7 @@ fn header(number: u64, first: u64, chain: u32, before_end: u64) -> SegmentHeader
         hard,
         entries_void: false,
         restated: false,
+        block: PAGE,
     }
 }
 
@@ -73,26 +74,12 @@ fn a_batch_comes_back_as_it_was() {
     ];
     let header = header(1, 18, 5, 0);
     let (bytes, chain, end) = segment(&header, core::slice::from_ref(&records));
-    let read = decode_batch(&bytes, FIRST_BATCH, 5, header.seed()).expect("good");
-    assert_eq!((&read.1, read.2, read.0.end()), (&records, chain, Some(end)));
-    assert!(decode_batch(&bytes, FIRST_BATCH, 6, header.seed()).is_none(), "another chain");
-    assert!(decode_batch(&bytes, FIRST_BATCH, 5, 0).is_none(), "another segment's seed");
-    assert!(decode_batch(&bytes, u64::MAX, 5, header.seed()).is_none());
-}
-
-#[test]
-fn zeros_end_a_batch_and_fill_a_page_that_is_new() {
-    // Where a batch begins and ends in a segment of 16,384 bytes; the zeros behind it.
-    for (at, end, zeros) in [
-        (4096, 4608, 512),
-        (4608, 7680, 512),
-        (7680, 8192, 4096),
-        (7680, 8704, 3584),
-        (4096, 11_776, 512),
-        (4096, 16_384, 0),
-    ] {
-        assert_eq!(zeros_behind(at, end, 16_384).unwrap_or_default().len(), zeros, "{at} to {end}");
-    }
+    let read = decode_batch(&bytes, FIRST_BATCH, 5, header.framing()).expect("good");
+    assert_eq!((&read.1, read.2, read.0.end(PAGE)), (&records, chain, Some(end)));
+    assert!(decode_batch(&bytes, FIRST_BATCH, 6, header.framing()).is_none(), "another chain");
+    let other = Framing { seed: 0, block: PAGE };
+    assert!(decode_batch(&bytes, FIRST_BATCH, 5, other).is_none(), "another segment's seed");
+    assert!(decode_batch(&bytes, u64::MAX, 5, header.framing()).is_none());
 }
 
 #[test]
@@ -102,22 +89,16 @@ fn entries_are_shared_and_not_copied() {
     let batch = encode_batch(&records, FIRST_BATCH, FIRST_BATCH, 0, 0, 0);
     assert!(batch.pieces.iter().any(|piece| piece.as_ptr() == bytes.as_ptr()));
     let (whole, _, _) = segment(&header(1, 1, 0, 0), &[records.to_vec()]);
-    let found = decode_batch(&whole, FIRST_BATCH, 0, header(1, 1, 0, 0).seed()).expect("good");
+    let found = decode_batch(&whole, FIRST_BATCH, 0, header(1, 1, 0, 0).framing()).expect("good");
     let LogRecord::Entry(_, _, _, found) = &found.1[0] else { panic!("an entry") };
     assert!(whole.as_ptr_range().contains(&found.as_ptr()), "a slice of the file");
 }
 
-/// A program that knows only the first format would misread a restated log as a voided one.
 #[test]
-fn a_restated_log_has_a_format_of_its_own() {
-    for (restated, version) in [(false, 1_u32), (true, 2)] {
-        for anew in [false, true] {
-            let header = SegmentHeader { restated, entries_void: anew, ..header(3, 9, 5, 0) };
-            let bytes = header.encode();
-            assert_eq!(bytes[8..12], version.to_le_bytes());
-            let read = SegmentHeader::decode(&bytes).expect("it was written");
-            assert_eq!((read.restated, read.entries_void), (restated, anew));
-        }
+fn a_header_comes_back_as_it_was() {
+    for (restated, entries_void) in [(false, false), (false, true), (true, false), (true, true)] {
+        let header = SegmentHeader { restated, entries_void, ..header(3, 9, 5, 0) };
+        assert_eq!(SegmentHeader::decode(&header.encode()), Ok(header));
     }
 }
 
@@ -151,13 +132,13 @@ proptest! {
 
     #[test]
     fn a_head_comes_back_as_it_was(at in 0u64..8, synced: u64, bytes in number(), seed: u32) {
-        let at = at * SECTOR as u64;
+        let at = at * PAGE as u64;
         let head = BatchHeader { offset: at, synced, bytes, count: 3, chain: seed ^ 1, time: bytes };
         let mut file = vec![0; at as usize];
         file.extend(head.encode(seed));
         prop_assert_eq!(BatchHeader::decode(&file, at, seed), Some(head));
-        if let Some(end) = head.end() {
-            prop_assert_eq!(end, round_up(end, SECTOR));
+        if let Some(end) = head.end(PAGE) {
+            prop_assert_eq!(end, round_up(end, PAGE));
         }
     }
 }

@@ -8,6 +8,12 @@ use keel_core::mvcc::Chunk;
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Mark, NodeId, Term};
 
+/// The bytes of a write, without the zeros that fill its last page.
+fn data_bytes(op: &DiskOp) -> usize {
+    let DiskOp::Write { bytes, .. } = op else { return 0 };
+    bytes.concat().iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)
+}
+
 #[test]
 fn chunks_written_ahead_are_not_written_again() {
     let mut world = World::new(options());
@@ -41,7 +47,7 @@ fn chunks_written_ahead_are_not_written_again() {
         for op in &plan.ops {
             world.runner.disk.carry_out(op);
             let is_state = matches!(op, DiskOp::Write { file: File::State(_), .. });
-            written += if is_state { op.written() } else { 0 };
+            written += if is_state { data_bytes(op) } else { 0 };
         }
         planner.done(plan.id);
     }

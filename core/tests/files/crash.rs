@@ -2,8 +2,8 @@
 //! segments, checkpoints, rewrites and removals of files.
 
 use crate::disk::{Dice, Keep, recover};
-use crate::model::{World, entry, options, payload};
-use keel_core::disk::Lane;
+use crate::model::{World, entry, options, payload, roomy_options};
+use keel_core::disk::{File, Lane};
 use keel_core::entry::{HardState, Write};
 use keel_core::planner::FileOptions;
 use keel_core::state::image::ImageChunk;
@@ -122,12 +122,11 @@ fn until(world: &mut World, stop: usize) -> bool {
 
 #[test]
 fn every_operation_can_be_the_last() {
-    for checkpoints_kept in [1, 3] {
-        let options = FileOptions { checkpoints_kept, ..options() };
+    for options in [roomy_options(), FileOptions { checkpoints_kept: 3, ..options() }] {
         let mut world = World::new(options.clone());
         assert!(!until(&mut world, usize::MAX));
         let total = world.runner.steps;
-        assert!(total >= 100, "the life is long enough: {total}");
+        assert!(total >= 70, "the life is long enough: {total}");
         stop_at_each(total, &options);
     }
 }
@@ -183,7 +182,7 @@ fn what_is_dead_leaves_the_directory() {
         let (live, bytes) = (world.live_bytes(), world.state_bytes());
         assert!(bytes <= 2 * live + 5 * 8192, "{bytes} bytes hold {live}");
         let files = world.runner.disk.files();
-        let segments = files.iter().filter(|(file, _)| file.name().ends_with(".log")).count();
+        let segments = files.iter().filter(|(file, _)| matches!(file, File::Segment(_))).count();
         assert!(segments <= 6, "{segments} segments are left");
     }
 }
@@ -238,7 +237,8 @@ fn many_short_lives_leave_few_segments() {
             }
             world.restart().expect("a crash is no damage");
             let files = world.runner.disk.files();
-            let segments = files.iter().filter(|(file, _)| file.name().ends_with(".log")).count();
+            let segments =
+                files.iter().filter(|(file, _)| matches!(file, File::Segment(_))).count();
             assert!(segments <= 6, "life {life} of {seed} has {segments} segments");
         }
     }

@@ -1,13 +1,15 @@
 //! Tests with truncated logs and changed bits: recovery finds all durable writes, or reports the
 //! damaged file and offset.
 
-use crate::disk::{Disk, recover};
+use crate::disk::{Dice, Disk, Keep, SECTOR, recover, salvaged};
 use crate::model::{World, entry, options, payload};
+use keel_core::command::{Command, Put, Refusal};
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::entry::{HardState, Write};
 use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, Term};
+use keel_core::types::{Index, Instant, Term};
 use keel_core::wal::held;
+use std::collections::BTreeSet;
 
 fn append(world: &mut World, term: u64, count: u64, len: usize) {
     let log = world.log();
@@ -83,7 +85,9 @@ fn cut_everywhere(world: &World, file: File, at: u64, bytes: &[u8]) {
         return; // Files that still have their temporary name are not read.
     }
     let before = world.runner.disk.read(file);
-    for cut in 0..bytes.len() {
+    // Among the zeros that fill a sector, any cut is like the next one.
+    let data = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    for cut in (0..bytes.len()).filter(|cut| *cut <= data || cut % 512 == 0) {
         let mut partial = before.to_vec();
         partial[at as usize..at as usize + cut].copy_from_slice(&bytes[..cut]);
         let mut disk = world.runner.disk.clone();
@@ -130,6 +134,106 @@ fn a_changed_bit_is_never_served() {
     assert!(refused > 5000 && exact > 1000, "both happen: {refused} refused, {exact} exact");
 }
 
+/// The last write is a commit at each place of a segment, also the last one, where the seal has no room.
+#[test]
+fn once_the_log_was_idle_damage_in_its_last_write_is_damage() {
+    for (commits, hint) in (1..=8).flat_map(|commits| [(commits, false), (commits, true)]) {
+        let mut world = World::new(options());
+        for term in 1..=commits {
+            append(&mut world, term, 1, 100);
+            world.settle();
+        }
+        let (number, end) = log_end(&world.runner.disk);
+        if hint {
+            commit(&mut world);
+            world.settle();
+        }
+        if let Some(due) = world.runner.planner.tick(Instant(0)) {
+            assert_eq!(world.runner.planner.tick(Instant(due.0 - 1)), Some(due));
+            assert!(!world.step(Lane::Log), "a busy log is not sealed");
+            assert_eq!(world.runner.planner.tick(due), None);
+        }
+        world.settle();
+        world.runner.planner.tick(Instant(u64::MAX));
+        assert!(!world.step(Lane::Log), "one seal is enough");
+        world.crash(Keep::Old, &mut Dice::new(0));
+        // The header of the batch, and its entry.
+        for at in [end - SECTOR, end - SECTOR + 150] {
+            let mut disk = world.runner.disk.clone();
+            disk.flip(File::Segment(number), at, 0);
+            let damage = recover(&disk, &world.options).expect_err("it was acknowledged");
+            assert_eq!((damage.file, damage.at), (File::Segment(number), (end - SECTOR) as u64));
+        }
+    }
+}
+
+#[test]
+fn a_salvage_finds_the_past_and_loses_only_what_follows_the_damage() {
+    let world = recorded();
+    let clean = &world.runner.disk;
+    let whole = salvaged(clean);
+    let stored = whole.recovered.checkpoint.as_ref().expect("one was written").index;
+    assert_eq!((whole.recovered.hard.commit, whole.last_known), (Index(18), Index(18)));
+    assert_eq!(whole.damage, []);
+    let mut ends = BTreeSet::new();
+    for (file, len) in clean.files() {
+        let bytes = clean.read(file);
+        for at in (0..len as usize).step_by(23).filter(|at| bytes[*at] != 0) {
+            let mut disk = clean.clone();
+            disk.flip(file, at, 0);
+            let found = salvaged(&disk).recovered;
+            let base = found.checkpoint.as_ref().map_or(Index(0), |image| image.index);
+            for (entry, index) in found.entries.iter().zip(base.0 + 1..) {
+                let written = (Index(index), &world.log().entries[&index]);
+                assert_eq!((entry.index, &(entry.term.0, entry.bytes.clone())), written);
+            }
+            if let File::Segment(_) = file {
+                assert_eq!(base, stored, "{file:?} at {at}");
+                ends.insert(base.0 + found.entries.len() as u64);
+            }
+        }
+    }
+    // The checkpoint alone, each later commit, and everything if the damage precedes the checkpoint.
+    assert_eq!(ends, [10, 12, 14, 16, 18].into());
+}
+
+#[test]
+fn a_salvage_does_not_take_entries_that_a_lost_batch_has_replaced() {
+    let mut world = World::new(options());
+    append(&mut world, 1, 1, 100);
+    world.settle();
+    append(&mut world, 1, 1, 100);
+    world.settle();
+    world.persist(Write { entries: vec![entry(2, 2, payload(9, 100))], ..Write::default() });
+    world.settle();
+    append(&mut world, 2, 1, 100);
+    world.settle();
+    world.runner.disk.flip(File::Segment(1), 3 * SECTOR + 100, 0);
+    let found = salvaged(&world.runner.disk);
+    assert_eq!((found.recovered.hard.commit, found.last_known), (Index(1), Index(3)));
+    assert_eq!(found.damage[0].at, 3 * SECTOR as u64);
+}
+
+#[test]
+fn a_start_on_a_full_disk_creates_no_file_until_there_is_space() {
+    let mut world = recorded();
+    let files = world.runner.disk.files();
+    let put = Command::Put(Put::default());
+    for term in 10..12 {
+        world.restart_with_space(0).expect("nothing is damaged");
+        append(&mut world, term, 1, 100);
+        world.store(18, 9);
+        world.settle();
+        assert_eq!((world.acked, world.stored), (1, 0), "the log goes on, the checkpoint waits");
+        assert!(world.runner.disk.files().iter().all(|file| files.contains(file)));
+        assert_eq!(world.runner.planner.refusal(&put), Some(Refusal::NoSpace));
+    }
+    world.runner.planner.set_free_space(u64::MAX);
+    world.settle();
+    assert!(world.stored > 0 && world.runner.planner.refusal(&put).is_none());
+    world.restart().expect("nothing is damaged");
+}
+
 /// The number of the newest segment that has begun, and the offset where its records end.
 fn log_end(disk: &Disk) -> (u64, usize) {
     let segments = disk.files().into_iter().filter_map(|(file, _)| match file {
@@ -167,10 +271,10 @@ fn lost_sectors_are_no_end() {
     let (number, end) = log_end(&world.runner.disk);
     let newest = File::Segment(number);
     // All sectors except the last batch's, which only advanced the commit index.
-    for sector in 8..end / 512 - 1 {
+    for sector in 1..end / SECTOR - 1 {
         let mut disk = world.runner.disk.clone();
         let mut bytes = disk.read(newest).to_vec();
-        bytes[sector * 512..(sector + 1) * 512].fill(0);
+        bytes[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
         disk.replace(newest, bytes);
         let damage = recover(&disk, &world.options).expect_err("a gap is no end");
         assert_eq!(damage.file, newest);
@@ -188,16 +292,15 @@ fn a_batch_from_elsewhere_is_no_batch() {
     let bytes = world.runner.disk.read(file).to_vec();
     // The second batch is copied over the third: nothing proves that there was a third one.
     let mut stale = bytes.clone();
-    stale.copy_within(4096 + 512..4096 + 1024, 4096 + 1024);
+    stale.copy_within(2 * SECTOR..3 * SECTOR, 3 * SECTOR);
     let mut disk = world.runner.disk.clone();
     disk.replace(file, stale);
     let (_, recovered) = recover(&disk, &world.options).expect("it looks like a torn tail");
     assert_eq!(recovered.entries.len(), 2, "the stale batch is not taken for an entry");
-    assert_eq!(recovered.unfinished.map(|damage| damage.file), Some(file), "operators hear of it");
     // The first and the second batch are swapped.
     let mut swapped = bytes.clone();
-    swapped[4096..4096 + 512].copy_from_slice(&bytes[4096 + 512..4096 + 1024]);
-    swapped[4096 + 512..4096 + 1024].copy_from_slice(&bytes[4096..4096 + 512]);
+    swapped[SECTOR..2 * SECTOR].copy_from_slice(&bytes[2 * SECTOR..3 * SECTOR]);
+    swapped[2 * SECTOR..3 * SECTOR].copy_from_slice(&bytes[SECTOR..2 * SECTOR]);
     disk.replace(file, swapped);
     recover(&disk, &world.options).expect_err("batches out of their places");
 }

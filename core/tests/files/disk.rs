@@ -3,10 +3,13 @@
 
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane, SEGMENT_ZEROS};
-use keel_core::planner::{Done, FileOptions, Plan, Planner, Recovered, Recovery};
+use keel_core::planner::{
+    Done, FileOptions, Plan, Planner, Recovered, Recovery, Salvaged, salvage,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) const SECTOR: usize = 512;
+/// The unit in which a write can be torn: also the bytes of it that the write has not touched.
+pub(crate) const SECTOR: usize = 4096;
 
 /// A small generator with a fixed seed: the only randomness in these tests.
 #[derive(Clone, Debug)]
@@ -93,11 +96,11 @@ impl Disk {
                 let image = self.image(*file);
                 let bytes: Vec<u8> = bytes.concat();
                 let at = *at as usize;
-                assert!(at.is_multiple_of(SECTOR), "{file:?}: a write begins on a sector");
-                assert!(bytes.len().is_multiple_of(SECTOR), "{file:?}: a write ends on a sector");
+                let is_whole = at.is_multiple_of(SECTOR) && bytes.len().is_multiple_of(SECTOR);
+                assert!(is_whole || matches!(file, File::State(_)), "{file:?}: a part of a sector");
                 assert!(at + bytes.len() <= image.seen.len(), "{file:?}: written past its end");
                 image.seen[at..at + bytes.len()].copy_from_slice(&bytes);
-                image.dirty.extend(at / SECTOR..(at + bytes.len()) / SECTOR);
+                image.dirty.extend(at / SECTOR..(at + bytes.len()).div_ceil(SECTOR));
             }
         }
     }
@@ -119,18 +122,24 @@ impl Disk {
                     Keep::Old => 0,
                     Keep::New => 1,
                     Keep::First(count) => u64::from(seen < count),
-                    Keep::Any => dice.below(4),
+                    Keep::Any => dice.below(5),
                 };
                 seen += 1;
                 let cut = match how {
-                    0 => 0,
+                    0 | 4 => 0,
                     1 => SECTOR,
                     _ => dice.below(SECTOR as u64) as usize,
                 };
                 let (from, to) = (range.start, range.start + cut);
                 image.durable[from..to].copy_from_slice(&image.seen[from..to]);
+                // The device's own sectors may be smaller.
+                for from in range.clone().step_by(512).filter(|_| how == 4 && dice.below(2) == 0) {
+                    image.durable[from..from + 512].copy_from_slice(&image.seen[from..from + 512]);
+                }
                 if how == 3 {
-                    image.durable[to..range.end].fill_with(|| dice.roll() as u8);
+                    for word in image.durable[to..range.end].chunks_mut(8) {
+                        word.copy_from_slice(&dice.roll().to_le_bytes()[..word.len()]);
+                    }
                 }
             }
             image.dirty.clear();
@@ -175,6 +184,11 @@ pub(crate) fn recover(disk: &Disk, options: &FileOptions) -> Result<(Planner, Re
         recovery.feed(file, disk.read(file))?;
     }
     recovery.finish()
+}
+
+/// Reads what is sound in the data directory.
+pub(crate) fn salvaged(disk: &Disk) -> Salvaged {
+    salvage(&disk.files().into_iter().map(|(file, _)| (file, disk.read(file))).collect())
 }
 
 /// A planner with its disk. It executes the plans of both lanes operation by operation, so that

@@ -11,10 +11,13 @@
 //! recover                read all files and continue from there
 //! look                   read all files without restarting
 //! hex FILE FROM LEN      print bytes
+//! file FILE LEN          create a file of zeros
+//! bytes FILE AT HEX..    put bytes into it
+//! seal                   the log was idle for a moment
 //! ```
 
 use crate::disk::{Dice, Disk, Keep, recover};
-use crate::model::{entry, options, payload};
+use crate::model::{entry, payload, roomy_options};
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::entry::{HardState, Write};
@@ -77,6 +80,22 @@ impl State {
             "recover" => self.recover(true),
             "look" => self.recover(false),
             "hex" => self.hex(&words),
+            "file" => {
+                self.disk.replace(file(words[1]), vec![0; number(words[2]) as usize]);
+                String::new()
+            }
+            "bytes" => {
+                let mut bytes = self.disk.read(file(words[1])).to_vec();
+                for (byte, word) in bytes[number(words[2]) as usize..].iter_mut().zip(&words[3..]) {
+                    *byte = u8::from_str_radix(word, 16).expect("a hexadecimal byte");
+                }
+                self.disk.replace(file(words[1]), bytes);
+                String::new()
+            }
+            "seal" => {
+                self.planner.seal();
+                String::new()
+            }
             other => panic!("no order: {other}"),
         }
     }
@@ -161,7 +180,7 @@ impl State {
     }
 
     fn recover(&mut self, goes_on: bool) -> String {
-        let (planner, recovered) = match recover(&self.disk, &options()) {
+        let (planner, recovered) = match recover(&self.disk, &roomy_options()) {
             Ok(recovered) => recovered,
             Err(damage) => {
                 return format!("damage {} at {}: {}\n", name(damage.file), damage.at, damage.why);
@@ -239,7 +258,7 @@ fn told(done: &Done) -> String {
 }
 
 fn replay(text: &str) -> String {
-    let planner = Planner::create(options());
+    let planner = Planner::create(roomy_options());
     let mut state = State { planner, disk: Disk::default() };
     let mut out = String::new();
     for line in text.lines() {

@@ -23,13 +23,18 @@ pub(crate) fn options() -> FileOptions {
     FileOptions {
         cluster: 0xc1,
         node: NodeId(0xa1),
-        segment_bytes: 8192,
+        segment_bytes: 5 * 4096,
         segments_kept: 2,
         checkpoints_kept: 1,
-        state_bytes: 4096,
+        state_bytes: 4 * 4096,
         piece_bytes: 1024,
         group_bytes: 1500,
     }
+}
+
+/// Options with which each state file has room for three small checkpoints.
+pub(crate) fn roomy_options() -> FileOptions {
+    FileOptions { segment_bytes: 8 * 4096, state_bytes: 32 * 3 * 4096, ..options() }
 }
 
 pub(crate) fn payload(seed: u64, len: usize) -> Bytes {
@@ -277,7 +282,13 @@ impl World {
 
     /// Restarts from the current contents of the disk.
     pub(crate) fn restart(&mut self) -> Result<(), Damage> {
-        let (planner, recovered) = recover(&self.runner.disk, &self.options)?;
+        self.restart_with_space(u64::MAX)
+    }
+
+    /// The same, with this many free bytes on the disk.
+    pub(crate) fn restart_with_space(&mut self, free: u64) -> Result<(), Damage> {
+        let (mut planner, recovered) = recover(&self.runner.disk, &self.options)?;
+        planner.set_free_space(free);
         if let Err(why) = self.check(&recovered) {
             panic!("{why}");
         }

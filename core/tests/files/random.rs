@@ -1,8 +1,8 @@
 //! Random operations of a member with crashes at any point: no durable write is lost, and no
 //! invalid data is accepted.
 
-use crate::disk::{Dice, Keep};
-use crate::model::{World, entry, options, payload};
+use crate::disk::{Dice, Keep, recover, salvaged};
+use crate::model::{World, entry, options, payload, roomy_options};
 use keel_core::disk::Lane;
 use keel_core::entry::{HardState, Write};
 use keel_core::state::image::ImageChunk;
@@ -43,7 +43,7 @@ fn write(world: &World, dice: &mut Dice) -> Write {
         write.cut_from = (dice.below(2) == 0).then_some(Index(first));
     }
     for index in first..first + dice.below(4) {
-        let len = if dice.below(20) == 0 { 4000 } else { dice.below(700) as usize };
+        let len = if dice.below(20) == 0 { 9000 } else { dice.below(700) as usize };
         let len = if dice.below(6) == 0 { 0 } else { len };
         write.entries.push(entry(hard.term.0, index, payload(dice.roll(), len)));
     }
@@ -107,12 +107,27 @@ fn install(world: &mut World, dice: &mut Dice) {
     world.persist(Write { entries, ..Write::default() });
 }
 
+/// Where nothing is damaged, a salvage finds all committed entries that a start finds.
+fn check_salvage(world: &World) {
+    let (_, started) = recover(&world.runner.disk, &world.options).expect("a crash is no damage");
+    let found = salvaged(&world.runner.disk).recovered;
+    assert_eq!(found.checkpoint, started.checkpoint);
+    let committed = started.entries.iter().filter(|entry| entry.index <= started.hard.commit);
+    let committed: Vec<_> = committed.cloned().collect();
+    assert!(found.entries.starts_with(&committed) && found.hard.commit >= started.hard.commit);
+}
+
 fn live(seed: u64, moves: usize, defragments: bool) {
     let (mut dice, mut others) = (Dice::new(seed), Dice::new(!seed));
-    let mut world = World::new(options());
+    let mut world = World::new(if seed.is_multiple_of(2) { options() } else { roomy_options() });
     for _ in 0..moves {
         if defragments && others.below(50) == 0 {
             world.defragment();
+        }
+        match others.below(20) {
+            0 => world.runner.planner.seal(),
+            1 => world.runner.planner.set_free_space(u64::MAX),
+            _ => {}
         }
         match dice.below(40) {
             0..10 => {
@@ -131,7 +146,9 @@ fn live(seed: u64, moves: usize, defragments: bool) {
                     2 => world.crash(Keep::New, &mut dice),
                     _ => world.crash(Keep::Any, &mut dice),
                 }
-                world.restart().expect("a crash is no damage");
+                let free = if others.below(3) == 0 { 0 } else { u64::MAX };
+                check_salvage(&world);
+                world.restart_with_space(free).expect("a crash is no damage");
             }
         }
     }

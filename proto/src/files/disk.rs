@@ -10,7 +10,7 @@ use std::fs;
 use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -45,6 +45,26 @@ pub trait Disk: 'static {
     ///
     /// Names the directory that cannot be read.
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure>;
+
+    /// Checks what the files themselves do not tell: that the log is this state's own, and that a disk
+    /// without a log is a new one.
+    ///
+    /// # Errors
+    ///
+    /// Names what is missing or does not belong here.
+    fn check(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Where a file lies, if it has a path.
+    fn path_of(&self, _file: File) -> Option<PathBuf> {
+        None
+    }
+
+    /// The space for new files in bytes; the largest number if that is unknown.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
 
     /// A part of a file, which must not be changed any more. Reading many parts is cheap.
     ///
@@ -102,7 +122,8 @@ pub trait Disk: 'static {
         Duration::ZERO
     }
 
-    /// Waits for the next completed plan; dropping the future loses none.
+    /// Waits for the next completed plan; dropping the future loses none. A disk that finds its files
+    /// removed reports that as a failure, without a plan.
     fn done(&mut self) -> impl Future<Output = Completion>
     where
         Self: Sized;
@@ -118,6 +139,18 @@ pub trait PolledDisk: Disk {
 impl Disk for Box<dyn PolledDisk> {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         (**self).list()
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        (**self).check()
+    }
+
+    fn path_of(&self, file: File) -> Option<PathBuf> {
+        (**self).path_of(file)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        (**self).free_bytes()
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
@@ -262,6 +295,13 @@ impl From<DiskFailure> for Failure {
 }
 
 impl DiskFailure {
+    /// A file was removed or replaced under a running member.
+    #[must_use]
+    pub fn removed(path: &Path) -> DiskFailure {
+        let source = io::Error::new(io::ErrorKind::NotFound, "it was removed while the member ran");
+        DiskFailure { action: "find", path: path.display().to_string(), source }
+    }
+
     /// What the operator can do.
     fn advice(&self) -> &'static str {
         match self.source.kind() {
@@ -274,6 +314,10 @@ impl DiskFailure {
             io::ErrorKind::PermissionDenied => {
                 "give this user the right to it, then start the member again"
             }
+            io::ErrorKind::NotFound => {
+                "stop what removes files there, then start the member again: it has put back the files \
+                 that it had open, if their directory is left"
+            }
             // A file whose data the device has lost is damaged, which the other members may repair.
             io::ErrorKind::InvalidData => REPAIR_ADVICE,
             _ if self.source.raw_os_error() == Some(EIO) => {
@@ -284,11 +328,15 @@ impl DiskFailure {
     }
 }
 
-/// The error for a damaged file.
+/// The error for a damaged file in a data directory.
 #[must_use]
 pub fn damaged(dir: &Path, damage: &Damage) -> Failure {
-    let Damage { file, at, why } = damage;
-    let file = dir.join(file.name());
-    let line = format!("{}: damaged at offset {at}: {why}; {REPAIR_ADVICE}", file.display());
-    Failure::damage(line)
+    damaged_at(&dir.join(damage.file.name()), damage)
+}
+
+/// The error for a damaged file that lies at this path.
+#[must_use]
+pub fn damaged_at(path: &Path, damage: &Damage) -> Failure {
+    let Damage { at, why, .. } = damage;
+    Failure::damage(format!("{}: damaged at offset {at}: {why}; {REPAIR_ADVICE}", path.display()))
 }

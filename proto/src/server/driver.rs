@@ -130,6 +130,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
     {
         let mut timer = self.links.host().timer();
         let mut budget = LoopBudget::new::<H>(TURNS_PER_YIELD);
+        if self.planner.is_disk_full() {
+            self.notes.log_full_disk(self.disk.free_bytes());
+        }
         while let ControlFlow::Continue(due) = self.settle() {
             budget.spend().await;
             timer.set(due);
@@ -147,15 +150,19 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// `Break` at its end.
     fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
         self.drain();
-        let gathers = self.submit_plans();
+        if self.shutdown == ShutdownPhase::Done {
+            self.planner.seal();
+        }
         let now = self.now();
+        let seals = self.planner.tick(now);
+        let gathers = self.submit_plans();
         let over = self.shutdown_deadline.is_some_and(|at| at <= now);
         let stays = self.linger_until.filter(|until| *until > now);
         if over || self.shutdown == ShutdownPhase::Done && self.plans == 0 && stays.is_none() {
             return ControlFlow::Break(());
         }
         let at_once = self.failure.is_some().then_some(now);
-        let due = [self.node.deadline(), self.shutdown_deadline, gathers, stays, at_once];
+        let due = [self.node.deadline(), self.shutdown_deadline, gathers, seals, stays, at_once];
         ControlFlow::Continue(due.into_iter().flatten().min())
     }
 
@@ -182,6 +189,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
+        self.look_for_space();
         let begun = self.now();
         match wake {
             WakeReason::Disk(completion) => self.completed(completion)?,
@@ -204,6 +212,11 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 self.step_calls(None, |driver| driver.inbox.try_recv().ok());
             }
             WakeReason::Time => self.node.step(self.now(), Input::Tick),
+            // No checkpoint can be written.
+            WakeReason::Finish if self.planner.is_disk_full() => {
+                self.shutdown = ShutdownPhase::Done;
+                self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
+            }
             WakeReason::Finish => {
                 self.shutdown = ShutdownPhase::CheckpointRequested;
                 self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
@@ -213,6 +226,16 @@ impl<H: Host, D: Disk> Driver<H, D> {
         }
         self.notes.stepped(self.now().since(begun));
         Ok(())
+    }
+
+    /// Tells a planner that lacks space how much there is by now.
+    fn look_for_space(&mut self) {
+        if self.planner.is_disk_full() {
+            self.planner.set_free_space(self.disk.free_bytes());
+            if !self.planner.is_disk_full() {
+                self.notes.log_freed_disk();
+            }
+        }
     }
 
     fn now(&self) -> Instant {
@@ -230,7 +253,13 @@ impl<H: Host, D: Disk> Driver<H, D> {
         for fed in 1.. {
             let Some(taken) = call else { return };
             let input = self.pending.admit(taken);
-            self.node.step(now, input);
+            if let Input::Propose { proposal } = &input
+                && let Some(refusal) = self.planner.refusal(&proposal.command)
+            {
+                self.pending.deliver_reply(proposal.ticket, Err(refusal));
+            } else {
+                self.node.step(now, input);
+            }
             call = if fed < BATCH_MAX { next(self) } else { None };
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! The only file of the server that deals with terms, leases and revisions: to print them.
 
+mod full_disk;
 mod users;
 
 use super::Time;

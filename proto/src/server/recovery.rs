@@ -1,11 +1,11 @@
 //! Recovers a node's state from the files of a data directory.
 
 use super::config::{Config, InitialMembership};
-use super::disk::{Disk, DiskFailure, damaged};
+use super::disk::{Disk, DiskFailure, damaged, damaged_at};
 use super::failure::{Failure, REPAIR_ADVICE};
 use crate::bootstrap;
 use crate::messages::convert::decode_entry;
-use keel_core::disk::{File, Lane};
+use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
 use keel_core::planner::{FileOptions, Recovered, Recovery};
 use keel_core::{Boot, Index, NodeId, Planner};
@@ -19,6 +19,7 @@ pub async fn recover<D: Disk>(
     mut options: FileOptions,
     dir: &Path,
 ) -> Result<(Planner, Recovered), Failure> {
+    disk.check()?;
     let files = disk.list()?;
     if files.iter().any(|(file, _)| matches!(file, File::Segment(_))) {
         (options.cluster, options.node) = (0, NodeId::NONE);
@@ -28,9 +29,11 @@ pub async fn recover<D: Disk>(
         let found = files.iter().find(|(file, _)| *file == wanted);
         let (_, len) = *found.expect("recovery only requests listed files");
         let bytes = disk.read(wanted, 0..len).map_err(unread)?;
-        recovery.feed(wanted, bytes).map_err(|damage| damaged(dir, &damage))?;
+        recovery.feed(wanted, bytes).map_err(|damage| refusal(disk, dir, &damage))?;
     }
-    let (mut planner, recovered) = recovery.finish().map_err(|damage| damaged(dir, &damage))?;
+    let (mut planner, recovered) =
+        recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
+    planner.set_free_space(disk.free_bytes());
     while let Some(plan) = planner.poll(Lane::Log) {
         disk.submit(plan);
         let end = disk.done().await;
@@ -38,6 +41,14 @@ pub async fn recover<D: Disk>(
         planner.done(end.plan);
     }
     Ok((planner, recovered))
+}
+
+/// The error for a damaged file, which may lie outside the data directory.
+fn refusal(disk: &impl Disk, dir: &Path, damage: &Damage) -> Failure {
+    match disk.path_of(damage.file) {
+        Some(path) => damaged_at(&path, damage),
+        None => damaged(dir, damage),
+    }
 }
 
 /// The error for a file that could not be read.

@@ -15,11 +15,11 @@ impl Walk {
     /// Gives idle lanes their next plans. Returns whether one was completed at once.
     pub(super) fn start_plans(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
         let mut heard = false;
-        if !std::mem::take(&mut life.planner_has_input) {
-            return false;
-        }
+        life.planner.tick(clock);
         life.planner.set_time(self.date());
-        for lane in [Lane::Log, Lane::Bulk] {
+        // Time alone gives only the log something to do.
+        let has_input = std::mem::take(&mut life.planner_has_input);
+        for lane in [Lane::Log].into_iter().chain(has_input.then_some(Lane::Bulk)) {
             while let Some(plan) = life.planner.poll(lane) {
                 *life.flight(lane) = Some(PlanInFlight { plan: plan.id, ops: plan.ops.into() });
                 if !self.execute_plan(at, life, lane) {
