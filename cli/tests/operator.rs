@@ -299,7 +299,7 @@ fn the_log_lies_where_it_is_told_to() {
         assert!(
             found
                 .map(|name| name.into_string())
-                .any(|name| { name.is_ok_and(|name| name.ends_with(".log")) })
+                .any(|name| { name.is_ok_and(|name| name.ends_with(".segment")) })
         );
         assert!(!dir.path().join("data/member/log").exists());
         server.revive().await.expect("it finds it again");

@@ -30,7 +30,7 @@ impl File {
     #[must_use]
     pub fn name(self) -> String {
         match self {
-            File::Segment(number) => format!("member/log/{number:016x}.log"),
+            File::Segment(number) => format!("member/log/{number:016x}.segment"),
             File::State(number) => format!("member/state/{number:016x}.state"),
             File::Manifest => String::from("member/state/manifest"),
         }
@@ -51,7 +51,9 @@ impl File {
         path.strip_suffix(".tmp").is_some_and(|path| File::parse(path).is_some())
     }
 
-    /// The file with this path inside the data directory; `None` for temporary and foreign files.
+    /// The file with this path inside the data directory; `None` for temporary and foreign files. In data
+    /// format 1 the names of segments end with `.log`. Those are recognized, too, and have to be renamed
+    /// before a member starts.
     #[must_use]
     pub fn parse(path: &str) -> Option<File> {
         let number = |stem: &str| {
@@ -62,7 +64,8 @@ impl File {
         if path == "member/state/manifest" {
             return Some(File::Manifest);
         }
-        if let Some(stem) = path.strip_prefix("member/log/").and_then(|p| p.strip_suffix(".log")) {
+        if let Some(name) = path.strip_prefix("member/log/") {
+            let stem = name.strip_suffix(".segment").or(name.strip_suffix(".log"))?;
             return number(stem).map(File::Segment);
         }
         let stem = path.strip_prefix("member/state/")?.strip_suffix(".state")?;
@@ -170,12 +173,13 @@ mod tests {
             assert!(File::is_temporary(&file.temporary()));
             assert!(!File::is_temporary(&file.name()));
         }
+        assert_eq!(File::parse("member/log/000000000000000a.log"), Some(File::Segment(10)));
         for other in [
-            "member/log/1.log",
-            "member/log/000000000000000G.log",
-            "member/log/000000000000000A.log",
-            "member/log/ffffffffffffffff.log",
-            "member/state/0000000000000001.log",
+            "member/log/1.segment",
+            "member/log/000000000000000G.segment",
+            "member/log/000000000000000A.segment",
+            "member/log/ffffffffffffffff.segment",
+            "member/state/0000000000000001.segment",
             "member/snap/db",
             "member/snap/db.tmp",
         ] {
@@ -189,7 +193,7 @@ mod tests {
         let damage = Damage { file: File::Segment(10), at: 4096, why: "a bad record" };
         let line = damage.to_string();
         assert!(line.starts_with(
-            "member/log/000000000000000a.log is damaged at offset 4096: a bad record; "
+            "member/log/000000000000000a.segment is damaged at offset 4096: a bad record; "
         ));
         assert!(line.contains("takes the state from its peers"));
     }

@@ -1,11 +1,18 @@
 //! The data directory: its lock, and where its files are.
 
-mod etcd_guard;
+mod change;
+mod identity;
+mod layout;
 #[cfg(target_os = "linux")]
 mod server;
+mod stand_ins;
+#[cfg(all(test, target_os = "linux"))]
+mod tests;
 
+pub(crate) use layout::{Layout, LayoutError, segments_in};
 #[cfg(target_os = "linux")]
 pub(crate) use server::{LockWait, lock_for_server, log_waiting_once};
+pub use stand_ins::{WAL_STAND_IN, is_stand_in_file};
 
 use crate::portable::{self, create_private_dir};
 use keel_proto::files::disk::DiskFailure;
@@ -69,6 +76,10 @@ impl DataDir {
         self.log_dir.as_deref()
     }
 
+    pub(crate) fn layout(&self) -> Layout<'_> {
+        Layout { dir: &self.path, logs: self.log_dir() }
+    }
+
     /// The path of the data directory.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -77,10 +88,7 @@ impl DataDir {
 
     /// The path of a file or directory, from its name inside the data directory.
     pub(crate) fn path_of(&self, name: &str) -> PathBuf {
-        match (&self.log_dir, name.strip_prefix(LOG_DIR)) {
-            (Some(logs), Some(log)) => logs.join(log.trim_start_matches('/')),
-            _ => self.path.join(name),
-        }
+        self.layout().path_of(name)
     }
 
     /// Creates the member's directories that are missing, durably.
@@ -88,9 +96,7 @@ impl DataDir {
         if self.log_dir.is_none() {
             self.create_inside(LOG_DIR)?;
         }
-        self.create_inside(STATE_DIR)?;
-        etcd_guard::write_guard_file(&self.path.join(MEMBER_DIR));
-        Ok(())
+        self.create_inside(STATE_DIR)
     }
 
     fn create_inside(&self, inside: &str) -> Result<(), DiskFailure> {

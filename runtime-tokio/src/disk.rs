@@ -17,6 +17,7 @@ mod fault;
 mod files;
 mod map;
 mod pace;
+mod presence;
 mod recycled;
 mod removed;
 mod worker;
@@ -34,11 +35,14 @@ use keel_core::wal::GroupCommit;
 use keel_proto::files::Spill;
 use keel_proto::files::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
 pub use keel_proto::files::disk::{Completion, Disk, DiskFailure, PolledDisk};
+use keel_proto::runtime::Failure;
 use map::{MappedFile, MappedTail};
+use presence::PresenceCheck;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::thread;
@@ -57,6 +61,7 @@ pub struct MapDisk {
     mapped: BTreeMap<File, MappedFile>,
     log: Box<dyn LogLane>,
     bulk: BulkLane,
+    _presence: PresenceCheck,
     completions: mpsc::UnboundedReceiver<Completion>,
     /// Plans of the log lane that are not completed.
     log_plans_in_flight: usize,
@@ -95,6 +100,7 @@ impl MapDisk {
         let shared: Arc<dyn LogFiles> = Arc::clone(&files) as _;
         let log = lane(Arc::clone(&shared), report.clone())?;
         let bulk = BulkLane::start(&shared, &report)?;
+        let presence = PresenceCheck::start(Arc::downgrade(files.expected()), report)?;
         let mapped = BTreeMap::new();
         Ok(MapDisk {
             files,
@@ -103,6 +109,7 @@ impl MapDisk {
             mapped,
             log,
             bulk,
+            _presence: presence,
             completions: ends,
             log_plans_in_flight: 0,
             immediate_completion: None,
@@ -153,6 +160,18 @@ impl MapDisk {
 impl Disk for MapDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         self.files.list()
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        Ok(self.files.dir().layout().check()?)
+    }
+
+    fn path_of(&self, file: File) -> Option<PathBuf> {
+        Some(self.files.dir().path_of(&file.name()))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.files.free_bytes()
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {

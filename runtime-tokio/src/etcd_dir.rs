@@ -1,5 +1,6 @@
 //! The data directory of an etcd member that is stopped.
 
+use crate::data_dir::{Layout, is_stand_in_file};
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ const ETCD_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The files of an etcd member that is stopped.
 #[derive(Debug)]
 pub struct EtcdDir {
+    dir: PathBuf,
     snap: PathBuf,
     wal: PathBuf,
 }
@@ -28,13 +30,21 @@ impl EtcdDir {
     #[must_use]
     pub fn of(dir: &Path, logs: Option<&Path>) -> EtcdDir {
         let wal = logs.map_or_else(|| dir.join("member/wal"), Path::to_path_buf);
-        EtcdDir { snap: dir.join("member/snap"), wal }
+        EtcdDir { dir: dir.to_path_buf(), snap: dir.join("member/snap"), wal }
     }
 
-    /// Whether there is etcd data. A separate log directory alone does not count.
+    /// Whether there is etcd data. A separate log directory alone does not count, nor do stand-ins.
     #[must_use]
     pub fn is_there(&self) -> bool {
-        self.database_path().exists() || self.snap.with_file_name("wal").exists()
+        let (database, wal) = (self.database_path(), self.snap.with_file_name("wal"));
+        if !(Layout { dir: &self.dir, logs: None }).is_marked() {
+            return database.exists() || wal.exists();
+        }
+        let is_segment = |path: &PathBuf| {
+            path.file_name().is_some_and(|name| parse_name(&name.to_string_lossy()).is_some())
+        };
+        database.exists() && !is_stand_in_file(&database)
+            || list_dir(&wal).is_ok_and(|paths| paths.iter().any(is_segment))
     }
 
     /// The path of the database.

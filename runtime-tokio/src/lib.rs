@@ -32,6 +32,7 @@ pub mod archive;
 pub mod clock;
 mod connect;
 mod data_dir;
+mod entropy;
 mod etcd_dir;
 mod mapped;
 mod new_data_dir;
@@ -43,7 +44,7 @@ pub mod portable;
 use crc32fast as _;
 
 pub use connect::{ClientHost, connect};
-pub use data_dir::{DataDir, LOCK_FILE};
+pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file};
 pub use etcd_dir::EtcdDir;
 pub use keel_proto::runtime::logger::{Level, LogFormat};
 pub use keel_proto::runtime::{Failure, Logger};
@@ -53,7 +54,6 @@ cfg_if::cfg_if! {
         mod discovery;
         pub mod disk;
         pub mod embed;
-        mod entropy;
         mod health;
         mod import;
         mod init_daemon;

@@ -50,6 +50,7 @@ impl NewDataDir {
             dir = dir.with_logs(logs)?;
         }
         dir.create_member_dirs()?;
+        dir.layout().begin_restore()?;
         let path = dir.path().to_path_buf();
         Ok(NewDataDir { path, writer: BackgroundWriter::new(NewFiles::new(dir)), planner: None })
     }
@@ -91,6 +92,11 @@ impl NewDataDir {
             self.writer.files()?.carry_out_all(&plan.ops)?;
             planner.done(plan.id);
         }
+        planner.seal();
+        if let Some(plan) = planner.poll(Lane::Log) {
+            self.writer.files()?.carry_out_all(&plan.ops)?;
+        }
+        self.writer.files()?.dir.layout().complete()?;
         // The directory's name must be as durable as its contents.
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         Ok(sync_dir(parent.unwrap_or(Path::new(".")))?)

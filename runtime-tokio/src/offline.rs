@@ -2,14 +2,14 @@
 //! whole.
 
 use crate::connect::ClientHost;
-use crate::data_dir::{LOCK_FILE, LOG_DIR, STATE_DIR};
+use crate::data_dir::{LOCK_FILE, LOG_DIR, Layout, LayoutError, STATE_DIR};
 use crate::mapped::{create_spill, map_locked};
 pub use crate::new_data_dir::{NewDataDir, StateSpill};
 use bytes::Bytes;
-use keel_core::disk::File;
-use keel_core::planner::{FileOptions, Recovered, Recovery};
+use keel_core::disk::{Damage, File};
+use keel_core::planner::{FileOptions, Recovered, Recovery, Salvaged, salvage};
 use keel_proto::files::Spill;
-use keel_proto::files::disk::damaged;
+use keel_proto::files::disk::damaged_at;
 use keel_proto::runtime::Failure;
 use std::collections::BTreeMap;
 use std::fs::{self, TryLockError};
@@ -118,6 +118,7 @@ pub fn spill(dir: &Path) -> io::Result<Box<dyn Spill>> {
 #[derive(Debug)]
 pub struct StoppedDataDir {
     dir: PathBuf,
+    logs: Option<PathBuf>,
     files: BTreeMap<File, PathBuf>,
     _locks: Vec<fs::File>,
 }
@@ -159,8 +160,27 @@ impl StoppedDataDir {
                 files.extend(File::parse(&name).map(|file| (file, entry.path())));
             }
         }
-        let found = StoppedDataDir { dir: dir.to_path_buf(), files, _locks: locks };
-        Ok((!found.files.is_empty()).then_some(found))
+        let (dir, logs) = (dir.to_path_buf(), logs.map(Path::to_path_buf));
+        let found = StoppedDataDir { dir, logs, files, _locks: locks };
+        Ok((!found.files.is_empty() || found.layout().is_marked()).then_some(found))
+    }
+
+    fn layout(&self) -> Layout<'_> {
+        Layout { dir: &self.dir, logs: self.logs.as_deref() }
+    }
+
+    /// Checks that the state and the log belong together, unless only a log was named.
+    fn check(&self) -> Result<(), LayoutError> {
+        if self.logs.as_ref() == Some(&self.dir) && !self.layout().is_marked() {
+            return Ok(());
+        }
+        self.layout().check()
+    }
+
+    /// Where a file lies, or would lie if it is missing.
+    #[must_use]
+    pub fn path_of(&self, file: File) -> PathBuf {
+        self.files.get(&file).cloned().unwrap_or_else(|| self.layout().path_of(&file.name()))
     }
 
     /// The files and their paths.
@@ -180,6 +200,8 @@ impl StoppedDataDir {
     ///
     /// Names the damaged file, and the position and kind of the damage.
     pub fn recover(&self) -> Result<Recovered, Failure> {
+        self.check()?;
+        let damaged = |damage: Damage| damaged_at(&self.path_of(damage.file), &damage);
         let mut lengths = Vec::new();
         for (file, path) in &self.files {
             let len = fs::metadata(path).map_err(|error| read_failure(path, &error))?.len();
@@ -187,11 +209,38 @@ impl StoppedDataDir {
         }
         let mut recovery = Recovery::new(FileOptions::default(), lengths);
         while let Some(wanted) = recovery.wants() {
-            let fed = recovery.feed(wanted, self.read(wanted)?);
-            fed.map_err(|damage| damaged(&self.dir, &damage))?;
+            recovery.feed(wanted, self.read(wanted)?).map_err(damaged)?;
         }
-        let (_, recovered) = recovery.finish().map_err(|damage| damaged(&self.dir, &damage))?;
+        let (_, recovered) = recovery.finish().map_err(damaged)?;
         Ok(recovered)
+    }
+
+    /// Reads what is sound in files that may be damaged. `passed_over` is told what was left out before
+    /// that: a file that cannot be read, or a log of another directory.
+    ///
+    /// # Errors
+    ///
+    /// The log lies elsewhere, or the format is unknown.
+    pub fn salvage(&self, mut passed_over: impl FnMut(String)) -> Result<Salvaged, Failure> {
+        let mut has_own_log = true;
+        match self.check() {
+            Ok(()) => {}
+            Err(error) if error.is_damage() => {
+                // Where the state is gone, the log alone may reach back far enough.
+                has_own_log = !matches!(error, LayoutError::ForeignLog { .. })
+                    || !self.files.contains_key(&File::Manifest);
+                passed_over(error.to_string());
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let mut files = BTreeMap::new();
+        for &file in self.files.keys().filter(|it| has_own_log || !matches!(it, File::Segment(_))) {
+            match self.read(file) {
+                Ok(bytes) => drop(files.insert(file, bytes)),
+                Err(failure) => passed_over(failure.to_string()),
+            }
+        }
+        Ok(salvage(&files))
     }
 
     /// The log's segments by number.

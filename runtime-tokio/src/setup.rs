@@ -83,6 +83,10 @@ impl ServerSetup {
         if let Some(logs) = &config.wal_dir {
             dir = dir.with_server_logs(logs)?;
         }
+        // Damage is reported by the recovery, where `--self-repair` can take over.
+        if let Some(error) = dir.layout().check().err().filter(|error| !error.is_damage()) {
+            return Err(error.into());
+        }
         // Another server may have started meanwhile, and SO_REUSEPORT would hide it.
         wait_for_ports(config, &logger)?;
         let (seed, init) = (entropy::seed()?, InitDaemon::named(&logger));

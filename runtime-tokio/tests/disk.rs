@@ -180,5 +180,6 @@ fn a_removed_segment_becomes_a_later_one_unless_somebody_needs_what_it_holds() {
     let short = DiskOp::Allocate { file: File::Segment(5), len: 4096 };
     block_on(suite::must(&mut disk, Lane::Bulk, vec![short]));
     let files = std::fs::read_dir(home.join("member/log")).expect("it is there");
+    let files = files.flatten().filter(|file| file.file_name() != "keel.id");
     assert_eq!(files.count(), 1, "a small log keeps no long segment");
 }

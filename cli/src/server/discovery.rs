@@ -10,6 +10,7 @@ mod registry;
 
 use super::settings::Settings;
 use crate::exit::ExitError;
+use keel_runtime_tokio::WAL_STAND_IN;
 use std::fs;
 use std::path::PathBuf;
 
@@ -58,9 +59,9 @@ pub(super) fn has_begun(settings: &Settings) -> bool {
         dir => vec![PathBuf::from(dir)],
     };
     let files = dirs.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-    files
-        .map(|file| file.path())
-        .any(|file| file.extension().is_some_and(|kind| kind == "log" || kind == "wal"))
+    files.map(|file| file.path()).filter(|file| !file.ends_with(WAL_STAND_IN)).any(|file| {
+        file.extension().is_some_and(|kind| kind == "segment" || kind == "log" || kind == "wal")
+    })
 }
 
 #[cfg(test)]
@@ -73,6 +74,8 @@ mod tests {
         for (file, begun) in [
             ("data/member/log/1.log.tmp", false),
             ("data/member/snap/db", false),
+            ("data/member/wal/keel.wal", false),
+            ("data/member/log/1.segment", true),
             ("data/member/log/1.log", true),
             ("data/member/wal/0-0.wal", true),
             ("logs/1.log", true),

@@ -2,9 +2,10 @@
 
 use super::map::{MappedFile, Readers};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
+use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
-use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir};
+use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, segments_in, sync_dir};
 use crate::portable::private_file;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
@@ -17,6 +18,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Zeros that new files are filled with.
@@ -55,14 +57,70 @@ pub(super) struct Files {
     open: Mutex<BTreeMap<File, OpenFile>>,
     unlinked: UnlinkedFiles,
     write_totals: WriteTotals,
+    expected: Arc<ExpectedFiles>,
+    /// Whether the directory says that it holds a member.
+    is_used: AtomicBool,
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        // The next start names what is still missing.
+        let _ = self.expected.put_back();
+    }
 }
 
 impl Files {
-    /// Creates the directories that are missing.
+    /// Creates the directories that are missing, and brings a member's files to the current format. Files
+    /// that do not belong together stay as they are.
     pub(super) fn open(dir: DataDir, backend: CommitMethod) -> Result<Files, DiskFailure> {
         dir.create_member_dirs()?;
-        let (recycled, open, unlinked, write_totals) = Default::default();
-        Ok(Files { recycled, dir, backend, open, unlinked, write_totals })
+        let is_used = dir.layout().check().is_ok() && dir.layout().upgrade()?;
+        let (recycled, open, unlinked, write_totals, expected) = Default::default();
+        let files = Files {
+            recycled,
+            dir,
+            backend,
+            open,
+            unlinked,
+            write_totals,
+            expected,
+            is_used: AtomicBool::new(false),
+        };
+        if is_used {
+            files.begin_use()?;
+        }
+        Ok(files)
+    }
+
+    /// From now on the directories and their identity have to stay.
+    fn begin_use(&self) -> Result<(), DiskFailure> {
+        let layout = self.dir.layout();
+        let homes = [layout.state_home(), layout.log_home()];
+        homes
+            .into_iter()
+            .chain(layout.identity_files())
+            .try_for_each(|it| self.expected.open(it))?;
+        self.is_used.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// The files that have to stay while the member runs.
+    pub(super) fn expected(&self) -> &Arc<ExpectedFiles> {
+        &self.expected
+    }
+
+    /// The bytes that this user may still write, on the fuller of the log's and the state's file systems.
+    pub(super) fn free_bytes(&self) -> u64 {
+        let is_root = rustix::process::geteuid().is_root();
+        let free = |home: PathBuf| {
+            // Some file systems do not count their blocks.
+            let about = rustix::fs::statvfs(home).ok().filter(|about| about.f_blocks > 0)?;
+            let blocks = if is_root { about.f_bfree } else { about.f_bavail };
+            Some(blocks.saturating_mul(about.f_frsize))
+        };
+        let layout = self.dir.layout();
+        let homes = [layout.state_home(), layout.log_home()];
+        homes.into_iter().filter_map(free).min().unwrap_or(u64::MAX)
     }
 
     /// The data directory.
@@ -81,19 +139,26 @@ impl Files {
         let mark = root.join(REPAIR_MARKER);
         fs::File::create(&mark).and_then(|mark| mark.sync_all()).map_err(fail(&mark))?;
         sync_dir(root)?;
-        let free = |number: &u32| !root.join(format!("{MEMBER_DIR}.damaged-{number}")).exists();
-        let number = (1..).find(free).expect("there is always a free number");
-        let aside = root.join(format!("{MEMBER_DIR}.damaged-{number}"));
+        let places = |number: u32| {
+            let logs = self.dir.log_dir().map(|logs| logs.join(format!("damaged-{number}")));
+            (root.join(format!("{MEMBER_DIR}.damaged-{number}")), logs)
+        };
+        let is_free = |(member, logs): &(PathBuf, Option<PathBuf>)| {
+            !member.exists() && !logs.as_ref().is_some_and(|logs| logs.exists())
+        };
+        let (aside, logs_aside) = (1..).map(places).find(is_free).expect("a number is free");
         self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.expected.forget_all();
+        self.is_used.store(false, Relaxed);
         fs::rename(root.join(MEMBER_DIR), &aside).map_err(fail(&aside))?;
         sync_dir(root)?;
-        if let Some(logs) = self.dir.log_dir() {
+        if let Some((logs, aside)) = self.dir.log_dir().zip(logs_aside) {
             // The log's directory may be on another file system, so its files are moved into a
             // directory beside them.
-            let aside = logs.join(format!("damaged-{number}"));
             fs::create_dir(&aside).map_err(fail(&aside))?;
-            for (file, _) in self.list()? {
-                let from = self.path(file);
+            let [_, identity] = self.dir.layout().identity_files();
+            let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
+            for from in segments.chain(identity.exists().then_some(identity)) {
                 let name = from.file_name().expect("a file has a name");
                 fs::rename(&from, aside.join(name)).map_err(fail(&from))?;
             }
@@ -159,6 +224,11 @@ impl Files {
                 let name = format!("{home}/{}", entry.file_name().to_string_lossy());
                 if let Some(file) = File::parse(&name) {
                     found.push((file, entry.metadata().map_err(fail)?.len()));
+                    // A state file is used only up to the length that was synced before the manifest
+                    // named it.
+                    if !matches!(file, File::State(_)) {
+                        drop_cached_pages(&entry.path())?;
+                    }
                 } else if File::is_temporary(&name) {
                     fs::remove_file(entry.path()).map_err(fail)?;
                 }
@@ -166,27 +236,7 @@ impl Files {
             sync_dir(&at)?;
         }
         found.sort_unstable();
-        for (file, _) in &found {
-            // A state file is used only up to the length that was synced before the manifest named
-            // it.
-            if !matches!(file, File::State(_)) {
-                self.drop_cached_pages(*file)?;
-            }
-        }
         Ok(found)
-    }
-
-    /// After a failed sync the kernel may treat pages as clean that never reached the disk, and no
-    /// later sync writes them. A recovery that read those pages would rely on data that the next
-    /// power failure loses.
-    fn drop_cached_pages(&self, file: File) -> Result<(), DiskFailure> {
-        // Opens the file anew instead of using the cached handle: the caller may be about to move
-        // the file.
-        let fail = |action| move |source| self.failure(action, file, source);
-        let handle = fs::File::open(self.path(file)).map_err(fail("open"))?;
-        handle.sync_data().map_err(fail("fdatasync"))?;
-        rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::DontNeed)
-            .map_err(|error| self.failure("advise on", file, error.into()))
     }
 
     /// An open file. Callers compare the `Arc`'s address to detect that the file was replaced.
@@ -201,6 +251,7 @@ impl Files {
         rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::Random)
             .map_err(|e| self.failure("advise on", file, e.into()))?;
         let opened = open.entry(file).insert_entry(OpenFile::new(handle));
+        self.expected.add(self.path(file), Arc::clone(&opened.get().handle));
         Ok(Arc::clone(&opened.get().handle))
     }
 
@@ -346,16 +397,29 @@ impl Files {
             .map_err(|e| self.failure("fdatasync", file, e.into()))
     }
 
+    /// Gives a file its name. The first segment makes the directory a member's.
     fn publish(&self, file: File) -> Result<(), DiskFailure> {
-        let from = self.dir.path_of(&file.temporary());
-        fs::rename(from, self.path(file)).map_err(|e| self.failure("publish", file, e))?;
-        self.sync_parent_dir(file)
+        let is_first = matches!(file, File::Segment(_)) && !self.is_used.load(Relaxed);
+        if is_first {
+            self.dir.layout().begin()?;
+        }
+        let (from, to) = (self.dir.path_of(&file.temporary()), self.path(file));
+        self.expected.forget(&to);
+        fs::rename(from, &to).map_err(|e| self.failure("publish", file, e))?;
+        self.sync_parent_dir(file)?;
+        self.expected.add(to, self.handle(file)?);
+        if is_first {
+            self.dir.layout().complete()?;
+            self.begin_use()?;
+        }
+        Ok(())
     }
 
     /// Removes a file. Its blocks may be freed later, or become those of a later segment.
     fn remove(&self, file: File) -> Result<(), DiskFailure> {
         let fail = |error| self.failure("remove", file, error);
         let about = self.handle(file)?.metadata().map_err(fail)?;
+        self.expected.forget(&self.path(file));
         let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&file);
         let OpenFile { handle, readers } = closed.expect("it was opened above");
         if self.recycles(file) && readers.is_unused() && self.recycled.has_use_for(about.len()) {
@@ -383,6 +447,18 @@ impl Files {
         let home = path.parent().expect("a file's name has a directory in it");
         sync_dir(home)
     }
+}
+
+/// After a failed sync the kernel may treat pages as clean that never reached the disk, and no later
+/// sync writes them. A recovery that read those pages would rely on data that the next power failure
+/// loses.
+fn drop_cached_pages(path: &Path) -> Result<(), DiskFailure> {
+    let fail =
+        |action| move |source| DiskFailure { action, path: path.display().to_string(), source };
+    let handle = fs::File::open(path).map_err(fail("open"))?;
+    handle.sync_data().map_err(fail("fdatasync"))?;
+    rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::DontNeed)
+        .map_err(|error| fail("advise on")(error.into()))
 }
 
 /// Writes slices one after the other, with as few calls as the kernel allows.

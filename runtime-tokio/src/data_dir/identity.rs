@@ -1,0 +1,97 @@
+//! The file `keel.id`, which lies beside the state files and beside the log.
+//!
+//! A restore makes a member with the ids that the lost one had, so those cannot tell whose a log is. The
+//! random id in this file does. The file beside the state also says that the directory was used, whatever
+//! else is gone from it. And released versions refuse a directory that has etcd's names and any file in
+//! `member/state`.
+
+use super::change::DirChange;
+use crate::entropy::unique_id;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub(crate) const IDENTITY_FILE: &str = "keel.id";
+
+/// The data format that this program writes. Format 1 has no such file.
+const FORMAT: u32 = 2;
+
+/// How far a data directory has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DirStage {
+    /// A server is about to begin its log, and has promised nothing.
+    New,
+    /// A server converts it from format 1.
+    Upgrading,
+    /// A tool writes it.
+    Restoring,
+    /// It holds a member.
+    Used,
+}
+
+const STAGES: [(DirStage, &str); 4] = [
+    (DirStage::New, "new"),
+    (DirStage::Upgrading, "upgrading"),
+    (DirStage::Restoring, "restoring"),
+    (DirStage::Used, "used"),
+];
+
+/// The content of the file. Of the one beside the log only the id counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct DirIdentity {
+    pub(super) id: u128,
+    pub(super) stage: DirStage,
+    /// Where the log was at the last start, if not in the data directory.
+    pub(super) log_dir: Option<PathBuf>,
+}
+
+/// Why the file is of no use.
+#[derive(Debug)]
+pub(super) enum IdentityError {
+    Unreadable(io::Error),
+    Invalid,
+    NewerFormat(u32),
+}
+
+impl DirIdentity {
+    pub(super) fn unique(stage: DirStage) -> DirIdentity {
+        DirIdentity { id: unique_id(), stage, log_dir: None }
+    }
+
+    /// Reads the file in a directory; `None` if there is none.
+    pub(super) fn read(home: &Path) -> Result<Option<DirIdentity>, IdentityError> {
+        match fs::read(home.join(IDENTITY_FILE)) {
+            Ok(bytes) => DirIdentity::parse(&String::from_utf8_lossy(&bytes)).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(IdentityError::Unreadable(error)),
+        }
+    }
+
+    /// The changes that write the file in a directory.
+    pub(super) fn write(&self, home: &Path) -> [DirChange; 2] {
+        DirChange::replace(home.join(IDENTITY_FILE), self.text())
+    }
+
+    fn text(&self) -> String {
+        let (_, stage) = STAGES.iter().find(|it| it.0 == self.stage).expect("each has a name");
+        let log_dir = self.log_dir.as_ref().map(|dir| format!("wal-dir {}\n", dir.display()));
+        let (id, log_dir) = (self.id, log_dir.unwrap_or_default());
+        format!("format {FORMAT}\nid {id:032x}\nstage {stage}\n{log_dir}")
+    }
+
+    fn parse(text: &str) -> Result<DirIdentity, IdentityError> {
+        let value = |key| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
+        let format = value("format").and_then(|format| format.parse().ok());
+        if let Some(newer) = format.filter(|&format| format > FORMAT) {
+            return Err(IdentityError::NewerFormat(newer));
+        }
+        let id = value("id").and_then(|id| u128::from_str_radix(id, 16).ok());
+        let stage = STAGES.iter().find(|(_, name)| value("stage") == Some(name));
+        match (format, id, stage) {
+            (Some(FORMAT), Some(id), Some(&(stage, _))) => {
+                Ok(DirIdentity { id, stage, log_dir: value("wal-dir").map(PathBuf::from) })
+            }
+            _ => Err(IdentityError::Invalid),
+        }
+    }
+}

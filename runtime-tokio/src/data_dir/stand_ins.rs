@@ -1,0 +1,84 @@
+//! Texts that lie where etcd has its database and its log.
+//!
+//! Scripts take a member without `member/snap/db` or `member/wal` for empty, and wipe it. But on an empty
+//! database or log an etcd would found a new store. So the database is a text, which bbolt refuses to
+//! open, and the log is a text whose name ends like that of a segment but has no numbers: etcd then knows
+//! that there is a log, and finds nothing to read or repair. Either one alone stops it.
+//!
+//! A stand-in is only written where nothing is, so real files can take their places.
+
+use super::MEMBER_DIR;
+use super::change::DirChange;
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+
+/// The name of the stand-in for a segment of etcd's log.
+pub const WAL_STAND_IN: &str = "keel.wal";
+
+/// Every stand-in begins with this line.
+const FIRST_LINE: &str =
+    "This file only stands in for one of etcd's. It holds no data, and is no backup.\n";
+
+const EXPLANATION: &str = "
+This member's data was written by keel, which serves etcd's API. It is whole, but etcd cannot read it.
+
+To go back to etcd or to an older keel, stop the server and run this keel's etcdutl, where DATA_DIR is
+the directory above `member` and 3.5 or 3.6 may stand for 3.7:
+
+    etcdutl migrate --data-dir DATA_DIR --target-version 3.7 --output-dir NEW_DIR
+
+Then start the other server with --data-dir NEW_DIR.
+
+To make a backup while the server runs, and while it does not:
+
+    etcdctl snapshot save FILE
+    etcdutl snapshot salvage DATA_DIR FILE
+";
+
+/// Whether this file is a stand-in, or a copy of one.
+#[must_use]
+pub fn is_stand_in_file(path: &Path) -> bool {
+    // What is read from a pipe is gone.
+    if !path.is_file() {
+        return false;
+    }
+    let mut front = [0; FIRST_LINE.len()];
+    fs::File::open(path).is_ok_and(|mut file| file.read_exact(&mut front).is_ok())
+        && front == FIRST_LINE.as_bytes()
+}
+
+/// Whether a data directory has one.
+pub(super) fn any_in(dir: &Path) -> bool {
+    let member = dir.join(MEMBER_DIR);
+    member.join("wal").join(WAL_STAND_IN).exists() || is_stand_in_file(&member.join("snap/db"))
+}
+
+/// The changes that add those which a data directory lacks. The log's comes first: in data format 1
+/// `member/snap` is a file that stops etcd, and that has to go.
+pub(super) fn missing_in(dir: &Path) -> Vec<DirChange> {
+    let member = dir.join(MEMBER_DIR);
+    let (wal, snap) = (member.join("wal"), member.join("snap"));
+    let mut changes = missing(&wal, WAL_STAND_IN);
+    if snap.is_file() {
+        changes.push(DirChange::Remove(snap.clone()));
+    }
+    changes.extend(missing(&snap, "db"));
+    changes
+}
+
+/// The same for a separate directory of the log, which an etcd would remove when it finds no log there.
+pub(super) fn missing_in_log_dir(logs: &Path) -> Vec<DirChange> {
+    missing(logs, WAL_STAND_IN)
+}
+
+fn missing(home: &Path, name: &str) -> Vec<DirChange> {
+    let mut changes = Vec::new();
+    if !home.is_dir() {
+        changes.push(DirChange::CreateDir(home.to_path_buf()));
+    }
+    if !home.join(name).exists() {
+        changes.extend(DirChange::replace(home.join(name), [FIRST_LINE, EXPLANATION].concat()));
+    }
+    changes
+}
