@@ -9,8 +9,8 @@ use keel_core::state::Checkpoint;
 use keel_proto::files::bbolt::{self, Db, Trailer};
 use keel_proto::files::restore::restore_database;
 use keel_proto::files::{MemorySpill, Spill};
-use keel_runtime_tokio::Logger;
 use keel_runtime_tokio::offline::{map, spill};
+use keel_runtime_tokio::{Logger, is_stand_in_file};
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,6 +21,12 @@ const PIECE: usize = 1024 * 1024;
 /// writes the file; zero means without end.
 pub fn open(path: &Path, patience: Duration) -> Result<(Bytes, Option<Bytes>), ExitError> {
     let shown = path.display().to_string();
+    if is_stand_in_file(path) {
+        return Err(ExitError::new(format!(
+            "{shown} only stands in for etcd's database in a data directory of keel's, and holds no \
+             data: take a snapshot with `etcdctl snapshot save`"
+        )));
+    }
     let bytes = map(path, patience);
     Ok(split_hash(bytes.map_err(|error| go_errors::path("open", &shown, &error))?))
 }

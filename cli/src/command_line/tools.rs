@@ -61,7 +61,7 @@ pub const ETCDCTL: [&str; 56] = [
 ];
 
 /// The commands of etcdutl, in alphabetical order.
-pub const ETCDUTL: [&str; 18] = [
+pub const ETCDUTL: [&str; 19] = [
     "archive prune",
     "archive restore",
     "archive status",
@@ -78,6 +78,7 @@ pub const ETCDUTL: [&str; 18] = [
     "inspect verify",
     "migrate",
     "snapshot restore",
+    "snapshot salvage",
     "snapshot status",
     "version",
 ];

@@ -1,9 +1,9 @@
 //! Files of released versions: every later version reads them completely.
 //!
-//! `released-5aaa49b.tar.gz` is the data directory of a member that was ended by `kill -9`, and the
+//! Each `released-COMMIT.tar.gz` is the data directory of a member that was ended by `kill -9`, and the
 //! text next to it is the output of the commands below at that time.
 
-use crate::on_each_runtime;
+use crate::{etcdctl, etcdutl, files_in, on_each_runtime};
 use keel_cli::load::process::Server;
 use std::path::Path;
 use std::process::Command;
@@ -31,36 +31,54 @@ fn without_endpoint(answer: &str) -> String {
     answer.split_once(',').expect("an endpoint").1.to_owned()
 }
 
-fn etcdctl(addr: &str, words: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    let output = command.args(["--endpoints", addr]).args(words).output();
-    let output = output.expect("it can be started");
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
-}
-
 #[test]
 fn a_directory_of_a_released_version_opens_whole() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/startup");
-    on_each_runtime(async |mut launch| {
-        let data = launch.dir.join("data");
-        std::fs::create_dir(&data).expect("there is room");
-        let archive = here.join("released-5aaa49b.tar.gz");
-        let unpacked = Command::new("tar")
-            .args(["--extract", "--gzip", "--strip-components=1", "--directory"])
-            .args([&data, Path::new("--file"), &archive])
-            .status();
-        assert!(unpacked.is_ok_and(|status| status.success()), "tar can unpack it");
-        // The member had published this URL, wherever it runs here.
-        launch.extra.push(String::from("--advertise-client-urls=http://127.0.0.1:30400"));
-        let mut server = Server::launch(launch).expect("it can be started");
-        server.ready().await.expect("it is healthy");
-        let shown: String =
-            ASKED.iter().map(|(words, of)| of(&etcdctl(&server.addr, words))).collect();
-        let then = std::fs::read_to_string(here.join("released-5aaa49b.txt")).expect("it is there");
-        for (now, then) in shown.lines().zip(then.lines()) {
-            assert_eq!(now, then);
-        }
-        assert_eq!(shown.lines().count(), then.lines().count());
-    });
+    for commit in ["5aaa49b", "9bed8332"] {
+        let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/startup");
+        let then = std::fs::read_to_string(here.join(format!("released-{commit}.txt")));
+        let then = then.expect("it is there");
+        on_each_runtime(async |mut launch| {
+            unpack(&here.join(format!("released-{commit}.tar.gz")), &launch.dir.join("data"));
+            check_tools(&launch.dir, &then);
+            // The member had published this URL, wherever it runs here.
+            launch.extra.push(String::from("--advertise-client-urls=http://127.0.0.1:30400"));
+            let mut server = Server::launch(launch).expect("it can be started");
+            server.ready().await.expect("it is healthy");
+            check_answers(&server, &then);
+            // Now the log and the checkpoint have parts of both formats.
+            server.restart().await.expect("it starts again");
+            check_answers(&server, &then);
+        });
+    }
+}
+
+fn unpack(archive: &Path, data: &Path) {
+    std::fs::create_dir(data).expect("there is room");
+    let unpacked = Command::new("tar")
+        .args(["--extract", "--gzip", "--strip-components=1", "--directory"])
+        .args([data, Path::new("--file"), archive])
+        .status();
+    assert!(unpacked.is_ok_and(|status| status.success()), "tar can unpack it");
+}
+
+/// The tools read the directory, and leave it in its format.
+fn check_tools(dir: &Path, then: &str) {
+    let before = files_in(&dir.join("data"));
+    etcdutl(dir, &["inspect", "verify", "data"]).expect("it is sound");
+    etcdutl(dir, &["snapshot", "salvage", "data", "salvaged.db"]).expect("it is sound");
+    for source in ["data", "salvaged.db"] {
+        let said = etcdutl(dir, &["hashkv", source]).expect("it is sound");
+        let (hash_and_revision, _) = said.rsplit_once(',').expect("three numbers");
+        assert!(then.contains(hash_and_revision), "{source}: {said}");
+    }
+    assert!(files_in(&dir.join("data")) == before, "a tool has changed the directory");
+}
+
+fn check_answers(server: &Server, then: &str) {
+    let answer = |(words, of): &Asked| of(&etcdctl(server, words).expect("it answers"));
+    let shown: String = ASKED.iter().map(answer).collect();
+    for (now, then) in shown.lines().zip(then.lines()) {
+        assert_eq!(now, then);
+    }
+    assert_eq!(shown.lines().count(), then.lines().count());
 }

@@ -85,11 +85,7 @@ fn a_lost_cluster_comes_back_from_its_archive() {
 #[test]
 fn an_archive_of_format_1_stays_readable() {
     run(async |dir| {
-        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl/archive-1.tar.gz");
-        let mut tar = Command::new("tar");
-        let unpacked =
-            tar.args(["--extract", "--gzip", "--file"]).arg(packed).current_dir(dir).status();
-        assert!(unpacked.expect("tar can be run").success());
+        unpack("archive-1.tar.gz", dir);
         let url = url(dir);
         let said = utl(dir, &["archive", "verify", &url]);
         assert!(said.starts_with("sound: "), "{said}");
@@ -98,6 +94,26 @@ fn an_archive_of_format_1_stays_readable() {
             assert_eq!(get(&cluster.addrs()[0], key).await.as_deref(), value, "{key}");
         }
     });
+}
+
+#[test]
+fn the_archive_of_a_released_version_is_restored_whole() {
+    run(async |dir| {
+        unpack("archive-9bed8332.tar.gz", dir);
+        let said = utl(dir, &["archive", "verify", &url(dir)]);
+        assert!(said.starts_with("sound: "), "{said}");
+        utl(dir, &["archive", "restore", &url(dir), "--data-dir=restored"]);
+        let said = utl(dir, &["hashkv", "restored"]);
+        assert!(said.starts_with("2418371722, 184, "), "{said}");
+    });
+}
+
+fn unpack(name: &str, dir: &Path) {
+    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl").join(name);
+    let mut tar = Command::new("tar");
+    let unpacked =
+        tar.args(["--extract", "--gzip", "--file"]).arg(packed).current_dir(dir).status();
+    assert!(unpacked.expect("tar can be run").success());
 }
 
 /// The objects of an archive, in order.

@@ -162,7 +162,7 @@ fn a_log_that_lies_apart_is_imported_and_stays() {
         fs::rename(data.join("member/wal"), &logs).expect("a rename");
         let flag = [format!("--wal-dir={}", logs.display())];
         // A mistake in a flag must not destroy another member's log.
-        let segment = logs.join("0000000000000001.log");
+        let segment = logs.join("0000000000000001.segment");
         fs::write(&segment, "somebody's").expect("a file");
         launch(dir, &flag).ready().await.expect_err("it must not start");
         assert!(segment.exists());
@@ -174,7 +174,7 @@ fn a_log_that_lies_apart_is_imported_and_stays() {
         server.restart().await.expect("it starts again");
         assert_eq!(hash(&server.addr).await.1, 49);
         assert!(logs.join("0000000000000000-0000000000000000.wal").exists(), "etcd's log is kept");
-        assert!(logs.join("0000000000000001.log").exists(), "and ours lies beside it");
+        assert!(logs.join("0000000000000001.segment").exists(), "and ours lies beside it");
     });
 }
 

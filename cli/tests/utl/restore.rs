@@ -171,7 +171,7 @@ fn a_raised_revision_is_never_seen_again() {
             pb::RangeRequest { key: "key1".into(), revision: raised - 1, ..Default::default() };
         let old: Result<pb::RangeResponse, _> = call(&addr, "/etcdserverpb.KV/Range", &old).await;
         assert!(old.is_err(), "all before the raised revision is compacted");
-        assert!(dir.join("m1/logs/0000000000000001.log").exists(), "the log lies apart");
+        assert!(dir.join("m1/logs/0000000000000001.segment").exists(), "the log lies apart");
         cluster.members[0].stop().expect("it stops");
         let said = utl(dir, &["hashkv", "m1/data", "--wal-dir=m1/logs"]);
         assert!(said.ends_with(&format!(", {raised}, {raised}\n")), "{said}");
@@ -191,7 +191,7 @@ fn what_root_restores_belongs_to_whoever_has_the_directory_above() {
     std::fs::write(dir.path().join("s.db"), fixtures::snapshot()).expect("a file can be written");
     let dirs = ["--data-dir=home/new/data", "--wal-dir=home/logs"];
     utl(dir.path(), &[&["snapshot", "restore", "s.db"], &dirs[..]].concat());
-    for path in ["new", "new/data/member/state/manifest", "logs", "logs/0000000000000001.log"] {
+    for path in ["new", "new/data/member/state/manifest", "logs", "logs/0000000000000001.segment"] {
         let owner = std::fs::metadata(home.join(path)).expect(path);
         assert_eq!((owner.uid(), owner.gid()), (65532, 65533), "{path}");
     }

@@ -85,6 +85,20 @@ pub(super) enum Snapshot {
     },
     /// Restores a snapshot to the data directory of a new cluster's member
     Restore(Box<Restore>),
+    /// Saves the newest sound state in the data directory of a stopped member as a snapshot; not in etcd
+    Salvage(Salvage),
+}
+
+/// Arguments of `snapshot salvage`.
+#[derive(Debug, ClapArgs)]
+pub(super) struct Salvage {
+    /// Data directory of keel's, which may be damaged
+    pub(super) data_dir: String,
+    /// Snapshot file to create
+    pub(super) file: String,
+    /// Directory of the log, if it is not in the data directory
+    #[arg(long)]
+    pub(super) wal_dir: Option<String>,
 }
 
 /// Arguments of `snapshot restore`.

@@ -1,6 +1,7 @@
 //! What several commands need.
 
 use keel_cli::exit::ExitError;
+use keel_core::command::AlarmKind;
 use keel_runtime_tokio::Logger;
 use std::time::Duration;
 
@@ -11,6 +12,25 @@ pub(super) struct Common {
     /// Timeout for locking a file; zero means none.
     pub(super) patience: Duration,
     pub(super) logger: Logger,
+}
+
+impl Common {
+    /// Whether a command that has only the formats `simple` and `json` prints the second.
+    pub(super) fn wants_json(&self) -> Result<bool, ExitError> {
+        match self.write_out.as_str() {
+            "simple" => Ok(false),
+            "json" => Ok(true),
+            other => Err(ExitError::feature(format!("{other} not supported as output format"))),
+        }
+    }
+}
+
+/// etcd's name of an alarm.
+pub(super) fn alarm_name(alarm: AlarmKind) -> &'static str {
+    match alarm {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+    }
 }
 
 /// etcd's error for a command that takes exactly one argument.

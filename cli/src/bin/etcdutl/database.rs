@@ -10,7 +10,7 @@ use keel_cli::live_keys::revision_error;
 use keel_cli::progress;
 use keel_cli::snapshot_location::SnapshotLocation;
 use keel_core::mvcc;
-use keel_proto::files::bbolt::{self, SummaryBuilder, Survey};
+use keel_proto::files::bbolt::{self, SummaryBuilder, Survey, Trailer};
 use keel_runtime_tokio::offline::{lock, map_open};
 use keel_runtime_tokio::portable::{private_file, sync_dir};
 use std::fs::{self, File};
@@ -209,15 +209,32 @@ pub(super) fn rewrite(
 
 /// Writes and syncs a new database file. It replaces one that an interrupted command left: others
 /// may read that, or have it open.
-pub(super) fn write(mut export: bbolt::Export, path: &Path) -> io::Result<()> {
+pub(super) fn write(export: bbolt::Export, path: &Path) -> io::Result<()> {
+    write_pages(export, path, |_| {})?.sync_all()
+}
+
+/// The same for a snapshot, which ends with the hash of the database.
+pub(super) fn write_snapshot(export: bbolt::Export, path: &Path) -> io::Result<()> {
+    let mut trailer = Trailer::new();
+    let mut file = write_pages(export, path, |piece| trailer.update(piece))?;
+    file.write_all(&trailer.finish())?;
+    file.sync_all()
+}
+
+fn write_pages(
+    mut export: bbolt::Export,
+    path: &Path,
+    mut written: impl FnMut(&[u8]),
+) -> io::Result<File> {
     let bar = progress::bytes(export.total_len());
     // If it cannot be removed, it cannot be created either.
     let _ = fs::remove_file(path);
     let mut file = private_file().write(true).create_new(true).open(path)?;
     while let Some(piece) = export.next_piece(PIECE) {
         file.write_all(&piece)?;
+        written(&piece);
         bar.inc(piece.len() as u64);
     }
     bar.finish_and_clear();
-    file.sync_all()
+    Ok(file)
 }

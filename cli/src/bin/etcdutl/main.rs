@@ -18,6 +18,7 @@ mod owner;
 mod received;
 mod report;
 mod restore;
+mod salvage;
 mod source;
 mod to_etcd;
 
@@ -75,6 +76,9 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
         }
         UtlCommand::Snapshot { command: Snapshot::Restore(restore) } => {
             restore::run(&common, *restore).await
+        }
+        UtlCommand::Snapshot { command: Snapshot::Salvage(salvage) } => {
+            salvage::run(&common, &salvage)
         }
         UtlCommand::Hashkv { words, rev, wal_dir } => {
             database::hashkv(&common, &words, rev, wal_dir.as_deref()).await

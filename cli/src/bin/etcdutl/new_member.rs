@@ -1,6 +1,6 @@
 //! The member that a restore creates: its flags, and its data directory.
 
-use super::common::Common;
+use super::common::{Common, alarm_name};
 use clap::Args;
 use keel_cli::exit::ExitError;
 use keel_core::NodeId;
@@ -139,6 +139,7 @@ impl NewMember {
             common.logger.info("bumping latest revision", &fields);
             common.logger.info("marking revision compacted", &[("revision", to.into())]);
         }
+        self.name_alarms(common, &state);
         let id = self.cluster.id;
         let (write, checkpoint) = begin_anew(&state, self.cluster.clone());
         for (member, of) in &checkpoint.cluster.members {
@@ -154,6 +155,21 @@ impl NewMember {
             );
         }
         Ok(made.finish(self.files(), write, Some(checkpoint))?)
+    }
+
+    /// Warns of each alarm in the state: the new cluster begins with it.
+    fn name_alarms(&self, common: &Common, state: &Checkpoint) {
+        for (member, alarm) in state.alarms.iter() {
+            let message = match self.cluster.members.contains_key(member) {
+                true => "the restored state has an alarm; end it with `etcdctl alarm disarm`",
+                false => {
+                    "the restored state has an alarm of a former member; the leader will disarm it"
+                }
+            };
+            let fields =
+                [("alarm", alarm_name(*alarm).into()), ("member-id", member.to_string().into())];
+            common.logger.warn(message, &fields);
+        }
     }
 
     /// The options of its files.

@@ -9,6 +9,7 @@ use keel_cli::go_errors;
 use keel_cli::snapshot_location::SnapshotLocation;
 use keel_core::disk::{Damage, File};
 use keel_core::node::still;
+use keel_core::planner::Recovered;
 use keel_core::raft::Configuration;
 use keel_core::state::Checkpoint;
 use keel_core::wal::held;
@@ -16,8 +17,8 @@ use keel_core::{Boot, HardState, Index, NodeId, RawEntry};
 use keel_proto::files::bbolt::{self, Bucket, Contents, Db};
 use keel_proto::files::wal;
 use keel_proto::messages::convert::decode_entry;
-use keel_runtime_tokio::EtcdDir;
 use keel_runtime_tokio::offline::StoppedDataDir;
+use keel_runtime_tokio::{EtcdDir, is_stand_in_file};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -154,8 +155,7 @@ impl Source {
         if let Some(dir) = without_database(Path::new(path)) {
             return Err(ExitError::new(format!(
                 "{} is a data directory of keel's, which has no database file: take a snapshot \
-                 with `etcdctl snapshot save`, or use the file that `etcdutl migrate --output-dir` \
-                 writes",
+                 with `etcdctl snapshot save`, or of a stopped member with `etcdutl snapshot salvage`",
                 dir.display()
             )));
         }
@@ -212,8 +212,9 @@ fn copied(bytes: &Bytes) -> Result<(Vec<Bucket>, Option<u64>), ExitError> {
 fn without_database(path: &Path) -> Option<&Path> {
     let dir = path.ancestors().nth(3).filter(|_| path.ends_with("member/snap/db"))?;
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    // Where etcd has a directory, keel has a file that says so.
-    dir.join("member/snap").is_file().then_some(dir)
+    // In data format 1 a file lies where etcd has a directory.
+    let is_ours = dir.join("member/snap").is_file() || is_stand_in_file(path);
+    is_ours.then_some(dir)
 }
 
 /// The path of the database in an etcd data directory.
@@ -267,12 +268,12 @@ pub(super) struct LogEntries {
 fn logged(stopped: &StoppedDataDir) -> Result<LogEntries, ExitError> {
     let held = held(&stopped.segments()?).map_err(|damage| {
         let Damage { file, at, why } = damage;
-        ExitError::new(format!("{} is damaged at offset {at}: {why}", file.name()))
+        ExitError::new(format!("{} is damaged at offset {at}: {why}", name_of(stopped, file)))
     })?;
     // A directory with nothing but the log has no state.
     let state = state_and_log(stopped).ok().map(|(state, _)| state);
     let known = state.as_ref().map_or(Index(0), |state| state.index);
-    let name = |number: u64| File::Segment(number).name();
+    let name = |number: u64| name_of(stopped, File::Segment(number));
     let files = held.segments.iter().map(|(number, end)| (name(*number), format!("{end} bytes")));
     Ok(LogEntries {
         owner: held.owner.unwrap_or((0, NodeId::NONE)),
@@ -282,6 +283,13 @@ fn logged(stopped: &StoppedDataDir) -> Result<LogEntries, ExitError> {
         config: state.map(|state| state.config.clone()).unwrap_or_default(),
         files: files.collect(),
     })
+}
+
+/// A file's name inside the data directory, which depends on the data format.
+fn name_of(stopped: &StoppedDataDir, file: File) -> String {
+    let (name, path) = (file.name(), stopped.path_of(file));
+    let (home, _) = name.rsplit_once('/').unwrap_or_default();
+    format!("{home}/{}", path.file_name().unwrap_or_default().display())
 }
 
 /// The state in a keel data directory, including the committed entries of its log.
@@ -294,10 +302,15 @@ pub(super) fn state_and_log(
     stopped: &StoppedDataDir,
 ) -> Result<(Arc<Checkpoint>, SourceLog), ExitError> {
     let recovered = stopped.recover()?;
+    let owner = recovered.owner.unwrap_or((0, NodeId::NONE));
+    let log = SourceLog { owner, hard: recovered.hard, entries: recovered.entries.clone() };
+    Ok((replayed(recovered)?, log))
+}
+
+/// The state after a checkpoint and the committed entries that follow it.
+pub(super) fn replayed(recovered: Recovered) -> Result<Arc<Checkpoint>, ExitError> {
     let (cluster, me) = recovered.owner.unwrap_or((0, NodeId::NONE));
-    let raw = recovered.entries.clone();
-    let log = SourceLog { owner: (cluster, me), hard: recovered.hard, entries: raw.clone() };
-    let entries = raw.into_iter().map(|raw| {
+    let entries = recovered.entries.iter().cloned().map(|raw| {
         let index = raw.index.0;
         decode_entry(raw).map_err(|why| {
             ExitError::new(format!("entry {index} of the log cannot be decoded: {why}"))
@@ -306,5 +319,5 @@ pub(super) fn state_and_log(
     let entries = entries.collect::<Result<_, _>>()?;
     let boot = Boot::recovered(recovered, entries)
         .map_err(|why| ExitError::new(format!("the state is damaged: {why}")))?;
-    Ok((still(me, cluster, boot), log))
+    Ok(still(me, cluster, boot))
 }

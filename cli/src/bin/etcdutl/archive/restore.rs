@@ -33,11 +33,7 @@ pub(super) fn line(text: &str) -> Result<ArchiveLine, String> {
 }
 
 pub(super) async fn run(common: &Common, args: ArchiveRestore) -> Result<(), ExitError> {
-    let json = match common.write_out.as_str() {
-        "simple" => false,
-        "json" => true,
-        other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
-    };
+    let json = common.wants_json()?;
     let member = NewMember::check(args.member).await?;
     let catalog = Catalog::open(&args.archive).await?;
     let mut restored = None;

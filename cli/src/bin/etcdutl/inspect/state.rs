@@ -1,10 +1,9 @@
 //! `inspect state`: a summary of the state.
 
 use super::{InspectFormat, Page, RevisionArgs};
-use crate::common::Common;
+use crate::common::{Common, alarm_name};
 use keel_cli::exit::ExitError;
 use keel_cli::formats::human;
-use keel_core::command::AlarmKind;
 use keel_core::state::Checkpoint;
 use serde_json::{Value, json};
 
@@ -72,17 +71,9 @@ fn persons(page: &mut Page, kind: &str, state: &Checkpoint) -> Result<(), ExitEr
         page.line(format_args!("lease {:x} of {} s{left}", lease.lease.0, lease.ttl))?;
     }
     for (member, alarm) in state.alarms.iter() {
-        page.line(format_args!("alarm {} of member {member}", named(*alarm)))?;
+        page.line(format_args!("alarm {} of member {member}", alarm_name(*alarm)))?;
     }
     Ok(())
-}
-
-/// etcd's name of an alarm.
-pub(super) fn named(alarm: AlarmKind) -> &'static str {
-    match alarm {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    }
 }
 
 fn json(kind: &str, state: &Checkpoint) -> Value {
@@ -99,10 +90,9 @@ fn json(kind: &str, state: &Checkpoint) -> Value {
     let leases = state.leases.iter().map(
         |lease| json!({ "id": lease.lease.0, "ttl": lease.ttl, "remaining": lease.remaining }),
     );
-    let alarms = state
-        .alarms
-        .iter()
-        .map(|(member, alarm)| json!({ "member": member.to_string(), "alarm": named(*alarm) }));
+    let alarms = state.alarms.iter().map(
+        |(member, alarm)| json!({ "member": member.to_string(), "alarm": alarm_name(*alarm) }),
+    );
     let removed = state.cluster.removed.iter().map(ToString::to_string);
     json!({
         "kind": kind,

@@ -1,0 +1,39 @@
+//! A start on a disk that other files have filled.
+
+use crate::{etcdctl, has_the_key, launch, with_a_key};
+use keel_cli::load::process::Server;
+use keel_testing::disks::SmallDisk;
+use keel_testing::{block_on, runtimes};
+use std::{fs, io};
+
+#[test]
+fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_space() {
+    for runtime in runtimes() {
+        let Some(disk) = SmallDisk::mount("data", "48m") else { return };
+        block_on(async {
+            let mut server = with_a_key(launch(disk.path(), runtime)).await;
+            server.stop().expect("it stops");
+            let other = disk.path().join("data/other");
+            let filled = io::copy(&mut io::repeat(0), &mut fs::File::create(&other).expect("room"));
+            assert_eq!(filled.map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));
+            for end in [Server::kill, Server::stop] {
+                server.revive().await.expect("it starts on the full disk");
+                assert!(has_the_key(&server));
+                etcdctl(&server, &["snapshot", "save", "s.db"]).expect("it has a state");
+                let said = etcdctl(&server, &["put", "new", "data"]).expect_err("there is no room");
+                assert!(said.contains("database space exceeded"), "{said}");
+                assert!(
+                    server.last_words().contains("the disk is full"),
+                    "{}",
+                    server.last_words()
+                );
+                end(&mut server).expect("it lives");
+            }
+            server.revive().await.expect("it starts on the full disk");
+            fs::remove_file(other).expect("it is there");
+            etcdctl(&server, &["put", "new", "data"]).expect("there is room again");
+            server.restart().await.expect("it starts as usual");
+            assert_eq!(etcdctl(&server, &["get", "new"]).as_deref(), Ok("new\ndata\n"));
+        });
+    }
+}
