@@ -85,7 +85,7 @@ async fn breaks_and_comes_back(cluster: &mut Cluster, harm: impl FnOnce(&Server)
 fn a_member_whose_log_is_damaged_takes_the_others_state() {
     with_cluster(3, &EXTRA, async |cluster| {
         breaks_and_comes_back(cluster, |member| {
-            let logs = files(member, "log", ".log");
+            let logs = files(member, "log", ".segment");
             // The newest file is a spare, which is still empty.
             let written =
                 |log: &&PathBuf| fs::read(log).is_ok_and(|log| log.iter().any(|b| *b != 0));
@@ -110,7 +110,7 @@ fn a_member_whose_state_is_damaged_takes_the_others_state() {
 fn a_member_whose_log_is_gone_takes_the_others_state() {
     with_cluster(3, &EXTRA, async |cluster| {
         breaks_and_comes_back(cluster, |member| {
-            for log in files(member, "log", ".log") {
+            for log in files(member, "log", ".segment") {
                 fs::remove_file(log).expect("it is there");
             }
             assert_ne!(files(member, "state", ".state"), [] as [PathBuf; 0], "a checkpoint");

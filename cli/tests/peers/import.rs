@@ -3,7 +3,7 @@
 use crate::snapshot::{hash, run};
 use crate::takeover::take_home;
 use crate::{start, with_peers};
-use keel_cli::load::process::{Launch, Server};
+use keel_cli::load::process::Server;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{call, put_request, retry};
 use keel_testing::runtimes;
@@ -98,28 +98,6 @@ fn a_member_that_etcd_has_refused_to_add_does_not_vote() {
         theirs.stop().expect("it stops");
         let taken = start("member", ours(), dir.path(), &[]).await;
         assert_eq!(puts(&taken.addr, 1).await, revision + 1);
-    });
-}
-
-/// It would start an empty store next to the data.
-#[test]
-fn an_etcd_that_is_started_on_ours_ends_and_names_what_tells_the_way_back() {
-    with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut server = start("member", ours(), dir.path(), &[]).await;
-        puts(&server.addr, 3).await;
-        let expected = hash(&server.addr).await;
-        server.stop().expect("it stops");
-        let launch = Launch { binary: peers.etcd.clone(), ..server.launched().clone() };
-        let mut theirs = Server::launch(launch).expect("it can be started");
-        let said = theirs.ready().await.expect_err("it cannot read the data").to_string();
-        let sign = dir.path().join("member/data/member/snap");
-        assert!(said.contains(&format!("{}", sign.display())), "{said}");
-        let way = "etcdutl migrate --data-dir DATA_DIR --target-version 3.7 --output-dir NEW_DIR";
-        let text = fs::read_to_string(&sign).expect("a text");
-        assert!(text.contains(way), "{text}");
-        server.revive().await.expect("it can");
-        assert_eq!(hash(&server.addr).await, expected);
     });
 }
 

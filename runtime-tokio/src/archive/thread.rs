@@ -8,7 +8,7 @@ use keel_core::archive::{
     ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
 };
 use keel_core::{Index, Order, Reply};
-use keel_proto::files::bbolt::{Contents, Export, export};
+use keel_proto::files::bbolt::{Contents, Export, check_names, export};
 use keel_proto::runtime::{Failure, Time};
 use keel_proto::server::archive::{ArchiveParts, ArchiveWriter};
 use serde_json::Value;
@@ -203,6 +203,10 @@ impl ArchiveThread {
         let Ok(Reply::Export(state)) = self.parts.handle.admin(Order::Export).await else {
             return TaskResult::Failed;
         };
+        if let Err(why) = check_names(&state.auth) {
+            self.failed(&why);
+            return TaskResult::Failed;
+        }
         let Ok(hasher) = state.kv.hasher(0) else { return TaskResult::Failed };
         let hash = hasher.unwrap_or_else(|mut hasher| {
             while !hasher.step(HASH_STEP) {}

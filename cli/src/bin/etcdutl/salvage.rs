@@ -3,13 +3,12 @@
 use super::args::Salvage;
 use super::common::Common;
 use super::database::write_snapshot;
-use super::source::{Source, replayed};
+use super::source::{Source, contents, replayed};
 use keel_cli::exit::ExitError;
 use keel_cli::go_errors;
 use keel_cli::stdout::say;
 use keel_core::Index;
 use keel_core::planner::Salvaged;
-use keel_core::state::Checkpoint;
 use keel_proto::files::bbolt::{Contents, export};
 use keel_runtime_tokio::portable::sync_dir;
 use serde_json::json;
@@ -38,7 +37,8 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
             "{data_dir} holds neither a whole checkpoint nor the beginning of its log: restore a backup"
         )));
     }
-    save(&state, Path::new(file)).map_err(|error| go_errors::path("write", file, &error))?;
+    save(contents(&state)?, Path::new(file))
+        .map_err(|error| go_errors::path("write", file, &error))?;
     let (revision, left_out) = (state.kv.revision(), last_known.0.saturating_sub(state.index.0));
     if json {
         let index = state.index.0;
@@ -54,9 +54,9 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
 }
 
 /// The file gets its name when it is complete.
-fn save(state: &Checkpoint, path: &Path) -> io::Result<()> {
+fn save(contents: Contents, path: &Path) -> io::Result<()> {
     let part = path.with_added_extension("part");
-    let saved = write_snapshot(export(Contents::of(state)), &part);
+    let saved = write_snapshot(export(contents), &part);
     if let Err(error) = saved.and_then(|()| fs::rename(&part, path)) {
         // An incomplete snapshot is useless.
         let _ = fs::remove_file(&part);

@@ -182,7 +182,7 @@ impl Source {
             Source::Etcd(etcds) => {
                 copied(&database_file::open(&etcds.database_path(), common.patience)?.0)
             }
-            Source::Keel(stopped) => Ok((Contents::of(&*state_of(stopped)?).into_buckets(), None)),
+            Source::Keel(stopped) => Ok((contents(&*state_of(stopped)?)?.into_buckets(), None)),
         }
     }
 
@@ -200,6 +200,12 @@ impl Source {
             }
         }
     }
+}
+
+/// A state as a database, unless it has names that none can hold.
+pub(super) fn contents(state: &Checkpoint) -> Result<Contents, ExitError> {
+    bbolt::check_names(&state.auth).map_err(ExitError::new)?;
+    Ok(Contents::of(state))
 }
 
 fn copied(bytes: &Bytes) -> Result<(Vec<Bucket>, Option<u64>), ExitError> {

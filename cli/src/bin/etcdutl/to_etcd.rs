@@ -1,12 +1,12 @@
 //! Writes a keel data directory as one on which etcd starts.
 
 use super::database::write;
-use super::source::state_and_log;
+use super::source::{contents, state_and_log};
 use keel_cli::exit::ExitError;
 use keel_cli::go_errors;
 use keel_core::members::minor;
 use keel_core::{HardState, Index, RawEntry};
-use keel_proto::files::bbolt::{Contents, Survey, at_version};
+use keel_proto::files::bbolt::{Survey, at_version};
 use keel_proto::files::wal::{Snapshot, WalRecord, WalWriter, snap_file};
 use keel_runtime_tokio::offline::StoppedDataDir;
 use keel_runtime_tokio::portable::{create_private_dir, private_file, sync_dir};
@@ -49,12 +49,12 @@ pub(super) fn write_etcd(
              `etcdctl downgrade` first"
         )));
     }
+    let buckets = at_version(contents(&state)?.into_buckets(), version);
     let cannot = |error: io::Error| go_errors::path("write", &shown, &error);
     let (snap, wal) = (out.join("member/snap"), out.join("member/wal"));
     for dir in [&snap, &wal] {
         create_private_dir(dir).map_err(cannot)?;
     }
-    let buckets = at_version(Contents::of(&state).into_buckets(), version);
     let mut survey = Survey::new(buckets);
     while !survey.step(usize::MAX) {}
     write(survey.finish(), &snap.join("db")).map_err(cannot)?;
