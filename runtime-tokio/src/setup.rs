@@ -83,15 +83,26 @@ impl ServerSetup {
         if let Some(logs) = &config.wal_dir {
             dir = dir.with_server_logs(logs)?;
         }
-        // Damage is reported by the recovery, where `--self-repair` can take over.
-        if let Some(error) = dir.layout().check().err().filter(|error| !error.is_damage()) {
-            return Err(error.into());
-        }
+        check_layout(&dir, &logger)?;
         // Another server may have started meanwhile, and SO_REUSEPORT would hide it.
         wait_for_ports(config, &logger)?;
         let (seed, init) = (entropy::seed()?, InitDaemon::named(&logger));
         Ok(ServerSetup { logger, dir, seed, init })
     }
+}
+
+/// Refuses files that may be whole, but not as they were named. Damage is left to the recovery, where
+/// `--self-repair` can take over.
+fn check_layout(dir: &DataDir, logger: &Logger) -> Result<(), Failure> {
+    match dir.layout().check() {
+        Err(error) if !error.is_damage() => return Err(error.into()),
+        Ok(()) if dir.layout().has_format_1() => logger.warn(
+            "converting the data directory to format 2, which earlier versions cannot open",
+            &[("data-dir", dir.path().display().to_string().into())],
+        ),
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Raises the process's soft limit of file descriptors to the hard one, as Go's runtime does: the usual

@@ -314,7 +314,7 @@ impl DiskFailure {
             io::ErrorKind::PermissionDenied => {
                 "give this user the right to it, then start the member again"
             }
-            io::ErrorKind::NotFound => {
+            io::ErrorKind::NotFound if self.source.raw_os_error().is_none() => {
                 "stop what removes files there, then start the member again: it has put back the files \
                  that it had open, if their directory is left"
             }

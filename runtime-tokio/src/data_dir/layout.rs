@@ -142,6 +142,12 @@ impl Layout<'_> {
         if was_complete { Ok(true) } else { made.map(|()| true) }
     }
 
+    /// Whether a segment has its name of format 1.
+    pub(crate) fn has_format_1(self) -> bool {
+        let segments = segments_in(&self.log_home()).unwrap_or_default();
+        segments.iter().any(|(file, path)| !is_named(*file, path))
+    }
+
     /// Prepares a new directory for its first segment.
     pub(crate) fn begin(self) -> Result<(), DiskFailure> {
         make_all(&self.preparation(DirStage::New).1)

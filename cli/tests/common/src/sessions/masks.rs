@@ -198,12 +198,13 @@ const WIDEST: usize = "make-mirror".len();
 const HELP: [&str; 2] = ["Usage:", "options can be passed to any command"];
 
 /// Commands and flags that only keel's tools have, or only they have everywhere.
-pub(super) const OWN: [&str; 11] = [
+pub(super) const OWN: [&str; 12] = [
     "archive",
     "console",
     "inspect",
     "ls",
     "put-back",
+    "salvage",
     "top",
     "usage",
     "--decode",
