@@ -272,7 +272,9 @@ fn nothing_that_is_planted_ships() {
         if may.contains(&source.path.as_str()) {
             continue;
         }
-        for (at, line) in lines_with(&source.shipped, "mutant::") {
+        // Asking for a mutant is harmless: in a release the answer is no.
+        let uses = lines_with(&source.shipped, "mutant::");
+        for (at, line) in uses.filter(|(_, line)| !line.ends_with("mutant::{Mutant, is_armed};")) {
             complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
         }
     }

@@ -577,8 +577,9 @@ pub struct Event {
     pub record: Record,
     /// The key, a slice of the record.
     pub key: Bytes,
-    /// The key's version at the previous main revision, unless it is compacted or a tombstone. As
-    /// in etcd, earlier changes of the same main revision are not considered.
+    /// The key's version at the previous main revision, unless it is compacted or a tombstone, or
+    /// the change creates the key. As in etcd, earlier changes of the same main revision are not
+    /// considered.
     pub prev: Option<Record>,
     /// The lease of the version right before this change, which may belong to the same main
     /// revision.

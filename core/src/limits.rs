@@ -49,6 +49,9 @@ pub const TXN_OPS_MAX: usize = 128;
 /// and each key that was put is deleted at most once.
 pub const CHANGES_MAX: u64 = REQUEST_BYTES_MAX as u64;
 
+/// The maximum size of the name of a user or a role, in bytes: that of a key in etcd's database.
+pub const NAME_BYTES_MAX: usize = 32 * 1024;
+
 /// The maximum time to live of a lease in seconds, as in etcd.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 
@@ -111,10 +114,10 @@ pub const PIECE_BYTES: u64 = 128 * 1024;
 /// The maximum size of a group commit, unless a single write is larger.
 pub const GROUP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The unit that a torn write can damage.
+/// The unit in which data format 1 ends its writes.
 pub const SECTOR: usize = 512;
 
-/// The unit in which the operating system writes a file back.
+/// The unit in which the operating system writes a file back, and that a torn write can damage.
 pub const PAGE: usize = 4096;
 
 const _: () = assert!(REQUEST_BYTES_MAX as u64 * 8 < SEGMENT_BYTES);

@@ -45,7 +45,7 @@ impl Cluster {
     pub fn mended(&self, config: &Configuration) -> Configuration {
         let mut mended = config.clone();
         // A member that a joint change removes leaves the list at once, and votes until its end.
-        if config.is_joint() {
+        if config.is_joint() || mutant!(KeepsInventedVoter) {
             return mended;
         }
         mended.voters.retain(|id| self.members.contains_key(id));

@@ -34,7 +34,8 @@ macro_rules! mutant {
 #[cfg(debug_assertions)]
 static ARMED: AtomicU8 = AtomicU8::new(0);
 
-/// Whether a mutant is active. It is public because the simulator's driver has mutants, too.
+/// Whether a mutant is active. It is public because `proto` and the simulator's driver have
+/// mutants, too.
 #[must_use]
 pub fn is_armed(mutant: Mutant) -> bool {
     #[cfg(debug_assertions)]
@@ -101,6 +102,9 @@ mutants! {
     // Raft: membership.
     LearnersVote: "Learners vote and count for the quorum.",
     RemovedVote: "A removed voter still votes and counts for the quorum.",
+    ImportsRefusedChanges: "An import counts the membership changes that etcd has refused.",
+    KeepsInventedVoter: "A voter that an earlier release's import has invented stays.",
+    FoundsWithoutAnswers: "A member that has lost its directory founds the cluster again.",
     NewHalfDecides: "In a joint configuration a quorum of the new voters alone commits.",
 
     // Raft: the log.
@@ -112,6 +116,7 @@ mutants! {
     AcksWholeLog: "A follower acknowledges its whole log, not only what the leader sent.",
     AcksBeforeDurable: "An append is acknowledged before it is durable.",
     DuplicateOvertakes: "A duplicate append is acknowledged before the first one is durable.",
+    AcksDroppedEntries: "Entries are acknowledged after a snapshot or a conflict has removed them.",
     OldAcksCount: "Acknowledgements of an older term count in the current one.",
     CommitsAheadOfAppend: "A follower commits entries that it has not compared with the leader's.",
     CommitsAheadOfMatch: "A heartbeat's commit index exceeds what the follower is known to hold.",
@@ -139,11 +144,19 @@ mutants! {
     CheckpointAhead: "A checkpoint's index is one too high.",
     AcksStateAtOnce: "A received snapshot is acknowledged before it is durable.",
     AdoptsOldChunks: "Chunks of the replaced store are adopted into the received snapshot.",
+    InstallsAtPoll: "Inputs that follow a snapshot in the same turn meet the state before it.",
+    LearnerLimitOfToday: "A membership change is checked against the flags of the member that applies it.",
     TicketsNeverExpire: "Pending requests never time out.",
 
+    // Alarms and the quota.
+    AlarmsUnsorted: "Alarms stay in the order of the snapshot that they came with.",
+    AlarmOutlivesMember: "The alarm of a removed member is not disarmed.",
+    ReplayRaisesNoSpace: "A member that catches up raises NOSPACE for a state that is gone.",
+
     // Leases.
+    CheckpointUndoesRenewal: "A lease is renewed while its checkpoint is on the way into the log.",
     FollowerRenews: "A follower renews leases.",
-    DoubtfulLeaderRenews: "A resumed leader renews leases before it confirms its leadership.",
+    DoubtfulLeaderRenews: "A leader renews leases although no quorum has answered it for long.",
     OldLeaderExpires: "A deposed leader still expires and revokes leases.",
     PromotionGivesNoTime: "A new leader gives leases only an election timeout, not their TTL.",
     RenewsInName: "A renewal is acknowledged but does not extend the lease.",
@@ -156,6 +169,8 @@ mutants! {
     DetachForgotten: "A put without a lease does not detach the key from its old one.",
 
     // Users and roles.
+    ReplayIssuesTokens: "A restart makes the tokens in the log valid again.",
+    AdmitsLongNames: "A name that no snapshot can hold is accepted.",
     RightsNotRestored: "Permissions are not rebuilt from a checkpoint or a snapshot.",
 
     // The store.
@@ -168,6 +183,7 @@ mutants! {
     ReadsUnchecked: "A transaction writes before its reads are validated.",
     TxnAlwaysSucceeds: "A transaction's compares are ignored.",
     HashesPlaces: "The hash depends on where the member stores a record.",
+    CreationHasPrevious: "An event that creates a key names a version before it.",
     EventsTwice: "The last event is sent again with the next.",
 
     // Watches.

@@ -1,8 +1,7 @@
 //! The valid auth tokens, as each member tracks them.
 //!
 //! Tokens are issued by applying an entry, so all members know them. As in etcd, each member tracks
-//! by itself when a token was last used. After a restart, a member knows only the tokens whose
-//! entries it applies again; clients request new ones.
+//! by itself when a token was last used. A restart forgets all tokens; clients request new ones.
 
 use crate::types::Instant;
 use alloc::collections::BTreeMap;

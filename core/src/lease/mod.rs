@@ -43,13 +43,15 @@ struct Lease {
     ttl: i64,
     /// The remaining seconds as of the last checkpoint; zero if there was none.
     remaining: i64,
+    /// Whether this primary has proposed a checkpoint that may still be applied.
+    is_checkpoint_pending: bool,
     /// When the lease expires; `None` if this lessor is not the primary one.
     expiry: Option<Instant>,
     /// The attached keys. They are copies, because a slice would keep a whole record in memory.
     keys: BTreeSet<Bytes>,
 }
 
-crate::recording::code!(struct Lease { ttl, remaining, expiry, keys });
+crate::recording::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, keys });
 
 impl Lease {
     /// The time to live in seconds when a new primary starts its timers.
@@ -107,6 +109,7 @@ impl Lessor {
         Lease {
             ttl: record.ttl.max(self.min_ttl),
             remaining: record.remaining,
+            is_checkpoint_pending: false,
             expiry: None,
             keys: BTreeSet::new(),
         }
@@ -128,7 +131,13 @@ impl Lessor {
             return Err(Refusal::LeaseExists);
         }
         let ttl = ttl.max(self.min_ttl);
-        let mut lease = Lease { ttl, remaining: 0, expiry: None, keys: BTreeSet::new() };
+        let mut lease = Lease {
+            ttl,
+            remaining: 0,
+            is_checkpoint_pending: false,
+            expiry: None,
+            keys: BTreeSet::new(),
+        };
         if let Some(clock) = &mut self.clock {
             lease.expiry = Some(clock.start(now, id, ttl));
             if self.checkpoints {

@@ -244,6 +244,7 @@ impl Lessor {
         self.clock = None;
         for lease in self.leases.values_mut() {
             lease.expiry = None;
+            lease.is_checkpoint_pending = false;
         }
     }
 
@@ -264,7 +265,11 @@ impl Lessor {
         if expiry <= now {
             return Renewal::Expired;
         }
-        if lease.remaining > 0 {
+        if lease.remaining > 0 || lease.is_checkpoint_pending && !mutant!(CheckpointUndoesRenewal) {
+            // No checkpoint may come between the one that clears and the renewal.
+            if clock.checkpoints.contains(id) {
+                clock.checkpoints.set(id, now.after(LEASE_CHECKPOINT_INTERVAL));
+            }
             return Renewal::Clear;
         }
         if !mutant!(RenewsInName) {
@@ -309,7 +314,7 @@ impl Lessor {
         };
         for _ in 0..LEASE_CHECKPOINT_BATCH_MAX {
             let Some(id) = clock.checkpoints.pop(now) else { break };
-            let lease = &self.leases[&id];
+            let lease = self.leases.get_mut(&id).expect("only leases that exist have timers");
             let left = lease.expiry.expect("a primary's leases all have an end").since(now);
             if left.is_zero() {
                 continue; // It is about to be revoked.
@@ -318,6 +323,7 @@ impl Lessor {
             let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
             clock.plan_checkpoint(now, id, seconds);
             if seconds < lease.ttl {
+                lease.is_checkpoint_pending = true;
                 due.push((id, seconds));
             }
         }
@@ -330,6 +336,7 @@ impl Lessor {
         for (id, remaining) in checkpoint {
             if let Some(lease) = self.leases.get_mut(id) {
                 lease.remaining = *remaining;
+                lease.is_checkpoint_pending = false;
             }
         }
     }

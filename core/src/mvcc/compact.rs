@@ -186,6 +186,11 @@ impl Store {
         !self.compactions.queue.is_empty()
     }
 
+    /// Whether all compactions up to this revision have removed their versions.
+    pub(crate) fn has_finished_compaction(&self, revision: i64) -> bool {
+        self.compactions.queue.front().is_none_or(|job| job.revision > revision)
+    }
+
     /// Whether the next step removes versions. The steps before prepare that.
     pub(crate) fn is_trimming(&self) -> bool {
         let job = self.compactions.queue.front();

@@ -16,7 +16,11 @@ fn event(history: &History, found: &VersionRef<'_>) -> Event {
         .as_ref()
         .filter(|before| !before.link.tombstone)
         .map_or(LeaseId::NONE, |before| record::lease(before.record));
-    let prev = before.and_then(|before| history.at_revision(before.position, found.link.main - 1));
+    // A transaction may delete a key and create it again.
+    let creates = || !found.link.tombstone && record::fields(&record).create == found.link.main;
+    let prev = before
+        .filter(|it| it.link.main < found.link.main || !creates() || mutant!(CreationHasPrevious));
+    let prev = prev.and_then(|before| history.at_revision(before.position, found.link.main - 1));
     let prev = prev.filter(|prev| !prev.link.tombstone).map(|prev| history.share(&prev));
     let (revision, tombstone) = (found.revision(), found.link.tombstone);
     Event { revision, tombstone, record, key, prev, lease_before }

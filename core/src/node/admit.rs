@@ -1,17 +1,16 @@
 //! Processing of inputs: requests are accepted with a ticket, or refused with an error.
 
 use super::Node;
-use super::alarms;
 use super::compaction::CompactionPace;
 use super::proposals::InternalProposal;
+use super::quota;
 use super::reads::{Purpose, ReadWaiter};
-use crate::command::{AlarmAction, AlarmKind, Command, Refusal, Reply};
+use crate::auth::Request;
+use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
-use crate::lease::Renewal;
-use crate::limits::APPLY_LAG_MAX;
+use crate::limits::{APPLY_LAG_MAX, NAME_BYTES_MAX};
 use crate::types::{LeaseId, Ticket};
-use alloc::vec::Vec;
 
 /// A lease request that must see everything that was committed before it.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +81,11 @@ impl Node {
     fn admit_proposal(&mut self, proposal: Proposal) {
         let ticket = proposal.ticket;
         self.tickets.open(self.now, ticket);
-        if self.lacks_space(alarms::cost(&proposal.command)) {
+        if !is_storable(&proposal.command) {
+            self.send_reply(ticket, Err(Refusal::TooLarge));
+            return;
+        }
+        if self.lacks_space(quota::cost(&proposal.command)) {
             self.raise_no_space(Some(ticket));
             return;
         }
@@ -135,91 +138,6 @@ impl Node {
         ticket
     }
 
-    /// Proposes a NOSPACE alarm for this member. The request gets `NoSpace` when that proposal
-    /// ends.
-    pub(super) fn raise_no_space(&mut self, asker: Option<Ticket>) {
-        let under_way = self.own.values_mut().find_map(|own| match own {
-            InternalProposal::NoSpace { askers } => Some(askers),
-            _ => None,
-        });
-        if let Some(askers) = under_way {
-            askers.extend(asker);
-            return;
-        }
-        let command = Command::Alarm {
-            action: AlarmAction::Activate,
-            member: self.config.id,
-            kind: Some(AlarmKind::NoSpace),
-        };
-        let askers: Vec<Ticket> = asker.into_iter().collect();
-        self.propose_internal(command, InternalProposal::NoSpace { askers });
-    }
-
-    /// Whether this member leads and need not confirm its leadership first.
-    fn is_confirmed_leader(&self) -> bool {
-        self.leads && !self.doubtful
-    }
-
-    /// Renews a lease without opening a ticket. Nearly all keep-alives end here.
-    fn renew_at_once(&mut self, lease: LeaseId) -> Option<Reply> {
-        if !self.is_confirmed_leader() {
-            return None;
-        }
-        let Renewal::Granted { ttl } = self.lessor.renew(self.now, lease) else { return None };
-        Some(Reply::Renew { lease, ttl, revision: self.store.revision() })
-    }
-
-    /// Renews leases for the clients of another member.
-    fn renew_all(&mut self, leases: &[LeaseId]) -> Result<Reply, Refusal> {
-        if !self.is_confirmed_leader() {
-            return Err(Refusal::NotPrimary);
-        }
-        let granted = |lease: &LeaseId| match self.lessor.renew(self.now, *lease) {
-            Renewal::Granted { ttl } => ttl,
-            _ => 0,
-        };
-        Ok(Reply::RenewAll(leases.iter().map(granted).collect()))
-    }
-
-    /// Processes a keep-alive. Only the leader renews leases, after it has confirmed its leadership
-    /// if that is in doubt.
-    fn admit_renewal(&mut self, ticket: Ticket, lease: LeaseId) {
-        if !self.leads && !mutant!(FollowerRenews) {
-            self.send_reply(ticket, Err(Refusal::NotPrimary));
-        } else if self.doubtful && !mutant!(DoubtfulLeaderRenews) {
-            self.reads.add_waiter(ReadWaiter { ticket, purpose: Purpose::Renew(lease) });
-        } else {
-            self.renew(ticket, lease);
-        }
-    }
-
-    /// Renews a lease as the confirmed leader. If the lease is unknown, the entry that grants it
-    /// may be committed but not applied yet.
-    pub(super) fn renew(&mut self, ticket: Ticket, lease: LeaseId) {
-        if !self.lessor.knows(lease) && self.raft.has_committed() {
-            self.behind.push((ticket, LinearizableRequest::Renew(lease)));
-            return;
-        }
-        let revision = self.store.revision();
-        match self.lessor.renew(self.now, lease) {
-            Renewal::Granted { ttl } => {
-                self.send_reply(ticket, Ok(Reply::Renew { lease, ttl, revision }));
-            }
-            Renewal::Clear => {
-                let command = Command::Checkpoint(alloc::vec![(lease, 0)]);
-                let renewals = alloc::vec![(ticket, lease)];
-                self.propose_internal(command, InternalProposal::LeaseCheckpoint { renewals });
-            }
-            Renewal::Unknown => {
-                self.send_reply(ticket, Ok(Reply::Renew { lease, ttl: 0, revision }));
-            }
-            Renewal::NotPrimary => self.send_reply(ticket, Err(Refusal::NotPrimary)),
-            // The lease has expired: the reply waits until it is revoked, or until this member
-            // loses the leadership.
-            Renewal::Expired => self.renewals.entry(lease).or_default().push(ticket),
-        }
-    }
-
     fn admit_order(&mut self, ticket: Ticket, order: Order) {
         match order {
             Order::TimeToLive { lease, keys } => {
@@ -262,5 +180,17 @@ impl Node {
                 }
             }
         }
+    }
+}
+
+/// Whether a snapshot can hold what the command stores. Names of users and roles are keys in etcd's
+/// database; an etcd that applies a longer one ends, at every start.
+fn is_storable(command: &Command) -> bool {
+    let Command::Auth(request) = command else { return true };
+    match &**request {
+        Request::AddUser { user: name, .. } | Request::AddRole { role: name } => {
+            name.len() <= NAME_BYTES_MAX || mutant!(AdmitsLongNames)
+        }
+        _ => true,
     }
 }

@@ -1,16 +1,12 @@
-//! The replicated set of alarms, and the quota that raises the NOSPACE alarm.
+//! The replicated set of alarms.
 
 use super::Node;
-use crate::command::{AlarmAction, AlarmKind, Command, Op, Txn};
-use crate::mvcc::Usage;
+use super::proposals::InternalProposal;
+use crate::command::{AlarmAction, AlarmKind, Command};
+use crate::note::Note;
 use crate::types::NodeId;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-
-/// The bytes that a put costs besides its key and value, as in etcd.
-const PUT_OVERHEAD: i64 = 256;
-/// The bytes that a lease costs, as in etcd.
-const LEASE_COST: i64 = 64;
 
 /// The raised alarms, ordered by member and type.
 #[derive(Clone, Debug, Default)]
@@ -21,9 +17,14 @@ pub(super) struct Alarms {
 crate::recording::code!(struct Alarms { raised });
 
 impl Alarms {
-    /// The alarms of a restored state.
-    pub(super) fn restore(raised: &Arc<Vec<(NodeId, AlarmKind)>>) -> Alarms {
-        Alarms { raised: Arc::clone(raised) }
+    /// The alarms of a restored state. etcd's database has them in the order of their encodings,
+    /// and so may a checkpoint of a released version, even twice.
+    pub(super) fn restore(mut raised: Vec<(NodeId, AlarmKind)>) -> Alarms {
+        if !mutant!(AlarmsUnsorted) {
+            raised.sort_unstable();
+            raised.dedup();
+        }
+        Alarms { raised: Arc::new(raised) }
     }
 
     pub(super) fn all(&self) -> &Arc<Vec<(NodeId, AlarmKind)>> {
@@ -65,87 +66,49 @@ impl Alarms {
     }
 }
 
-/// The result of a quota check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SpaceCheck {
-    /// The change fits.
-    Enough,
-    /// The change fits once the space of removed versions is released.
-    NeedsDefragmentation,
-    /// The change does not fit.
-    Lacking,
-}
-
-/// Checks whether a change of `cost` bytes fits the quota. The space of compacted versions counts
-/// as free even before it is released. Releasing it is worthwhile if it is at least a sixteenth of
-/// the quota.
-fn check_space(usage: Usage, cost: i64, quota: i64) -> SpaceCheck {
-    let full = |held: i64| held.saturating_add(cost) >= quota;
-    if cost <= 0 || quota <= 0 {
-        return SpaceCheck::Enough;
-    }
-    if full(usage.in_use) {
-        return SpaceCheck::Lacking;
-    }
-    let dead = usage.total - usage.in_use;
-    if full(usage.total) && dead >= quota / 16 {
-        SpaceCheck::NeedsDefragmentation
-    } else {
-        SpaceCheck::Enough
-    }
-}
-
 impl Node {
-    /// Whether `cost` more bytes would exceed the quota.
-    pub(super) fn lacks_space(&mut self, cost: i64) -> bool {
-        match check_space(self.store.usage(), cost, self.config.quota_bytes) {
-            SpaceCheck::Enough => false,
-            SpaceCheck::NeedsDefragmentation => {
-                self.defragment(None);
-                false
+    /// Applies an alarm command and returns the alarms that it listed or changed.
+    pub(super) fn apply_alarm(
+        &mut self,
+        action: AlarmAction,
+        member: NodeId,
+        kind: Option<AlarmKind>,
+    ) -> Vec<(NodeId, AlarmKind)> {
+        let changed = self.alarms.apply(action, member, kind);
+        for &(member, kind) in &changed {
+            match action {
+                AlarmAction::Get => {}
+                AlarmAction::Activate => self.note(Note::AlarmRaised { member, kind }),
+                AlarmAction::Deactivate => self.note(Note::AlarmDisarmed { member, kind }),
             }
-            SpaceCheck::Lacking => true,
+        }
+        if action == AlarmAction::Activate && self.cluster.removed.contains(&member) {
+            self.disarm_orphans();
+        }
+        changed
+    }
+
+    /// On the leader, proposes to disarm the alarms of members that were removed, or that belonged
+    /// to the cluster before a restore. They would block writes for a cause that is gone. An alarm
+    /// without a member stays: it is about the whole cluster.
+    pub(super) fn disarm_orphans(&mut self) {
+        if !self.raft.leads() || mutant!(AlarmOutlivesMember) {
+            return;
+        }
+        for &(member, kind) in Arc::clone(self.alarms.all()).iter() {
+            let why = InternalProposal::Disarm { member, kind };
+            let is_orphan = member != NodeId::NONE && !self.cluster.members.contains_key(&member);
+            if is_orphan && !self.own.values().any(|own| *own == why) {
+                let action = AlarmAction::Deactivate;
+                self.propose_internal(Command::Alarm { action, member, kind: Some(kind) }, why);
+            }
         }
     }
-}
-
-/// The bytes that a command may add to the database. Commands that cost nothing are never refused
-/// for lack of space.
-pub(super) fn cost(command: &Command) -> i64 {
-    match command {
-        Command::Put(put) => put_cost(put.key.len(), put.value.len()),
-        Command::Txn(txn) => txn_cost(txn),
-        Command::Grant { .. } => LEASE_COST,
-        _ => 0,
-    }
-}
-
-/// The bytes that a put may add to the database, given the lengths of its key and value.
-#[must_use]
-pub fn put_cost(key: usize, value: usize) -> i64 {
-    i64::try_from(key + value).unwrap_or(i64::MAX).saturating_add(PUT_OVERHEAD)
-}
-
-/// Only one list of a transaction is executed, so the more expensive one counts.
-fn txn_cost(txn: &Txn) -> i64 {
-    list_cost(&txn.success).max(list_cost(&txn.failure))
-}
-
-fn list_cost(ops: &[Op]) -> i64 {
-    ops.iter().fold(0, |sum: i64, op| {
-        sum.saturating_add(match op {
-            Op::Put(put) => put_cost(put.key.len(), put.value.len()),
-            Op::Txn(txn) => txn_cost(txn),
-            Op::Range(_) | Op::Delete(_) => 0,
-        })
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Put;
-    use bytes::Bytes;
 
     #[test]
     fn activation_is_idempotent_and_deactivation_answers_what_was_there() {
@@ -163,48 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_compaction_freed_is_room_under_the_quota() {
-        let (enough, defragmented, lacking) =
-            (SpaceCheck::Enough, SpaceCheck::NeedsDefragmentation, SpaceCheck::Lacking);
-        for (in_use, total, cost, quota, expected) in [
-            (0, 0, 99, 100, enough),
-            (0, 0, 100, 100, lacking),
-            (90, 90, 9, 100, enough),
-            (90, 90, 10, 100, lacking),
-            // Half of the space is dead, or nearly all of it.
-            (50, 100, 10, 100, defragmented),
-            (1, 100, 10, 100, defragmented),
-            (50, 100, 50, 100, lacking),
-            // Too little space is dead for a defragmentation.
-            (88, 92, 10, 100, enough),
-            // A change that costs nothing always fits, and so does everything without a quota.
-            (100, 100, 0, 100, enough),
-            (100, 100, 10, 0, enough),
-            (100, 100, 10, -1, enough),
-            (i64::MAX, i64::MAX, i64::MAX, i64::MAX, lacking),
-        ] {
-            let usage = Usage { total, in_use, ..Usage::default() };
-            assert_eq!(
-                check_space(usage, cost, quota),
-                expected,
-                "{usage:?} and {cost} of {quota}"
-            );
+    fn restored_alarms_are_found_in_whichever_order_they_were_stored() {
+        let alarm = |member| (NodeId(member), AlarmKind::NoSpace);
+        let mut alarms = Alarms::restore([2, 3, 1, 3].map(alarm).into());
+        assert_eq!(**alarms.all(), [1, 2, 3].map(alarm));
+        for (member, kind) in [1, 2, 3].map(alarm) {
+            assert_eq!(alarms.apply(AlarmAction::Deactivate, member, Some(kind)), [(member, kind)]);
         }
+        assert!(!alarms.is_raised(AlarmKind::NoSpace));
     }
-
-    #[test]
-    fn a_transaction_costs_its_dearer_branch() {
-        let put = |n: usize| {
-            Op::Put(Put {
-                key: Bytes::from_static(b"k"),
-                value: vec![0; n].into(),
-                ..Put::default()
-            })
-        };
-        let inner = Txn { success: vec![put(10)], failure: vec![put(1)], compares: vec![] };
-        let txn =
-            Txn { success: vec![put(1), Op::Txn(inner)], failure: vec![put(2)], compares: vec![] };
-        assert_eq!(cost(&Command::Txn(txn)), (256 + 2) + (256 + 11));
-    }
-    use std::vec;
 }

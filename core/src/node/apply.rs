@@ -1,15 +1,14 @@
 //! Applies committed entries to the state in log order, and answers their pending requests.
 
 use super::Node;
-use super::alarms;
-use crate::command::{AlarmAction, AlarmKind, Command, Refusal, Reply};
+use super::quota;
+use crate::command::{AlarmKind, Command, Refusal, Reply};
 use crate::entry::{Entry, Payload, Proposal};
 use crate::limits::APPLY_MAX;
 use crate::mvcc::record;
 use crate::note::{Note, Work};
-use crate::types::{LeaseId, NodeId, Term, Ticket};
+use crate::types::{LeaseId, Term, Ticket};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 impl Node {
     /// Applies committed entries, at most [`APPLY_MAX`] of them.
@@ -20,6 +19,7 @@ impl Node {
     /// The same, until the large ones have `large_bytes`. If more are committed, the next deadline is
     /// due at once.
     pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
+        self.backlog.extend_once(self.raft.cluster_commit());
         let entries = self.raft.next_committed_within(APPLY_MAX, large_bytes);
         if entries.is_empty() {
             return;
@@ -49,7 +49,7 @@ impl Node {
                 let done = self.apply_proposal(&proposal);
                 work.add(proposal.command.kind(), done);
             }
-            Payload::Change { change, .. } => self.apply_change(&change),
+            Payload::Change { bytes, change } => self.apply_change(&bytes, &change),
         }
     }
 
@@ -64,6 +64,7 @@ impl Node {
             self.raft.read_index(self.now, context);
         }
         self.update_cluster_version();
+        self.disarm_orphans();
     }
 
     /// Applies a proposal and answers it. Returns whether it succeeded; as in etcd's metrics, a
@@ -99,17 +100,13 @@ impl Node {
         if let Err(denial) = self.auth.permit(proposal.by.as_deref(), command, &self.lessor) {
             return Some(Err(denial.into()));
         }
-        let lacked_space = self.lacks_space(alarms::cost(command));
-        let reply = self.execute(command);
+        let lacked_space = self.is_over_quota(quota::cost(command)) && !self.store.compacting();
+        let reply = self.execute(ticket, command);
         self.collect_events();
-        if reply.is_ok() && lacked_space {
+        if reply.is_ok() && lacked_space && self.tickets.is_open(ticket) {
             // Every member applies the change, whatever its own space usage. Only the client of the
             // member whose quota is exhausted gets an error.
-            let askers = self.tickets.is_open(ticket).then_some(ticket);
-            if self.alarms.is_raised(AlarmKind::NoSpace) {
-                return Some(Err(Refusal::NoSpace));
-            }
-            self.raise_no_space(askers);
+            self.raise_no_space(Some(ticket));
             return None;
         }
         match command {
@@ -132,13 +129,13 @@ impl Node {
         if writes && self.alarms.is_raised(AlarmKind::Corrupt) {
             return Some(Refusal::Corrupt);
         }
-        if alarms::cost(command) > 0 && self.alarms.is_raised(AlarmKind::NoSpace) {
+        if quota::cost(command) > 0 && self.alarms.is_raised(AlarmKind::NoSpace) {
             return Some(Refusal::NoSpace);
         }
         None
     }
 
-    fn execute(&mut self, command: &Command) -> Result<Reply, Refusal> {
+    fn execute(&mut self, ticket: Ticket, command: &Command) -> Result<Reply, Refusal> {
         match command {
             Command::Put(put) => {
                 let lessor = &self.lessor;
@@ -157,7 +154,7 @@ impl Node {
                 Ok(Reply::Done)
             }
             Command::Alarm { action, member, kind } => {
-                Ok(Reply::Alarms(self.alarm(*action, *member, *kind)))
+                Ok(Reply::Alarms(self.apply_alarm(*action, *member, *kind)))
             }
             Command::Publish { member, name, client_urls } => {
                 self.on_published(*member, name, client_urls);
@@ -176,7 +173,7 @@ impl Node {
                 Ok(Reply::Done)
             }
             Command::Range(_) => Ok(Reply::Done),
-            Command::Auth(request) => self.apply_auth(request),
+            Command::Auth(request) => self.apply_auth(ticket, request),
         }
     }
 
@@ -217,23 +214,6 @@ impl Node {
             self.send_reply(ticket, Ok(Reply::Renew { lease, ttl: 0, revision }));
         }
         Ok(Reply::Revoke { revision })
-    }
-
-    fn alarm(
-        &mut self,
-        action: AlarmAction,
-        member: NodeId,
-        kind: Option<AlarmKind>,
-    ) -> Vec<(NodeId, AlarmKind)> {
-        let changed = self.alarms.apply(action, member, kind);
-        for &(member, kind) in &changed {
-            match action {
-                AlarmAction::Get => {}
-                AlarmAction::Activate => self.note(Note::AlarmRaised { member, kind }),
-                AlarmAction::Deactivate => self.note(Note::AlarmDisarmed { member, kind }),
-            }
-        }
-        changed
     }
 
     /// Takes the store's changes: updates the keys of leases and collects the events for watchers.

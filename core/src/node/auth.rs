@@ -5,14 +5,45 @@ use crate::auth::{Auth, AuthReply, Identity, ROOT, Request, Token};
 use crate::command::{Command, Refusal, Reply};
 use crate::note::Note;
 use crate::output::Output;
+use crate::types::{Index, Ticket};
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 
+/// The entries that may be older than this process: those in its log at the start, and those that
+/// the cluster had committed when it was first heard. Their tokens may have expired long ago, and
+/// this member cannot tell.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Backlog {
+    pub(super) last: Index,
+    /// Whether `last` includes the cluster's commit index.
+    is_complete: bool,
+}
+
+crate::recording::code!(struct Backlog { last, is_complete });
+
+impl Backlog {
+    /// Begins with the last entry of the log.
+    pub(super) fn new(last: Index) -> Backlog {
+        Backlog { last, is_complete: false }
+    }
+
+    /// Includes the first commit index of the cluster that becomes known.
+    pub(super) fn extend_once(&mut self, committed: Option<Index>) {
+        if let Some(committed) = committed.filter(|_| !self.is_complete) {
+            *self = Backlog { last: self.last.max(committed), is_complete: true };
+        }
+    }
+}
+
 impl Node {
     /// Applies a request about users and roles.
-    pub(super) fn apply_auth(&mut self, request: &Request) -> Result<Reply, Refusal> {
+    pub(super) fn apply_auth(
+        &mut self,
+        ticket: Ticket,
+        request: &Request,
+    ) -> Result<Reply, Refusal> {
         let before = (self.auth.revision(), self.auth.is_enabled());
         let mut answer = Auth::apply(&mut self.auth, request)?;
         match request {
@@ -20,7 +51,11 @@ impl Node {
                 // All members, including etcd's, derive the same token: its suffix is the index of
                 // the entry before this one.
                 let token = format!("{prefix}.{}", self.applied.0.0);
-                self.emit_token_change(Token::Issued { token: token.clone(), user: user.clone() });
+                let is_new = self.applied.0 >= self.backlog.last || self.tickets.is_open(ticket);
+                if is_new || mutant!(ReplayIssuesTokens) {
+                    let (token, user) = (token.clone(), user.clone());
+                    self.emit_token_change(Token::Issued { token, user });
+                }
                 answer = AuthReply::Token(token);
             }
             Request::DeleteUser { user } | Request::ChangePassword { user, .. } => {

@@ -24,13 +24,27 @@ pub(super) struct CheckpointSchedule {
     /// Requests that wait for a checkpoint, which is then written however little has changed: the
     /// ticket, and the index that the checkpoint must cover.
     forced: Vec<(Ticket, Index)>,
+    /// An entry that must not be replayed.
+    required: Index,
 }
 
-crate::recording::code!(struct CheckpointSchedule { durable, logged, next, under_way, forced });
+crate::recording::code!(struct CheckpointSchedule { durable, logged, next, under_way, forced, required });
 
 impl CheckpointSchedule {
     pub(super) fn new(durable: Index) -> CheckpointSchedule {
-        CheckpointSchedule { durable, logged: 0, next: 1, under_way: None, forced: Vec::new() }
+        CheckpointSchedule {
+            durable,
+            logged: 0,
+            next: 1,
+            under_way: None,
+            forced: Vec::new(),
+            required: durable,
+        }
+    }
+
+    /// Asks for a checkpoint that covers this entry, however little has changed.
+    pub(super) fn require(&mut self, index: Index) {
+        self.required = index;
     }
 
     /// Counts the bytes of a log write.
@@ -78,7 +92,7 @@ impl Node {
         let large = checkpoints.logged > CHECKPOINT_LOG_BYTES;
         let covered = |(_, index): &mut (Ticket, Index)| *index <= durable;
         let done: Vec<_> = checkpoints.forced.extract_if(.., covered).collect();
-        let forced = !checkpoints.forced.is_empty();
+        let forced = !checkpoints.forced.is_empty() || checkpoints.required > durable;
         for (ticket, _) in done {
             self.send_reply(ticket, Ok(Reply::Done));
         }

@@ -49,9 +49,11 @@ impl CompactionPace {
 }
 
 impl Node {
-    /// When the next step of a compaction is due, if any is pending.
+    /// When the next step of a compaction is due, if any is pending. It does not pause while space
+    /// is short.
     pub(super) fn compaction_deadline(&self) -> Option<Instant> {
-        self.store.compacting().then(|| self.compaction_pace.resume.max(self.now))
+        let resume = if self.shortage.is_some() { self.now } else { self.compaction_pace.resume };
+        self.store.compacting().then(|| resume.max(self.now))
     }
 
     /// Whether a compaction is in progress and does not pause.

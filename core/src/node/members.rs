@@ -4,7 +4,7 @@
 //! request also checks its links to the peers. When it is applied, all members check nothing but
 //! the membership itself, so that all reach the same decision.
 
-use super::Node;
+use super::{Node, learner_limit};
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::Payload;
 use crate::input::Order;
@@ -110,6 +110,10 @@ impl Node {
         if let Err(refusal) = verdict {
             return self.send_reply(ticket, Err(refusal));
         }
+        let bytes = match learner_limit::applies_to(&change) {
+            true => learner_limit::append(&bytes, self.config.learners_max),
+            false => bytes,
+        };
         self.propose_change(ticket, Payload::Change { bytes, change });
     }
 
@@ -199,8 +203,14 @@ impl Node {
 
     /// Applies a committed membership change to raft's configuration and to the list of members. If
     /// the change is invalid, neither changes.
-    pub(super) fn apply_change(&mut self, change: &Change) {
-        let reply = match self.validate_change(change) {
+    pub(super) fn apply_change(&mut self, bytes: &[u8], change: &Change) {
+        let stated = learner_limit::find(bytes).filter(|_| !mutant!(LearnerLimitOfToday));
+        if stated.is_none() && learner_limit::applies_to(change) {
+            // The next start may have another flag, and must not decide again.
+            self.checkpoints.require(self.applied.0.next());
+        }
+        let learners_max = stated.unwrap_or(self.config.learners_max);
+        let reply = match self.validate_change(change, learners_max) {
             Ok(()) => {
                 self.raft.apply_change(change);
                 self.change_members(change);
@@ -214,7 +224,7 @@ impl Node {
     }
 
     /// The checks at apply time, which give the same result on every member.
-    fn validate_change(&self, change: &Change) -> Result<(), Refusal> {
+    fn validate_change(&self, change: &Change, learners_max: usize) -> Result<(), Refusal> {
         let told = change.member.as_ref();
         let urls = || told.map(|member| member.peer_urls.as_slice()).unwrap_or_default();
         for step in &change.steps {
@@ -238,9 +248,7 @@ impl Node {
                     }
                     self.check_peer_urls(urls(), id)?;
                     let learners = self.cluster.members.values().filter(|m| m.learner).count();
-                    if matches!(step, ChangeStep::AddLearner(_))
-                        && learners >= self.config.learners_max
-                    {
+                    if matches!(step, ChangeStep::AddLearner(_)) && learners >= learners_max {
                         return Err(Refusal::TooManyLearners);
                     }
                 }
@@ -286,6 +294,7 @@ impl Node {
         }
         self.emit_members();
         self.update_cluster_version();
+        self.disarm_orphans();
         if self.cluster.removed.contains(&self.config.id) {
             self.note(Note::RemovedSelf);
             self.outputs.push_back(Output::Leave);

@@ -19,11 +19,14 @@ mod defragment;
 mod digest;
 mod internal;
 mod leadership;
+mod learner_limit;
 mod members;
 mod offline;
 mod proposals;
+mod quota;
 mod reads;
 mod recording;
+mod renewals;
 mod repair;
 mod retry;
 mod snapshot;
@@ -31,9 +34,9 @@ mod start;
 mod tickets;
 mod timers;
 
-pub use alarms::put_cost;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
 pub use offline::{EntryReplay, begin_anew, reborn, still};
+pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
 
 use crate::auth::Auth;
@@ -55,6 +58,7 @@ use alarms::Alarms;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use auth::Backlog;
 use checkpoints::CheckpointSchedule;
 use compaction::CompactionPace;
 use compactor::Compactor;
@@ -62,6 +66,7 @@ use defragment::Defragmentation;
 use digest::DecisionDigest;
 use members::PeerLinks;
 use proposals::InternalProposal;
+use quota::Shortage;
 use reads::{PendingReads, Purpose};
 use retry::Retry;
 use snapshot::{Lineage, ReceivedSnapshot};
@@ -81,6 +86,10 @@ pub struct Node {
     alarms: Alarms,
     cluster: Arc<Cluster>,
     auth: Arc<Auth>,
+    /// The entries that are older than this process.
+    backlog: Backlog,
+    /// A lack of space that may pass by itself.
+    shortage: Option<Shortage>,
     links: PeerLinks,
     /// A received snapshot that raft has not accepted yet.
     arrived: Option<ReceivedSnapshot>,
@@ -111,9 +120,6 @@ pub struct Node {
     leads: bool,
     /// When the current leader became known.
     led_since: Instant,
-    /// Whether the last two steps were so far apart that another member may have been elected
-    /// since.
-    doubtful: bool,
     /// Whether this member has published its name and client URLs since it started.
     published: bool,
     /// Whether the leader must check the cluster version again.
@@ -144,6 +150,8 @@ impl Node {
         let mut node = Node {
             now,
             trace: DecisionDigest::default(),
+            backlog: Backlog::new(raft.last()),
+            shortage: None,
             raft,
             lessor: start.lessor,
             alarms: start.alarms,
@@ -169,7 +177,6 @@ impl Node {
             leader: NodeId::NONE,
             leads: false,
             led_since: now,
-            doubtful: false,
             published: false,
             versions_moved: false,
             changed: false,
@@ -196,12 +203,12 @@ impl Node {
     /// Runs due timers, then processes one input.
     pub fn step(&mut self, now: Instant, input: Input) {
         assert!(now >= self.now, "time goes back from {:?} to {now:?}", self.now);
-        self.doubtful |= now.since(self.now) > self.config.heartbeat * 3;
         self.now = now;
         self.raft.tick(now);
         self.run_due_timers();
         self.process_input(input);
         self.apply_committed_within(APPLY_LARGE_BYTES);
+        self.review_shortage();
         if core::mem::take(&mut self.versions_moved) {
             self.update_cluster_version();
         }
@@ -328,10 +335,7 @@ impl Node {
                         self.send_reply(asker.ticket, Ok(point));
                     }
                 }
-                Purpose::Renew(lease) => {
-                    self.doubtful = false;
-                    self.renew(asker.ticket, lease);
-                }
+                Purpose::Renew(lease) => self.renew(asker.ticket, lease),
             }
         }
     }

@@ -21,6 +21,9 @@ use core::time::Duration;
 /// index says. Nothing is written, sent or proposed.
 #[must_use]
 pub fn still(me: NodeId, cluster_id: u64, mut boot: Boot) -> Arc<Checkpoint> {
+    if let Some(state) = &mut boot.checkpoint {
+        state.config = state.cluster.mended(&state.config);
+    }
     boot.hard.commit = committed(me, &boot);
     let mut node = Node::new(idle_config(me, cluster_id), boot, 0, Instant(0));
     while node.raft.has_committed() {
@@ -201,6 +204,7 @@ mod tests {
         let hard = HardState { term: Term(6), vote: NodeId(9), commit: Index(5042) };
         let mut checkpoint = restored(Store::new());
         checkpoint.config.voters.extend([NodeId(9), NodeId(10)]);
+        checkpoint.cluster.members.insert(NodeId(10), Member::default());
         let boot = Boot {
             hard,
             checkpoint: Some(checkpoint),

@@ -1,9 +1,9 @@
 //! Proposals that the node itself makes, and what follows when they are applied.
 
 use super::Node;
-use crate::command::{Command, Refusal, Reply};
+use crate::command::{AlarmKind, Command, Refusal, Reply};
 use crate::note::Note;
-use crate::types::{LeaseId, Ticket};
+use crate::types::{LeaseId, NodeId, Ticket};
 use alloc::vec::Vec;
 
 /// The purpose of a proposal that the node itself makes.
@@ -21,6 +21,8 @@ pub(super) enum InternalProposal {
     Publish,
     /// Set the cluster version, or end a downgrade.
     Version,
+    /// Disarm the alarm of a member that does not exist.
+    Disarm { member: NodeId, kind: AlarmKind },
 }
 
 crate::recording::code!(enum InternalProposal {
@@ -30,6 +32,7 @@ crate::recording::code!(enum InternalProposal {
     4 AutoCompaction { revision },
     5 Publish,
     6 Version,
+    7 Disarm { member, kind },
 });
 
 impl InternalProposal {
@@ -68,6 +71,9 @@ impl Node {
                     self.compactor.succeeded(self.now, revision);
                 }
             }
+            // A leader that cannot propose at all fails at once, and leaves it to the next one.
+            InternalProposal::Disarm { .. } if *reply == Err(Refusal::ProposalDropped) => {}
+            InternalProposal::Disarm { .. } => self.disarm_orphans(),
             InternalProposal::Publish => match reply {
                 Ok(_) => {
                     self.published = true;

@@ -15,6 +15,8 @@ crate::recording::code!(struct Node {
     alarms,
     cluster,
     auth,
+    backlog,
+    shortage,
     links,
     lineage,
     transfers,
@@ -30,12 +32,13 @@ crate::recording::code!(struct Node {
     leader,
     leads,
     led_since,
-    doubtful,
     published,
     versions_moved,
     changed,
     before,
-} with nothing in arrived, compacting, defragmentation, events, replies, outputs; new retry, compaction_pace);
+    retry,
+    compaction_pace,
+} with nothing in arrived, compacting, defragmentation, events, replies, outputs);
 
 impl Node {
     /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot or

@@ -51,12 +51,19 @@ impl Node {
         self.outputs.push_back(Output::SendState { to, message, state });
     }
 
-    /// A snapshot arrived. Raft decides whether it is installed.
+    /// A snapshot arrived. If raft accepts it, it is installed within this step: later inputs of the
+    /// same turn must not meet the log and the state that it replaces. The changes before and after
+    /// it are batches of their own, since the snapshot has no events.
     pub(super) fn on_snapshot_received(&mut self, from: NodeId, term: Term, state: Box<Restored>) {
+        self.collect_outputs();
         let (index, at, config) = (state.index, state.term, Box::new(state.config.clone()));
-        self.arrived = Some(ReceivedSnapshot { index, state });
         let body = Body::Snapshot { index, term: at, config };
         self.raft.step(self.now, from, Message { term, body });
+        self.update_leadership();
+        self.arrived = Some(ReceivedSnapshot { index, state });
+        if !mutant!(InstallsAtPoll) {
+            self.collect_outputs();
+        }
     }
 
     /// Installs the snapshot, which replaces the log up to this index.
@@ -79,7 +86,6 @@ impl Node {
         self.replace_auth(start.auth);
         self.applied = (index, term);
         self.retry.clear_in_flight();
-        self.events.clear();
         self.changed = true;
         self.lineage.number += 1;
         self.lineage.owed = Some(index);

@@ -9,7 +9,6 @@ use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::raft;
 use crate::types::{Index, Term};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -76,6 +75,6 @@ pub(super) fn initial_state(config: &Config, boot: Boot) -> StartState {
     lessor.restore(&leases, leased.into_iter());
     let raft =
         raft::Start { hard, config: voting, snapshot: (index, term), entries, applied: index };
-    let alarms = Alarms::restore(&Arc::new(alarms));
+    let alarms = Alarms::restore(alarms);
     StartState { raft, store, lessor, alarms, cluster, auth, applied: (index, term) }
 }

@@ -80,6 +80,7 @@ impl Raft {
         match body {
             Body::Append { prev, prev_term, entries, commit } => {
                 self.on_leader_contact(from);
+                self.announced = self.announced.max(Some(commit));
                 self.on_append(from, prev, prev_term, entries, commit);
             }
             Body::Heartbeat { commit, context } => {
@@ -149,7 +150,9 @@ impl Raft {
             expected = expected.next();
         }
         let last = expected.prev();
-        self.log.splice(entries);
+        if let Some(kept) = self.log.splice(entries) {
+            self.on_entries_dropped(kept);
+        }
         self.commit_to(commit.min(if mutant!(CommitsAheadOfAppend) {
             self.log.last()
         } else {
@@ -168,6 +171,8 @@ impl Raft {
             self.acknowledge_log(from, self.log.commit);
             return;
         }
+        // Messages wait for this write, and the log that it comes from is about to be replaced.
+        self.emit_write();
         self.out.push_back(Ready::Restore { from, index, term, config });
     }
 

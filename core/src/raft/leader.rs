@@ -28,6 +28,10 @@ pub(super) struct Leader {
     reads: VecDeque<PendingRead>,
     /// The number of the oldest of them.
     first_read: u64,
+    /// When the newest heartbeat that each peer has answered was sent.
+    answered: BTreeMap<NodeId, Instant>,
+    /// The last moment at which a quorum is known to have followed this leader.
+    confirmed_at: Option<Instant>,
     /// Reads that wait for the first commit of this term.
     early: Vec<(NodeId, Bytes)>,
     /// Whether new entries or a new commit index must be sent to the followers.
@@ -44,6 +48,8 @@ crate::recording::code!(struct Leader {
     pending_change,
     reads,
     first_read,
+    answered,
+    confirmed_at,
     early,
     news,
     asks,
@@ -71,6 +77,7 @@ impl Leader {
 
 impl Raft {
     pub(super) fn become_leader(&mut self) {
+        assert!(!self.unsettled, "a member whose snapshot is not durable does not lead");
         let next = self.log.last().next();
         let window = self.options.window;
         let mut peers: BTreeMap<NodeId, Progress> = self
@@ -93,6 +100,8 @@ impl Raft {
             pending_change: self.log.last(),
             reads: VecDeque::new(),
             first_read: 0,
+            answered: BTreeMap::new(),
+            confirmed_at: None,
             early: Vec::new(),
             news: true,
             asks: false,
@@ -347,8 +356,33 @@ impl Raft {
         if progress.matched < last || progress.feed == Feed::Probe {
             self.send_entries(from, true);
         }
-        let Ok(number) = context.try_into().map(u64::from_le_bytes) else { return };
-        self.confirm_reads(from, number);
+        let Some((sent, read)) = context.split_first_chunk() else { return };
+        self.confirm_leadership(from, Instant(u64::from_le_bytes(*sent)));
+        if let Ok(number) = read.try_into().map(u64::from_le_bytes) {
+            self.confirm_reads(from, number);
+        }
+    }
+
+    /// A peer has answered a heartbeat of this moment, so it was still in this term then.
+    fn confirm_leadership(&mut self, from: NodeId, sent: Instant) {
+        let (me, sent) = (self.options.id, sent.min(self.now));
+        let RaftRole::Leader(leader) = &mut self.role else { return };
+        let answered = leader.answered.entry(from).or_insert(sent);
+        *answered = sent.max(*answered);
+        let followed = |id| id == me || leader.answered.get(&id).is_some_and(|at| *at >= sent);
+        if self.config.is_majority(followed) {
+            leader.confirmed_at = leader.confirmed_at.max(Some(sent));
+        }
+    }
+
+    /// The last moment at which no other member can have been elected yet; `None` if this member
+    /// does not lead, or no quorum has answered a heartbeat of its term.
+    pub(crate) fn confirmed_at(&self) -> Option<Instant> {
+        match &self.role {
+            RaftRole::Leader(_) if self.config.only_voter_is(self.options.id) => Some(self.now),
+            RaftRole::Leader(leader) => leader.confirmed_at,
+            _ => None,
+        }
     }
 
     fn confirm_reads(&mut self, from: NodeId, number: u64) {
@@ -375,25 +409,23 @@ impl Raft {
         self.send_read_heartbeat();
     }
 
-    /// Sends a heartbeat that names the newest waiting read, if any. A response confirms all
-    /// earlier reads, too.
+    /// Sends a heartbeat that names its time and the newest waiting read, if any. A response
+    /// confirms all earlier reads, too.
     fn send_read_heartbeat(&mut self) {
+        let mut context = Vec::from(self.now.0.to_le_bytes());
         let leader = self.leader_mut();
         leader.asks = false;
-        let newest = (leader.first_read + leader.reads.len() as u64).checked_sub(1);
-        let context = newest.filter(|_| !leader.reads.is_empty()).map(u64::to_le_bytes);
-        match context {
-            Some(context) => self.heartbeat(&context),
-            None => self.heartbeat(&[]),
+        if let Some(nth) = leader.reads.len().checked_sub(1) {
+            context.extend((leader.first_read + nth as u64).to_le_bytes());
         }
+        self.heartbeat(context.into());
     }
 
     /// Sends a heartbeat to all peers, each with the commit index that it can apply.
-    fn heartbeat(&mut self, context: &[u8]) {
+    fn heartbeat(&mut self, context: Bytes) {
         let (me, commit) = (self.options.id, self.log.commit);
         let peers: Vec<(NodeId, Index)> =
             self.leader_mut().peers.iter().map(|(id, peer)| (*id, peer.matched)).collect();
-        let context = Bytes::copy_from_slice(context);
         for (peer, matched) in peers.into_iter().filter(|(peer, _)| *peer != me) {
             let context = context.clone();
             let commit = if mutant!(CommitsAheadOfMatch) { commit } else { commit.min(matched) };
@@ -514,6 +546,7 @@ impl Raft {
         let votes = |id| self.config.votes(id);
         let RaftRole::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|id, _| everybody.contains(id));
+        leader.answered.retain(|id, _| everybody.contains(id));
         for id in &everybody {
             leader.peers.entry(*id).or_insert_with(|| {
                 // A new member counts as active, so that the next quorum check does not fail

@@ -71,6 +71,20 @@ impl RaftLog {
         }
     }
 
+    /// The order of the log's positions. Entries may be committed, and so be applied, before they
+    /// are durable here.
+    pub(super) fn assert_invariants(&self) {
+        assert!(self.base.0 <= self.handed, "only applied entries leave the memory");
+        assert!(self.handed <= self.written, "entries go to the disk before they are applied");
+        assert!(self.base.0 <= self.durable, "only durable entries leave the memory");
+        assert!(self.durable <= self.written, "only written entries are durable");
+        assert!(self.written <= self.last(), "only entries of the log are written");
+        assert!(
+            (self.base.0..=self.last()).contains(&self.commit),
+            "the commit index is in the log"
+        );
+    }
+
     pub(super) fn first(&self) -> Index {
         self.base.0.next()
     }
@@ -120,12 +134,14 @@ impl RaftLog {
     }
 
     /// Adds entries from a leader whose log matches up to them. On the first conflict, the rest of
-    /// the log is truncated.
-    pub(super) fn splice(&mut self, entries: Vec<Entry>) {
+    /// the log is truncated. Returns the last entry that was kept then.
+    pub(super) fn splice(&mut self, entries: Vec<Entry>) -> Option<Index> {
+        let mut kept = None;
         for entry in entries {
             match self.term(entry.index) {
                 Some(term) if term == entry.term || mutant!(KeepsConflicts) => {}
                 Some(_) => {
+                    kept = Some(entry.index.prev());
                     self.truncate_from(entry.index);
                     self.push(entry);
                 }
@@ -133,6 +149,7 @@ impl RaftLog {
                 None => self.push(entry),
             }
         }
+        kept
     }
 
     fn truncate_from(&mut self, from: Index) {

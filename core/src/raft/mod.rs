@@ -6,8 +6,8 @@
 //!   poll ◄── Ready: messages, writes, confirmed reads, notes
 //! ```
 //!
-//! Each role is a type with its own file. This file has what they share: terms, votes, and the rule
-//! that a message which depends on a write is sent only after the write's [`Mark`] is durable.
+//! Each role is a type with its own file. This file has what they share: the rules about terms, and
+//! the invariants that hold between two turns.
 
 mod candidate;
 mod change;
@@ -16,7 +16,9 @@ mod leader;
 mod log;
 mod members;
 mod message;
+mod outputs;
 mod progress;
+mod voter;
 
 pub use change::{Change, ChangeStep};
 pub use members::Configuration;
@@ -25,9 +27,7 @@ pub use progress::{Feed, Progress};
 
 use crate::command::Refusal;
 use crate::entry::{Entry, HardState, Payload, Write};
-use crate::limits::{
-    CATCH_UP_BYTES, FOLLOW_UP_BYTES, FORWARDED_MAX, LOG_FORGET_MAX, LONE_LOG_BYTES,
-};
+use crate::limits::{CATCH_UP_BYTES, FOLLOW_UP_BYTES, LOG_FORGET_MAX, LONE_LOG_BYTES};
 use crate::note::Note;
 use crate::rng::Rng;
 use crate::types::{Index, Instant, Mark, NodeId, Term};
@@ -162,6 +162,8 @@ pub struct Raft {
     config: Configuration,
     log: RaftLog,
     applied: Index,
+    /// The highest commit index in a leader's append since the start; `None` before the first one.
+    announced: Option<Index>,
     role: RaftRole,
     /// The number of fast campaigns since the last leader's process ended; otherwise `None`.
     haste: Option<u32>,
@@ -190,6 +192,7 @@ crate::recording::code!(struct Raft {
     config,
     log,
     applied,
+    announced,
     role,
     haste,
     saved,
@@ -222,6 +225,7 @@ impl Raft {
             config,
             log,
             applied,
+            announced: None,
             role,
             haste: None,
             saved: hard,
@@ -335,35 +339,6 @@ impl Raft {
         self.send(from, body);
     }
 
-    fn on_vote(&mut self, from: NodeId, term: Term, pre: bool, last: Index, last_term: Term) {
-        let free = self.vote == from
-            || mutant!(VotesTwice)
-            || self.vote == NodeId::NONE && self.leader == NodeId::NONE
-            || pre && term > self.term;
-        let worthy = self.log.is_up_to_date(last, last_term) || mutant!(VotesForShorterLog);
-        if !free || !worthy {
-            self.send_when_durable(from, self.term, Body::VoteReply { pre, reject: true });
-            return;
-        }
-        if !pre {
-            self.vote = from;
-            self.reset_election_timer();
-        }
-        self.send_when_durable(from, term, Body::VoteReply { pre, reject: false });
-    }
-
-    /// Whether this member has heard from a leader within the election timeout.
-    fn has_recent_leader(&self) -> bool {
-        if !self.options.check_quorum || self.leader == NodeId::NONE {
-            return false;
-        }
-        match &self.role {
-            RaftRole::Follower(follower) => self.now.since(follower.heard) < self.options.election,
-            RaftRole::Leader(_) => true,
-            RaftRole::Candidate(_) => false,
-        }
-    }
-
     fn become_follower(&mut self, term: Term, leader: NodeId) {
         assert!(term >= self.term, "terms don't go back");
         let changed = term > self.term || leader != self.leader || !self.is_follower();
@@ -438,18 +413,6 @@ impl Raft {
             }
             // The request is repeated when a leader is known.
             RaftRole::Follower(_) | RaftRole::Candidate(_) => {}
-        }
-    }
-
-    /// Reports that all writes up to this mark are durable.
-    pub fn persisted(&mut self, now: Instant, mark: Mark) {
-        self.now = self.now.max(now);
-        self.durable = self.durable.max(mark);
-        while let Some((_, last, _)) = self.writing.pop_front_if(|(writing, ..)| *writing <= mark) {
-            self.log.durable = self.log.durable.max(last);
-        }
-        while let Some((_, to, message)) = self.held.pop_front_if(|(held, ..)| *held <= mark) {
-            self.deliver(to, message);
         }
     }
 
@@ -539,7 +502,9 @@ impl Raft {
     /// A snapshot has replaced the log. Until it is durable ([`acknowledge`](Raft::acknowledge)),
     /// this member neither acknowledges entries nor campaigns, since a crash would undo it.
     pub fn restored(&mut self, index: Index, term: Term, config: Configuration) {
+        assert!(index > self.applied, "a snapshot is ahead of the applied entries");
         self.log.restore(index, term);
+        self.on_entries_dropped(Index::default());
         self.config = config;
         self.applied = index;
         self.unsettled = true;
@@ -568,131 +533,21 @@ impl Raft {
         matches!(&self.role, RaftRole::Leader(leader) if leader.peers.values().any(Progress::is_restoring))
     }
 
-    /// The next output. All entries since the last call are combined into one write.
-    pub fn poll(&mut self) -> Option<Ready> {
-        if self.out.is_empty() {
-            self.replicate();
-            self.emit_write();
-        }
-        self.out.pop_front()
-    }
-
-    /// Whether all outputs were polled.
-    #[must_use]
-    pub fn is_polled(&self) -> bool {
-        self.out.is_empty()
-    }
-
-    /// Hands out a write with everything that is not written yet.
-    fn emit_write(&mut self) {
-        let hard = self.hard();
-        if !self.is_dirty() {
-            return;
-        }
-        let (cut_from, entries) = self.log.take_unwritten();
-        let changed = hard != self.saved;
-        let mark = Mark(self.next_mark);
-        if hard.term != self.saved.term {
-            self.term_mark = mark;
-        }
-        self.saved = hard;
-        self.next_mark += 1;
-        for (_, last, _) in &mut self.writing {
-            // Entries that were truncated since are not covered by older writes.
-            *last = cut_from.map_or(*last, |cut| (*last).min(cut.prev()));
-        }
-        let last = self.log.last();
-        self.writing.push_back((mark, last, self.now));
-        if !entries.is_empty() && matches!(self.role, RaftRole::Leader(_)) {
-            // The leader counts its own log only once it is durable.
-            let body = Body::AppendAck { index: last, reject: None };
-            self.held.push_back((mark, self.options.id, Message { term: self.term, body }));
-        }
-        let write = Write { hard: changed.then_some(hard), cut_from, entries };
-        self.out.push_back(Ready::Persist { mark, write });
-    }
-
-    /// Whether messages must wait for a write. The commit index needs none: a quorum knows it.
-    fn is_dirty(&self) -> bool {
-        let hard = self.hard();
-        self.log.has_unwritten() || (hard.term, hard.vote) != (self.saved.term, self.saved.vote)
-    }
-
-    fn hard(&self) -> HardState {
-        let vote = if mutant!(VoteForgotten) { NodeId::NONE } else { self.vote };
-        HardState { term: self.term, vote, commit: self.log.commit }
-    }
-
-    /// Sends a message that depends only on the term: immediately if the term is durable.
-    fn send(&mut self, to: NodeId, body: Body) {
-        let durable = self.term == self.saved.term && self.term_mark <= self.durable;
-        if !durable && !mutant!(SpeaksInUndurableTerm) {
-            return self.send_when_durable(to, self.term, body);
-        }
-        let message = Message { term: self.term, body };
-        self.out.push_back(Ready::Send { to, message });
-    }
-
-    /// Forwards a client's request to the leader, without a term.
-    fn forward(&mut self, body: Body) {
-        let message = Message { term: Term::default(), body };
-        self.out.push_back(Ready::Send { to: self.leader, message });
-    }
-
-    /// Forwards a proposal to the leader, combined with earlier ones that were not polled yet.
-    fn forward_proposal(&mut self, payload: Payload, term: Term) {
-        if let Some(Ready::Send { to, message }) = self.out.back_mut()
-            && (*to, message.term) == (self.leader, term)
-            && let Body::Propose { payloads } = &mut message.body
-            && payloads.len() < FORWARDED_MAX
-        {
-            payloads.push(payload);
-            return;
-        }
-        let message = Message { term, body: Body::Propose { payloads: alloc::vec![payload] } };
-        self.out.push_back(Ready::Send { to: self.leader, message });
-    }
-
-    /// Sends a message once everything up to now is durable.
-    fn send_when_durable(&mut self, to: NodeId, term: Term, body: Body) {
-        let mark = Mark(if self.is_dirty() { self.next_mark } else { self.next_mark - 1 });
-        if self.is_last_ack_superseded(mark, to, term, &body) {
-            self.held.pop_back();
-        }
-        let hasty = match &body {
-            Body::VoteReply { reject: false, .. } => mutant!(VotesBeforeDurable),
-            Body::AppendAck { reject: None, .. } => {
-                mutant!(AcksBeforeDurable) || mutant!(DuplicateOvertakes) && !self.is_dirty()
+    /// What holds whenever all outputs are handed out.
+    fn assert_invariants(&self) {
+        self.log.assert_invariants();
+        assert!(self.applied <= self.log.handed, "only entries that were handed out are applied");
+        assert!(
+            self.held.back().is_none_or(|(mark, ..)| mark.0 < self.next_mark),
+            "a message waits only for a write that was handed out"
+        );
+        if let RaftRole::Leader(leader) = &self.role {
+            assert!(self.vote == self.options.id, "a leader has voted for itself");
+            assert!(self.leader == self.options.id, "a leader follows no other");
+            for peer in leader.peers.values() {
+                assert!(peer.matched <= self.log.last(), "a peer matches only entries of the log");
+                assert!(peer.matched < peer.next, "entries are sent from behind those that match");
             }
-            _ => false,
-        };
-        let message = Message { term, body };
-        if mark <= self.durable && self.held.is_empty() || hasty {
-            self.deliver(to, message);
-        } else {
-            self.held.push_back((mark, to, message));
-        }
-    }
-
-    /// Whether an acknowledgement makes the last waiting one redundant.
-    fn is_last_ack_superseded(&self, mark: Mark, to: NodeId, term: Term, body: &Body) -> bool {
-        let Body::AppendAck { index, reject: None } = *body else { return false };
-        self.held.back().is_some_and(|(held, peer, message)| {
-            let says = |body: &Body| match *body {
-                Body::AppendAck { index, reject: None } => Some(index),
-                _ => None,
-            };
-            (*held, *peer, message.term) == (mark, to, term)
-                && says(&message.body).is_some_and(|said| said <= index)
-        })
-    }
-
-    fn deliver(&mut self, to: NodeId, message: Message) {
-        if to == self.options.id {
-            let now = self.now;
-            self.step(now, to, message);
-        } else if to != NodeId::NONE {
-            self.out.push_back(Ready::Send { to, message });
         }
     }
 
@@ -728,6 +583,13 @@ impl Raft {
     #[must_use]
     pub fn commit(&self) -> Index {
         self.log.commit
+    }
+
+    /// The cluster's commit index as far as a leader has stated it since the start, even if this
+    /// log is shorter. `None` until then: the stored commit index may be far behind.
+    pub(crate) fn cluster_commit(&self) -> Option<Index> {
+        let own = (self.leads() && !self.begins_term()).then_some(self.log.commit);
+        own.or(self.announced.map(|announced| announced.max(self.log.commit)))
     }
 
     /// The index of the last entry.

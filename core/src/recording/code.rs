@@ -190,27 +190,21 @@ impl Reader {
 }
 
 /// Implements [`Code`] for a type by listing its fields. Fields `with nothing in` them must be
-/// empty when the value is recorded, and are empty when it is restored. Fields that are `new` since
-/// the first release are at the end of a recording, which may lack them.
+/// empty when the value is recorded, and are empty when it is restored.
 macro_rules! code {
     (
         struct $name:ident { $($field:ident),* $(,)? }
-        $(with nothing in $($void:ident),*)? $(; new $($new:ident),*)?
+        $(with nothing in $($void:ident),*)?
     ) => {
         impl $crate::recording::Code for $name {
             fn encode(&self, out: &mut $crate::recording::Writer) {
-                let $name { $($field,)* $($($new,)*)? $($($void: _),*)? } = self;
+                let $name { $($field,)* $($($void: _),*)? } = self;
                 $($crate::recording::Code::encode($field, out);)*
-                $($($crate::recording::Code::encode($new, out);)*)?
             }
 
             fn decode(from: &mut $crate::recording::Reader) -> Option<Self> {
                 $(let $field = $crate::recording::Code::decode(from)?;)*
-                $($(let $new = match from.is_empty() {
-                    true => Default::default(),
-                    false => $crate::recording::Code::decode(from)?,
-                };)*)?
-                Some($name { $($field,)* $($($new,)*)? $($($void: Default::default()),*)? })
+                Some($name { $($field,)* $($($void: Default::default()),*)? })
             }
         }
     };

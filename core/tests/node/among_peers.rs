@@ -4,8 +4,9 @@
 use crate::{ELECTION, ME, boot, config};
 use keel_core::command::Command;
 use keel_core::entry::{Entry, Payload, Proposal};
-use keel_core::node::{Config, Node};
-use keel_core::raft::{Body, Change, ChangeStep, Message};
+use keel_core::mvcc::Store;
+use keel_core::node::{Config, Node, Restored};
+use keel_core::raft::{Body, Change, ChangeStep, Configuration, Message};
 use keel_core::{
     Index, Input, Instant, LeaseId, NodeId, Note, Order, Output, Refusal, Reply, Term, Ticket,
 };
@@ -20,6 +21,8 @@ struct World {
     now: Instant,
     /// Whether the peers accept entries.
     take: bool,
+    /// Whether messages reach the peers.
+    is_connected: bool,
     replies: BTreeMap<Ticket, Result<Reply, Refusal>>,
     /// The last commit index that each peer received.
     committed: BTreeMap<NodeId, Index>,
@@ -35,7 +38,14 @@ impl World {
         let now = Instant(0);
         let config = Config { version: version.into(), ..config() };
         let node = Node::new(config, boot(members), 7, now);
-        World { node, now, take, replies: BTreeMap::new(), committed: BTreeMap::new() }
+        World {
+            node,
+            now,
+            take,
+            is_connected: true,
+            replies: BTreeMap::new(),
+            committed: BTreeMap::new(),
+        }
     }
 
     /// Passes an input to the node, makes its writes durable and answers for its peers.
@@ -47,7 +57,7 @@ impl World {
                 Output::Reply { ticket, reply } => {
                     self.replies.insert(ticket, reply);
                 }
-                Output::Send { to, message: Message { term, body } } => {
+                Output::Send { to, message: Message { term, body } } if self.is_connected => {
                     let body = match body {
                         Body::Vote { pre, .. } => Body::VoteReply { pre, reject: false },
                         Body::Heartbeat { context, .. } => Body::HeartbeatAck { context },
@@ -343,4 +353,95 @@ fn a_checkpoint_covers_what_was_applied_when_it_was_asked_for() {
     let message = Message { term: Term(2), body };
     assert_eq!(step(Input::Peer { from: OTHER, message }), (None, false));
     assert_eq!(step(Input::Stored { mark, chunks: Vec::new() }), (None, true));
+}
+
+/// The others may elect a leader as soon as they are cut off, and that gives leases only an election
+/// timeout more than their time to live.
+#[test]
+fn a_leader_that_is_cut_off_stops_renewing_before_it_steps_down() {
+    let mut world = World::new(3, true);
+    world.lead();
+    let lease = LeaseId(5);
+    let command = Arc::new(Command::Grant { lease, ttl: 60 });
+    let proposal = Proposal { bytes: Default::default(), ticket: Ticket(1), command, by: None };
+    world.step(Input::Propose { proposal });
+    world.pass(ELECTION);
+    world.is_connected = false;
+    let renews = |world: &mut World, ticket| {
+        world.step(Input::Renew { ticket: Ticket(ticket), lease });
+        world.step(Input::RenewAll { ticket: Ticket(ticket + 1), leases: vec![lease] });
+        [ticket, ticket + 1].map(|ticket| matches!(world.replies.get(&Ticket(ticket)), Some(Ok(_))))
+    };
+    assert_eq!(renews(&mut world, 10), [true; 2]);
+    world.pass(ELECTION * 6 / 10);
+    assert_eq!(world.node.status().leader, ME);
+    assert_eq!(renews(&mut world, 20), [false; 2]);
+    world.is_connected = true;
+    world.pass(ELECTION / 10);
+    assert!(matches!(world.replies[&Ticket(20)], Ok(Reply::Renew { ttl: 60, .. })));
+    assert_eq!(renews(&mut world, 30), [true; 2]);
+}
+
+/// An append of empty entries in the sender's term, after an entry of term 1.
+fn append(from: u64, term: u64, indexes: std::ops::RangeInclusive<u64>, commit: u64) -> Input {
+    let (term, prev) = (Term(term), Index(indexes.start() - 1));
+    let entry = |index| Entry { term, index: Index(index), payload: Payload::Empty };
+    let (entries, commit) = (indexes.map(entry).collect(), Index(commit));
+    let body = Body::Append { prev, prev_term: Term(1), entries, commit };
+    Input::Peer { from: NodeId(from), message: Message { term, body } }
+}
+
+/// A snapshot that ends with an entry of the sender's term.
+fn snapshot(node: &Node, from: u64, term: u64, index: u64) -> Input {
+    let (view, term) = (node.view(), Term(term));
+    let voters = view.cluster.members.keys().copied().collect();
+    let state = Restored {
+        index: Index(index),
+        term,
+        store: Store::new(),
+        leases: Vec::new(),
+        alarms: Vec::new(),
+        cluster: (*view.cluster).clone(),
+        auth: Default::default(),
+        config: Configuration { voters, ..Configuration::default() },
+    };
+    Input::State { from: NodeId(from), term, state: Box::new(state) }
+}
+
+/// The driver passes many inputs before it polls.
+#[test]
+fn what_leaves_the_log_within_a_turn_is_not_acknowledged() {
+    type Turn = fn(&Node) -> [Input; 2];
+    let table: [(&str, Turn, &[u64]); 4] = [
+        (
+            "a snapshot, a late append",
+            |it| [snapshot(it, 2, 2, 100), append(2, 2, 4..=120, 120)],
+            &[100],
+        ),
+        ("an append, a snapshot", |it| [append(2, 2, 4..=120, 3), snapshot(it, 3, 3, 100)], &[100]),
+        ("two snapshots", |it| [snapshot(it, 2, 2, 100), snapshot(it, 2, 2, 110)], &[110]),
+        ("two leaders' appends", |_| [append(2, 2, 4..=120, 3), append(3, 3, 4..=5, 3)], &[5]),
+    ];
+    for (turn, inputs, expected) in table {
+        let World { mut node, now, .. } = World::new(3, true);
+        for input in inputs(&node) {
+            node.step(now, input);
+        }
+        let mut acknowledged = Vec::new();
+        while let Some(output) = node.poll() {
+            match output {
+                Output::Persist { mark, .. } => node.step(now, Input::Persisted { mark }),
+                Output::Store { mark, .. } => {
+                    node.step(now, Input::Stored { mark, chunks: Vec::new() })
+                }
+                Output::Send { message, .. } => {
+                    if let Body::AppendAck { index, reject: None } = message.body {
+                        acknowledged.push(index.0);
+                    }
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(acknowledged, expected, "{turn}");
+    }
 }

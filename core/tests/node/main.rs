@@ -3,6 +3,8 @@
 mod alone;
 mod among_peers;
 mod handover;
+mod lone_member;
+mod replay;
 
 use keel_core::entry::{Entry, HardState, Payload};
 use keel_core::members::Member;

@@ -7,6 +7,7 @@ use super::join::{ClusterAnswer, InitialFlags, same_urls};
 use super::peer_reports::{AskedPeer, LogState, PeerReport, ask_all};
 use super::{Host, Logger, Time};
 use keel_core::members::Member;
+use keel_core::mutant::{Mutant, is_armed};
 use keel_core::{Index, Term};
 
 /// How the member starts.
@@ -63,7 +64,7 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
     };
     let voters: Vec<_> = peers.iter().filter(|(peer, _)| !is_learner(peer)).collect();
     let missing: Vec<String> = voters.iter().filter_map(|peer| lacks(flags, peer)).collect();
-    if !missing.is_empty() {
+    if !missing.is_empty() && !is_armed(Mutant::FoundsWithoutAnswers) {
         return Err(missing.join(", "));
     }
     // Where the others are no majority, they cannot give their state. Then one of them is in every

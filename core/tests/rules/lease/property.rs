@@ -71,6 +71,8 @@ struct Known {
     ttl: i64,
     /// The remaining time of the last applied checkpoint; zero if there was none.
     remaining: i64,
+    /// Whether a checkpoint was proposed and may still be applied.
+    is_proposed: bool,
     /// The earliest time at which the lease may be revoked; `None` while there is no primary.
     end: Option<Instant>,
 }
@@ -148,7 +150,7 @@ impl World {
 
     fn stop(&mut self) {
         self.primary = false;
-        self.known.values_mut().for_each(|known| known.end = None);
+        self.known.values_mut().for_each(|known| (known.end, known.is_proposed) = (None, false));
     }
 
     fn grant(&mut self, lease: i64, ttl: i64) {
@@ -160,7 +162,7 @@ impl World {
         let ttl = ttl.max(MIN_TTL);
         assert_eq!(granted, Ok(ttl));
         let end = self.primary.then(|| self.after(ttl));
-        self.known.insert(lease, Known { ttl, remaining: 0, end });
+        self.known.insert(lease, Known { ttl, remaining: 0, is_proposed: false, end });
     }
 
     fn revoke(&mut self, lease: i64) {
@@ -183,7 +185,7 @@ impl World {
             _ if !self.primary => Renewal::NotPrimary,
             None => Renewal::Unknown,
             Some(known) if known.end <= Some(self.now) => Renewal::Expired,
-            Some(known) if known.remaining > 0 => Renewal::Clear,
+            Some(known) if known.remaining > 0 || known.is_proposed => Renewal::Clear,
             Some(known) => {
                 known.end = Some(end);
                 Renewal::Granted { ttl: known.ttl }
@@ -192,7 +194,8 @@ impl World {
         assert_eq!(renewal, expected);
         if renewal == Renewal::Clear {
             self.lessor.apply_checkpoint(&[(LeaseId(lease), 0)]);
-            self.known.get_mut(&lease).expect("it was just there").remaining = 0;
+            let known = self.known.get_mut(&lease).expect("it was just there");
+            (known.remaining, known.is_proposed) = (0, false);
             self.renew(lease);
         }
     }
@@ -216,6 +219,7 @@ impl World {
             let end = known.end.expect("only the primary proposes");
             let left = end.since(self.now);
             assert!(*seconds < known.ttl && Duration::from_secs(*seconds as u64) >= left);
+            known.is_proposed = !applied;
             if applied {
                 known.remaining = *seconds;
             }

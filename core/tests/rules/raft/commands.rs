@@ -437,11 +437,11 @@ fn tell(message: &Message) -> String {
             format!("{what} {}", if *reject { "no" } else { "yes" })
         }
         Body::Heartbeat { commit, context } => {
-            let asks = if context.is_empty() { "" } else { " asks" };
+            let asks = if names_read(context) { " asks" } else { "" };
             format!("heartbeat commit {}{asks}", commit.0)
         }
         Body::HeartbeatAck { context } => {
-            format!("lives{}", if context.is_empty() { "" } else { " confirms" })
+            format!("lives{}", if names_read(context) { " confirms" } else { "" })
         }
         Body::Snapshot { index, term, .. } => format!("state up to {}/{}", index.0, term.0),
         Body::Propose { payloads } => {
@@ -517,4 +517,9 @@ fn show_log(id: NodeId, member: &Member) -> String {
         index => format!("state up to {index}/{}; ", member.base.1.0),
     };
     format!("{id}: {base}[{}]", entries.join(", "))
+}
+
+/// Whether a heartbeat's context has the number of a read behind its time.
+fn names_read(context: &[u8]) -> bool {
+    context.len() > size_of::<u64>()
 }

@@ -1,0 +1,212 @@
+//! The quota, which each member checks against its own store.
+//!
+//! A member that replays its log or catches up passes through states that are long gone, faster
+//! than it removes the versions that the log's compactions have freed. So a store above the quota
+//! is only a shortage at first. It raises the NOSPACE alarm if it is still there when the member
+//! has applied what the cluster had committed, and has finished those compactions.
+
+use super::Node;
+use super::proposals::InternalProposal;
+use crate::command::{AlarmAction, AlarmKind, Command, Op, Txn};
+use crate::mvcc::Usage;
+use crate::types::{Index, Ticket};
+use alloc::vec::Vec;
+
+/// The bytes that a put costs besides its key and value, as in etcd.
+const PUT_OVERHEAD: i64 = 256;
+/// The bytes that a lease costs, as in etcd.
+const LEASE_COST: i64 = 64;
+
+/// The result of a quota check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SpaceCheck {
+    /// The change fits.
+    Enough,
+    /// The change fits once the space of removed versions is released.
+    NeedsDefragmentation,
+    /// The change does not fit.
+    Lacking,
+}
+
+/// Checks whether a change of `cost` bytes fits the quota. The space of compacted versions counts
+/// as free even before it is released. Releasing it is worthwhile if it is at least a sixteenth of
+/// the quota.
+fn check_space(usage: Usage, cost: i64, quota: i64) -> SpaceCheck {
+    let full = |held: i64| held.saturating_add(cost) >= quota;
+    if cost <= 0 || quota <= 0 {
+        return SpaceCheck::Enough;
+    }
+    if full(usage.in_use) {
+        return SpaceCheck::Lacking;
+    }
+    let dead = usage.total - usage.in_use;
+    if full(usage.total) && dead >= quota / 16 {
+        SpaceCheck::NeedsDefragmentation
+    } else {
+        SpaceCheck::Enough
+    }
+}
+
+/// A lack of space that may pass by itself, and what must happen before it counts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Shortage {
+    /// The entry to apply first: what the cluster had committed when the shortage began.
+    index: Option<Index>,
+    /// The compaction to finish after that.
+    compacted: Option<i64>,
+}
+
+crate::recording::code!(struct Shortage { index, compacted });
+
+impl Node {
+    /// Whether `cost` more bytes would exceed the quota, and no pending work changes that.
+    pub(super) fn lacks_space(&mut self, cost: i64) -> bool {
+        self.is_over_quota(cost) && self.has_shortage_lasted()
+    }
+
+    /// Whether `cost` more bytes would exceed the quota at the moment. If so, a shortage begins.
+    pub(super) fn is_over_quota(&mut self, cost: i64) -> bool {
+        let space = check_space(self.store.usage(), cost, self.config.quota_bytes);
+        match space {
+            SpaceCheck::Enough => {}
+            SpaceCheck::NeedsDefragmentation => self.defragment(None),
+            SpaceCheck::Lacking => _ = self.shortage.get_or_insert_default(),
+        }
+        space == SpaceCheck::Lacking
+    }
+
+    /// Ends a shortage whose pending work is done, with an alarm if the store is still full.
+    pub(super) fn review_shortage(&mut self) {
+        if !self.has_shortage_lasted() {
+            return;
+        }
+        self.shortage = None;
+        let is_full = self.store.usage().in_use >= self.config.quota_bytes;
+        if is_full && !self.alarms.is_raised(AlarmKind::NoSpace) {
+            self.raise_no_space(None);
+        }
+    }
+
+    /// Whether there is a shortage that has outlasted the work that was pending at its beginning.
+    /// Later entries and compactions are not waited for, so that no load can put off the alarm.
+    fn has_shortage_lasted(&mut self) -> bool {
+        let Some(shortage) = &mut self.shortage else { return false };
+        if mutant!(ReplayRaisesNoSpace) {
+            return true;
+        }
+        // A new leader may not know yet that the end of this member's log is committed.
+        let committed = self.raft.cluster_commit().map(|index| index.max(self.backlog.last));
+        shortage.index = shortage.index.or(committed);
+        if shortage.index.is_none_or(|index| index > self.applied.0) {
+            return false;
+        }
+        let compacted = *shortage.compacted.get_or_insert(self.store.compacted());
+        self.store.has_finished_compaction(compacted)
+    }
+
+    /// Proposes a NOSPACE alarm for this member. The request gets `NoSpace` when that proposal
+    /// ends.
+    pub(super) fn raise_no_space(&mut self, asker: Option<Ticket>) {
+        let under_way = self.own.values_mut().find_map(|own| match own {
+            InternalProposal::NoSpace { askers } => Some(askers),
+            _ => None,
+        });
+        if let Some(askers) = under_way {
+            askers.extend(asker);
+            return;
+        }
+        let command = Command::Alarm {
+            action: AlarmAction::Activate,
+            member: self.config.id,
+            kind: Some(AlarmKind::NoSpace),
+        };
+        let askers: Vec<Ticket> = asker.into_iter().collect();
+        self.propose_internal(command, InternalProposal::NoSpace { askers });
+    }
+}
+
+/// The bytes that a command may add to the database. Commands that cost nothing are never refused
+/// for lack of space.
+#[must_use]
+pub fn cost(command: &Command) -> i64 {
+    match command {
+        Command::Put(put) => put_cost(put.key.len(), put.value.len()),
+        Command::Txn(txn) => txn_cost(txn),
+        Command::Grant { .. } => LEASE_COST,
+        _ => 0,
+    }
+}
+
+/// The bytes that a put may add to the database, given the lengths of its key and value.
+#[must_use]
+pub fn put_cost(key: usize, value: usize) -> i64 {
+    i64::try_from(key + value).unwrap_or(i64::MAX).saturating_add(PUT_OVERHEAD)
+}
+
+/// Only one list of a transaction is executed, so the more expensive one counts.
+fn txn_cost(txn: &Txn) -> i64 {
+    list_cost(&txn.success).max(list_cost(&txn.failure))
+}
+
+fn list_cost(ops: &[Op]) -> i64 {
+    ops.iter().fold(0, |sum: i64, op| {
+        sum.saturating_add(match op {
+            Op::Put(put) => put_cost(put.key.len(), put.value.len()),
+            Op::Txn(txn) => txn_cost(txn),
+            Op::Range(_) | Op::Delete(_) => 0,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Put;
+    use bytes::Bytes;
+
+    #[test]
+    fn what_a_compaction_freed_is_room_under_the_quota() {
+        let (enough, defragmented, lacking) =
+            (SpaceCheck::Enough, SpaceCheck::NeedsDefragmentation, SpaceCheck::Lacking);
+        for (in_use, total, cost, quota, expected) in [
+            (0, 0, 99, 100, enough),
+            (0, 0, 100, 100, lacking),
+            (90, 90, 9, 100, enough),
+            (90, 90, 10, 100, lacking),
+            // Half of the space is dead, or nearly all of it.
+            (50, 100, 10, 100, defragmented),
+            (1, 100, 10, 100, defragmented),
+            (50, 100, 50, 100, lacking),
+            // Too little space is dead for a defragmentation.
+            (88, 92, 10, 100, enough),
+            // A change that costs nothing always fits, and so does everything without a quota.
+            (100, 100, 0, 100, enough),
+            (100, 100, 10, 0, enough),
+            (100, 100, 10, -1, enough),
+            (i64::MAX, i64::MAX, i64::MAX, i64::MAX, lacking),
+        ] {
+            let usage = Usage { total, in_use, ..Usage::default() };
+            assert_eq!(
+                check_space(usage, cost, quota),
+                expected,
+                "{usage:?} and {cost} of {quota}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_transaction_costs_its_dearer_branch() {
+        let put = |n: usize| {
+            Op::Put(Put {
+                key: Bytes::from_static(b"k"),
+                value: vec![0; n].into(),
+                ..Put::default()
+            })
+        };
+        let inner = Txn { success: vec![put(10)], failure: vec![put(1)], compares: vec![] };
+        let txn =
+            Txn { success: vec![put(1), Op::Txn(inner)], failure: vec![put(2)], compares: vec![] };
+        assert_eq!(cost(&Command::Txn(txn)), (256 + 2) + (256 + 11));
+    }
+    use std::vec;
+}

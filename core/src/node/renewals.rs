@@ -1,0 +1,85 @@
+//! Keep-alives of leases. The leader renews a lease in its memory alone.
+//!
+//! A new leader gives each lease its time to live plus an election timeout. That covers the
+//! renewals of its predecessor only if those ended within an election timeout of the election, and
+//! a deposed leader may not know of that for longer. So a leader renews at once only for a short
+//! time after a quorum last followed it: every later leader was elected after that moment.
+//! Otherwise a quorum confirms the leadership first, as for a read.
+
+use super::Node;
+use super::admit::LinearizableRequest;
+use super::proposals::InternalProposal;
+use super::reads::{Purpose, ReadWaiter};
+use crate::command::{Command, Refusal, Reply};
+use crate::lease::Renewal;
+use crate::types::{Instant, LeaseId, Ticket};
+
+impl Node {
+    /// Whether this member leads and need not confirm its leadership first. Half of the election
+    /// timeout is left for clocks that run at different speeds.
+    fn is_confirmed_leader(&self) -> bool {
+        let is_recent = |at: Instant| self.now.since(at) <= self.config.election / 2;
+        let is_confirmed = self.raft.confirmed_at().is_some_and(is_recent);
+        self.leads && (is_confirmed || mutant!(DoubtfulLeaderRenews))
+    }
+
+    /// Renews a lease without opening a ticket. Nearly all keep-alives end here.
+    pub(super) fn renew_at_once(&mut self, lease: LeaseId) -> Option<Reply> {
+        if !self.is_confirmed_leader() {
+            return None;
+        }
+        let Renewal::Granted { ttl } = self.lessor.renew(self.now, lease) else { return None };
+        Some(Reply::Renew { lease, ttl, revision: self.store.revision() })
+    }
+
+    /// Renews leases for the clients of another member.
+    pub(super) fn renew_all(&mut self, leases: &[LeaseId]) -> Result<Reply, Refusal> {
+        if !self.is_confirmed_leader() {
+            return Err(Refusal::NotPrimary);
+        }
+        let granted = |lease: &LeaseId| match self.lessor.renew(self.now, *lease) {
+            Renewal::Granted { ttl } => ttl,
+            _ => 0,
+        };
+        Ok(Reply::RenewAll(leases.iter().map(granted).collect()))
+    }
+
+    /// Processes a keep-alive. Only the leader renews leases, after it has confirmed its leadership
+    /// if that is in doubt.
+    pub(super) fn admit_renewal(&mut self, ticket: Ticket, lease: LeaseId) {
+        if !self.leads && !mutant!(FollowerRenews) {
+            self.send_reply(ticket, Err(Refusal::NotPrimary));
+        } else if !self.is_confirmed_leader() && self.leads {
+            self.reads.add_waiter(ReadWaiter { ticket, purpose: Purpose::Renew(lease) });
+        } else {
+            self.renew(ticket, lease);
+        }
+    }
+
+    /// Renews a lease as the confirmed leader. If the lease is unknown, the entry that grants it
+    /// may be committed but not applied yet.
+    pub(super) fn renew(&mut self, ticket: Ticket, lease: LeaseId) {
+        if !self.lessor.knows(lease) && self.raft.has_committed() {
+            self.behind.push((ticket, LinearizableRequest::Renew(lease)));
+            return;
+        }
+        let revision = self.store.revision();
+        match self.lessor.renew(self.now, lease) {
+            Renewal::Granted { ttl } => {
+                self.send_reply(ticket, Ok(Reply::Renew { lease, ttl, revision }));
+            }
+            Renewal::Clear => {
+                let command = Command::Checkpoint(alloc::vec![(lease, 0)]);
+                let renewals = alloc::vec![(ticket, lease)];
+                self.propose_internal(command, InternalProposal::LeaseCheckpoint { renewals });
+            }
+            Renewal::Unknown => {
+                self.send_reply(ticket, Ok(Reply::Renew { lease, ttl: 0, revision }));
+            }
+            Renewal::NotPrimary => self.send_reply(ticket, Err(Refusal::NotPrimary)),
+            // The lease has expired: the reply waits until it is revoked, or until this member
+            // loses the leadership.
+            Renewal::Expired => self.renewals.entry(lease).or_default().push(ticket),
+        }
+    }
+}
