@@ -6,9 +6,6 @@ use crate::random::Random;
 use keel_core::LeaseId;
 use tonic::Code;
 
-/// Time to live of a client's lease, in seconds.
-const TTL: i64 = 3;
-
 /// Whether an error is transient, as etcd's clients decide by its code: there was no leader, or the
 /// request timed out. The operation may have happened all the same.
 pub(crate) fn is_transient(code: Code) -> bool {
@@ -78,7 +75,7 @@ impl ClientModel {
                 _ if lease == LeaseId::NONE => {
                     *next_lease += 1;
                     self.lease = LeaseId(*next_lease);
-                    Call::Grant { lease: self.lease, ttl: TTL }
+                    Call::Grant { lease: self.lease, ttl: knobs.lease_ttl.as_secs().cast_signed() }
                 }
                 0 => Call::Renew { lease },
                 1 => {

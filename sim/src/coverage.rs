@@ -71,11 +71,21 @@ pub enum CoveragePoint {
     ArchiveLagged,
     /// What was too old in the archive was deleted.
     ArchiveShortened,
+    /// A member raised the NOSPACE alarm.
+    NoSpace,
+    /// A lease checkpoint was committed.
+    LeaseCheckpoint,
+    /// A member issued a token.
+    TokenIssued,
+    /// A member took several inputs before it was polled.
+    InputsBatched,
+    /// A state was sent one of the ways by which it can reach a member.
+    WayChecked,
 }
 
 impl CoveragePoint {
     /// All coverage points.
-    pub const ALL: [CoveragePoint; 32] = [
+    pub const ALL: [CoveragePoint; 37] = [
         CoveragePoint::Elected,
         CoveragePoint::LeaderGone,
         CoveragePoint::LogCut,
@@ -108,6 +118,11 @@ impl CoveragePoint {
         CoveragePoint::ArchiveContinued,
         CoveragePoint::ArchiveLagged,
         CoveragePoint::ArchiveShortened,
+        CoveragePoint::NoSpace,
+        CoveragePoint::LeaseCheckpoint,
+        CoveragePoint::TokenIssued,
+        CoveragePoint::InputsBatched,
+        CoveragePoint::WayChecked,
     ];
 
     /// The coverage point with this name, as plans write it.

@@ -24,6 +24,7 @@
 //! commands, and the same checks of clients' responses. The invariants of logs and disks are
 //! checked only on the walk.
 
+mod any_request;
 mod client_model;
 pub mod coverage;
 pub mod decoders;

@@ -1,7 +1,9 @@
 //! The identity and the configuration of simulated members, on both levels.
 
 use crate::plan::Knobs;
+use crate::random::Random;
 use keel_core::NodeId;
+use keel_core::limits::LEASE_CHECKPOINT_INTERVAL;
 use keel_core::node::{AutoCompaction, Config};
 use keel_proto::identity::passwords::PasswordThreads;
 use keel_proto::server::config::CompactionPace;
@@ -9,6 +11,8 @@ use std::time::Duration;
 
 /// The id of every simulated cluster.
 pub(crate) const CLUSTER: u64 = 0x6b65_656c;
+
+const FIRST_ID: u64 = 0x9e37_79b9_7f4a_7c7f;
 
 /// Runs password jobs at once, with constant entropy and date, so that equal runs stay equal.
 pub(crate) const INLINE_PASSWORD_THREADS: PasswordThreads = PasswordThreads {
@@ -28,8 +32,15 @@ pub(crate) fn name(at: usize) -> String {
     format!("n{}", at + 1)
 }
 
+/// A member's id, which takes all 64 bits. Ids rise with the members' numbers, and their encodings
+/// fall, by which etcd's database sorts some of them.
 pub(crate) fn id(at: usize) -> NodeId {
-    NodeId(at as u64 + 1)
+    NodeId(FIRST_ID + ((at as u64) << 56) - at as u64)
+}
+
+/// The member with this id, counted from zero.
+pub(crate) fn number(id: NodeId) -> usize {
+    usize::from(id.0.to_be_bytes()[0].wrapping_sub(FIRST_ID.to_be_bytes()[0]))
 }
 
 pub(crate) fn url(at: usize, port: u16) -> String {
@@ -56,10 +67,40 @@ pub(crate) fn config(at: usize, knobs: &Knobs) -> Config {
         snapshot_count: knobs.checkpoint,
         catch_up_entries: knobs.catch_up,
         append_bytes: usize::try_from(knobs.append).unwrap_or(usize::MAX),
-        lease_checkpoint: false,
-        quota_bytes: 0,
+        lease_checkpoint: knobs.lease_ttl > LEASE_CHECKPOINT_INTERVAL,
+        quota_bytes: knobs.quota.cast_signed(),
         strict_reconfig: knobs.strict > 0,
         learners_max: 1,
-        auto_compaction: AutoCompaction::Off,
+        auto_compaction: match knobs.retention {
+            Duration::ZERO => AutoCompaction::Off,
+            retention => AutoCompaction::Periodic(retention),
+        },
+    }
+}
+
+/// The configuration of a member's `boot`-th start: the plan's, or with other flags than its peers
+/// and its own last start have.
+pub(crate) fn config_of_start(at: usize, boot: u64, knobs: &Knobs) -> Config {
+    let usual = config(at, knobs);
+    let mut random = Random::stream(knobs.seed, &format!("flags {at} {boot}"));
+    if !random.happens(knobs.flags) {
+        return usual;
+    }
+    let periodic = AutoCompaction::Periodic(knobs.tick * 5);
+    Config {
+        name: format!("{}.{boot}", usual.name),
+        version: String::from(*random.pick(&["3.7.0", "3.7.0", "3.6.0"])),
+        snapshot_count: random.between(1, knobs.checkpoint),
+        catch_up_entries: random.between(0, knobs.catch_up),
+        lease_checkpoint: random.happens(500),
+        quota_bytes: usual.quota_bytes * *random.pick(&[0, 1, 2, 4]),
+        strict_reconfig: usual.strict_reconfig && random.happens(500),
+        learners_max: *random.pick(&[1, 2, 3]),
+        auto_compaction: *random.pick(&[
+            AutoCompaction::Off,
+            periodic,
+            AutoCompaction::Revision(5),
+        ]),
+        ..usual
     }
 }

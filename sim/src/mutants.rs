@@ -47,14 +47,16 @@ impl Hunt {
 /// Runs one seed after the other with a mutant, until one fails that passes without it. Mutants are
 /// active in the whole process, so only one search may run at a time.
 pub fn hunt(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Hunt {
+    // Only whole servers decide whether they found a cluster.
+    let level = if mutant == Mutant::FoundsWithoutAnswers { Level::World } else { Level::Core };
     let mut tried = 0;
     for seed in seeds {
         tried += 1;
         arm(Some(mutant));
-        let armed = explore(Level::Core, seed);
+        let armed = explore(level, seed);
         arm(None);
         if let Some(why) = armed.failed
-            && explore(Level::Core, seed).failed.is_none()
+            && explore(level, seed).failed.is_none()
         {
             return Hunt { mutant, tried, caught: Some((Trail::Seed(seed), why)) };
         }

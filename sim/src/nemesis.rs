@@ -4,20 +4,25 @@
 
 use crate::plan::{Action, Knobs, Level, Plan, Rights, Target};
 use crate::random::Random;
+use keel_core::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_BYTES_MAX};
 use std::time::Duration;
 
 /// How long a cluster must be without faults before its strict check accepts a membership change:
 /// its links must be five seconds old, and earlier faults need time to end.
 const CALM: Duration = Duration::from_secs(7);
 
+/// How many times slower some runs are, so that they reach what happens every five minutes.
+const SLOW_MOTION: u32 = 60;
+
 /// Draws the plan of a seed.
 #[must_use]
 pub fn draw(level: Level, seed: u64) -> Plan {
     let mut random = Random::stream(seed, "nemesis");
     let mut knobs = knobs(seed, &mut random);
-    if level == Level::World {
-        knobs = adapt_to_world(knobs);
-    }
+    knobs = match level {
+        Level::Core => with_features(knobs),
+        Level::World => adapt_to_world(knobs),
+    };
     let end = knobs.run;
     let mut plan = Plan { level, ..Plan::without_actions(knobs) };
     let all: Vec<FaultKind> = KINDS.into_iter().filter(|kind| kind.is_on(level)).collect();
@@ -25,7 +30,8 @@ pub fn draw(level: Level, seed: u64) -> Plan {
     if kinds.is_empty() {
         kinds.push(*random.pick(&all));
     }
-    let pause = Duration::from_millis(*random.pick(&[50, 200, 600, 1500]));
+    let slowness = if plan.knobs.lease_ttl > LEASE_CHECKPOINT_INTERVAL { SLOW_MOTION } else { 1 };
+    let pause = Duration::from_millis(*random.pick(&[50, 200, 600, 1500])) * slowness;
     let mut at = plan.knobs.tick * 12;
     while at < end {
         let kind = *random.pick(&kinds);
@@ -110,6 +116,46 @@ fn knobs(seed: u64, random: &mut Random) -> Knobs {
     }
 }
 
+/// Turns on some of the features that most clusters leave off, and most clients do not use.
+fn with_features(knobs: Knobs) -> Knobs {
+    let mut random = Random::stream(knobs.seed, "features");
+    let mut sometimes = |per_mille: u64, values: &[u64]| match random.happens(per_mille) {
+        true => *random.pick(values),
+        false => 0,
+    };
+    let millis = Duration::from_millis;
+    let knobs = Knobs {
+        refuse: sometimes(300, &[1000]).max(knobs.refuse),
+        batch: sometimes(500, &[300, 900, 1000]),
+        variety: millis(sometimes(600, &[20, 50, 200])),
+        large: sometimes(200, &[300, 40 << 10, 40 << 10, REQUEST_BYTES_MAX as u64]),
+        quota: sometimes(300, &[4 << 10, 16 << 10, 64 << 10]),
+        retention: millis(sometimes(300, &[200, 2000])),
+        flags: sometimes(400, &[300, 1000]),
+        archive: millis(sometimes(50, &[200])),
+        store_faults: sometimes(500, &[100]),
+        ..knobs
+    };
+    if random.happens(50) { in_slow_motion(knobs) } else { knobs }
+}
+
+/// The same run with long leases, whose checkpoints it reaches.
+fn in_slow_motion(knobs: Knobs) -> Knobs {
+    Knobs {
+        tick: knobs.tick.min(Duration::from_millis(50)) * SLOW_MOTION,
+        think: knobs.think * SLOW_MOTION,
+        patience: knobs.patience * SLOW_MOTION,
+        delay: knobs.delay.min(Duration::from_millis(5)) * SLOW_MOTION,
+        sync: knobs.sync * SLOW_MOTION,
+        variety: knobs.variety * SLOW_MOTION,
+        retention: knobs.retention * SLOW_MOTION,
+        archive: knobs.archive * SLOW_MOTION,
+        run: knobs.run * SLOW_MOTION,
+        lease_ttl: LEASE_CHECKPOINT_INTERVAL + Duration::from_secs(30),
+        ..knobs
+    }
+}
+
 /// Adapts knobs to whole servers, which have fewer of them, and whose time advances in steps.
 fn adapt_to_world(knobs: Knobs) -> Knobs {
     let (drop, duplicate, in_order, straggle, queue, old) = (0, 0, 0, 0, 0, 0);
@@ -119,6 +165,9 @@ fn adapt_to_world(knobs: Knobs) -> Knobs {
     let think = knobs.think.max(Duration::from_millis(20));
     // Strict membership changes take long.
     let run = if knobs.spare > 0 && knobs.strict > 0 { knobs.run * 2 } else { knobs.run };
+    let Knobs { refuse, flags, .. } = with_features(knobs.clone());
+    let shards = *Random::stream(knobs.seed, "shards").pick(&[1, 1, 2, 4]);
+    let knobs = Knobs { refuse, flags, shards, ..knobs };
     Knobs { tick, drop, duplicate, in_order, straggle, queue, old, run, think, ..knobs }
 }
 
@@ -335,8 +384,10 @@ impl FaultKind {
             FaultKind::Arrival => {
                 let number = knobs.members + random.between(1, knobs.spare);
                 let new = Target::Member(usize::try_from(number).expect("clusters are small"));
-                match random.below(3) {
+                match random.below(4) {
                     0 => vec![(NOW, A::Add(new))],
+                    // It stays a learner, and the next one may be one too many.
+                    3 => vec![(NOW, A::Teach(new))],
                     1 => vec![(NOW, A::Teach(new)), (lasts, A::Promote(new))],
                     // A member is added, and another one is killed meanwhile.
                     _ => vec![
@@ -358,7 +409,18 @@ impl FaultKind {
             // Peers can reach it, clients cannot.
             FaultKind::Hidden => vec![(NOW, A::Hide(role)), (lasts, A::Heal)],
             // A disk is lost, and the member gets a snapshot from the others.
-            FaultKind::LostDisk => vec![(NOW, A::Forget(one)), (lasts, A::Start(Target::All))],
+            FaultKind::LostDisk if random.happens(500) => {
+                vec![(NOW, A::Forget(one)), (lasts, A::Start(Target::All))]
+            }
+            // The member starts first, and the next one is behind.
+            FaultKind::LostDisk => vec![
+                (NOW, A::Kill(other)),
+                (lasts, A::Kill(Target::All)),
+                (lasts, A::Forget(one)),
+                (lasts, A::Start(one)),
+                (lasts, A::Start(other)),
+                (lasts + knobs.tick * 40, A::Start(Target::All)),
+            ],
             // The date jumps, so that code which uses it may take later events for earlier ones.
             FaultKind::DateJump => vec![
                 (

@@ -3,8 +3,9 @@
 //! with it.
 
 use super::Violation;
+use crate::any_request;
 use keel_core::auth::Auth;
-use keel_core::command::{AlarmKind, Record};
+use keel_core::command::{AlarmKind, Keys, Record};
 use keel_core::members::Cluster;
 use keel_core::mvcc::record;
 use keel_core::{Batch, Event, Index, Instant, LeaseId, NodeId, Revision, Term};
@@ -77,6 +78,8 @@ pub struct CommittedHistory {
     entries: BTreeMap<Index, ClusterState>,
     /// Hashes, by revision and compacted revision.
     hashes: BTreeMap<(i64, i64), u32>,
+    /// The leases that were revoked, and when, as far as they were recorded.
+    revocations: Vec<(LeaseId, Instant)>,
 }
 
 impl CommittedHistory {
@@ -133,7 +136,10 @@ impl CommittedHistory {
                 }
             }
         }
+        // As in etcd, the hash that a compaction leaves of a store without keys is another one.
+        let has_keys = || view.kv.count(&Keys::All, 0).is_ok_and(|keys| keys > 0);
         if is_hashed(index)
+            && has_keys()
             && let Ok(hash) = view.kv.hash(revision)
         {
             let known = *self.hashes.entry((revision, hash.compacted)).or_insert(hash.hash);
@@ -144,6 +150,35 @@ impl CommittedHistory {
             }
         }
         Ok(())
+    }
+
+    /// Records that a lease was revoked, with or without keys.
+    pub fn record_revocation(&mut self, lease: LeaseId, now: Instant) {
+        self.revocations.push((lease, now));
+    }
+
+    /// The recorded revocations in order.
+    #[must_use]
+    pub fn revocations(&self) -> &[(LeaseId, Instant)] {
+        &self.revocations
+    }
+
+    /// The changes of the client model's keys, as [`changes`](CommittedHistory::changes).
+    pub fn modelled_changes(&self) -> impl Iterator<Item = (i64, i64, &Change, Instant)> {
+        self.changes().filter(|(_, _, change, _)| !any_request::owns(&change.key))
+    }
+
+    /// Whether the change at this main and sub revision creates its key.
+    #[must_use]
+    pub fn creates(&self, at: (i64, i64)) -> bool {
+        self.changes.get(&at).is_some_and(|it| record::fields(&it.record).create == at.0)
+    }
+
+    /// Whether a key changes again in the same main revision.
+    #[must_use]
+    pub fn changes_again(&self, key: &str, (main, sub): (i64, i64)) -> bool {
+        let later = (main, sub + 1)..=(main, i64::MAX);
+        self.keys.get(key).is_some_and(|all| all.range(later).next().is_some())
     }
 
     fn insert_change(&mut self, at: (i64, i64), told: AppliedChange) {
@@ -202,11 +237,11 @@ impl CommittedHistory {
         state
     }
 
-    /// A key that is still attached to a lease at the end, if there is one.
+    /// A key of the client model that is still attached to a lease at the end, if there is one.
     #[must_use]
     pub fn leased(&self) -> Option<&str> {
         let newest = |at: &BTreeSet<(i64, i64)>| at.last().map(|at| self.changes[at].change.lease);
-        let mut keys = self.keys.iter();
+        let mut keys = self.keys.iter().filter(|(key, _)| !any_request::owns(key));
         keys.find_map(|(key, at)| (newest(at)? != LeaseId::NONE).then_some(key.as_str()))
     }
 

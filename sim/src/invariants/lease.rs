@@ -1,4 +1,4 @@
-//! A lease lives at least as long as promised: its keys are not deleted before its time to live has
+//! A lease lives at least as long as promised: neither it nor its keys go before its time to live has
 //! passed, counted from when the last successful renewal was sent, on the fastest clock that a
 //! member may have. That they are deleted in the end is checked in the quiescent phase. A key that
 //! was since put without a lease is not deleted with the old one.
@@ -29,6 +29,15 @@ pub fn check(history: &History, canon: &CommittedHistory, skew: u64) -> Result<(
             promised.entry(*lease).or_default().push((*ended, until));
         }
     }
+    let check_end = |lease: LeaseId, at: Instant| {
+        let known = promised.get(&lease).into_iter().flatten();
+        // A renewal whose response came later had promised nothing yet.
+        let until = known.filter(|(told, _)| *told <= at).map(|(_, until)| *until).max();
+        let Some(early) = until.filter(|until| at < *until).map(|until| until.since(at)) else {
+            return Ok(());
+        };
+        Err(Violation::new("lease", format!("lease {} ends {early:?} before it may", lease.0)))
+    };
     let calls = history.0.iter().map(|operation| &operation.call);
     let deleted: BTreeSet<&str> = calls
         .filter_map(|call| match call {
@@ -37,7 +46,7 @@ pub fn check(history: &History, canon: &CommittedHistory, skew: u64) -> Result<(
         })
         .collect();
     let mut on: BTreeMap<&str, LeaseId> = BTreeMap::new();
-    for (main, _, change, at) in canon.changes() {
+    for (main, _, change, at) in canon.modelled_changes() {
         if change.value.is_some() {
             on.insert(&change.key, change.lease);
             continue;
@@ -50,19 +59,9 @@ pub fn check(history: &History, canon: &CommittedHistory, skew: u64) -> Result<(
             );
             return Err(Violation::new("lease", what));
         }
-        let known = promised.get(&lease).into_iter().flatten();
-        // A renewal whose response came later had promised nothing yet.
-        let until = known.filter(|(told, _)| *told <= at).map(|(_, until)| *until).max();
-        if let Some(until) = until.filter(|until| at < *until) {
-            let early = until.since(at);
-            let what = format!(
-                "{} was deleted {early:?} before lease {} may expire, at revision {main}",
-                change.key, lease.0
-            );
-            return Err(Violation::new("lease", what));
-        }
+        check_end(lease, at)?;
     }
-    Ok(())
+    canon.revocations().iter().try_for_each(|(lease, at)| check_end(*lease, *at))
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ type Written<'a> = BTreeMap<&'a str, BTreeSet<i64>>;
 /// The first operation that does not fit the order.
 pub fn check(history: &History, canon: &CommittedHistory) -> Result<Vec<CoveragePoint>, Violation> {
     let (mut versions, mut written) = (Versions::new(), Written::new());
-    for (main, _, change, _) in canon.changes() {
+    for (main, _, change, _) in canon.modelled_changes() {
         let value = change.value.as_deref();
         versions.entry(&change.key).or_default().insert(main, value);
         if let Some(value) = value {

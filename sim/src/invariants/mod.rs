@@ -4,6 +4,7 @@
 
 pub mod archive;
 pub mod bounds;
+pub mod check_quorum;
 pub mod committed;
 pub mod durability;
 pub mod equal;
@@ -13,8 +14,11 @@ pub mod linear;
 pub mod logs;
 pub mod once;
 pub mod quorum;
+pub mod reference;
 pub mod search;
+pub mod space;
 pub mod tickets;
+pub mod tokens;
 pub mod versions;
 pub mod watch;
 

@@ -185,8 +185,15 @@ pub fn check(
     }
     let due = canon.changes().filter(|(main, ..)| (seen.from..=seen.received_up_to).contains(main));
     let due = due.filter(|(_, _, change, _)| seen.watch_request.wants(change));
-    let mut heard = seen.changes.iter().filter(|heard| heard.at.0 <= seen.received_up_to);
+    let heard = seen.changes.iter().filter(|heard| heard.at.0 <= seen.received_up_to);
+    let mut heard = heard.peekable();
     for (main, sub, change, _) in due {
+        // As in etcd, a compaction keeps only the last change of a key in its own revision.
+        let may_be_gone =
+            compactions.contains(&main) && canon.changes_again(&change.key, (main, sub));
+        if may_be_gone && heard.peek().is_none_or(|next| next.at != (main, sub)) {
+            continue;
+        }
         match heard.next() {
             Some(next) if next.at == (main, sub) && next.change == *change => {
                 check_previous_version(seen, next, canon, &compactions)?;
@@ -209,7 +216,8 @@ fn compacts(operation: &crate::history::Operation) -> Option<i64> {
     }
 }
 
-/// The previous version must be that of the revision before, unless it was compacted meanwhile.
+/// The previous version must be that of the revision before, unless it was compacted meanwhile or
+/// the change creates the key.
 fn check_previous_version(
     seen: &ObservedWatch,
     heard: &ObservedChange,
@@ -217,7 +225,7 @@ fn check_previous_version(
     compactions: &[i64],
 ) -> Result<(), Violation> {
     let main = heard.at.0;
-    let before = canon.value_at(&heard.change.key, main - 1);
+    let before = canon.value_at(&heard.change.key, main - 1).filter(|_| !canon.creates(heard.at));
     let there =
         before.map(|(value, at)| (value.to_owned(), at)).filter(|_| seen.watch_request.prev_kv);
     let gone = heard.prev.is_none() && compactions.iter().any(|revision| *revision >= main);

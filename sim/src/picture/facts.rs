@@ -37,7 +37,7 @@ fn state_json(stand: &MemberState) -> Value {
         Role::Down => ("down", 0),
         Role::Suspended => ("still", 0),
         Role::WithoutLeader => ("seeks", 0),
-        Role::Follows(leader) => ("follows", leader.0),
+        Role::Follows(leader) => ("follows", crate::member::number(leader) + 1),
         Role::Leads => ("leads", 0),
     };
     json!([millis(stand.at), stand.member, role, stand.term, stand.commit, leader])

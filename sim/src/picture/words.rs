@@ -1,6 +1,7 @@
 //! Descriptions of messages, requests and responses: a kind, and a line of text.
 
 use crate::history::{Call, Outcome};
+use crate::member::{name, number};
 use crate::walk::MessageContent;
 use keel_core::LeaseId;
 use keel_core::raft::{Body, Message};
@@ -40,7 +41,7 @@ fn message(message: &Message) -> (usize, String) {
             (2, format!("{gives} {pre}vote"))
         }
         Body::TimeoutNow => (2, String::from("campaign now")),
-        Body::Transfer { to } => (2, format!("transfer leadership to n{}", to.0)),
+        Body::Transfer { to } => (2, format!("transfer leadership to {}", name(number(*to)))),
         Body::ReadIndex { .. } => (3, String::from("read index request")),
         Body::ReadReply { index, .. } => (3, format!("read index {}", index.0)),
         Body::Snapshot { index, term, .. } => (4, format!("snapshot at {}/{}", index.0, term.0)),

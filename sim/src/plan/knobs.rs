@@ -75,6 +75,24 @@ pub struct Knobs {
     pub archive: Duration,
     /// Per mille of requests to the archive's store that fail; half of them have an effect.
     pub store_faults: u64,
+    /// Per mille of cuts that refuse connections instead of dropping packets.
+    pub refuse: u64,
+    /// Per mille of inputs after which the driver takes further ones before it polls.
+    pub batch: u64,
+    /// Mean pause between two requests of any kind and shape; zero means that there are none.
+    pub variety: Duration,
+    /// The most bytes of a large key or value in those requests.
+    pub large: u64,
+    /// The quota in bytes; zero means none.
+    pub quota: u64,
+    /// The history that periodic auto-compaction keeps; zero means that there is none.
+    pub retention: Duration,
+    /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
+    pub lease_ttl: Duration,
+    /// Per mille of starts in which a member has other flags.
+    pub flags: u64,
+    /// Number of shards of each whole server.
+    pub shards: u64,
     /// Duration of the phase with faults. The quiescent phase follows.
     pub run: Duration,
 }
@@ -115,6 +133,15 @@ impl Default for Knobs {
             compact_pause: Duration::ZERO,
             archive: Duration::ZERO,
             store_faults: 0,
+            refuse: 300,
+            batch: 0,
+            variety: Duration::ZERO,
+            large: 0,
+            quota: 0,
+            retention: Duration::ZERO,
+            lease_ttl: Duration::from_secs(3),
+            flags: 0,
+            shards: 1,
             run: Duration::from_secs(10),
         }
     }
@@ -130,7 +157,7 @@ pub enum KnobRef<'a> {
 
 impl Knobs {
     /// The names of all knobs.
-    pub const NAMES: [&'static str; 34] = [
+    pub const NAMES: [&'static str; 43] = [
         "seed",
         "network",
         "members",
@@ -164,6 +191,15 @@ impl Knobs {
         "compact-pause",
         "archive",
         "store-faults",
+        "refuse",
+        "batch",
+        "variety",
+        "large",
+        "quota",
+        "retention",
+        "lease-ttl",
+        "flags",
+        "shards",
         "run",
     ];
 
@@ -203,6 +239,15 @@ impl Knobs {
             "compact-pause" => KnobRef::Span(&mut self.compact_pause),
             "archive" => KnobRef::Span(&mut self.archive),
             "store-faults" => KnobRef::Count(&mut self.store_faults),
+            "refuse" => KnobRef::Count(&mut self.refuse),
+            "batch" => KnobRef::Count(&mut self.batch),
+            "variety" => KnobRef::Span(&mut self.variety),
+            "large" => KnobRef::Count(&mut self.large),
+            "quota" => KnobRef::Count(&mut self.quota),
+            "retention" => KnobRef::Span(&mut self.retention),
+            "lease-ttl" => KnobRef::Span(&mut self.lease_ttl),
+            "flags" => KnobRef::Count(&mut self.flags),
+            "shards" => KnobRef::Count(&mut self.shards),
             "run" => KnobRef::Span(&mut self.run),
             _ => return None,
         })
@@ -236,6 +281,7 @@ impl Knobs {
             false => Err(format!("{name} must be at least {least}")),
         };
         least("members", self.members, 1)?;
+        least("shards", self.shards, 1)?;
         least("keys", self.keys, 1)?;
         least("segment", self.segment, 16 << 10)?;
         least("checkpoint", self.checkpoint, 1)?;

@@ -15,8 +15,21 @@ pub enum Level {
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
 /// release, or a part of the server that the world leaves out.
-const CORE_ONLY: [&str; 8] =
-    ["drop", "duplicate", "in-order", "straggle", "queue", "old", "archive", "store-faults"];
+const CORE_ONLY: [&str; 13] = [
+    "drop",
+    "duplicate",
+    "in-order",
+    "straggle",
+    "queue",
+    "old",
+    "archive",
+    "store-faults",
+    "batch",
+    "variety",
+    "large",
+    "quota",
+    "retention",
+];
 
 impl Level {
     /// The level of this name.
@@ -44,7 +57,10 @@ impl Level {
             return Err(format!("this level does not support {action}"));
         }
         if self == Level::Core {
-            return Ok(());
+            return match plan.knobs.shards {
+                1 => Ok(()),
+                _ => Err(String::from("the level core does not support shards")),
+            };
         }
         let (mut mine, mut calm) = (plan.knobs.clone(), Knobs::default());
         for name in CORE_ONLY {

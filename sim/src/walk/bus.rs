@@ -4,10 +4,9 @@ use super::timeline::Delivery;
 use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::invariants::{Violation, bounds};
-use crate::member::CLUSTER;
 use crate::plan::Knobs;
 use crate::random::Random;
-use keel_core::mvcc::Import;
+use crate::ways;
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
 use keel_core::state::Checkpoint;
@@ -21,8 +20,6 @@ const STRAGGLER: u32 = 100;
 const SNAPSHOT_FACTOR: u32 = 20;
 /// Time between the end of a connection and the refusal of the next one.
 const REFUSED: Duration = Duration::from_millis(10);
-/// Per mille of cuts that refuse connections instead of dropping packets.
-const REJECTED: u64 = 300;
 
 /// What members receive from the network.
 #[derive(Debug)]
@@ -138,7 +135,7 @@ impl Walk {
         self.transmit(from, to, NetworkEvent::Message { from, message }, 1);
     }
 
-    /// Sends a snapshot. The receiver gets its contents, read record by record.
+    /// Sends a snapshot. The receiver reads it from etcd's database file.
     pub(super) fn send_state(&mut self, from: usize, to: usize, term: Term, state: &Checkpoint) {
         let drop = if self.quiet { 0 } else { self.plan.knobs.drop };
         // The transfer may break off as well.
@@ -233,7 +230,7 @@ impl Walk {
                 // An older release does not support the check.
                 let checks = !self.members[peer].old && !member.old;
                 self.step_member(to, Some(Input::PeerChecksTerm { peer: Walk::id(peer), checks }))?;
-                Input::LinkUp { peer: Walk::id(peer), version: String::from("3.7.0") }
+                Input::LinkUp { peer: Walk::id(peer), version: self.members[peer].version.clone() }
             }
             NetworkEvent::Lost { peer } => Input::Lost { peer: Walk::id(peer) },
             NetworkEvent::Down { peer } => Input::LinkDown { peer: Walk::id(peer) },
@@ -272,7 +269,7 @@ impl Walk {
     pub(super) fn cut(&mut self, one: usize, other: usize) {
         self.bus.cut(one, other);
         self.bus.cut(other, one);
-        if self.bus.random.happens(REJECTED) {
+        if self.bus.random.happens(self.plan.knobs.refuse) {
             for (to, peer) in [(one, other), (other, one)] {
                 self.schedule_after(
                     REFUSED,
@@ -301,24 +298,9 @@ impl Walk {
     }
 }
 
-/// A snapshot as its receiver sees it: rebuilt from its records, like every database.
+/// A snapshot as its receiver sees it.
 pub(super) fn restored(state: &Checkpoint) -> Restored {
-    let mut import = Import::new();
-    for stored in state.kv.records() {
-        let pushed = import.push(stored.revision, stored.tombstone, &stored.record);
-        pushed.expect("a view's records are in order");
-    }
-    let store = import.finish(state.kv.revision(), state.kv.compacted());
-    Restored {
-        index: state.index,
-        term: state.term,
-        store,
-        leases: state.leases.clone(),
-        alarms: state.alarms.to_vec(),
-        cluster: keel_core::members::Cluster { id: CLUSTER, ..(*state.cluster).clone() },
-        auth: (*state.auth).clone(),
-        config: state.config.clone(),
-    }
+    ways::as_snapshot(state).unwrap_or_else(|why| panic!("a snapshot does not arrive: {why}"))
 }
 
 /// The leader of the highest term, according to the members.

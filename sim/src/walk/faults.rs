@@ -217,8 +217,7 @@ impl Walk {
 
     fn defragment(&mut self, these: Target) -> Result<(), Violation> {
         for at in self.resolve_target(these) {
-            let member = &self.members[at];
-            if member.running_process.is_some() && member.suspended_until <= self.now {
+            if self.is_awake(at) {
                 let ticket = self.ticket();
                 self.submit_request(at, ticket, Requester::Plan, Input::Defragment { ticket })?;
             }

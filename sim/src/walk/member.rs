@@ -11,19 +11,26 @@ use super::serve::PendingRequest;
 use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::device::{Device, Fault};
-use crate::invariants::Violation;
 use crate::invariants::durability::Promises;
 use crate::invariants::quorum::Durable;
+use crate::invariants::space::SpaceBudget;
 use crate::invariants::tickets::OpenTickets;
+use crate::invariants::tokens::IssuedTokens;
+use crate::invariants::{Violation, check_quorum};
 use crate::plan::Knobs;
 use crate::random::Random;
+use keel_core::auth::{Token, Tokens};
 use keel_core::disk::{DiskOp, Lane};
 use keel_core::members::Cluster;
+use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
-use keel_core::{Index, Input, Instant, Node, NodeId, Note, Output, Planner};
-use std::collections::VecDeque;
+use keel_core::{Index, Input, Instant, Node, NodeId, Note, Output, Planner, Term, Ticket};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long an unused token stays valid.
+const TOKEN_TTL: Duration = Duration::from_secs(1);
 
 /// A member, whether its process runs or not.
 pub(super) struct Member {
@@ -38,6 +45,9 @@ pub(super) struct Member {
     pub(super) boot: u64,
     /// Whether it runs an older release: see [`Knobs::old`].
     pub(super) old: bool,
+    /// The version of its last start.
+    pub(super) version: String,
+    issued_tokens: IssuedTokens,
     pub(super) membership: MembershipState,
     /// Whether its removal was requested.
     pub(super) removal_requested: bool,
@@ -68,6 +78,16 @@ pub(super) struct Process {
     known_cluster: Arc<Cluster>,
     /// The pending requests.
     pub(super) pending_requests: OpenTickets<PendingRequest>,
+    /// The requests that their clients have canceled. A reply may have been on its way.
+    pub(super) canceled: BTreeSet<Ticket>,
+    pub(super) tokens: Tokens,
+    pub(super) space: SpaceBudget,
+    /// The term that it leads, as of its last note.
+    led: Option<Term>,
+    /// When it last heard a peer, or had no need to.
+    heard: Instant,
+    /// Whether the end of the driver's turn is scheduled.
+    is_in_turn: bool,
     pub(super) planner: Planner,
     /// Whether the planner has had new input since it last had nothing to do.
     pub(super) planner_has_input: bool,
@@ -99,7 +119,7 @@ pub(super) struct PlanInFlight {
 }
 
 impl Process {
-    pub(super) fn new(node: RecordedNode, planner: Planner) -> Process {
+    pub(super) fn new(node: RecordedNode, planner: Planner, space: SpaceBudget) -> Process {
         let view = node.view();
         let knows = Arc::clone(&view.cluster);
         let hub = Hub::new(hub(), view);
@@ -109,6 +129,12 @@ impl Process {
             hub,
             known_cluster: knows,
             pending_requests: asked,
+            canceled: BTreeSet::new(),
+            tokens: Tokens::new(TOKEN_TTL),
+            space,
+            led: None,
+            heard: Instant(0),
+            is_in_turn: false,
             planner,
             planner_has_input: true,
             log,
@@ -138,6 +164,8 @@ impl Member {
             running_process: None,
             boot: 0,
             old: false,
+            version: String::new(),
+            issued_tokens: IssuedTokens::default(),
             membership: if (at as u64) < knobs.members {
                 MembershipState::In
             } else {
@@ -177,12 +205,32 @@ fn hub() -> watch::HubConfig {
 }
 
 impl Walk {
-    /// Steps a member with an input, if there is one, and carries out everything that follows.
+    /// Whether a member's process runs and is not suspended.
+    pub(super) fn is_awake(&self, at: usize) -> bool {
+        self.members[at].running_process.is_some() && self.members[at].suspended_until <= self.now
+    }
+
+    /// Steps a member with an input, if there is one, and carries out everything that follows. The
+    /// driver may take further inputs before that.
     pub(super) fn step_member(&mut self, at: usize, input: Option<Input>) -> Result<(), Violation> {
         let clock = self.members[at].clock.reading_at(self.now);
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
         if let Some(input) = input {
+            if matches!(input, Input::Peer { .. }) {
+                life.heard = self.now;
+            }
             life.node.step(clock, input);
+            if !self.quiet && self.turns.happens(self.plan.knobs.batch) {
+                if !std::mem::replace(&mut life.is_in_turn, true) {
+                    let (lasts, boot) =
+                        (self.turns.span(self.plan.knobs.delay * 2), self.members[at].boot);
+                    self.schedule_after(lasts, WalkEvent::Poll { member: at, boot });
+                } else {
+                    self.reached_points.count_reached(CoveragePoint::InputsBatched);
+                }
+                self.members[at].running_process = Some(life);
+                return Ok(());
+            }
         }
         loop {
             match life.end {
@@ -220,6 +268,21 @@ impl Walk {
         Ok(())
     }
 
+    /// A driver has taken the last input of its turn.
+    pub(super) fn end_turn(&mut self, at: usize, boot: u64) -> Result<(), Violation> {
+        let member = &mut self.members[at];
+        let still = member.suspended_until;
+        let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
+            return Ok(());
+        };
+        if still > self.now {
+            self.schedule_at(still, WalkEvent::Poll { member: at, boot });
+            return Ok(());
+        }
+        life.is_in_turn = false;
+        self.step_member(at, None)
+    }
+
     /// Adds a node's state to the trace: a summary at each turn, a full digest at some.
     fn fingerprint(&mut self, node: &Node) {
         let status = node.status();
@@ -240,6 +303,7 @@ impl Walk {
             Output::Send { to, message } => {
                 self.members[at].promises.record_message(to, &message);
                 self.leaders.check_message_term(Walk::id(at), &message)?;
+                self.check_message(at, life, &message.body)?;
                 self.send(at, Walk::member_index(to), message);
             }
             Output::SendState { to, state, message } => {
@@ -249,6 +313,8 @@ impl Walk {
                 self.members[at].promises.record_write(&write);
                 self.logs.record_entries(&write)?;
                 self.once.record_tickets(&write);
+                self.reference.record_entries(&write);
+                self.check_own_alarms(at, life, write.entries.iter().map(|entry| &entry.payload))?;
                 if write.cut_from.is_some() {
                     self.reached_points.count_reached(CoveragePoint::LogCut);
                 }
@@ -257,6 +323,7 @@ impl Walk {
                 life.planner_has_input = true;
             }
             Output::Store { mark, checkpoint } => {
+                self.reference.check_checkpoint(&Walk::name(at), &checkpoint)?;
                 self.members[at].durable.begin_checkpoint(mark, checkpoint.index);
                 life.planner.store(mark, checkpoint);
                 life.planner_has_input = true;
@@ -265,20 +332,48 @@ impl Walk {
             Output::Applied(batch) => {
                 let log = &self.members[at].durable;
                 self.once.check_applied_once(batch.view.index, |index| log.term(index))?;
-                self.committed_history.record_batch(Walk::id(at), &batch, self.now)?;
                 self.quorum.applied(batch.view.index)?;
+                self.advance_reference(at, batch.view.index)?;
+                self.committed_history.record_batch(Walk::id(at), &batch, self.now)?;
                 life.known_cluster = Arc::clone(&batch.view.cluster);
                 life.hub.step(clock, HubInput::Applied(batch));
                 self.deliver(at, life)?;
             }
             Output::Reply { ticket, reply } => self.reply(at, life, ticket, reply)?,
             Output::Note(Note::Committed { index }) => self.committed(life, index)?,
-            Output::Note(note) => self.note(at, &note)?,
+            Output::Note(note) => {
+                match note {
+                    Note::BecameLeader { term } => life.led = Some(term),
+                    Note::BecameFollower { .. } => life.led = None,
+                    _ => {}
+                }
+                self.note(at, &note)?;
+            }
             Output::Leave => life.end = Some(ProcessEnd::Leave),
-            // All members know each other's URLs, and no client requests a token.
-            Output::Members(_) | Output::Token(_) => {}
+            Output::Token(change) => {
+                if let Token::Issued { token, .. } = &change {
+                    self.members[at].issued_tokens.record(&Walk::name(at), token)?;
+                    self.reached_points.count_reached(CoveragePoint::TokenIssued);
+                    self.newest_token.clone_from(token);
+                }
+                life.tokens.hear(clock, change);
+            }
+            // All members know each other's URLs.
+            Output::Members(_) => life.heard = self.now,
         }
         Ok(())
+    }
+
+    /// Checks whether a member has a cause to send a message.
+    fn check_message(&mut self, at: usize, life: &Process, body: &Body) -> Result<(), Violation> {
+        match body {
+            Body::Propose { payloads } => self.check_own_alarms(at, life, payloads.iter()),
+            Body::Heartbeat { .. } if life.known_cluster.voters().count() > 1 => {
+                let silence = self.now.since(life.heard.max(self.members[at].suspended_until));
+                check_quorum::check(&Walk::name(at), silence, self.plan.knobs.tick * 10)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A member reports its commit index.
@@ -289,7 +384,9 @@ impl Walk {
         let disk =
             |id: NodeId| self.members.get(Walk::member_index(id)).map(|member| &member.durable);
         let (before, now) = (&life.known_cluster, life.node.view().cluster);
-        self.quorum.check_commit(index, life.node.status().term, [before, &now], disk)
+        // The member may have left the term of the commit within the same turn.
+        let term = life.led.unwrap_or(life.node.status().term);
+        self.quorum.check_commit(index, term, [before, &now], disk)
     }
 
     fn note(&mut self, at: usize, note: &Note) -> Result<(), Violation> {
@@ -376,7 +473,7 @@ mod tests {
     #[test]
     fn a_member_that_refuses_another_ones_word_is_seen() {
         let mut world = Walk::new(Plan::without_actions(Knobs::default()));
-        let note = Note::PeerRefused { peer: NodeId(2), why: "it cuts what is committed" };
+        let note = Note::PeerRefused { peer: Walk::id(1), why: "it cuts what is committed" };
         assert!(world.note(0, &note).is_err());
     }
 }

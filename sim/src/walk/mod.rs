@@ -3,7 +3,7 @@
 //! ```text
 //!   queue ─► WalkEvent ─► member.rs  a member steps: inputs, outputs, disk
 //!                     ├─► bus.rs     a message arrives, or does not
-//!                     ├─► client.rs  requests, responses, timeouts
+//!                     ├─► client.rs  requests, responses, timeouts; variety.rs: all other kinds
 //!                     └─► faults.rs  the plan's next action; roster.rs: membership
 //! ```
 //!
@@ -11,6 +11,7 @@
 //! quiescent phase the cluster must recover: all requests get responses, all members become equal,
 //! leases that are not renewed expire, and all watchers catch up.
 
+mod alarms;
 mod archive;
 mod bus;
 mod client;
@@ -21,13 +22,16 @@ mod member;
 mod queue;
 mod quiescence;
 mod recorder;
+mod reference;
 mod repair;
 mod roster;
 mod serve;
 mod start;
 mod timeline;
 mod users;
+mod variety;
 mod watcher;
+mod ways;
 
 use crate::coverage::Coverage;
 use crate::history::History;
@@ -38,6 +42,7 @@ use crate::invariants::event_rate::Events;
 use crate::invariants::logs::Logs;
 use crate::invariants::once::ProposalLog;
 use crate::invariants::quorum::Quorum;
+use crate::invariants::reference::Reference;
 use crate::invariants::{Violation, bounds, equal, lease, linear, search, versions, watch};
 use crate::member::CLUSTER;
 use crate::plan::Plan;
@@ -48,12 +53,15 @@ use archive::ArchiveStore;
 use bus::Bus;
 use client::WalkClient;
 use keel_core::disk::Lane;
+use keel_core::state::Checkpoint;
 use keel_core::watch::StreamId;
-use keel_core::{Instant, NodeId};
+use keel_core::{Instant, NodeId, Ticket};
 use member::Member;
 use queue::Queue;
 use recorder::FinishedRecordings;
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use watcher::WalkWatcher;
 
@@ -89,6 +97,12 @@ pub struct Verdict {
 enum WalkEvent {
     /// A member's timer fires.
     Wake { member: usize, boot: u64 },
+    /// A member's driver ends its turn.
+    Poll { member: usize, boot: u64 },
+    /// A request of any kind is sent.
+    AnyRequest,
+    /// A member's state is taken, the first or the second of a pair.
+    Sample { is_first: bool },
     /// The first operation of a disk lane is finished.
     Disk { member: usize, boot: u64, lane: Lane },
     /// A message or notification reaches a member.
@@ -151,6 +165,15 @@ struct Walk {
     clients: Vec<WalkClient>,
     watchers: Vec<WalkWatcher>,
     disks: Random,
+    /// The randomness of the drivers' turns, of the requests of any kind, and of the samples.
+    turns: Random,
+    variety: Random,
+    samples: Random,
+    first_sample: Option<Arc<Checkpoint>>,
+    reference: Reference,
+    /// The NOSPACE alarms that members have proposed by themselves.
+    own_alarms: BTreeSet<Ticket>,
+    newest_token: String,
     history: History,
     committed_history: CommittedHistory,
     leaders: Leaders,
@@ -194,6 +217,13 @@ impl Walk {
             clients,
             watchers,
             disks: Random::stream(seed, "disk"),
+            turns: Random::stream(seed, "turns"),
+            variety: Random::stream(seed, "variety"),
+            samples: Random::stream(seed, "samples"),
+            first_sample: None,
+            reference: Reference::default(),
+            own_alarms: BTreeSet::new(),
+            newest_token: String::new(),
             history: History::default(),
             committed_history: CommittedHistory::default(),
             leaders: Leaders::default(),
@@ -226,6 +256,10 @@ impl Walk {
         for watcher in 0..self.watchers.len() {
             self.schedule_after(Duration::from_millis(10), WalkEvent::Watch { watcher });
         }
+        if !self.plan.knobs.variety.is_zero() {
+            self.schedule_after(Duration::from_millis(10), WalkEvent::AnyRequest);
+        }
+        self.schedule_samples();
         for number in 0..self.plan.actions.len() {
             let at = Instant(0).after(self.plan.actions[number].0);
             self.schedule_at(at, WalkEvent::Action { number });
@@ -272,6 +306,9 @@ impl Walk {
     fn handle_event(&mut self, happening: WalkEvent) -> Result<(), Violation> {
         match happening {
             WalkEvent::Wake { member, boot } => self.on_timer(member, boot),
+            WalkEvent::Poll { member, boot } => self.end_turn(member, boot),
+            WalkEvent::Sample { is_first } => self.take_sample(is_first),
+            WalkEvent::AnyRequest => self.send_any_request(),
             WalkEvent::Disk { member, boot, lane } => self.disk_done(member, boot, lane),
             WalkEvent::Arrive { to, what } => self.on_arrival(to, what),
             WalkEvent::Postponed { to, what } => self.deliver_or_postpone(to, what),
@@ -383,6 +420,6 @@ impl Walk {
     }
 
     fn member_index(id: NodeId) -> usize {
-        usize::try_from(id.0).expect("ids are small") - 1
+        crate::member::number(id)
     }
 }

@@ -4,15 +4,16 @@ use super::Walk;
 use super::client::QUIET_SUCCESSES;
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
-use keel_core::NodeId;
+use crate::plan::Knobs;
 use keel_core::mvcc::KvView;
+use keel_core::{Input, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long the recovery may take, in election timeouts: as many as etcd needs, with a reserve.
 const ELECTIONS: u32 = 20;
-/// Additional time for leases to expire: the time to live, another election, and the check.
-const LEASES: Duration = Duration::from_secs(10);
+/// Additional time for leases to expire after their time to live: another election, and the check.
+const LEASES: Duration = Duration::from_secs(7);
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -23,6 +24,7 @@ impl Walk {
         (self.doom, self.strike) = (None, None);
         self.log_event("-- quiet");
         self.heal();
+        self.plan.knobs.compact_pause = Duration::ZERO;
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             member.power_loss_in = None;
@@ -34,13 +36,17 @@ impl Walk {
             member.slow = Duration::ZERO;
             member.device.clear_faults();
             self.start_again(at)?;
+            // A client may wait for the end of a compaction.
+            let pace = Input::CompactionPace { versions: u64::MAX, pause: Duration::ZERO };
+            self.step_member(at, Some(pace))?;
         }
-        let patience = self.plan.knobs.tick * 10 * ELECTIONS + LEASES + self.plan.knobs.patience;
-        let end = self.now.after(patience);
+        let Knobs { tick, lease_ttl, patience, .. } = self.plan.knobs;
+        let end = self.now.after(tick * 10 * ELECTIONS + lease_ttl + LEASES + patience);
         loop {
-            let look = self.now.after(CHECK_INTERVAL);
+            let look = self.now.after(CHECK_INTERVAL.max(tick));
             self.run_until(look)?;
             let Err(missing) = self.check_recovered() else { return Ok(()) };
+            self.attend_to_alarms()?;
             if self.now > end {
                 return Err(Violation::new("liveness", missing));
             }
@@ -81,6 +87,12 @@ impl Walk {
         }
         if let Some(asked) = lives.iter().flat_map(|life| life.pending_requests.open()).next() {
             return Err(format!("a request of {:?} has no response", asked.since));
+        }
+        if let Some((member, kind)) = lives[0].node.view().alarms.first() {
+            return Err(format!(
+                "the alarm {kind:?} of {} stays",
+                Walk::name(Walk::member_index(*member))
+            ));
         }
         if let Some(key) = self.committed_history.leased() {
             return Err(format!("{key:?} outlives its lease"));

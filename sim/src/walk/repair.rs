@@ -4,18 +4,16 @@
 //! member starts.
 
 use super::bus::restored;
-use super::serve::Requester;
+use super::serve::{Requester, proposal};
 use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::durability::Promises;
-use keel_core::command::{AlarmAction, Command, Reply};
+use keel_core::command::Reply;
 use keel_core::disk::Lane;
-use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::node::{Named, repaired};
 use keel_core::state::Checkpoint;
 use keel_core::{Index, Input, Mark, NodeId, Order, Planner, Term};
-use keel_proto::messages::convert::propose;
 use keel_proto::messages::wire::etcdserverpb as pb;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -125,9 +123,7 @@ impl Walk {
 
     /// Whether the other member runs, and both can reach each other.
     fn can_ask(&self, at: usize, other: usize) -> bool {
-        let member = &self.members[other];
-        let lives = member.running_process.is_some() && member.suspended_until <= self.now;
-        lives && other != at && self.bus.can_reach(at, other)
+        self.is_awake(other) && other != at && self.bus.can_reach(at, other)
     }
 
     /// Writes the files from which the member can start as usual.
@@ -179,11 +175,9 @@ impl Walk {
 
 /// A request that is committed through the log and changes nothing.
 fn alarms(ticket: keel_core::Ticket) -> Input {
-    let command = Command::Alarm { action: AlarmAction::Get, member: NodeId::NONE, kind: None };
-    let operation =
+    let request =
         pb::InternalRaftRequest { alarm: Some(pb::AlarmRequest::default()), ..Default::default() };
-    let proposal =
-        propose(ticket, command, operation, None, REQUEST_BYTES_MAX).expect("it is small");
+    let proposal = proposal(ticket, request, None).expect("it is small");
     Input::Propose { proposal }
 }
 

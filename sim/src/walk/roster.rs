@@ -141,6 +141,11 @@ impl Walk {
             .collect()
     }
 
+    /// Those of them that take a request now.
+    pub(super) fn awake_members(&self) -> Vec<usize> {
+        self.serving().into_iter().filter(|at| self.is_awake(*at)).collect()
+    }
+
     /// A member has learned that it was removed, and has sent its last messages.
     pub(super) fn leave(&mut self, at: usize) {
         self.log_event(&format!("{} leaves", Walk::name(at)));

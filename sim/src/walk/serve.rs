@@ -10,19 +10,27 @@ use crate::invariants::Violation;
 use crate::requests::{both, swap};
 use bytes::Bytes;
 use keel_core::auth::Identity;
-use keel_core::command::{Command, OpReply, Refusal, Reply};
-use keel_core::limits::{REQUEST_BYTES_MAX, TXN_OPS_MAX};
+use keel_core::command::{OpReply, Refusal, Reply};
+use keel_core::entry::EntryKind;
+use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::mvcc::{self, record};
-use keel_core::{Input, Instant, Proposal, Ticket};
-use keel_proto::messages::convert::{propose, request};
+use keel_core::node::cost;
+use keel_core::{Index, Input, Instant, Payload, Proposal, RawEntry, Term, Ticket};
+use keel_proto::messages::convert::{decode_entry, propose};
 use keel_proto::messages::refusal::status;
 use keel_proto::messages::wire::etcdserverpb as pb;
+use prost::Message;
+use std::sync::Arc;
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Requester {
     /// A client, with the number of its operation.
     Client(usize, usize),
+    /// A read with any options.
+    AnyRead,
+    /// The check of the ways.
+    Sample,
     /// The plan itself.
     Plan,
     /// A change of the membership.
@@ -67,7 +75,13 @@ impl Walk {
             self.answer(client, operation, outcome);
             return Ok(());
         }
-        let input = input(ticket, &call, self.caller(at));
+        let input = match call {
+            // As a server does with the keep-alives of one turn.
+            Call::Renew { lease } if operation.is_multiple_of(3) => {
+                Input::RenewAll { ticket, leases: vec![lease] }
+            }
+            _ => input(ticket, &call, self.caller(at)),
+        };
         self.submit_request(at, ticket, Requester::Client(client, operation), input)
     }
 
@@ -83,7 +97,39 @@ impl Walk {
         let life =
             self.members[at].running_process.as_mut().expect("requests only reach running members");
         life.pending_requests.add_request(ticket, asked);
+        if let Input::Propose { proposal } = &input {
+            life.space.largest_cost = life.space.largest_cost.max(cost(&proposal.command));
+        }
         self.step_member(at, Some(input))
+    }
+
+    /// Proposes a request at a member, on behalf of a user. Returns its ticket, unless the member does
+    /// not run or the request is too large.
+    pub(super) fn propose_as(
+        &mut self,
+        at: usize,
+        user: &str,
+        request: pb::InternalRaftRequest,
+    ) -> Result<Option<Ticket>, Violation> {
+        if self.members[at].running_process.is_none() {
+            return Ok(None);
+        }
+        let ticket = self.ticket();
+        let Some(proposal) = proposal(ticket, request, self.identity(at, user)) else {
+            return Ok(None);
+        };
+        self.submit_request(at, ticket, Requester::Plan, Input::Propose { proposal })?;
+        Ok(Some(ticket))
+    }
+
+    /// A client gives up its request, unless it is answered.
+    pub(super) fn cancel_request(&mut self, at: usize, ticket: Ticket) -> Result<(), Violation> {
+        let Some(life) = &mut self.members[at].running_process else { return Ok(()) };
+        if life.pending_requests.complete_request(ticket).is_err() {
+            return Ok(());
+        }
+        life.canceled.insert(ticket);
+        self.step_member(at, Some(Input::Forget { ticket }))
     }
 
     /// Handles a node's reply. Each ticket gets exactly one.
@@ -94,6 +140,9 @@ impl Walk {
         ticket: Ticket,
         reply: Result<Reply, Refusal>,
     ) -> Result<(), Violation> {
+        if life.canceled.remove(&ticket) {
+            return Ok(());
+        }
         let asked = life.pending_requests.complete_request(ticket)?;
         match (asked.requester, reply) {
             (Requester::Client(client, operation), reply) => {
@@ -114,7 +163,10 @@ impl Walk {
                 }
             }
             (Requester::Change(wish), Ok(_)) => self.changed(wish),
-            (Requester::Repair(_) | Requester::Change(_), Err(_)) | (Requester::Plan, _) => {}
+            (Requester::Sample, Ok(Reply::Export(state))) => self.on_sample(state)?,
+            (Requester::AnyRead, Ok(Reply::Point(view))) => self.read_anything(at, &view)?,
+            (Requester::Repair(_) | Requester::Change(_), Err(_))
+            | (Requester::Plan | Requester::AnyRead | Requester::Sample, _) => {}
         }
         Ok(())
     }
@@ -127,51 +179,48 @@ impl Walk {
 
 /// Converts a call into a node's input, on behalf of a user.
 fn input(ticket: Ticket, call: &Call, by: Option<Identity>) -> Input {
-    let none = pb::InternalRaftRequest::default;
+    let mut request = pb::InternalRaftRequest::default();
     let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    let (command, operation) = match call {
+    match call {
         Call::Get { .. } | Call::SerializableGet { .. } => return Input::Read { ticket },
         Call::Renew { lease } => return Input::Renew { ticket, lease: *lease },
         Call::Put { key, value, lease } => {
-            let put = pb::PutRequest {
-                key: text(key),
-                value: text(value),
-                lease: lease.0,
-                ..Default::default()
-            };
-            let command = request::put(put.clone()).expect("it is a put");
-            (Command::Put(command), pb::InternalRaftRequest { put: Some(put), ..none() })
+            let (key, value, lease) = (text(key), text(value), lease.0);
+            request.put = Some(pb::PutRequest { key, value, lease, ..Default::default() });
         }
         Call::Delete { key } => {
-            let delete = pb::DeleteRangeRequest { key: text(key), ..Default::default() };
-            let command = request::delete(delete.clone()).expect("it is a delete");
-            let operation = pb::InternalRaftRequest { delete_range: Some(delete), ..none() };
-            (Command::Delete(command), operation)
+            request.delete_range =
+                Some(pb::DeleteRangeRequest { key: text(key), ..Default::default() });
         }
         Call::CompareAndSwap { key, from, to } => {
-            let txn = swap(key, from.as_deref(), to);
-            let command = request::txn(txn.clone(), TXN_OPS_MAX).expect("it is a transaction");
-            (Command::Txn(command), pb::InternalRaftRequest { txn: Some(txn), ..none() })
+            request.txn = Some(swap(key, from.as_deref(), to))
         }
         Call::PutBoth { key, value, other, past } => {
-            let txn = both(key, value, other, *past);
-            let command = request::txn(txn.clone(), TXN_OPS_MAX).expect("it is a transaction");
-            (Command::Txn(command), pb::InternalRaftRequest { txn: Some(txn), ..none() })
+            request.txn = Some(both(key, value, other, *past))
         }
         Call::Grant { lease, ttl } => {
-            let grant = pb::LeaseGrantRequest { id: lease.0, ttl: *ttl };
-            let command = Command::Grant { lease: *lease, ttl: *ttl };
-            (command, pb::InternalRaftRequest { lease_grant: Some(grant), ..none() })
+            request.lease_grant = Some(pb::LeaseGrantRequest { id: lease.0, ttl: *ttl });
         }
         Call::Compact { revision } => {
-            let compaction = pb::CompactionRequest { revision: *revision, physical: false };
-            let command = Command::Compact { revision: *revision, physical: false };
-            (command, pb::InternalRaftRequest { compaction: Some(compaction), ..none() })
+            request.compaction =
+                Some(pb::CompactionRequest { revision: *revision, physical: false });
         }
+    }
+    Input::Propose { proposal: proposal(ticket, request, by).expect("it is small") }
+}
+
+/// The proposal of a valid request; `None` if it is too large.
+pub(super) fn proposal(
+    ticket: Ticket,
+    request: pb::InternalRaftRequest,
+    by: Option<Identity>,
+) -> Option<Proposal> {
+    let (kind, bytes) = (EntryKind::Normal, request.encode_to_vec().into());
+    let entry = decode_entry(RawEntry { term: Term(0), index: Index(0), kind, bytes });
+    let Ok(Payload::Command(parsed)) = entry.map(|entry| entry.payload) else {
+        panic!("{request:?} is not valid");
     };
-    let proposal: Proposal =
-        propose(ticket, command, operation, by, REQUEST_BYTES_MAX).expect("it is small");
-    Input::Propose { proposal }
+    propose(ticket, Arc::unwrap_or_clone(parsed.command), request, by, REQUEST_BYTES_MAX).ok()
 }
 
 /// Converts a node's reply into the outcome that the client sees.
@@ -195,6 +244,7 @@ fn outcome(call: &Call, reply: Result<Reply, Refusal>) -> Outcome {
             _ => wrote(txn.revision, true),
         },
         (Ok(Reply::Grant { ttl, .. } | Reply::Renew { ttl, .. }), _) => Outcome::Lease { ttl },
+        (Ok(Reply::RenewAll(ttls)), _) => Outcome::Lease { ttl: ttls[0] },
         (Ok(_), _) => Outcome::Done,
     }
 }

@@ -7,7 +7,8 @@ use super::repair::RepairProgress;
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::quorum::Durable;
-use crate::member::{CLUSTER, compaction_pace, config};
+use crate::invariants::space::SpaceBudget;
+use crate::member::{CLUSTER, compaction_pace, config_of_start};
 use crate::random::Random;
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
@@ -69,14 +70,18 @@ impl Walk {
         let old = release.happens(knobs.old);
         let now = member.clock.reading_at(self.now);
         let finished = self.finished.as_ref();
-        let mut node = RecordedNode::new(config(at, knobs), boot, seed.number(), now, finished);
+        let config = config_of_start(at, member.boot, knobs);
+        let (since, version) = (self.reference.index(), config.version.clone());
+        let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
+        let mut node = RecordedNode::new(config, boot, seed.number(), now, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });
         }
         let member = &mut self.members[at];
-        member.running_process = Some(Box::new(Process::new(node, *planner)));
+        member.running_process = Some(Box::new(Process::new(node, *planner, space)));
         member.boot += 1;
         member.old = old;
+        member.version = version;
         self.start_archiver(at);
         self.step_member(at, None)
     }

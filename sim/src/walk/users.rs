@@ -2,13 +2,10 @@
 
 use super::Walk;
 use super::bus::leader;
-use super::serve::Requester;
 use crate::invariants::Violation;
 use crate::plan::Rights;
 use keel_core::auth::{Identity, ROOT};
-use keel_core::limits::REQUEST_BYTES_MAX;
-use keel_core::{Command, Input, Keys, Refusal, Reply, View};
-use keel_proto::messages::convert::{auth, propose};
+use keel_core::{Keys, Refusal, Reply, View};
 use keel_proto::messages::pb::authpb;
 use keel_proto::messages::wire::etcdserverpb as pb;
 
@@ -26,7 +23,15 @@ impl Walk {
         if self.quiet { ROOT } else { CLIENT }
     }
 
-    fn identity(&self, at: usize, user: &str) -> Option<Identity> {
+    /// The user of the token that was issued last, if it is valid at this member.
+    pub(super) fn user_of_newest_token(&mut self, at: usize) -> Option<String> {
+        let member = &mut self.members[at];
+        let now = member.clock.reading_at(self.now);
+        member.running_process.as_mut()?.tokens.holder(now, &self.newest_token).map(String::from)
+    }
+
+    /// A user's identity at a member; `None` while authentication is disabled.
+    pub(super) fn identity(&self, at: usize, user: &str) -> Option<Identity> {
         let auth = self.members[at].running_process.as_ref()?.node.view().auth;
         let identity = Identity { user: user.to_owned(), revision: auth.revision() };
         auth.is_enabled().then_some(identity)
@@ -66,12 +71,7 @@ impl Walk {
         for operation in requests {
             // The leader may fail after any of these requests.
             let Some(at) = leader(self) else { return Ok(()) };
-            let request = auth::request(operation.clone()).ok().flatten();
-            let command = Command::Auth(Box::new(request.expect("it is about users")));
-            let (ticket, by) = (self.ticket(), self.identity(at, ROOT));
-            let proposal = propose(ticket, command, operation, by, REQUEST_BYTES_MAX);
-            let proposal = proposal.expect("it is small");
-            self.submit_request(at, ticket, Requester::Plan, Input::Propose { proposal })?;
+            self.propose_as(at, ROOT, operation)?;
         }
         Ok(())
     }
