@@ -3,6 +3,7 @@
 use crate::exit::ExitError;
 use crate::tls::{AllowedNames, CertifiedPair, ClientTls, Suites, Trust};
 use keel_proto::messages::urls::{self, socket_path};
+use keel_proto::runtime::Logger;
 use keel_proto::runtime::tls::Connector;
 use std::sync::Arc;
 use tonic::{Code, Status};
@@ -93,6 +94,11 @@ impl TlsSettings {
             None => connector,
         };
         Ok(TlsSettings { connector, wanted })
+    }
+
+    /// Names the log for warnings about files that are replaced.
+    pub fn log_to(&self, logger: &Logger) {
+        self.connector.log_to(logger);
     }
 
     /// The address of an endpoint, and whether it uses TLS.

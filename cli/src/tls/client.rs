@@ -1,10 +1,11 @@
 //! The client side of TLS: its certificate, and which servers it trusts.
 
-use super::certificate::Purpose;
-use super::chains::{NoVerification, ServerVerifier};
-use super::files::{CertificateSource, ReloadingFile};
-use super::roots::Roots;
+use super::files::CertificateSource;
+use super::reloading::{Contents, Reloading};
+use super::verifiers::{NoVerification, ServerVerifier};
+use super::x509::Purpose;
 use super::{AllowedNames, CertifiedPair, Suites};
+use keel_proto::runtime::Logger;
 use keel_proto::runtime::tls::ClientCredentials;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -20,7 +21,8 @@ pub(crate) struct ClientTls {
     pair: Option<CertifiedPair>,
     suites: Suites,
     trust: Trust,
-    fresh: ReloadingFile<ClientConfig>,
+    /// The certificate with its key, and the CA certificates.
+    files: Reloading<ClientConfig, 2>,
 }
 
 /// Which servers are trusted.
@@ -35,11 +37,11 @@ pub(crate) enum Trust {
 }
 
 impl Trust {
-    /// Where the CA certificates are.
-    fn authorities(&self) -> Option<CertificateSource> {
+    /// Where the CA certificates are, and which names are accepted.
+    fn rules(&self) -> Option<(CertificateSource, &AllowedNames)> {
         match self {
-            Trust::Signed(path, _) => Some(CertificateSource::File(path.clone())),
-            Trust::System(_) => Some(CertificateSource::System),
+            Trust::Signed(path, allowed) => Some((CertificateSource::File(path.clone()), allowed)),
+            Trust::System(allowed) => Some((CertificateSource::System, allowed)),
             Trust::Anybody => None,
         }
     }
@@ -47,25 +49,21 @@ impl Trust {
 
 impl ClientTls {
     pub(crate) fn new(pair: Option<CertifiedPair>, suites: Suites, trust: Trust) -> ClientTls {
-        let shown = pair
-            .iter()
-            .flat_map(|pair| [&pair.cert, &pair.key])
-            .cloned()
-            .map(CertificateSource::File);
-        let files = shown.chain(trust.authorities()).collect();
-        ClientTls { pair, suites, trust, fresh: ReloadingFile::new(files) }
+        let shown = pair.as_ref().map(CertifiedPair::sources).unwrap_or_default();
+        let authorities = trust.rules().map(|(source, _)| source).into_iter().collect();
+        ClientTls { pair, suites, trust, files: Reloading::new([shown, authorities]) }
     }
 
-    fn make(&self, texts: &[Vec<u8>]) -> Result<ClientConfig, String> {
+    fn make(&self, [shown, authorities]: &[Contents; 2]) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.suites.provider))
             .with_protocol_versions(&self.suites.versions)
             .map_err(|error| error.to_string())?
             .dangerous()
-            .with_custom_certificate_verifier(self.verifier(texts)?);
+            .with_custom_certificate_verifier(self.verifier(authorities)?);
         let mut config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some(pair) => {
-                let shown = pair.shown(Purpose::Client, &texts[0], &texts[1])?;
+                let shown = pair.shown(Purpose::Client, &shown[0], &shown[1])?;
                 builder.with_client_cert_resolver(shown)
             }
         };
@@ -74,21 +72,20 @@ impl ClientTls {
         Ok(config)
     }
 
-    /// Verifies the server's certificate; the CA file is the last of `texts`.
-    fn verifier(&self, texts: &[Vec<u8>]) -> Result<Arc<dyn ServerCertVerifier>, String> {
-        let text = texts.last().map_or(&[][..], Vec::as_slice);
-        let (roots, allowed) = match &self.trust {
-            Trust::Signed(path, allowed) => (Roots::of(path, text)?, allowed),
-            Trust::System(allowed) => (Roots::from(&CertificateSource::System, text)?, allowed),
-            Trust::Anybody => return Ok(Arc::new(NoVerification)),
+    fn verifier(&self, authorities: &Contents) -> Result<Arc<dyn ServerCertVerifier>, String> {
+        let Some((source, allowed)) = self.trust.rules() else {
+            return Ok(Arc::new(NoVerification));
         };
-        let algorithms = self.suites.provider.signature_verification_algorithms;
-        Ok(Arc::new(ServerVerifier::new(roots, allowed.clone(), algorithms)))
+        Ok(Arc::new(ServerVerifier::new(source.roots(&authorities[0])?, allowed.clone())))
     }
 }
 
 impl ClientCredentials for ClientTls {
     fn config(&self) -> io::Result<Arc<ClientConfig>> {
-        self.fresh.get(|texts| self.make(texts))
+        self.files.get(|contents| self.make(contents))
+    }
+
+    fn log_to(&self, logger: &Logger) {
+        self.files.log_to(logger);
     }
 }

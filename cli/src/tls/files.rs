@@ -1,18 +1,16 @@
-//! Files with certificates, keys and revocation lists: read for each handshake, except for the
-//! machine's own, but only parsed again if their contents have changed.
+//! Files with certificates and keys, in PEM.
 
-use super::certificate::{Certificate, Purpose};
 use super::keys::{MISMATCH, signing_key};
 use super::system;
+use super::x509::{Certificate, Purpose, Roots};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::borrow::Cow;
-use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The files with a certificate chain and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +20,10 @@ pub(crate) struct CertifiedPair {
 }
 
 impl CertifiedPair {
+    pub(super) fn sources(&self) -> Vec<CertificateSource> {
+        [&self.cert, &self.key].map(|path| CertificateSource::File(path.clone())).into()
+    }
+
     /// What to show in a handshake, from the contents of the two files. The library's own function
     /// refuses certificates of X.509 v1 and with critical policies, which others accept.
     pub(super) fn shown(
@@ -36,7 +38,7 @@ impl CertifiedPair {
             certificate.map_err(|error| format!("{}: {error}", self.cert.display()))?;
         let key = signing_key(key_text, &certificate, purpose)
             .map_err(|why| format!("{}: {why}", self.key.display()))?;
-        if key.public_key().is_some_and(|public| public != certificate.key()) {
+        if key.public_key().is_some_and(|public| *public != *certificate.key.encoded) {
             return Err(format!("{}: {MISMATCH}", self.cert.display()));
         }
         Ok(Arc::new(CertifiedKey::new(chain, key).into()))
@@ -57,51 +59,27 @@ impl CertificateSource {
         file.map_or(CertificateSource::System, CertificateSource::File)
     }
 
-    fn read(&self) -> io::Result<Vec<u8>> {
+    /// The trusted certificates in its text. Invalid ones are skipped if they are this machine's,
+    /// since no operator chose them.
+    pub(super) fn roots(&self, text: &[u8]) -> Result<Roots, String> {
+        let path = match self {
+            CertificateSource::File(path) => path,
+            CertificateSource::System => Path::new("the system's"),
+        };
+        let mut roots = Roots::default();
+        for root in certificates(path, text)? {
+            if let (Err(why), CertificateSource::File(_)) = (roots.add(root), self) {
+                return Err(format!("{}: {why}", path.display()));
+            }
+        }
+        Ok(roots)
+    }
+
+    pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         match self {
             CertificateSource::File(path) => read(path),
             CertificateSource::System => system::read(),
         }
-    }
-}
-
-/// A configuration built from files, kept while their contents stay the same.
-pub(super) struct ReloadingFile<C> {
-    files: Vec<CertificateSource>,
-    made: Mutex<Option<CachedFiles<C>>>,
-}
-
-struct CachedFiles<C> {
-    texts: Vec<Vec<u8>>,
-    config: Arc<C>,
-}
-
-impl<C> ReloadingFile<C> {
-    pub(super) fn new(files: Vec<CertificateSource>) -> ReloadingFile<C> {
-        ReloadingFile { files, made: Mutex::new(None) }
-    }
-
-    /// The configuration for the current contents, built by `make` if they have changed.
-    pub(super) fn get(
-        &self,
-        make: impl FnOnce(&[Vec<u8>]) -> Result<C, String>,
-    ) -> io::Result<Arc<C>> {
-        let texts =
-            self.files.iter().map(CertificateSource::read).collect::<io::Result<Vec<_>>>()?;
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = made.as_ref().filter(|made| made.texts == texts) {
-            return Ok(Arc::clone(&made.config));
-        }
-        let config = Arc::new(make(&texts).map_err(io::Error::other)?);
-        *made = Some(CachedFiles { texts, config: Arc::clone(&config) });
-        Ok(config)
-    }
-}
-
-impl<C> fmt::Debug for ReloadingFile<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Without the contents, which include keys.
-        f.debug_struct("Fresh").field("files", &self.files).finish_non_exhaustive()
     }
 }
 
@@ -125,6 +103,11 @@ pub(super) fn certificates(
     let text = without_marks(text);
     let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
     let all = all.map_err(|error| format!("{}: {error}", path.display()))?;
+    // The library takes the start of a section's first line for a comment.
+    let last_line = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+    if !last_line.is_empty() && b"-----BEGIN ".starts_with(last_line) {
+        return Err(format!("{}: the file ends within a certificate", path.display()));
+    }
     if all.is_empty() {
         return Err(format!("{}: the file contains no certificate", path.display()));
     }
@@ -151,19 +134,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_each_time_and_parsed_when_they_change() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let path = dir.path().join("file");
-        let fresh = ReloadingFile::new(vec![CertificateSource::File(path.clone())]);
-        let missing = fresh.get(|_| Ok(0)).expect_err("it is not there").to_string();
-        assert_eq!(missing, format!("open {}: no such file or directory", path.display()));
-        let length = |texts: &[Vec<u8>]| Ok(texts[0].len());
-        fs::write(&path, "one").expect("it can be written");
-        assert_eq!(*fresh.get(length).expect("it is there"), 3);
-        assert_eq!(*fresh.get(|_| Err(String::from("again"))).expect("it is the same"), 3);
-        fs::write(&path, "three").expect("it can be written");
-        assert_eq!(*fresh.get(length).expect("it is there"), 5);
-        fs::remove_file(&path).expect("it can be removed");
-        assert!(fresh.get(length).is_err());
+    fn a_file_that_ends_within_a_certificate_is_refused() {
+        let one = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let file = one.repeat(2);
+        for length in 0..=file.len() {
+            let read = certificates(Path::new("file"), &file.as_bytes()[..length]);
+            let is_whole = file[..length].trim_end().ends_with("END CERTIFICATE-----");
+            assert_eq!(read.is_ok(), is_whole, "{:?}", &file[..length]);
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! One's own private keys: what a Go server signs with. ring signs with most of them; the others are in
 //! `other_rsa` and `other_curves`.
 
-use super::certificate::{Certificate, Purpose};
 use super::files::without_marks;
 use super::other_curves::OtherCurveKey;
 use super::other_rsa::OtherRsaKey;
+use super::x509::{Certificate, Purpose};
 use p521::pkcs8::PrivateKeyInfoRef;
 use p521::pkcs8::der::Encode;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -89,7 +89,7 @@ fn with_public_half(
         _ => return None,
     };
     let half = EcPrivateKey::try_from(key).ok().filter(|key| key.public_key.is_none())?;
-    let public_key = Some(certificate.key_bits());
+    let public_key = Some(certificate.key.bytes);
     let whole = EcPrivateKey { parameters: None, public_key, ..half };
     Some(PrivateKeyDer::Sec1(whole.to_der().ok()?.into()))
 }

@@ -2,25 +2,24 @@
 //! tools.
 //!
 //! ```text
-//!   files ─► ReloadingFile (parsed again after a change) ─► ServerTls | ClientTls ─► the handshake
-//!                                                              │
-//!              Roots (trusted certificates) · AllowedNames (their names) · origin (their hosts)
+//!   files ─► Reloading (parsed again after a change) ─► ServerTls | ClientTls ─► the handshake
+//!                                                          │
+//!            x509 (chains to trusted certificates) · AllowedNames (their names) · origin (their hosts)
 //! ```
 
 mod algorithms;
 mod allowed;
-mod certificate;
-mod chains;
 mod client;
-mod constraints;
 mod files;
-mod forms;
 mod keys;
 mod other_curves;
 mod other_rsa;
-mod roots;
+mod post_quantum;
+mod reloading;
 mod suites;
 mod system;
+mod verifiers;
+mod x509;
 
 pub(crate) use allowed::AllowedNames;
 pub(crate) use client::{ClientTls, Trust};
@@ -29,11 +28,12 @@ pub(crate) use suites::Suites;
 
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
+        mod inspect;
         mod origin;
         mod self_signed;
         mod server;
 
-        pub(crate) use certificate::{common_name, key_advice};
+        pub(crate) use inspect::{common_name, key_advice};
         pub(crate) use files::CertificateSource;
         pub(crate) use self_signed::SelfSigned;
         pub(crate) use server::{ClientRequirements, ServerTls};

@@ -1,7 +1,7 @@
 //! Whether a client connects from a host in its certificate. etcd requires this of peers, so that a
 //! stolen key is of no use elsewhere.
 
-use super::certificate::Hosts;
+use super::x509::Certificate;
 use keel_proto::runtime::tls::UnauthorizedClient;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -11,9 +11,11 @@ use tokio::sync::oneshot;
 /// Looks for the client's address in the certificate, and then among the addresses of its host
 /// names.
 pub(super) async fn check(
-    (names, addresses): Hosts,
+    certificate: &Certificate<'_>,
     from: IpAddr,
 ) -> Result<(), UnauthorizedClient> {
+    let names: Vec<String> = certificate.host_names().map(str::to_owned).collect();
+    let addresses: Vec<IpAddr> = certificate.addresses().collect();
     let from = from.to_canonical();
     if (names.is_empty() && addresses.is_empty()) || addresses.contains(&from) {
         return Ok(());

@@ -1,8 +1,8 @@
-//! The curves that Go has and ring does not: signatures on P-224 and P-521, and key exchange on P-521 with
-//! clients that offer nothing else. The crates `p224` and `p521` compute with private keys in constant
-//! time, and derive the number that must never repeat from key and message.
+//! What Go does on curves and ring does not: signatures on P-224 and P-521 or over SHA-512, and key
+//! exchange on P-521 with clients that offer nothing else. The crates `p224` and `p521` compute with
+//! private keys in constant time, and derive the number that must never repeat from key and message.
 
-use super::certificate::Purpose;
+use super::x509::Purpose;
 use p521::ecdh::EphemeralSecret;
 use p521::ecdsa::Error as SignatureError;
 use p521::ecdsa::signature::hazmat::{PrehashSigner, PrehashVerifier};
@@ -42,6 +42,16 @@ impl Ecdsa {
     pub(super) const fn on_p224<D: Digest>(signature: AlgorithmIdentifier) -> Ecdsa {
         let verify = verify::<p224::ecdsa::VerifyingKey, p224::ecdsa::DerSignature, D>;
         Ecdsa { key: ECDSA_P224, signature, verify }
+    }
+
+    pub(super) const fn on_p256<D: Digest>(signature: AlgorithmIdentifier) -> Ecdsa {
+        let verify = verify::<p256::ecdsa::VerifyingKey, p256::ecdsa::DerSignature, D>;
+        Ecdsa { key: alg_id::ECDSA_P256, signature, verify }
+    }
+
+    pub(super) const fn on_p384<D: Digest>(signature: AlgorithmIdentifier) -> Ecdsa {
+        let verify = verify::<p384::ecdsa::VerifyingKey, p384::ecdsa::DerSignature, D>;
+        Ecdsa { key: alg_id::ECDSA_P384, signature, verify }
     }
 
     pub(super) const fn on_p521<D: Digest>(signature: AlgorithmIdentifier) -> Ecdsa {

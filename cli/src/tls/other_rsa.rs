@@ -43,7 +43,7 @@ impl SignatureVerificationAlgorithm for AnyRsa {
         self.long.verify_signature(public_key, message, signature).or_else(|refused| {
             // ring has refused the length, or the signature.
             let key = PublicKey::from_pkcs1_der(public_key).map_err(|_| refused)?;
-            let is_short = key.n().bit_width() < 2048;
+            let is_short = (*LENGTHS.start()..2048).contains(&key.n().bit_width());
             let fits = is_short && (self.short)(&key, message, signature).is_ok();
             if fits { Ok(()) } else { Err(refused) }
         })

@@ -54,7 +54,8 @@ fn make(
         KeyUsagePurpose::CrlSign,
     ];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    for host in hosts {
+    // The URL of a Unix socket may have no host.
+    for host in hosts.iter().filter(|host| !host.is_empty()) {
         params.subject_alt_names.push(match host.parse() {
             Ok(address) => SanType::IpAddress(address),
             Err(_) => SanType::DnsName(host.as_str().try_into()?),

@@ -1,17 +1,21 @@
 //! The server side of TLS: its certificate, and which clients it accepts.
 
-use super::certificate::{Certificate, Purpose, revoked};
-use super::chains::ClientVerifier;
-use super::files::{CertificateSource, ReloadingFile};
-use super::roots::Roots;
+use super::files::CertificateSource;
+use super::reloading::{Contents, Reloading};
 use super::suites::{SLOW_GROUPS, USUAL_GROUPS};
+use super::verifiers::ClientVerifier;
+use super::x509::{Certificate, Malformed, Purpose, revoked_serials};
 use super::{AllowedNames, CertifiedPair, Suites, origin};
+use keel_proto::runtime::Logger;
 use keel_proto::runtime::tls::CommonName;
 use keel_proto::runtime::tls::{Admission, ServerCredentials, UnauthorizedClient};
 use rustls::crypto::SupportedKxGroup;
 use rustls::pki_types::CertificateDer;
-use rustls::server::NoServerSessionStorage;
-use rustls::{Error, NamedGroup, ServerConfig};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::sign::SingleCertAndKey;
+use rustls::{NamedGroup, ServerConfig};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -26,7 +30,8 @@ pub(crate) struct ServerTls {
     pair: CertifiedPair,
     suites: Suites,
     clients: Option<ClientRequirements>,
-    fresh: ReloadingFile<PortConfigs>,
+    /// The certificate with its key, the CA certificates, and the revocation list.
+    files: Reloading<PortConfigs, 3>,
 }
 
 /// The configurations of a port: the library prefers slow curves where a client offers them, so only
@@ -51,55 +56,56 @@ pub(crate) struct ClientRequirements {
     pub(crate) names_users: bool,
 }
 
+impl ClientRequirements {
+    /// A verifier for the contents of its files.
+    fn verifier(
+        &self,
+        authorities: &[u8],
+        list: Option<&Vec<u8>>,
+    ) -> Result<ClientVerifier, String> {
+        let revoked = match self.revoked.as_ref().zip(list) {
+            None => BTreeSet::new(),
+            Some((path, list)) => revoked_serials(list)
+                .ok_or_else(|| format!("{}: not a revocation list in DER", path.display()))?,
+        };
+        Ok(ClientVerifier::new(self.authorities.roots(authorities)?, self.allowed.clone(), revoked))
+    }
+}
+
 impl ServerTls {
     pub(crate) fn new(
         pair: CertifiedPair,
         suites: Suites,
         clients: Option<ClientRequirements>,
     ) -> ServerTls {
-        let mut files = vec![
-            CertificateSource::File(pair.cert.clone()),
-            CertificateSource::File(pair.key.clone()),
-        ];
-        if let Some(demands) = &clients {
-            files.push(demands.authorities.clone());
-            files.extend(demands.revoked.clone().map(CertificateSource::File));
-        }
-        ServerTls { pair, suites, clients, fresh: ReloadingFile::new(files) }
+        let authorities = clients.iter().map(|clients| clients.authorities.clone()).collect();
+        let revoked = clients.iter().filter_map(|clients| clients.revoked.clone());
+        let revoked = revoked.map(CertificateSource::File).collect();
+        let files = Reloading::new([pair.sources(), authorities, revoked]);
+        ServerTls { pair, suites, clients, files }
     }
 
-    fn make(&self, texts: &[Vec<u8>]) -> Result<PortConfigs, String> {
-        let of = |groups| self.make_with(groups, texts).map(Arc::new);
+    fn make(&self, [pair, authorities, revoked]: &[Contents; 3]) -> Result<PortConfigs, String> {
+        let shown = self.pair.shown(Purpose::Server, &pair[0], &pair[1])?;
+        let verifier: Arc<dyn ClientCertVerifier> = match &self.clients {
+            None => Arc::new(NoClientAuth),
+            Some(clients) => Arc::new(clients.verifier(&authorities[0], revoked.first())?),
+        };
+        let of = |groups| self.make_with(groups, shown.clone(), verifier.clone()).map(Arc::new);
         Ok(PortConfigs { usual: of(&USUAL_GROUPS)?, slow: of(&SLOW_GROUPS)? })
     }
 
     fn make_with(
         &self,
         groups: &[&'static dyn SupportedKxGroup],
-        texts: &[Vec<u8>],
+        shown: Arc<SingleCertAndKey>,
+        verifier: Arc<dyn ClientCertVerifier>,
     ) -> Result<ServerConfig, String> {
-        let shown = self.pair.shown(Purpose::Server, &texts[0], &texts[1])?;
-        let provider = Arc::new(self.suites.with_groups(groups));
-        let algorithms = provider.signature_verification_algorithms;
-        let builder = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&self.suites.versions)
-            .map_err(|error| error.to_string())?;
-        let builder = match &self.clients {
-            None => builder.with_no_client_auth(),
-            Some(demands) => {
-                let roots = Roots::from(&demands.authorities, &texts[2])?;
-                let revoked = match (&demands.revoked, texts.get(3)) {
-                    (Some(path), Some(list)) => {
-                        revoked(list).map_err(|why| format!("{}: {why}", path.display()))?
-                    }
-                    _ => Vec::new(),
-                };
-                let clients =
-                    ClientVerifier::new(roots, demands.allowed.clone(), revoked, algorithms);
-                let clients = clients.map_err(|error| error.to_string())?;
-                builder.with_client_cert_verifier(Arc::new(clients))
-            }
-        };
+        let builder =
+            ServerConfig::builder_with_provider(Arc::new(self.suites.with_groups(groups)))
+                .with_protocol_versions(&self.suites.versions)
+                .map_err(|error| error.to_string())?
+                .with_client_cert_verifier(verifier);
         let mut config = builder.with_cert_resolver(shown);
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
         // No session resumption: a client has to present its certificate each time, since it may
@@ -112,8 +118,9 @@ impl ServerTls {
 
 impl ServerCredentials for ServerTls {
     fn config(&self, offered: Option<&[NamedGroup]>) -> io::Result<Arc<ServerConfig>> {
-        let configs = self.fresh.get(|texts| self.make(texts))?;
-        let usual = |group: &NamedGroup| USUAL_GROUPS.iter().any(|usual| usual.name() == *group);
+        let configs = self.files.get(|contents| self.make(contents))?;
+        let usual =
+            |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
         let has_usual = offered.is_none_or(|offered| offered.iter().any(usual));
         Ok(Arc::clone(if has_usual { &configs.usual } else { &configs.slow }))
     }
@@ -121,20 +128,22 @@ impl ServerCredentials for ServerTls {
     fn admit<'a>(&'a self, leaf: &'a CertificateDer<'static>, from: IpAddr) -> Admission<'a> {
         Box::pin(async move {
             let Some(demands) = &self.clients else { return Ok(None) };
-            let refused = |error: Error| UnauthorizedClient {
+            let refused = |error: Malformed| UnauthorizedClient {
                 why: error.to_string(),
                 ..UnauthorizedClient::default()
             };
             let certificate = Certificate::parse(leaf).map_err(refused)?;
             if demands.from_its_host {
-                let hosts = certificate.hosts().map_err(refused)?;
-                origin::check(hosts, from).await?;
+                origin::check(&certificate, from).await?;
             }
             // A client without a common name has an empty one, and etcd treats it like all others
             // with a name.
-            let name = certificate.common_name().unwrap_or_default();
-            Ok(demands.names_users.then(|| CommonName(name.to_owned())))
+            Ok(demands.names_users.then_some(CommonName(certificate.common_name)))
         })
+    }
+
+    fn log_to(&self, logger: &Logger) {
+        self.files.log_to(logger);
     }
 }
 
@@ -144,7 +153,7 @@ mod tests {
     use crate::tls::{ClientTls, SelfSigned, Trust};
     use keel_proto::runtime::tls::ClientCredentials;
     use rcgen::{CertificateParams, CustomExtension, DnType, KeyPair};
-    use rustls::{CertificateError, ClientConnection, HandshakeKind, ServerConnection};
+    use rustls::{ClientConnection, HandshakeKind, ServerConnection};
     use std::net::Ipv4Addr;
     use std::task::{Context, Poll, Waker};
 
@@ -222,6 +231,8 @@ mod tests {
             client.process_new_packets().expect("they agree");
         }
         assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+        let group = client.negotiated_key_exchange_group().map(SupportedKxGroup::name);
+        assert_eq!(group, Some(NamedGroup::X25519MLKEM768));
     }
 
     #[test]
@@ -247,7 +258,7 @@ mod tests {
         for hosts in [&[0x30, 7, 0x87, 5, 1, 2, 3, 4, 5][..], &[0x30, 3, 0x82, 1, 0xff], &[0x30, 9]]
         {
             let stranger = with(Some(hosts)).expect_err("nobody knows where it is from");
-            assert_eq!(stranger.why, Error::from(CertificateError::BadEncoding).to_string());
+            assert_eq!(stranger.why, "x509: malformed extension");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::algorithms::ALGORITHMS;
 use super::other_curves::Secp521r1;
+use super::post_quantum::X25519MlKem768;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::version::{TLS12, TLS13};
@@ -18,16 +19,17 @@ pub(crate) struct Suites {
 }
 
 /// The groups for key exchange that a port offers to most clients.
-pub(super) static USUAL_GROUPS: [&dyn SupportedKxGroup; 2] = [X25519, SECP256R1];
-/// Those for clients that know no other.
-pub(super) static SLOW_GROUPS: [&dyn SupportedKxGroup; 2] = [SECP384R1, &Secp521r1];
+pub(super) static USUAL_GROUPS: [&dyn SupportedKxGroup; 3] = [&X25519MlKem768, X25519, SECP256R1];
+/// Those for clients that know neither X25519 nor P-256.
+pub(super) static SLOW_GROUPS: [&dyn SupportedKxGroup; 3] =
+    [&X25519MlKem768, SECP384R1, &Secp521r1];
 
 impl Default for Suites {
     fn default() -> Suites {
-        #[expect(deprecated, reason = "it has no post-quantum key exchange; Go's has")]
+        #[expect(deprecated, reason = "it has no post-quantum key exchange, which is added here")]
         let provider = ring::default_provider();
-        // A client sends a key share for the first one, and every server accepts it.
-        let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+        // A client sends key shares for the first two, and every server accepts one of them.
+        let kx_groups = vec![&X25519MlKem768, X25519, SECP256R1, SECP384R1];
         let signature_verification_algorithms = ALGORITHMS;
         let provider = CryptoProvider { kx_groups, signature_verification_algorithms, ..provider };
         let versions = vec![&TLS13, &TLS12];

@@ -7,6 +7,7 @@
 
 mod archive;
 mod beside;
+mod chains;
 mod clients;
 mod failover;
 mod framing;

@@ -2,7 +2,7 @@
 
 use crate::{Secured, dir};
 use keel_testing::certificates::Authority;
-use keel_testing::ours;
+use keel_testing::{ours, runtimes};
 use std::fs;
 use std::process::Command;
 
@@ -17,10 +17,50 @@ fn a_certificate_that_is_replaced_is_shown_without_a_restart() {
     new.sign("server", 1);
     assert_eq!(secured.put(&["--cacert", &new.file()]), Ok(()));
     secured.put(&["--cacert", &old.file()]).expect_err("it shows the new one");
-    fs::remove_file(cert).expect("it was there");
-    secured.put(&["--cacert", &new.file()]).expect_err("there is nothing to show");
-    let log = secured.server.log();
-    assert!(log.contains(&format!("open {cert}: no such file or directory")), "{log}");
+}
+
+#[test]
+fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
+    for runtime in runtimes() {
+        let dir = dir();
+        let authority = Authority::new(dir.path(), "authority");
+        let ([cert, key], [next, _]) = (authority.sign("server", 1), authority.sign("next", 2));
+        let (good, revoked) = (authority.sign("good", 3), authority.sign("revoked", 4));
+        let (trusted, list) = (format!("{}.copy", authority.file()), authority.revoke(&[]));
+        fs::copy(authority.file(), &trusted).expect("it can be copied");
+        let secured = Secured::start(&[
+            &format!("--cert-file={cert}"),
+            &format!("--key-file={key}"),
+            &format!("--trusted-ca-file={trusted}"),
+            &format!("--client-crl-file={list}"),
+            runtime,
+        ]);
+        let put = |[cert, key]: &[String; 2]| {
+            secured.put(&["--cacert", &authority.file(), "--cert", cert, "--key", key])
+        };
+        let goes_on = |why: &str| {
+            assert_eq!([put(&good), put(&good)], [Ok(()), Ok(())], "{why}");
+            let log = secured.server.log();
+            let warnings = log.lines().filter(|line| line.contains("failed to reload TLS files"));
+            assert_eq!(warnings.filter(|line| line.contains(why)).count(), 1, "{why}: {log}");
+        };
+        let halve = |path: &str| {
+            let whole = fs::read(path).expect("it is there");
+            fs::write(path, &whole[..whole.len() / 2]).expect("it can be written");
+        };
+        fs::copy(next, &cert).expect("it can be copied");
+        goes_on("private key does not match public key");
+        halve(&trusted);
+        goes_on(&trusted);
+        fs::remove_file(&trusted).expect("it was there");
+        goes_on("no such file or directory");
+        // A revocation does not wait for the other files, and outlasts its own.
+        authority.revoke(&[4]);
+        put(&revoked).expect_err("it is revoked");
+        halve(&list);
+        goes_on("not a revocation list");
+        put(&revoked).expect_err("it stays revoked");
+    }
 }
 
 #[test]

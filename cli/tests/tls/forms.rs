@@ -105,7 +105,9 @@ fn certificates(dir: &Path) -> Result<(), String> {
         let key = format!("-newkey rsa:2048 -nodes -keyout {name}.key -subj /CN={name}");
         openssl(dir, &format!("req -new {key} -out {name}.csr"))?;
         let signer = format!("-CA {by}.crt -CAkey {by}.key -CAcreateserial");
-        openssl(dir, &format!("x509 -req -in {name}.csr {signer} -days 30 -out {name}.crt"))?;
+        // ring verifies no signature over this hash on a curve.
+        let how = "-days 30 -sha512";
+        openssl(dir, &format!("x509 -req -in {name}.csr {signer} {how} -out {name}.crt"))?;
     }
     let elsewhere = "-keyout elsewhere.key -out elsewhere.crt -subj /CN=elsewhere";
     let host = "-addext basicConstraints=CA:TRUE -addext subjectAltName=DNS:elsewhere";

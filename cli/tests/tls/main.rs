@@ -2,6 +2,7 @@
 
 mod addresses;
 mod audit;
+mod chains;
 mod clients;
 mod files;
 mod forms;

@@ -110,6 +110,7 @@ impl<R: ServerRuntime> Shard<R> {
         let services = services.on_shard(&host, config.shards);
         let election = config.node.election;
         host.spawn(supervise_streams(time.clone(), stop.clone(), services.clone(), election));
+        config.tls.log_to(&logger);
         let mut acceptors = Vec::new();
         for ((traffic, listen, listener), share) in listeners.into_iter().zip(self.connections) {
             if number == 0 {

@@ -41,11 +41,13 @@ impl GrpcProxy {
     /// A flag is invalid, or an address cannot be listened on.
     pub(in crate::proxy) async fn run(self, logger: Logger) -> Result<(), ExitError> {
         self.check()?;
-        let server = self.server()?;
+        let server = self.server()?.inspect(|server| server.log_to(&logger));
         let authorities = Some(self.cacert.as_str()).filter(|path| !path.is_empty());
         let endpoints = self.named.find(authorities, &logger).await?;
         let urls: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.url).collect();
-        let upstream = Rc::new(Upstream::new(&urls, self.secure()?, self.bounds())?);
+        let tls = self.secure()?;
+        tls.log_to(&logger);
+        let upstream = Rc::new(Upstream::new(&urls, tls, self.bounds())?);
         let proxy = Rc::new(self.proxy(&upstream, &logger, server.is_some())?);
         let address = resolved(&self.listen_addr).await?;
         self.listen(&address, server.clone(), &proxy, &logger).await?;

@@ -49,7 +49,7 @@ pub(in crate::server) fn prepare(
         fields: vec![("cipher-suite", suite.into())],
     }));
     config.remarks.extend(remarks);
-    Ok(read_once(config, &peers)?)
+    Ok(read_once(config, &clients, &peers)?)
 }
 
 /// Creates the member's self-signed certificate, if it is to have one.
@@ -149,12 +149,19 @@ fn unused(names: &TlsFlagNames, files: &TlsFiles, listened: &[Listen]) -> Vec<St
     remarks
 }
 
-/// Reads the files that will be needed, so that errors appear before the first handshake.
-fn read_once(config: &Config, peers: &TlsFiles) -> io::Result<()> {
-    if let Some(clients) = &config.tls.clients
-        && config.listeners().any(|(_, listen)| listen.is_secure())
-    {
-        clients.config(None)?;
+/// Reads the files that will be needed, so that errors appear before the first handshake, and
+/// that there are contents to keep if a file is half replaced at that moment.
+fn read_once(config: &Config, clients: &TlsFiles, peers: &TlsFiles) -> io::Result<()> {
+    if config.listeners().any(|(_, listen)| listen.is_secure()) {
+        for server in config.tls.clients.iter().chain(&config.tls.metrics) {
+            server.config(None)?;
+        }
+    }
+    // These connections may never be needed, and each reports its own error.
+    for (client, files) in [(&config.tls.to_clients, clients), (&config.tls.to_peers, peers)] {
+        if let Some(client) = client.as_ref().filter(|_| files.shown.is_some()) {
+            client.check().ok();
+        }
     }
     if let Some(server) = &config.tls.peers {
         server.config(None)?;

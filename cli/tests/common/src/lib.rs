@@ -6,13 +6,14 @@
 //!   calls, members, history,           clusters of both
 //!   kill, large_state, open_calls
 //!   certificates, openssl, disks,      what surrounds them
-//!   collector, minio, azurite
+//!   chains, collector, minio, azurite
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
 pub mod azurite;
 pub mod calls;
 pub mod certificates;
+pub mod chains;
 pub mod collector;
 pub mod disks;
 pub mod history;

@@ -2,6 +2,7 @@
 
 use super::{ClientCredentials, Stream};
 use crate::messages::urls;
+use crate::runtime::Logger;
 use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
 use std::io;
@@ -32,6 +33,11 @@ impl Connector {
     #[must_use]
     pub fn expecting(self, name: &str) -> Connector {
         Connector { name: Some(name.into()), ..self }
+    }
+
+    /// Names the log for warnings about its files.
+    pub fn log_to(&self, logger: &Logger) {
+        self.credentials.log_to(logger);
     }
 
     /// Checks that the credentials can be loaded.

@@ -22,6 +22,7 @@ pub use errors::go_error_text;
 pub(crate) use errors::handshake_error_text;
 pub use stream::Stream;
 
+use super::Logger;
 use std::fmt::Debug;
 use std::io;
 use std::net::IpAddr;
@@ -47,6 +48,9 @@ pub trait ServerCredentials: Debug + Send + Sync {
 
     /// Authorizes a client whose certificate chain is trusted, and identifies it if that matters.
     fn admit<'a>(&'a self, leaf: &'a CertificateDer<'static>, from: IpAddr) -> Admission<'a>;
+
+    /// Names the log for warnings about its files.
+    fn log_to(&self, _logger: &Logger) {}
 }
 
 /// The result of a client's authorization, which may need a DNS look-up.
@@ -72,6 +76,9 @@ pub trait ClientCredentials: Debug + Send + Sync {
     ///
     /// Which file is unusable, and why.
     fn config(&self) -> io::Result<Arc<ClientConfig>>;
+
+    /// Names the log for warnings about its files.
+    fn log_to(&self, _logger: &Logger) {}
 }
 
 /// All TLS credentials of a server.
@@ -87,4 +94,16 @@ pub struct Credentials {
     pub to_peers: Option<Connector>,
     /// For connections to client ports: the member's own and those of its peers.
     pub to_clients: Option<Connector>,
+}
+
+impl Credentials {
+    /// Names the log for warnings about their files.
+    pub(crate) fn log_to(&self, logger: &Logger) {
+        for server in [&self.clients, &self.metrics, &self.peers].into_iter().flatten() {
+            server.log_to(logger);
+        }
+        for client in [&self.to_peers, &self.to_clients].into_iter().flatten() {
+            client.log_to(logger);
+        }
+    }
 }

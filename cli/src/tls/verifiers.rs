@@ -1,45 +1,37 @@
-//! Verifies certificates in a handshake. Unlike rustls alone, this also trusts a certificate that
-//! is in the CA file itself.
+//! The verifiers that rustls calls in a handshake: of the other side's chain, names and signature.
 
-use super::algorithms::verify_tls12;
-use super::allowed::{AllowedNames, check_host, refusal};
-use super::certificate::{Certificate, Purpose};
-use super::roots::Roots;
+use super::algorithms::{ALGORITHMS, verify_tls12, verify_tls13};
+use super::allowed::AllowedNames;
+use super::x509::{Certificate, Purpose, Roots, refusal};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use std::collections::BTreeSet;
 
 /// Verifies client certificates.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     roots: Roots,
     subjects: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
     allowed: AllowedNames,
     /// Serial numbers of revoked certificates.
-    revoked: Vec<Vec<u8>>,
+    revoked: BTreeSet<Vec<u8>>,
 }
 
 impl ClientVerifier {
     pub(super) fn new(
         roots: Roots,
         allowed: AllowedNames,
-        revoked: Vec<Vec<u8>>,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<ClientVerifier, Error> {
-        Ok(ClientVerifier { subjects: roots.subjects()?, roots, algorithms, allowed, revoked })
+        revoked: BTreeSet<Vec<u8>>,
+    ) -> ClientVerifier {
+        ClientVerifier { subjects: roots.subjects(), roots, allowed, revoked }
     }
 
-    fn refuse_revoked(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        if self.revoked.is_empty() {
-            return Ok(());
-        }
-        let certificate = Certificate::parse(certificate)?;
-        let serial = certificate.serial();
-        if self.revoked.iter().any(|revoked| revoked == serial) {
-            let serial: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+    fn refuse_revoked(&self, certificate: &Certificate<'_>) -> Result<(), Error> {
+        if self.revoked.contains(certificate.serial) {
+            let serial: String =
+                certificate.serial.iter().map(|byte| format!("{byte:02x}")).collect();
             return Err(refusal(format!("transport: certificate serial {serial} revoked")));
         }
         Ok(())
@@ -57,11 +49,9 @@ impl ClientCertVerifier for ClientVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.roots.believe(leaf, others, Purpose::Client, now, &self.algorithms)?;
-        self.allowed.check(leaf)?;
-        for certificate in std::iter::once(leaf).chain(others) {
-            self.refuse_revoked(certificate)?;
-        }
+        let (leaf, others) = self.roots.verify(leaf, others, Purpose::Client, now)?;
+        self.allowed.check(&leaf)?;
+        std::iter::once(&leaf).chain(&others).try_for_each(|one| self.refuse_revoked(one))?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -71,7 +61,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12(message, cert, signed, &self.algorithms)
+        verify_tls12(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -80,12 +70,11 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = Certificate::parse(cert)?;
-        verify_tls13_signature_with_raw_key(message, &certificate.key(), signed, &self.algorithms)
+        verify_tls13(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }
 
@@ -93,17 +82,12 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     roots: Roots,
-    algorithms: WebPkiSupportedAlgorithms,
     allowed: AllowedNames,
 }
 
 impl ServerVerifier {
-    pub(super) fn new(
-        roots: Roots,
-        allowed: AllowedNames,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> ServerVerifier {
-        ServerVerifier { roots, algorithms, allowed }
+    pub(super) fn new(roots: Roots, allowed: AllowedNames) -> ServerVerifier {
+        ServerVerifier { roots, allowed }
     }
 }
 
@@ -116,9 +100,9 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.roots.believe(leaf, others, Purpose::Server, now, &self.algorithms)?;
-        check_host(leaf, name)?;
-        self.allowed.check(leaf)?;
+        let (leaf, _) = self.roots.verify(leaf, others, Purpose::Server, now)?;
+        check_host(&leaf, name)?;
+        self.allowed.check(&leaf)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -128,7 +112,7 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12(message, cert, signed, &self.algorithms)
+        verify_tls12(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -137,13 +121,21 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = Certificate::parse(cert)?;
-        verify_tls13_signature_with_raw_key(message, &certificate.key(), signed, &self.algorithms)
+        verify_tls13(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
+}
+
+fn check_host(leaf: &Certificate<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+    if leaf.is_for_host(&host.to_str()) {
+        return Ok(());
+    }
+    let addresses = leaf.addresses().map(|address| address.to_string());
+    let presented = leaf.host_names().map(str::to_owned).chain(addresses).collect();
+    Err(CertificateError::NotValidForNameContext { expected: host.to_owned(), presented }.into())
 }
 
 /// Accepts every server: `--insecure-skip-tls-verify`, and peers with `--peer-auto-tls`.
