@@ -5,19 +5,25 @@
 
 mod es512;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use es512::P521Keys;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, crypto};
 use keel_core::auth::Identity;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use std::fmt;
 use std::time::Duration;
 
 /// The default lifetime of a token.
 pub const TTL: Duration = Duration::from_secs(5 * 60);
+
+/// The bound of a date in a token, in seconds: a little more overflows Go's time.
+const DATE_MAX: f64 = 9e18;
 
 /// The keys that sign and verify tokens.
 pub struct Keys {
@@ -48,15 +54,12 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// The claims of a token.
-#[derive(Debug, Serialize, Deserialize)]
-struct Claims {
-    username: String,
+/// The claims of a token that a member issues.
+#[derive(Debug, Serialize)]
+struct Claims<'a> {
+    username: &'a str,
     revision: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    exp: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    nbf: Option<f64>,
+    exp: f64,
 }
 
 impl Keys {
@@ -127,9 +130,8 @@ impl Keys {
     ///
     /// There is no key to sign with.
     pub(crate) fn issue(&self, user: &str, revision: u64, date: Duration) -> Result<String, ()> {
-        let exp = Some((date + self.ttl).as_secs() as f64);
-        let claims =
-            Claims { username: user.to_owned(), revision: revision as f64, exp, nbf: None };
+        let exp = (date + self.ttl).as_secs() as f64;
+        let claims = Claims { username: user, revision: revision as f64, exp };
         match &self.method {
             Method::Known { algorithm, sign, .. } => {
                 let sign = sign.as_ref().ok_or(())?;
@@ -141,25 +143,37 @@ impl Keys {
 
     /// The user in a token; `None` if it is not signed with this key, or not valid at `date`.
     pub(crate) fn verify_token(&self, token: &str, date: Duration) -> Option<Identity> {
-        let claims: Claims = match &self.method {
+        let (text, signature) = token.rsplit_once('.')?;
+        let (header, claims) = text.split_once('.')?;
+        let header = decode_object(header)?;
+        let method = header.get("alg")?.as_str()?;
+        let is_signed = match &self.method {
             Method::Known { algorithm, check, .. } => {
-                let mut wanted = Validation::new(*algorithm);
-                wanted.required_spec_claims.clear();
-                // Checked below, against the runtime's clock.
-                wanted.validate_exp = false;
-                wanted.validate_aud = false;
-                jsonwebtoken::decode(token, check, &wanted).ok()?.claims
+                method.parse() == Ok(*algorithm)
+                    && crypto::verify(signature, text.as_bytes(), check, *algorithm) == Ok(true)
             }
-            Method::Es512(keys) => keys.verify(token)?,
+            Method::Es512(keys) => method == "ES512" && keys.has_signed(text, signature),
         };
-        let now = date.as_secs_f64();
-        let is_over = claims.exp.is_some_and(|end| now >= end);
-        let comes = claims.nbf.is_some_and(|begin| now < begin);
-        if is_over || comes {
-            return None;
-        }
-        Some(Identity { user: claims.username, revision: claims.revision as u64 })
+        if is_signed { identity_at(&decode_object(claims)?, date) } else { None }
     }
+}
+
+/// A part of a token. As in Go, the last of several fields with one name counts.
+fn decode_object(part: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+}
+
+/// The user that claims name, if they are valid at `date`. As in etcd, other claims are ignored.
+fn identity_at(claims: &Map<String, Value>, date: Duration) -> Option<Identity> {
+    // A date may be missing, but one that is there is a number. Only whole seconds count.
+    let seconds = |name, missing| match claims.get(name) {
+        Some(date) => date.as_f64().map(f64::floor).filter(|date| date.abs() < DATE_MAX),
+        None => Some(missing),
+    };
+    let lifetime = seconds("nbf", 0.0)?..seconds("exp", f64::INFINITY)?;
+    let user = claims.get("username")?.as_str()?.to_owned();
+    let revision = claims.get("revision")?.as_f64()? as u64;
+    lifetime.contains(&date.as_secs_f64()).then_some(Identity { user, revision })
 }
 
 /// The kinds of keys.
@@ -312,6 +326,37 @@ mod tests {
         let secret = Some(&b"a secret of some length"[..]);
         let token = keys("HS512", None, secret).issue("ann", 7, NOW).expect("it can sign");
         assert_eq!(keys("HS256", None, secret).verify_token(&token, NOW), None);
+    }
+
+    #[test]
+    fn claims_of_the_wrong_type_make_a_token_invalid() {
+        let secret = b"a secret of some length";
+        let keys = keys("HS256", None, Some(secret));
+        for (more, is_valid) in [
+            ("", true),
+            (r#","exp":1000001,"nbf":1000000.9"#, true),
+            (r#","exp":null,"exp":1000001"#, true),
+            (r#","iat":null,"aud":1,"iss":{"a":1},"sub":[1]"#, true),
+            (r#","exp":null"#, false),
+            (r#","exp":"1000001""#, false),
+            (r#","exp":1000000.9"#, false),
+            (r#","exp":0"#, false),
+            (r#","exp":1e19"#, false),
+            (r#","nbf":null"#, false),
+            (r#","nbf":false"#, false),
+            (r#","nbf":1000001"#, false),
+            (r#","username":null"#, false),
+            (r#","revision":"7""#, false),
+        ] {
+            let claims = format!(r#"{{"username":"ann","revision":7{more}}}"#);
+            let parts = [r#"{"alg":"HS256","kid":1}"#, &claims];
+            let text = parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+            let key = EncodingKey::from_secret(secret);
+            let signature =
+                crypto::sign(text.as_bytes(), &key, Algorithm::HS256).expect("it signs");
+            let identity = keys.verify_token(&format!("{text}.{signature}"), NOW);
+            assert_eq!(identity.is_some(), is_valid, "{claims}");
+        }
     }
 
     #[test]

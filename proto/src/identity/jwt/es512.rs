@@ -8,8 +8,7 @@ use p521::pkcs8::{DecodePrivateKey, DecodePublicKey};
 use p521::{PublicKey, SecretKey};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// The keys of this method.
 pub(super) struct P521Keys {
@@ -19,10 +18,9 @@ pub(super) struct P521Keys {
 }
 
 /// The first part of a token.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 struct TokenHeader {
     alg: String,
-    #[serde(default)]
     typ: String,
 }
 
@@ -55,17 +53,11 @@ impl P521Keys {
         Some(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature.to_bytes())))
     }
 
-    /// The claims of a token, if it is signed with this key.
-    pub(super) fn verify<C: DeserializeOwned>(&self, token: &str) -> Option<C> {
-        let (text, signature) = token.rsplit_once('.')?;
-        let (header, claims) = text.split_once('.')?;
-        let header: TokenHeader =
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
-        let signature = Signature::from_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;
-        if header.alg != "ES512" || self.check.verify(text.as_bytes(), &signature).is_err() {
-            return None;
-        }
-        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()
+    /// Whether a token's signature over its header and claims is of this key.
+    pub(super) fn has_signed(&self, text: &str, signature: &str) -> bool {
+        let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
+        Signature::from_slice(&signature)
+            .is_ok_and(|signature| self.check.verify(text.as_bytes(), &signature).is_ok())
     }
 }
 
