@@ -2,10 +2,11 @@
 
 use super::config::HubConfig;
 use super::index::WatchIndex;
+use super::permit::DENIED;
 use super::slab::Slab;
 use super::split::{ANSWER_COST, EventBatch, SplitOptions};
 use super::stream::{OpenStream, WatchState, Watcher};
-use super::{Delivery, HubInput, StreamId, Watch, WatchResponse};
+use super::{Delivery, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
 use crate::command::{Event, Keys};
 use crate::output::Batch;
 use crate::types::Instant;
@@ -88,22 +89,21 @@ impl Hub {
 
     /// Runs due timers, processes one input, and runs one bounded step for unsynced watches.
     pub fn step(&mut self, now: Instant, input: HubInput) {
-        assert!(now >= self.now, "time never goes back");
-        self.now = now;
-        self.run_timers();
+        self.advance_time(now);
         match input {
             HubInput::Tick => {}
             HubInput::Open { stream } => self.on_open(stream),
             HubInput::Applied(batch) => self.on_applied(&batch),
             HubInput::Close { stream } => self.with_stream(stream, Hub::on_close),
             HubInput::Create { stream, watch } => {
-                self.with_stream(stream, |hub, slot| hub.on_create(slot, watch));
+                self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, None));
             }
             HubInput::Refuse { stream, reason } => {
                 self.with_stream(stream, |hub, slot| hub.refuse(slot, &reason));
             }
             HubInput::Cancel { stream, id } => {
-                self.with_stream(stream, |hub, slot| hub.on_cancel(slot, id));
+                let answer = WatchResponse::Canceled { compacted: 0, reason: String::new() };
+                self.with_stream(stream, |hub, slot| hub.cancel(slot, id, answer));
             }
             HubInput::Progress { stream } => self.with_stream(stream, Hub::on_progress),
             HubInput::Credit { stream, bytes } => self.with_stream(stream, |hub, slot| {
@@ -111,6 +111,20 @@ impl Hub {
                 hub.update_ready(slot);
             }),
         }
+        self.catch_up();
+    }
+
+    /// A step with [`HubInput::Create`], for a watch that is canceled when its user loses the
+    /// permission to read its keys. The caller has checked that permission in the permit's state.
+    pub fn create_permitted(
+        &mut self,
+        now: Instant,
+        stream: StreamId,
+        watch: Watch,
+        permit: WatchPermit,
+    ) {
+        self.advance_time(now);
+        self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, Some(permit)));
         self.catch_up();
     }
 
@@ -156,6 +170,12 @@ impl Hub {
         (self.streams.len(), self.watchers.len())
     }
 
+    fn advance_time(&mut self, now: Instant) {
+        assert!(now >= self.now, "time never goes back");
+        self.now = now;
+        self.run_timers();
+    }
+
     fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {
         if let Some(slot) = self.slots.get(&stream).copied() {
             then(self, slot);
@@ -184,13 +204,16 @@ impl Hub {
     }
 
     /// Creates a watch, with etcd's order of checks and error messages.
-    fn on_create(&mut self, slot: u32, watch: Watch) {
+    fn on_create(&mut self, slot: u32, watch: Watch, permit: Option<WatchPermit>) {
         if watch.start < 0 {
             return self.refuse(slot, "etcdserver: mvcc: required revision has been compacted");
         }
         let Some(keys) = watch.keys.clone().filter(|keys| !is_empty(keys)) else {
             return self.refuse(slot, "mvcc: watcher range is empty");
         };
+        if permit.as_ref().is_some_and(|permit| !permit.covers(&keys, &self.view)) {
+            return self.refuse(slot, DENIED);
+        }
         let Some(id) = self.streams.get_mut(slot).choose_id(watch.id) else {
             return self.refuse(slot, "mvcc: duplicate watch ID provided on the WatchStream");
         };
@@ -199,8 +222,15 @@ impl Hub {
         let start = start + i64::from(mutant!(WatchSkipsFirst));
         let wants_progress = watch.progress;
         let standing = WatchState::Unsynced(start);
-        let watcher =
-            Watcher { stream: slot, id, watch, start, sync_state: standing, eventful: false };
+        let watcher = Watcher {
+            stream: slot,
+            id,
+            watch,
+            permit,
+            start,
+            sync_state: standing,
+            eventful: false,
+        };
         let watcher = self.watchers.insert(watcher);
         self.streams.get_mut(slot).watches.insert(id, watcher);
         if past && !mutant!(WatchForgetsPast) {
@@ -223,12 +253,12 @@ impl Hub {
         self.respond(slot, NO_WATCH, self.revision, answer);
     }
 
-    fn on_cancel(&mut self, slot: u32, id: i64) {
+    /// Ends a watch with this response.
+    pub(super) fn cancel(&mut self, slot: u32, id: i64, answer: WatchResponse) {
         let Some(watcher) = self.streams.get_mut(slot).watches.remove(&id) else {
             return; // etcd does not respond if the id is unknown.
         };
         self.remove_watcher(watcher);
-        let answer = WatchResponse::Canceled { compacted: 0, reason: String::new() };
         self.respond(slot, id, self.revision, answer);
     }
 
@@ -317,9 +347,10 @@ impl Hub {
             return; // The hub was created with a newer state.
         }
         let before = self.revision;
-        self.view = batch.view.clone();
+        let auth = mem::replace(&mut self.view, batch.view.clone()).auth;
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
+        self.cancel_denied(&auth);
         if self.revision == before {
             return;
         }

@@ -17,12 +17,14 @@ mod config;
 mod hub;
 mod index;
 mod intervals;
+mod permit;
 mod slab;
 mod split;
 mod stream;
 
 pub use config::HubConfig;
 pub use hub::{Counts, Hub};
+pub use permit::WatchPermit;
 
 use crate::command::{Event, Keys};
 use crate::output::Batch;
@@ -55,7 +57,7 @@ pub enum HubInput {
         /// The stream.
         stream: StreamId,
     },
-    /// A client creates a watch.
+    /// A client creates a watch that users and roles do not affect; see [`Hub::create_permitted`].
     Create {
         /// The stream.
         stream: StreamId,

@@ -2,7 +2,7 @@
 
 use super::index::IndexSlot;
 use super::intervals::mix;
-use super::{StreamId, Watch};
+use super::{StreamId, Watch, WatchPermit};
 use crate::types::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -26,6 +26,8 @@ pub(super) struct Watcher {
     /// Its id on the stream.
     pub(super) id: i64,
     pub(super) watch: Watch,
+    /// Its user, if it ends with that user's permission.
+    pub(super) permit: Option<WatchPermit>,
     /// Its start revision.
     pub(super) start: i64,
     pub(super) sync_state: WatchState,

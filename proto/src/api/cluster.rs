@@ -1,6 +1,6 @@
 //! The service `Cluster`: the members, and changes of the membership.
 
-use super::ServiceContext;
+use super::{CallerIdentity, ServiceContext};
 use crate::messages::convert;
 use crate::messages::ids;
 use crate::messages::members;
@@ -91,13 +91,10 @@ impl pb::ClusterService for ServiceContext {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         CallRecord::of(&request).add_member(NodeId(request.get_ref().id));
-        self.admit_root(&request).await?;
-        let id = NodeId(request.into_inner().id);
-        let members = match self.promote(id).await {
-            Ok(cluster) => list(&cluster),
-            Err(Refusal::NotLeader) => self.promote_by_leader(id).await?,
-            Err(why) => return Err(refusal::status(why)),
-        };
+        let by = self.extract_caller(&request);
+        self.admit_root_caller(&by).await?;
+        let cluster = self.promote(&by, NodeId(request.into_inner().id)).await;
+        let members = list(&*cluster.map_err(refusal::status)?);
         Ok(Response::new(pb::MemberPromoteResponse { header: self.header_now(0), members }))
     }
 }
@@ -112,8 +109,20 @@ impl ServiceContext {
         }
     }
 
-    /// Promotes a learner to a voter; only the leader can.
-    pub(crate) async fn promote(&self, id: NodeId) -> Result<Arc<Cluster>, Refusal> {
+    /// Promotes a learner to a voter for a caller with root permission. Only the leader can, and it
+    /// checks the caller's token again.
+    pub(crate) async fn promote(
+        &self,
+        by: &CallerIdentity,
+        id: NodeId,
+    ) -> Result<Arc<Cluster>, Refusal> {
+        match self.promote_as_leader(id).await {
+            Err(Refusal::NotLeader) => self.promote_by_leader(by, id).await,
+            done => done,
+        }
+    }
+
+    async fn promote_as_leader(&self, id: NodeId) -> Result<Arc<Cluster>, Refusal> {
         let done = self.reconfigure(ChangeStep::AddVoter(id), &members::promotion(id)).await;
         match &done {
             Ok(_) => self.metrics.learner_promoted(),
@@ -130,29 +139,27 @@ impl ServiceContext {
         done
     }
 
-    async fn promote_by_leader(&self, id: NodeId) -> Result<Vec<pb::Member>, Status> {
-        let said =
-            self.info.leader.request_page(format!("/members/promote/{}", id.0), Vec::new()).await;
-        let refusal = match said.map_err(refusal::status)? {
+    async fn promote_by_leader(
+        &self,
+        by: &CallerIdentity,
+        id: NodeId,
+    ) -> Result<Arc<Cluster>, Refusal> {
+        match self.info.leader.promote(id, by.authorization()).await? {
             LeaderResponse::SelfIsLeader | LeaderResponse::Renewed(_) => {
-                let cluster = self.promote(id).await.map_err(refusal::status)?;
-                return Ok(list(&cluster));
+                self.promote_as_leader(id).await
             }
             LeaderResponse::Page(StatusCode::OK, body) => {
                 let members = members::parse_list(&body).unwrap_or_default();
-                return Ok(list(&Cluster { members, ..Cluster::default() }));
+                Ok(Arc::new(Cluster { members, ..Cluster::default() }))
             }
-            LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Refusal::MemberNotFound,
+            LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Err(Refusal::MemberNotFound),
             LeaderResponse::Page(StatusCode::PRECONDITION_FAILED, body) => {
-                let ready = body.windows(7).any(|word| word == b"in sync");
-                if ready { Refusal::LearnerNotReady } else { Refusal::NotLearner }
+                let lags = body.windows(7).any(|word| word == b"in sync");
+                Err(if lags { Refusal::LearnerNotReady } else { Refusal::NotLearner })
             }
-            LeaderResponse::Page(_, body) => {
-                let text = String::from_utf8_lossy(&body).trim_end().to_owned();
-                return Err(Status::unknown(text));
-            }
-        };
-        Err(refusal::status(refusal))
+            // What an etcd reports in the end, after any other response.
+            LeaderResponse::Page(..) => Err(Refusal::Timeout),
+        }
     }
 }
 

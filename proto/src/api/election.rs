@@ -180,7 +180,8 @@ impl Observer {
             None => self.first_after(revision).await?,
         };
         let from = header.map_or(0, |header| header.revision) + 1;
-        self.following = Some(self.context.follow(Keys::One(record::key(&kv)), from));
+        let key = Keys::One(record::key(&kv));
+        self.following = Some(self.context.follow(&self.by, key, from).await?);
         Ok((leader_response(header, kv), self))
     }
 
@@ -189,7 +190,8 @@ impl Observer {
         &self,
         revision: i64,
     ) -> Result<(Option<pb::ResponseHeader>, Bytes), Status> {
-        let mut following = self.context.follow(queue_key_range(self.queue.clone()), revision);
+        let keys = queue_key_range(self.queue.clone());
+        let mut following = self.context.follow(&self.by, keys, revision).await?;
         loop {
             let event = following.next().await?;
             if !event.tombstone {

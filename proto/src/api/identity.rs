@@ -8,9 +8,10 @@ use crate::runtime::tls::CommonName;
 use crate::telemetry::audit::CallRecord;
 use crate::telemetry::spans::Span;
 use http::header::AUTHORIZATION;
-use http::{Extensions, HeaderMap};
+use http::{Extensions, HeaderMap, HeaderValue};
 use keel_core::auth::{Denial, Identity, Use};
-use keel_core::{Index, Order, Refusal};
+use keel_core::watch::WatchPermit;
+use keel_core::{Index, Keys, Order, Refusal, View};
 use opentelemetry::KeyValue;
 use tonic::{Request, Status};
 
@@ -27,11 +28,33 @@ impl CallerIdentity {
     /// The credentials that a client has sent, or shown when it connected.
     pub(super) fn of(headers: &HeaderMap, extensions: &Extensions) -> CallerIdentity {
         let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION));
-        let token = token.map(|token| String::from_utf8_lossy(token.as_bytes()).into_owned());
+        let token = token.map(token_text);
         let name = extensions.get::<CommonName>();
         // The gateway's certificate does not identify the clients behind it.
         let name = name.filter(|_| !headers.contains_key("grpcgateway-accept")).cloned();
         CallerIdentity { token, name, ..CallerIdentity::default() }
+    }
+
+    /// The credentials of a client whose request a peer has forwarded. The peer's certificate names
+    /// no user.
+    pub(crate) fn forwarded(headers: &HeaderMap) -> CallerIdentity {
+        let token = headers.get(AUTHORIZATION).filter(|token| !token.is_empty());
+        CallerIdentity { token: token.map(token_text), ..CallerIdentity::default() }
+    }
+
+    /// The token, in the form in which a request to the leader forwards it.
+    pub(super) fn authorization(&self) -> Option<HeaderValue> {
+        let mut value = HeaderValue::from_str(self.token.as_ref()?).ok()?;
+        value.set_sensitive(true);
+        Some(value)
+    }
+
+    /// The permit for a watch in a state with auth disabled, in which tokens are ignored.
+    pub(super) fn permit_without_auth(&self, view: &View) -> WatchPermit {
+        match &self.name {
+            Some(name) => WatchPermit::by_certificate(name.0.clone(), view),
+            None => WatchPermit::anonymous(view),
+        }
     }
 
     /// A request of one service to another, with these credentials.
@@ -50,6 +73,10 @@ impl CallerIdentity {
     ) -> CallerIdentity {
         CallerIdentity { span: self.span.part(what, about), ..self }
     }
+}
+
+fn token_text(header: &HeaderValue) -> String {
+    String::from_utf8_lossy(header.as_bytes()).into_owned()
 }
 
 impl ServiceContext {
@@ -123,7 +150,12 @@ impl ServiceContext {
         if !self.handle.is_auth_enabled() {
             return Ok(());
         }
-        let identity = self.identify(&self.extract_caller(request)).await?;
+        self.admit_root_caller(&self.extract_caller(request)).await
+    }
+
+    /// Refuses credentials without root permission.
+    pub(crate) async fn admit_root_caller(&self, shown: &CallerIdentity) -> Result<(), Status> {
+        let identity = self.identify(shown).await?;
         let auth = self.handle.latest().auth;
         auth.permit_all(identity.as_ref()).map_err(|why| refusal::status(why.into()))
     }
@@ -147,17 +179,49 @@ impl ServiceContext {
         self.handle.admin(order).await.map(drop).map_err(refusal::status)
     }
 
+    /// Refuses a watch whose user may not read its keys. The hub checks the permit from then on.
+    pub(super) async fn admit_watch(
+        &self,
+        shown: &CallerIdentity,
+        keys: &Keys,
+    ) -> Result<WatchPermit, Status> {
+        let identity = self.identify(shown).await?;
+        // Taken afterwards: the member may have had to catch up with the token.
+        let view = self.handle.latest();
+        let permitted = view.auth.permit_range(identity.as_ref(), keys);
+        permitted.map_err(|why| refusal::status(why.into()))?;
+        Ok(match identity {
+            Some(Identity { user, .. }) if view.auth.is_enabled() && shown.token.is_some() => {
+                WatchPermit::by_token(user, &view)
+            }
+            Some(Identity { user, .. }) => WatchPermit::by_certificate(user, &view),
+            None => WatchPermit::anonymous(&view),
+        })
+    }
+
     /// Checks a read's permissions against the state that it reads.
     pub(crate) async fn authorize_read(
         &self,
         shown: &CallerIdentity,
-        view: &keel_core::View,
+        view: &View,
         permitted: impl FnOnce(&keel_core::auth::Auth, Option<&Identity>) -> Result<(), Denial>,
     ) -> Result<(), Status> {
         if !view.auth.is_enabled() {
             return Ok(());
         }
         let identity = self.identify(shown).await?;
-        permitted(&view.auth, identity.as_ref()).map_err(|why| refusal::status(Refusal::Auth(why)))
+        let denied = |why| refusal::status(Refusal::Auth(why));
+        permitted(&view.auth, identity.as_ref()).map_err(denied)?;
+        // As in etcd, a signed token reads only at its own revision: one from a later revision is
+        // refused, too.
+        let is_signed = shown.token.is_some()
+            && matches!(self.info.authentication.tokens, TokenKind::Signed(_));
+        let is_current =
+            |by: Identity| [0, self.handle.latest().auth.revision()].contains(&by.revision);
+        if !is_signed || identity.is_none_or(is_current) {
+            Ok(())
+        } else {
+            Err(denied(Denial::OldRevision))
+        }
     }
 }

@@ -213,7 +213,7 @@ impl ServiceContext {
             let answer = self.range_as_caller(by, before).await?;
             let Some(last) = answer.kvs.first() else { return Ok(()) };
             let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-            let mut following = self.follow(Keys::One(record::key(&last.0)), revision);
+            let mut following = self.follow(by, Keys::One(record::key(&last.0)), revision).await?;
             while !following.next().await?.tombstone {}
         }
     }
@@ -263,11 +263,17 @@ impl ServiceContext {
         Ok(self.range(by.to_request(range)).await.map_err(to_unknown_error)?.into_inner())
     }
 
-    /// Watches keys, beginning with a revision.
-    pub(super) fn follow(&self, keys: Keys, start: i64) -> KeyChanges {
+    /// Watches keys, beginning with a revision, for as long as the caller may read them.
+    pub(super) async fn follow(
+        &self,
+        by: &CallerIdentity,
+        keys: Keys,
+        start: i64,
+    ) -> Result<KeyChanges, Status> {
+        let permit = self.admit_watch(by, &keys).await.map_err(to_unknown_error)?;
         let stream = self.hub.open();
-        stream.create(Watch { keys: Some(keys), start, ..Watch::default() });
-        KeyChanges { stream, events: Arc::default(), seen: 0, revision: 0 }
+        stream.create_permitted(Watch { keys: Some(keys), start, ..Watch::default() }, permit);
+        Ok(KeyChanges { stream, events: Arc::default(), seen: 0, revision: 0 })
     }
 }
 

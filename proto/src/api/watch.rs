@@ -11,7 +11,7 @@ use crate::node::hub;
 use crate::telemetry::audit::KeyAction;
 use crate::telemetry::metrics::SentTogether;
 use crate::telemetry::spans::Span;
-use keel_core::watch::{Delivery, Watch, WatchResponse};
+use keel_core::watch::{Delivery, Watch, WatchPermit, WatchResponse};
 use keel_core::{Event, Refusal};
 use pb::watch_request::RequestUnion;
 use prometheus::IntCounter;
@@ -97,7 +97,8 @@ impl WatchSpans {
     }
 }
 
-type PermissionCheck = Pin<Box<dyn Future<Output = Result<pb::WatchCreateRequest, Status>> + Send>>;
+type PermittedRequest = (pb::WatchCreateRequest, WatchPermit);
+type PermissionCheck = Pin<Box<dyn Future<Output = Result<PermittedRequest, Status>> + Send>>;
 
 #[derive(Debug)]
 struct EncodedResponse {
@@ -111,14 +112,7 @@ impl WatchStream {
     fn handle_request(&mut self, request: pb::WatchRequest) {
         self.received.inc();
         match request.request_union {
-            // The hub refuses a negative start revision without a permission check.
-            Some(RequestUnion::CreateRequest(create))
-                if self.context.handle.is_auth_enabled() && create.start_revision >= 0 =>
-            {
-                self.permission_check =
-                    Some(Box::pin(check_permission(self.context.clone(), self.by.clone(), create)));
-            }
-            Some(RequestUnion::CreateRequest(create)) => self.create(create),
+            Some(RequestUnion::CreateRequest(create)) => self.begin_creation(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.stream.cancel(cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.stream.progress(),
             // As in etcd, an empty request is ignored.
@@ -126,12 +120,24 @@ impl WatchStream {
         }
     }
 
-    fn create(&mut self, create: pb::WatchCreateRequest) {
+    /// Creates a watch, or begins the check of its permission.
+    fn begin_creation(&mut self, create: pb::WatchCreateRequest) {
+        let view = self.context.handle.latest();
+        // The hub refuses a negative start revision without a permission check.
+        if view.auth.is_enabled() && create.start_revision >= 0 {
+            let check = check_permission(self.context.clone(), self.by.clone(), create);
+            self.permission_check = Some(Box::pin(check));
+        } else {
+            self.create(create, self.by.permit_without_auth(&view));
+        }
+    }
+
+    fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
         self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
         if self.by.span.is_recorded() {
             self.spans.pending.push_back(self.by.watch(&create));
         }
-        self.stream.create(watch(create));
+        self.stream.create_permitted(watch(create), permit);
     }
 
     /// Completes a pending permission check: creates the watch, or tells the client why not.
@@ -140,7 +146,7 @@ impl WatchStream {
         let judged = std::task::ready!(judging.as_mut().poll(cx));
         self.permission_check = None;
         match judged {
-            Ok(create) => self.create(create),
+            Ok((create, permit)) => self.create(create, permit),
             Err(why) => {
                 if self.by.span.is_recorded() {
                     self.spans.pending.push_back(Span::default());
@@ -204,12 +210,10 @@ async fn check_permission(
     context: ServiceContext,
     by: CallerIdentity,
     create: pb::WatchCreateRequest,
-) -> Result<pb::WatchCreateRequest, Status> {
+) -> Result<PermittedRequest, Status> {
     let keys = keys(first(&create.key), create.range_end.clone());
-    context
-        .authorize_read(&by, &context.handle.latest(), |auth, by| auth.permit_range(by, &keys))
-        .await?;
-    Ok(create)
+    let permit = context.admit_watch(&by, &keys).await?;
+    Ok((create, permit))
 }
 
 fn watch(create: pb::WatchCreateRequest) -> Watch {

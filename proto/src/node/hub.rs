@@ -13,7 +13,7 @@ use crate::node::handle::Handle;
 use crate::telemetry::metrics::{HubCounts, Metrics, events};
 use keel_core::Instant;
 use keel_core::output::Batch;
-use keel_core::watch::{Counts, Delivery, Hub, HubConfig, HubInput, StreamId, Watch};
+use keel_core::watch::{Counts, Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchPermit};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -40,7 +40,9 @@ pub enum HubCall {
     Applied(Arc<Batch>),
     /// A client has opened a stream; its responses go into the mailbox.
     Open(StreamId, MailboxSender),
-    /// A client's request.
+    /// A client creates a watch.
+    Create(StreamId, Watch, WatchPermit),
+    /// Another request of a client.
     Input(HubInput),
 }
 
@@ -97,9 +99,14 @@ pub struct HubStream {
 }
 
 impl HubStream {
-    /// Creates a watch.
+    /// Creates a watch that users and roles do not affect.
     pub fn create(&self, watch: Watch) {
         self.send_input(HubInput::Create { stream: self.id, watch });
+    }
+
+    /// Creates a watch that ends with its user's permission.
+    pub fn create_permitted(&self, watch: Watch, permit: WatchPermit) {
+        self.hub.call(HubCall::Create(self.id, watch, permit));
     }
 
     /// Refuses a watch, after the responses to all earlier requests.
@@ -179,6 +186,12 @@ impl HubRunner {
                 let begin = || Hub::new(self.config, self.handle.latest());
                 self.hub.get_or_insert_with(begin).step(now, HubInput::Open { stream });
                 HubInput::Credit { stream, bytes: WINDOW }
+            }
+            HubCall::Create(stream, watch, permit) => {
+                if let Some(hub) = &mut self.hub {
+                    hub.create_permitted(now, stream, watch, permit);
+                }
+                return;
             }
             HubCall::Input(input) => {
                 if let HubInput::Close { stream } = input {

@@ -4,8 +4,8 @@
 //! current leader and retries until there is a response or the request times out.
 
 use bytes::Bytes;
-use http::StatusCode;
-use keel_core::Refusal;
+use http::{HeaderValue, StatusCode};
+use keel_core::{NodeId, Refusal};
 use tokio::sync::{mpsc, oneshot};
 
 /// A request to the leader.
@@ -32,6 +32,8 @@ pub enum LeaderRequest {
     },
     /// The renewal of this lease. Concurrent renewals are sent together.
     Renew(i64),
+    /// The promotion of a learner, with the client's token.
+    Promote(NodeId, Option<HeaderValue>),
 }
 
 /// The leader's response.
@@ -77,6 +79,19 @@ impl LeaderClient {
     /// As those of [`LeaderClient::request_page`].
     pub async fn renew(&self, lease: i64) -> Result<LeaderResponse, Refusal> {
         self.put(LeaderRequest::Renew(lease)).await
+    }
+
+    /// Has the leader promote a learner, if the token permits that.
+    ///
+    /// # Errors
+    ///
+    /// As those of [`LeaderClient::request_page`].
+    pub async fn promote(
+        &self,
+        learner: NodeId,
+        token: Option<HeaderValue>,
+    ) -> Result<LeaderResponse, Refusal> {
+        self.put(LeaderRequest::Promote(learner, token)).await
     }
 
     async fn put(&self, what: LeaderRequest) -> Result<LeaderResponse, Refusal> {

@@ -86,7 +86,7 @@ impl PeerServerState {
         }
         if let Some(id) = path.strip_prefix("/members/promote/") {
             method(&request, Method::POST)?;
-            return self.promote(id).await;
+            return self.promote(request.headers(), id).await;
         }
         match path.as_str() {
             "/raft" | ONE_TERM_PATH => {

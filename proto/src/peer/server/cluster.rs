@@ -2,12 +2,13 @@
 
 use super::PeerServerState;
 use super::bodies::{JSON, RequestError, TEXT, collect};
-use crate::api::page_response;
+use crate::api::{CallerIdentity, page_response};
 use crate::messages::{members, refusal};
 use crate::peer::headers;
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::{NodeId, Refusal};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::StdError;
 
@@ -15,12 +16,21 @@ use tonic::codegen::StdError;
 const HASH_REQUEST_MAX: usize = 64 * 1024;
 
 impl PeerServerState {
-    pub(super) async fn promote(&self, id: &str) -> Result<Response<Body>, RequestError> {
+    /// Promotes a learner for the client whose token is in the headers.
+    pub(super) async fn promote(
+        &self,
+        headers: &HeaderMap,
+        id: &str,
+    ) -> Result<Response<Body>, RequestError> {
         let Ok(id) = id.parse().map(NodeId) else {
             let text = format!("member {id} not found in cluster");
             return Err(RequestError::new(StatusCode::NOT_FOUND, text));
         };
-        match self.shared.promote(id).await {
+        let by = CallerIdentity::forwarded(headers);
+        if let Err(denial) = self.shared.admit_root_caller(&by).await {
+            return Ok(self.promotion_failed(id, &denial));
+        }
+        match self.shared.promote(&by, id).await {
             Ok(cluster) => Ok(page_response(StatusCode::OK, JSON, members::list(&cluster) + "\n")),
             Err(Refusal::MemberNotFound) => {
                 Err(RequestError::new(StatusCode::NOT_FOUND, "membership: ID not found"))
@@ -33,11 +43,16 @@ impl PeerServerState {
                 StatusCode::PRECONDITION_FAILED,
                 refusal::status(why).message(),
             )),
-            Err(why) => {
-                let text = refusal::status(why).message().to_owned();
-                Err(RequestError::new(StatusCode::INTERNAL_SERVER_ERROR, text))
-            }
+            Err(why) => Ok(self.promotion_failed(id, &refusal::status(why))),
         }
+    }
+
+    /// As in etcd, the reason is only in the log.
+    fn promotion_failed(&self, id: NodeId, why: &Status) -> Response<Body> {
+        let fields = [("member-id", format!("{:x}", id.0).into()), ("error", why.message().into())];
+        self.shared.info.logger.warn("failed to promote a member", &fields);
+        let body = String::from(r#"{"message":"Internal Server Error"}"#);
+        page_response(StatusCode::INTERNAL_SERVER_ERROR, JSON, body)
     }
 
     /// Whether the cluster is being downgraded.

@@ -4,7 +4,7 @@
 //! etcd's page takes a single lease. It is used for leaders that do not have this server's page,
 //! and for leases that the leader cannot decide about at once.
 
-use super::leader_requests::LeaderRequester;
+use super::leader_requests::{LeaderRequester, PageRequest};
 use crate::messages::pb::etcdserverpb as pb;
 use crate::node::LeaderResponse;
 use crate::node::ReplyTo;
@@ -64,7 +64,7 @@ impl<H: Host> LeaderRequester<H> {
                     let _ = answer.send(Ok(LeaderResponse::Renewed(ttl)));
                 } else {
                     let body = pb::LeaseKeepAliveRequest { id: lease }.encode_to_vec();
-                    Rc::clone(&self).ask_page(PAGE.to_owned(), body.into(), answer);
+                    Rc::clone(&self).ask_page(PageRequest::new(PAGE, body.into()), answer);
                 }
             }
         }
@@ -80,8 +80,9 @@ impl<H: Host> LeaderRequester<H> {
         }
         let cluster = self.handle.latest().cluster;
         let body = Bytes::from(leases::encode(wanted.iter().map(|(lease, _)| *lease)));
+        let request = PageRequest::new(leases::PATH, body);
         for url in &cluster.members.get(&leader.0)?.peer_urls {
-            let Ok((status, body)) = self.ask(leader.0, url, leases::PATH, &body).await else {
+            let Ok((status, body)) = self.ask(leader.0, url, &request).await else {
                 continue;
             };
             if status == StatusCode::NOT_FOUND {

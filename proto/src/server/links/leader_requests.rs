@@ -10,7 +10,8 @@ use crate::peer::headers::PeerIdentity;
 use crate::runtime::http1::{Connection, full, read_response_body};
 use crate::server::{Host, Time};
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Method, StatusCode};
 use keel_core::{NodeId, Refusal};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -44,9 +45,39 @@ pub async fn serve_leader_calls<H: Host>(
     });
     while let Some(LeaderCall { request: what, reply_to: answer }) = asks.recv().await {
         match what {
-            LeaderRequest::Page { path, body } => asker.clone().ask_page(path, body, answer),
+            LeaderRequest::Page { path, body } => {
+                asker.clone().ask_page(PageRequest::new(path, body), answer)
+            }
             LeaderRequest::Renew(lease) => asker.renew(lease, answer),
+            LeaderRequest::Promote(learner, token) => {
+                asker.clone().ask_page(PageRequest::promotion(learner, token), answer);
+            }
         }
+    }
+}
+
+/// A POST to one of the leader's pages.
+pub(super) struct PageRequest {
+    path: String,
+    body: Bytes,
+    /// The token of the client on whose behalf it is sent.
+    token: Option<HeaderValue>,
+    /// Whether a response calls for another attempt.
+    is_retried: fn(StatusCode, &[u8]) -> bool,
+}
+
+impl PageRequest {
+    /// A request that is retried while the member asked does not lead, or is not certain of it yet.
+    pub(super) fn new(path: impl Into<String>, body: Bytes) -> PageRequest {
+        let is_retried = |_, body: &[u8]| body.trim_ascii() == NOT_PRIMARY;
+        PageRequest { path: path.into(), body, token: None, is_retried }
+    }
+
+    /// A leader gives no reason for most errors of a promotion, so all those are retried, as in etcd.
+    fn promotion(learner: NodeId, token: Option<HeaderValue>) -> PageRequest {
+        let path = format!("/members/promote/{}", learner.0);
+        let is_retried = |status: StatusCode, _: &[u8]| status.is_server_error();
+        PageRequest { path, body: Bytes::new(), token, is_retried }
     }
 }
 
@@ -63,12 +94,12 @@ pub(super) struct LeaderRequester<H> {
 
 impl<H: Host> LeaderRequester<H> {
     /// Posts a request to a page of the leader, in a task of its own.
-    pub(super) fn ask_page(self: Rc<Self>, path: String, body: Bytes, answer: ReplyTo) {
+    pub(super) fn ask_page(self: Rc<Self>, request: PageRequest, answer: ReplyTo) {
         let host = self.host.clone();
         host.spawn(async move {
             let asked = async {
                 loop {
-                    let said = self.once(&path, &body).await;
+                    let said = self.once(&request).await;
                     if let Some(LeaderResponse::Page(..)) = &said {
                         return said;
                     }
@@ -91,7 +122,7 @@ impl<H: Host> LeaderRequester<H> {
     }
 
     /// One attempt at all URLs of the current leader.
-    async fn once(&self, path: &str, body: &Bytes) -> Option<LeaderResponse> {
+    async fn once(&self, request: &PageRequest) -> Option<LeaderResponse> {
         let leader = self.handle.status().leader;
         if leader == NodeId::NONE {
             return None;
@@ -101,9 +132,8 @@ impl<H: Host> LeaderRequester<H> {
         }
         let cluster = self.handle.latest().cluster;
         for url in &cluster.members.get(&leader)?.peer_urls {
-            match self.while_it_leads(leader, self.ask(leader, url, path, body)).await {
-                // It does not lead any more, or is not certain of it yet: retry.
-                Ok((_, body)) if body.trim_ascii() == NOT_PRIMARY => {}
+            match self.while_it_leads(leader, self.ask(leader, url, request)).await {
+                Ok((status, body)) if (request.is_retried)(status, &body) => {}
                 Ok((status, body)) => return Some(LeaderResponse::Page(status, body)),
                 Err(_) => {}
             }
@@ -134,14 +164,15 @@ impl<H: Host> LeaderRequester<H> {
         &self,
         leader: NodeId,
         url: &str,
-        path: &str,
-        body: &Bytes,
+        request: &PageRequest,
     ) -> io::Result<(StatusCode, Bytes)> {
         let mut connection = match self.take_idle_connection(url) {
             Some(connection) => connection,
             None => Connection::open(&self.host, url).await?,
         };
-        let headers = self.me.request_headers(leader);
+        let PageRequest { path, body, token, .. } = request;
+        let mut headers = self.me.request_headers(leader);
+        headers.extend(token.clone().map(|token| (AUTHORIZATION, token)));
         let response = connection.send(Method::POST, path, headers, full(body.clone())).await?;
         let status = response.status();
         let body = read_response_body(response, ANSWER_MAX).await?;
