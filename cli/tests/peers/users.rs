@@ -3,18 +3,28 @@
 
 use crate::mixed::{cluster, lead};
 use crate::with_peers;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keel_cli::load::cluster::Cluster;
+use keel_cli::load::process::Server;
 use keel_proto::messages::pb::{authpb, etcdserverpb as pb};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, wait_until_equal};
-use keel_testing::ours;
+use keel_testing::{ours, program};
 use pb::auth_client::AuthClient;
+use pb::cluster_client::ClusterClient;
 use pb::kv_client::KvClient;
+use ring::hmac;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 /// More entries than the log keeps.
 const MANY: usize = 400;
+/// The id of no member.
+const UNKNOWN_MEMBER: u64 = 12345;
 
 pub(crate) async fn channel(addr: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{addr}")).expect("an address is a URI");
@@ -128,6 +138,121 @@ fn members_of_both_kinds_know_each_others_users() {
             judge_alike(&cluster).await;
             end(&addr).await;
             wait_until_equal(&cluster).await;
+        }
+    });
+}
+
+/// The status of a request for a promotion at a member's port for peers.
+fn promote_at_peer_port(member: &Server, token: &str) -> String {
+    let mut stream = TcpStream::connect(&member.launched().peer).expect("it listens");
+    let headers = format!("Host: peer\r\nAuthorization: {token}\r\nContent-Length: 0");
+    let request = format!("POST /members/promote/{UNKNOWN_MEMBER} HTTP/1.1\r\n{headers}\r\n\r\n");
+    stream.write_all(request.as_bytes()).expect("it reads");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("it answers");
+    String::from_utf8_lossy(&status[9..]).into_owned()
+}
+
+/// Only a request that has passed the checks of credentials learns that the member is not found.
+#[test]
+fn a_promotion_needs_roots_token_at_every_member_and_port() {
+    with_peers(async |peers| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let cluster = cluster(dir.path(), &[peers.etcd.clone(), ours(), ours()]).await;
+        for leads in [0, 1] {
+            lead(&cluster, leads).await;
+            begin(&cluster.addrs()[leads]).await;
+            for member in &cluster.members {
+                let root = log_in(&member.addr, "root", "root's").await;
+                let ann = log_in(&member.addr, "ann", "ann's").await;
+                let statuses =
+                    ["", "wrong.1", &ann, &root].map(|token| promote_at_peer_port(member, token));
+                assert_eq!(statuses, ["500", "500", "500", "404"], "{} under {leads}", member.addr);
+                let request = by(&root, pb::MemberPromoteRequest { id: UNKNOWN_MEMBER });
+                let promoted =
+                    ClusterClient::new(channel(&member.addr).await).member_promote(request).await;
+                assert_eq!(promoted.map(drop).map_err(|why| why.code()), Err(Code::NotFound));
+            }
+            end(&cluster.addrs()[leads]).await;
+            wait_until_equal(&cluster).await;
+        }
+    });
+}
+
+/// etcd lets such a watch go on. Its tool takes the end as that of any watch that the server cancels.
+#[test]
+fn a_watch_ends_when_its_user_is_deleted() {
+    with_peers(async |peers| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let server = crate::start("keel", &ours(), dir.path(), &["--bcrypt-cost=4".into()]).await;
+        begin(&server.addr).await;
+        let root = log_in(&server.addr, "root", "root's").await;
+        put(&server.addr, &root, "k1").await.expect("root may");
+        let watchers = [&peers.etcdctl, &program("etcdctl")].map(|tool| {
+            let mut watcher = Command::new(tool)
+                .args([
+                    "--endpoints",
+                    &server.addr,
+                    "--user=ann:ann's",
+                    "watch",
+                    "--prefix",
+                    "k",
+                    "--rev=1",
+                ])
+                .stdout(Stdio::piped())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("a tool can be run");
+            let mut lines = BufReader::new(watcher.stdout.take().expect("it is piped")).lines();
+            let first: Vec<String> = lines.by_ref().take(3).flatten().collect();
+            assert_eq!(first, ["PUT", "k1", "value"]);
+            (watcher, lines)
+        });
+        let delete = by(&root, pb::AuthUserDeleteRequest { name: "ann".into() });
+        AuthClient::new(channel(&server.addr).await).user_delete(delete).await.expect("root may");
+        put(&server.addr, &root, "k2").await.expect("root may");
+        for (mut watcher, mut lines) in watchers {
+            let next = lines.next();
+            if next.is_some() {
+                watcher.kill().expect("it runs");
+            }
+            assert_eq!(watcher.wait().expect("it ends").code(), Some(5), "{next:?}");
+        }
+    });
+}
+
+/// A token with these claims, as a third party signs it.
+fn signed(secret: &[u8], claims: &str) -> String {
+    let text = [r#"{"alg":"HS256"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), text.as_bytes());
+    format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature))
+}
+
+#[test]
+fn signed_tokens_with_odd_claims_are_judged_alike() {
+    with_peers(async |peers| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (secret, file) = (b"a secret of some length", dir.path().join("secret"));
+        std::fs::write(&file, secret).expect("it can be written");
+        let tokens = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", file.display());
+        let flags = [tokens, String::from("--bcrypt-cost=4")];
+        for (name, binary) in [("keel", &ours()), ("etcd", &peers.etcd)] {
+            let server = crate::start(name, binary, dir.path(), &flags).await;
+            begin(&server.addr).await;
+            for (claims, expected) in [
+                (r#""revision":7"#, Ok(())),
+                (r#""revision":7,"aud":1,"iat":null,"exp":1e10"#, Ok(())),
+                (r#""revision":7,"exp":null"#, Err(Code::Unauthenticated)),
+                (r#""revision":7,"nbf":"1""#, Err(Code::Unauthenticated)),
+                (r#""revision":null"#, Err(Code::Unauthenticated)),
+                (r#""revision":6"#, Err(Code::InvalidArgument)),
+                (r#""revision":8"#, Err(Code::InvalidArgument)),
+            ] {
+                let token = signed(secret, &format!(r#"{{"username":"ann",{claims}}}"#));
+                let range = by(&token, pb::RangeRequest { key: "k".into(), ..Default::default() });
+                let read = KvClient::new(channel(&server.addr).await).range(range).await;
+                assert_eq!(read.map(drop).map_err(|why| why.code()), expected, "{name}: {claims}");
+            }
         }
     });
 }
