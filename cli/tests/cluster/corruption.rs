@@ -5,7 +5,8 @@ use bytes::Bytes;
 use keel_cli::load::cluster::Cluster;
 use keel_cli::load::process::{Launch, Server};
 use keel_core::disk::Lane;
-use keel_core::node::{Named, repaired};
+use keel_core::mvcc::Store;
+use keel_core::node::{Named, Restored, repaired};
 use keel_core::planner::FileOptions;
 use keel_core::{Mark, NodeId, Planner, Term};
 use keel_proto::files::MemorySpill;
@@ -53,10 +54,13 @@ fn tampered(mut file: Vec<u8>) -> Vec<u8> {
     file
 }
 
+async fn read(cluster: u64, file: &[u8]) -> Restored {
+    snapshot(cluster, file, &mut MemorySpill::default()).await.expect("a sound snapshot")
+}
+
 /// Writes a data directory with a given state.
-async fn write(dir: &Path, cluster: u64, me: NodeId, term: u64, file: &[u8]) {
-    let state =
-        snapshot(cluster, file, &mut MemorySpill::default()).await.expect("a sound snapshot");
+async fn write(dir: &Path, me: NodeId, term: u64, state: Restored) {
+    let cluster = state.cluster.id;
     let mut named = Named::default();
     named.hear(Term(term));
     let (write, checkpoint) = repaired(me, state, &named).expect("a member");
@@ -106,6 +110,15 @@ async fn raised(addr: &str) -> Vec<pb::AlarmMember> {
 /// Stops the last member and gives it a state that differs from the others'. Returns how to start
 /// it, and its id.
 async fn make_liar(cluster: &mut Cluster) -> (Launch, NodeId) {
+    make_different(cluster, tampered, |_| {}).await
+}
+
+/// The same with any change of its snapshot, and then of the state in that.
+async fn make_different(
+    cluster: &mut Cluster,
+    change_file: fn(Vec<u8>) -> Vec<u8>,
+    change_state: fn(&mut Restored),
+) -> (Launch, NodeId) {
     let leader = cluster.addrs()[0].clone();
     let put = put_request("/key", &String::from_utf8_lossy(TRUTH));
     let _: pb::PutResponse = retry(&leader, "/etcdserverpb.KV/Put", &put).await;
@@ -114,13 +127,15 @@ async fn make_liar(cluster: &mut Cluster) -> (Launch, NodeId) {
     let status: pb::StatusResponse =
         retry(&liar.addr, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
     let header = status.header.expect("a header");
-    let file = tampered(snapshot_of(&leader).await);
+    let file = change_file(snapshot_of(&leader).await);
     liar.kill().expect("it lives");
     let launch = liar.launched().clone();
     let data = launch.dir.join("data");
     std::fs::remove_dir_all(&data).expect("it has data");
     let me = NodeId(header.member_id);
-    write(&data, header.cluster_id, me, status.raft_term, &file).await;
+    let mut state = read(header.cluster_id, &file).await;
+    change_state(&mut state);
+    write(&data, me, status.raft_term, state).await;
     (launch, me)
 }
 
@@ -246,4 +261,52 @@ fn a_member_that_finds_itself_wrong_at_its_start_does_not_serve_or_repairs_itsel
         let _: pb::PutResponse = retry(&cluster.addrs()[2], "/etcdserverpb.KV/Put", &put).await;
         wait_until_equal(cluster).await;
     });
+}
+
+/// Released versions could leave a member that had refused the puts which the others applied.
+#[test]
+fn a_member_that_lacks_writes_finds_that_out_without_a_flag() {
+    with_cluster(3, &[], async |cluster| {
+        let lose_keys = |state: &mut Restored| state.store = Store::new();
+        let (mut launch, me) = make_different(cluster, |file| file, lose_keys).await;
+        let mut behind = Server::launch(launch.clone()).expect("it can be started");
+        let raised = raised(&cluster.addrs()[0]).await;
+        let corrupt = pb::AlarmMember { member_id: me.0, alarm: pb::AlarmType::Corrupt.into() };
+        assert_eq!(raised, [corrupt]);
+        says(&behind, "restart that member with --self-repair").await;
+        behind.kill().expect("it lives");
+        drop(behind);
+        launch.extra.push(String::from("--self-repair"));
+        let repaired = Server::launch(launch).expect("it can be started");
+        assert_eq!(value_at(&repaired.addr).await.as_deref(), Some(TRUTH));
+    });
+}
+
+/// Released versions could leave a member that had refused a learner which the others took.
+#[test]
+fn a_member_that_lacks_a_member_says_so() {
+    with_cluster(3, &["--strict-reconfig-check=false"], async |cluster| {
+        let (peer_ur_ls, leader) =
+            (vec![String::from("http://127.0.0.1:1")], cluster.addrs()[0].clone());
+        let add = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+        let _: pb::MemberAddResponse =
+            retry(&leader, "/etcdserverpb.Cluster/MemberAdd", &add).await;
+        let lose_learner = |state: &mut Restored| {
+            state.cluster.members.retain(|_, member| !member.learner);
+            state.config.learners.clear();
+        };
+        let (launch, _) = make_different(cluster, |file| file, lose_learner).await;
+        let other = Server::launch(launch).expect("it can be started");
+        says(&other, "a peer has writes or members that this member lacks").await;
+        assert_eq!(alarms(&leader).await, []);
+    });
+}
+
+/// Waits for a line of a server's log.
+async fn says(server: &Server, words: &str) {
+    let begun = Instant::now();
+    while !server.last_words().contains(words) {
+        assert!(begun.elapsed() < TIMEOUT, "{}", server.last_words());
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }

@@ -125,12 +125,12 @@ impl<H: Host> Corruption<H> {
         }
     }
 
-    fn log_corrupt_member(&self, wrong: NodeId) {
+    pub(super) fn log_corrupt_member(&self, wrong: NodeId) {
         let fields = [("corrupted-member-id", wrong.to_string().into()), ("advice", REPAIR.into())];
         self.logger.error("found corruption; alarm is raised", &fields);
     }
 
-    fn log_failed_check(&self, error: &tonic::Status) {
+    pub(super) fn log_failed_check(&self, error: &tonic::Status) {
         self.logger.warn("failed corruption check", &[("error", error.message().into())]);
     }
 
@@ -182,7 +182,12 @@ impl<H: Host> Corruption<H> {
         None
     }
 
-    async fn ask_at(&self, id: NodeId, url: &str, revision: i64) -> io::Result<HashResponse> {
+    pub(super) async fn ask_at(
+        &self,
+        id: NodeId,
+        url: &str,
+        revision: i64,
+    ) -> io::Result<HashResponse> {
         let mut connection = Connection::open(&self.host, url).await?;
         let (headers, body) =
             (self.me.request_headers(id), full(corruption::hash_request_body(revision)));

@@ -19,6 +19,7 @@ mod collector;
 pub mod config;
 mod corruption;
 mod deferred;
+mod divergence;
 mod driver;
 mod empty_start;
 mod engine;

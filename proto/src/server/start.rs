@@ -93,6 +93,7 @@ pub async fn start<R: ServerRuntime, D: Disk>(
     let services = |hub| Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone());
     let first = services(hubs[0].clone());
     let checks = || Corruption { host: host.clone(), me: peers.me.clone(), logger: logger.clone() };
+    host.spawn(checks().check_divergence(first.clone()));
     let CorruptionChecks { every, compactions, .. } = config.checks;
     if !every.is_zero() {
         host.spawn(checks().check_periodically(first.clone(), every));
