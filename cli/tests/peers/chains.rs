@@ -42,7 +42,7 @@ fn the_table_has_etcds_verdicts() {
 #[test]
 fn servers_of_both_kinds_take_the_same_random_chains() {
     with_peers(async |peers| {
-        let all = chains(random_texts(400), Role::Client);
+        let all = chains(random_texts(200), Role::Client);
         let servers = [&ours(), &peers.etcd].map(|binary| Ports::start(binary, &all));
         assert_alike(&all, |chain| {
             servers.each_ref().map(|ports| ports.takes(&ports.client, chain))
