@@ -48,8 +48,8 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
         let all = peers.iter().filter_map(|(_, report)| report.as_ref());
         all.filter(|report| !is_foreign(flags, report))
     };
-    let listed = || reports().flat_map(|report| &report.list).flat_map(|it| it.members.values());
-    let me = || listed().filter(|member| flags.is_me(member));
+    let lists = || reports().filter_map(|report| report.list.as_ref());
+    let me = || lists().flat_map(|list| list.members.values()).filter(|it| flags.is_me(it));
     if me().any(has_served) {
         return Ok(EmptyStart::Repair);
     }
@@ -58,11 +58,11 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
     if has_begun && flags.initial == InitialMembership::New {
         return Ok(EmptyStart::Repair);
     }
-    let is_learner = |peer: &Member| {
-        let mut same = listed().filter(|it| same_urls(&it.peer_urls, &peer.peer_urls)).peekable();
-        same.peek().is_some() && same.all(|member| member.learner)
+    let votes = |(peer, _): &&AskedPeer<'_>| {
+        let mut lists = lists().peekable();
+        lists.peek().is_none() || lists.any(|list| may_vote(flags, peer, list))
     };
-    let voters: Vec<_> = peers.iter().filter(|(peer, _)| !is_learner(peer)).collect();
+    let voters: Vec<_> = peers.iter().filter(votes).collect();
     let missing: Vec<String> = voters.iter().filter_map(|peer| lacks(flags, peer)).collect();
     if !missing.is_empty() && !is_armed(Mutant::FoundsWithoutAnswers) {
         return Err(missing.join(", "));
@@ -79,6 +79,20 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
         _ => None,
     });
     Ok(EmptyStart::AsNew(terms.max().unwrap_or_default()))
+}
+
+/// Whether a list leaves open that another member of `--initial-cluster` is a voter.
+fn may_vote(flags: InitialFlags<'_>, peer: &Member, list: &ClusterAnswer) -> bool {
+    let find = |is: &dyn Fn(&Member) -> bool| list.members.values().find(|member| is(member));
+    match find(&|member| same_urls(&member.peer_urls, &peer.peer_urls)) {
+        Some(listed) => !listed.learner,
+        // It was removed if the list is short of it, and does not lag behind this member's addition.
+        None => {
+            flags.initial == InitialMembership::New
+                || list.members.len() >= flags.cluster.members.len()
+                || find(&|member| flags.is_me(member)).is_none()
+        }
+    }
 }
 
 /// Why a member's answer is still needed, if it is.
@@ -145,7 +159,7 @@ mod tests {
                 was_led: has("led"),
             }),
         };
-        let members = (1..=size).map(|id| {
+        let members = (1..=size).filter(|id| !has(&format!("without{id}"))).map(|id| {
             let served = has(&format!("served{id}")).then(|| String::from("http://client"));
             let learner = has(&format!("learner{id}"));
             (NodeId(id), Member { client_urls: Vec::from_iter(served), learner, ..member(id) })
@@ -195,6 +209,8 @@ mod tests {
             ("led", "new after term 1"),
             ("led+learner1 led+learner1", "new after term 1"),
             ("led+learner3 silent", "new after term 1"),
+            ("led+without3 silent", "new after term 1"),
+            ("led+without1+without3 silent", "m3 at http://m3 does not answer"),
             ("led+learner1 silent", "m3 at http://m3 does not answer"),
             ("led+learner1 led", "repair"),
             ("led led", "repair"),

@@ -48,15 +48,8 @@ pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
             "{at}: a repair was begun and did not end; {REPAIR_ADVICE}"
         )));
     }
-    let mut start = EmptyStart::AsNew(Term::default());
-    if disk.is_unsettled() {
-        start = EmptyStart::Repair;
-    } else if config.self_repair && config.initial != InitialMembership::Alone && is_fresh(disk)? {
-        join::check_advertised(host, config).await?;
-        let answers = wait_for_peers(host, config, logger);
-        start = while_answering(host, config, logger, LogState::Empty, answers).await?;
-    }
-    let EmptyStart::AsNew(voted_until) = start else {
+    let EmptyStart::AsNew(voted_until) = start_without_log(config, host, disk, logger).await?
+    else {
         repair(host, disk, config, logger).await?;
         return read(config, host, disk, logger).await;
     };
@@ -75,6 +68,29 @@ pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
     }
     repair(host, disk, config, logger).await?;
     read(config, host, disk, logger).await
+}
+
+/// Whether a member that may have lost its log takes the state of the others. One that has a log
+/// goes on as a new one does, and reads its disk.
+async fn start_without_log<R: ServerRuntime, D: Disk>(
+    config: &Config,
+    host: &R,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<EmptyStart, Failure> {
+    if disk.is_unsettled() {
+        return Ok(EmptyStart::Repair);
+    }
+    if !config.self_repair || config.initial == InitialMembership::Alone || !is_fresh(disk)? {
+        return Ok(EmptyStart::AsNew(Term::default()));
+    }
+    // State files prove that it has run. It must not tell the others that it may be new.
+    if !disk.list()?.is_empty() {
+        return Ok(EmptyStart::Repair);
+    }
+    join::check_advertised(host, config).await?;
+    while_answering(host, config, logger, LogState::Empty, wait_for_peers(host, config, logger))
+        .await
 }
 
 /// Makes a member that founds its cluster count as having voted in a term, as it may have done.
