@@ -73,21 +73,20 @@ impl Running {
     }
 }
 
-/// Starts a server inside the caller's `LocalSet`.
+/// Starts a server inside the caller's `LocalSet`, where all its shards run.
 ///
 /// # Errors
 ///
 /// If recovery finds damage on the disk.
-///
-/// # Panics
-///
-/// If the configuration asks for more than one shard.
 pub async fn start<N: Net, D: Disk>(
     config: Config,
     world: World<N, D>,
 ) -> Result<Running, Failure> {
-    let alone = |_| panic!("a second shard wants a thread of its own");
-    launch(Arc::new(config), world, Metrics::new(), alone).await
+    let beside = |shard: Shard<TokioHost<N>>| {
+        tokio::task::spawn_local(shard.run());
+        Ok(())
+    };
+    launch(Arc::new(config), world, Metrics::new(), beside).await
 }
 
 /// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the thread that calls it.

@@ -165,9 +165,9 @@ fn adapt_to_world(knobs: Knobs) -> Knobs {
     let think = knobs.think.max(Duration::from_millis(20));
     // Strict membership changes take long.
     let run = if knobs.spare > 0 && knobs.strict > 0 { knobs.run * 2 } else { knobs.run };
-    let Knobs { refuse, flags, .. } = with_features(knobs.clone());
+    let Knobs { refuse, flags, retention, .. } = with_features(knobs.clone());
     let shards = *Random::stream(knobs.seed, "shards").pick(&[1, 1, 2, 4]);
-    let knobs = Knobs { refuse, flags, shards, ..knobs };
+    let knobs = Knobs { refuse, flags, retention, shards, ..knobs };
     Knobs { tick, drop, duplicate, in_order, straggle, queue, old, run, think, ..knobs }
 }
 

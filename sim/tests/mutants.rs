@@ -73,7 +73,8 @@ fn what_fails_is_saved_and_replayed_and_made_small() {
     let dir = std::env::temp_dir().join(format!("keel-sim-small-{}", std::process::id()));
     fs::create_dir_all(&dir).expect("a folder can be made");
     let armed = |line: &[&str]| {
-        let line: Vec<&str> = ["--mutant", "AppliesUncommitted"].iter().chain(line).copied().collect();
+        let line: Vec<&str> =
+            ["--mutant", "AppliesUncommitted"].iter().chain(line).copied().collect();
         simulator(&line)
     };
     let place = dir.to_str().expect("its name is text");

@@ -15,7 +15,7 @@ pub enum Level {
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
 /// release, or a part of the server that the world leaves out.
-const CORE_ONLY: [&str; 13] = [
+const CORE_ONLY: [&str; 12] = [
     "drop",
     "duplicate",
     "in-order",
@@ -28,7 +28,6 @@ const CORE_ONLY: [&str; 13] = [
     "variety",
     "large",
     "quota",
-    "retention",
 ];
 
 impl Level {

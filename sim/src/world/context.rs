@@ -2,6 +2,7 @@
 
 use super::Leak;
 use super::capture::Captures;
+use super::net::OpenWires;
 use crate::coverage::{Coverage, CoveragePoint};
 use crate::history::{Call, History, Outcome};
 use crate::invariants::Violation;
@@ -11,8 +12,8 @@ use crate::plan::Knobs;
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::walk::Timeline;
-use keel_core::Instant;
 use keel_core::members::Cluster;
+use keel_core::{Batch, Instant, NodeId, View};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,7 @@ pub(super) struct RunContext {
     pub(super) recorded_timeline: RefCell<Timeline>,
     /// The captured connections, if a timeline is recorded.
     pub(super) captures: Option<RefCell<Captures>>,
+    pub(super) wires: OpenWires,
     event_log: RefCell<Vec<String>>,
     reached_points: RefCell<Coverage>,
     trace: Cell<Trace>,
@@ -74,6 +76,7 @@ impl RunContext {
             serving: RefCell::default(),
             recorded_timeline: RefCell::default(),
             captures: filmed.then(RefCell::default),
+            wires: OpenWires::default(),
             event_log: RefCell::default(),
             reached_points: RefCell::default(),
             trace: Cell::default(),
@@ -114,6 +117,21 @@ impl RunContext {
             self.count_reached(CoveragePoint::Refused);
         }
         self.history.borrow_mut().end(operation, self.now.get(), outcome);
+    }
+
+    /// Compares a state, and its changes after the revision `before`, with the committed history.
+    pub(super) fn record_view(
+        &self,
+        by: NodeId,
+        view: &View,
+        before: i64,
+    ) -> Result<(), Violation> {
+        let from = (before + 1).max(view.kv.compacted() + 1);
+        let events = view.kv.history(from).map_err(|why| {
+            Violation::new("durable", format!("{by} has no history from {from} on: {why:?}"))
+        })?;
+        let batch = Batch { view: view.clone(), before, events: events.collect() };
+        self.committed_history.borrow_mut().record_batch(by, &batch, self.now.get())
     }
 
     /// Adds a line to the log of events.

@@ -12,7 +12,6 @@ use crate::member::name;
 use crate::plan::{Action, Target};
 use crate::walk::{MembershipChange, MembershipState};
 use http::Uri;
-use keel_proto::Handle;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
 use std::rc::Rc;
@@ -31,10 +30,7 @@ impl World {
     pub(super) fn run_plan_action(&mut self, action: &Action) {
         self.context.log_event(&self.describe_action(action));
         match action.clone() {
-            Action::Cut(these, those) => self.pairs(these, those, |world, a, b| {
-                world.links.cut(&world.sim, a, b);
-                world.links.cut(&world.sim, b, a);
-            }),
+            Action::Cut(these, those) => self.cut(these, those),
             Action::Mute(these, those) => {
                 self.pairs(these, those, |world, a, b| world.links.cut(&world.sim, a, b));
             }
@@ -50,6 +46,7 @@ impl World {
                 world.links.cut(&world.sim, &machine.name(), CLIENTS_HOST);
                 world.links.cut(&world.sim, CLIENTS_HOST, &machine.name());
             }),
+            Action::Abandon(_) if self.lacks_a_log() => {}
             Action::Abandon(these) => self.each(these, |world, machine| {
                 let others = world.others(machine);
                 world.links.abandon(&world.sim, &machine.name(), &others);
@@ -183,6 +180,19 @@ impl World {
         members.chain([CLIENTS_HOST.to_owned()]).filter(|other| *other != machine.name()).collect()
     }
 
+    /// Cuts links, over which new connections are refused. Some cuts also reset the open ones, as a
+    /// firewall may: then each side takes the other's process for ended.
+    fn cut(&mut self, these: Target, those: Target) {
+        let resets = self.cuts.happens(self.plan.knobs.refuse);
+        self.pairs(these, those, |world, a, b| {
+            world.links.cut(&world.sim, a, b);
+            world.links.cut(&world.sim, b, a);
+            if resets {
+                world.context.wires.reset(world.sim.lookup(a), world.sim.lookup(b));
+            }
+        });
+    }
+
     /// Ends all cuts, holds and delays.
     pub(super) fn heal(&mut self) {
         self.links.heal(&self.sim);
@@ -266,10 +276,6 @@ impl World {
         if machine.should_run.get() || machine.membership.get() != MembershipState::In {
             return;
         }
-        if machine.lost.get() && !self.can_be_restored(machine) {
-            return machine.due.set(true);
-        }
-        machine.due.set(false);
         machine.device.borrow_mut().broken = false;
         if machine.rot_due.take() {
             let rotten =
@@ -286,15 +292,9 @@ impl World {
     fn can_be_restored(&self, machine: &Machine) -> bool {
         let well = |other: &Rc<Machine>| {
             let reached = self.links.can_reach(&machine.name(), &other.name());
-            // The cluster does not know a member as one that ran before until it has published its
-            // client URLs. And a member that knows fewer than three voters cannot commit without
-            // this one.
-            let knows = |handle: &Handle| {
-                let cluster = handle.latest().cluster;
-                let me = cluster.members.get(&machine.id.get());
-                cluster.voters().count() > 2 && me.is_some_and(|me| !me.client_urls.is_empty())
-            };
-            reached && !other.rot_due.get() && other.handle.borrow().as_ref().is_some_and(knows)
+            // A member that knows fewer than three voters cannot commit without this one.
+            let knows = other.handle.borrow().is_some() && other.known_voters.get() > 2;
+            reached && !other.rot_due.get() && knows
         };
         let mut others =
             self.machines.iter().filter(|other| other.at != machine.at && self.belongs(other));
@@ -306,31 +306,17 @@ impl World {
         machine.rot_due.set(self.can_be_restored(machine));
     }
 
-    /// Empties a disk.
+    /// Empties a disk, if it is the only one that is lost. The members may start in any order after
+    /// that. One that knows fewer than three voters could not commit without this one.
     fn forget(&mut self, machine: &Machine) {
-        if self.can_be_restored(machine) {
+        let mut members = self.machines.iter().filter(|other| self.belongs(other));
+        let is_spare = members.all(|member| member.known_voters.get() > 2)
+            && self.belongs(machine)
+            && self.left_without(machine) >= 2;
+        if is_spare && !self.is_damaged() {
             self.end_process(machine, false);
             machine.device.replace(Device::default());
             machine.lost.set(true);
-        }
-    }
-
-    /// A member that lost its disk must learn from the others that it ran before. If they do not
-    /// respond, it starts as a new member, as with etcd, and the cluster may lose acknowledged
-    /// data. So, like an operator, this starts it only while the others run.
-    pub(super) fn restart_if_restorable(&mut self, machine: &Machine) {
-        if machine.handle.borrow().is_some() {
-            machine.lost.set(false);
-        }
-        if !machine.lost.get() {
-            return;
-        }
-        let running = machine.should_run.get();
-        if running && !machine.is_restoring.get() && !self.can_be_restored(machine) {
-            self.end_process(machine, false);
-            machine.due.set(true);
-        } else if !running && machine.due.get() {
-            self.start(machine);
         }
     }
 
@@ -341,7 +327,7 @@ impl World {
         ask: impl FnOnce(Connection, Duration) -> F + 'static,
     ) {
         self.operators += 1;
-        let net = WorldNet { context: Rc::clone(&self.context), host: 300 + self.operators };
+        let net = WorldNet::new(&self.context, 300 + self.operators);
         let patience = self.plan.knobs.patience;
         self.crowd.spawn_task(async move {
             if let Ok(line) = Connection::open(&net, member).await {

@@ -8,25 +8,16 @@ use super::leaks::{Leak, entropy};
 use super::net::WorldNet;
 use super::suspend::run_unless_suspended;
 use crate::device::Device;
-use crate::member::{self, CLUSTER, id, name, url};
+use crate::member::{id, name};
 use crate::plan::Knobs;
 use crate::random::Random;
 use crate::walk::MembershipState;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::members::{Cluster, Member};
-use keel_core::planner::FileOptions;
 use keel_core::{Instant, NodeId, View};
 use keel_proto::Handle;
-use keel_proto::identity::Authentication;
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::{
-    CommitMethod, Config, CorruptionChecks, InitDaemon, InitialMembership, Level, Limits, Listen,
-    LogConfig, LogFormat, Logger, World, start,
-};
+use keel_runtime_tokio::{Config, InitDaemon, Level, LogFormat, Logger, World, start};
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -40,7 +31,7 @@ pub(super) struct Machine {
     pub(super) membership: Cell<MembershipState>,
     /// Whether its removal was requested.
     pub(super) removal_requested: Cell<bool>,
-    /// When to start an added member again that could not join.
+    /// When to start a member that is late, or an added one that could not join.
     pub(super) restart_at: Cell<Option<Instant>>,
     pub(super) device: RefCell<Device>,
     /// A copy of the device from [`Action::Keep`](crate::plan::Action::Keep).
@@ -67,10 +58,8 @@ pub(super) struct Machine {
     pub(super) rotten: Cell<bool>,
     /// Whether its disk was lost and its state is not restored yet.
     pub(super) lost: Cell<bool>,
-    /// Whether to start it as soon as the other members can restore its state.
-    pub(super) due: Cell<bool>,
-    /// Whether the running process has begun to restore its state from the other members.
-    pub(super) is_restoring: Cell<bool>,
+    /// The number of voters in the last state that it has applied.
+    pub(super) known_voters: Cell<usize>,
     /// Whether its messages are delayed.
     pub(super) dragged: Cell<bool>,
     /// Whether the process should run. If not, the machine may still refuse connections.
@@ -94,6 +83,10 @@ impl Machine {
         let seed = knobs.seed;
         let first = (at as u64) < knobs.members;
         let mut clocks = Random::stream(seed, &format!("clock {at}"));
+        // Some members of a new cluster start among the first faults.
+        let mut starts = Random::stream(seed, &format!("first start {at}"));
+        let is_late = first && starts.happens(knobs.flags / 3);
+        let late = is_late.then(|| Instant(0).after(starts.span(knobs.tick * 10)));
         Machine {
             at,
             id: Cell::new(id(at)),
@@ -103,7 +96,7 @@ impl Machine {
                 MembershipState::NeverStarted
             }),
             removal_requested: Cell::new(false),
-            restart_at: Cell::default(),
+            restart_at: Cell::new(late),
             device: RefCell::default(),
             saved_device: RefCell::default(),
             unsettled: Cell::new(false),
@@ -117,10 +110,9 @@ impl Machine {
             rot_due: Cell::new(false),
             rotten: Cell::new(false),
             lost: Cell::new(false),
-            due: Cell::new(false),
-            is_restoring: Cell::new(false),
+            known_voters: Cell::new(0),
             dragged: Cell::new(false),
-            should_run: Cell::new(first),
+            should_run: Cell::new(first && late.is_none()),
             boots: Cell::new(0),
             handle: RefCell::default(),
             ended: RefCell::default(),
@@ -161,7 +153,6 @@ impl Machine {
         self.looked.take();
         self.ended.take();
         self.tripped.set(false);
-        self.is_restoring.set(false);
         self.power_loss_in.set(None);
         self.suspended_until.set(Instant(0));
         let under_way: Vec<DiskOp> = self.under_way.take().into_iter().flatten().collect();
@@ -179,9 +170,13 @@ impl Machine {
 
     /// Whether this is an added member with an empty disk.
     pub(super) fn is_newcomer(&self) -> bool {
+        self.id.get() != id(self.at) && !self.has_log()
+    }
+
+    /// Whether its disk has a log, and no repair is writing it.
+    pub(super) fn has_log(&self) -> bool {
         let files = self.device.borrow().list();
-        self.id.get() != id(self.at)
-            && !files.iter().any(|(file, _)| matches!(file, File::Segment(_)))
+        !self.unsettled.get() && files.iter().any(|(file, _)| matches!(file, File::Segment(_)))
     }
 
     /// Changes the speed of the clock.
@@ -248,83 +243,4 @@ impl Machine {
         // The simulation notices this and crashes the host, which closes all connections.
         std::future::pending().await
     }
-}
-
-/// The initial cluster.
-pub(super) fn first_cluster(knobs: &Knobs) -> Cluster {
-    let members = usize::try_from(knobs.members).expect("clusters are small");
-    let listed = |at: usize| {
-        (id(at), Member { name: name(at), peer_urls: vec![url(at, 2380)], ..Member::default() })
-    };
-    Cluster { id: CLUSTER, members: (0..members).map(listed).collect(), ..Cluster::default() }
-}
-
-impl Machine {
-    /// The server's configuration, as an operator would set it with etcd's flags.
-    pub(super) fn config(&self, context: &RunContext) -> Config {
-        let (at, knobs) = (self.at, &context.knobs);
-        let first = (at as u64) < knobs.members;
-        // The flags stay those of the initial cluster, unless the member must find the current
-        // members.
-        let cluster = match first && !self.lost.get() {
-            true => first_cluster(knobs),
-            false => self.with_own_name(&context.listed.borrow()),
-        };
-        Config {
-            data_dir: PathBuf::from(name(at)),
-            wal_dir: None,
-            listen_client: vec![listen(at, 2379)],
-            listen_client_http: Vec::new(),
-            listen_metrics: Vec::new(),
-            listen_peer: vec![listen(at, 2380)],
-            initial: if first { InitialMembership::New } else { InitialMembership::Existing },
-            self_repair: true,
-            stay_resident: false,
-            checks: CorruptionChecks::default(),
-            compaction_pace: member::compaction_pace(knobs),
-            advertise_peer_urls: vec![url(at, 2380)],
-            node: keel_core::Config { id: self.id.get(), ..member::config(at, knobs) },
-            cluster,
-            files: FileOptions {
-                segment_bytes: knobs.segment,
-                segments_kept: 2,
-                state_bytes: 64 << 10,
-                piece_bytes: 16 << 10,
-                ..FileOptions::default()
-            },
-            shards: NonZeroUsize::MIN,
-            limits: Limits {
-                keepalive_interval: Duration::from_secs(1),
-                keepalive_timeout: Duration::from_secs(1),
-                watch_progress: Duration::from_millis(500),
-                ..Limits::default()
-            },
-            authentication: Authentication::new(member::INLINE_PASSWORD_THREADS),
-            log: LogConfig::default(),
-            audit: None,
-            archive: None,
-            gates: Vec::new(),
-            tls: Default::default(),
-            shown: Vec::new(),
-            remarks: Vec::new(),
-            drain: Duration::from_secs(1),
-            defragment_from: 0,
-            backend: CommitMethod::default(),
-            tracing: None,
-            recording: None,
-        }
-    }
-
-    /// The member list that `member add` prints, with this member's name in it.
-    fn with_own_name(&self, cluster: &Cluster) -> Cluster {
-        let mut members = cluster.members.clone();
-        if let Some(me) = members.get_mut(&self.id.get()) {
-            me.name = self.name();
-        }
-        Cluster { id: CLUSTER, members, ..Cluster::default() }
-    }
-}
-
-fn listen(at: usize, port: u16) -> Listen {
-    Listen { url: url(at, port), addr: SocketAddr::from(([0, 0, 0, 0], port)).into() }
 }

@@ -12,8 +12,9 @@
 //! The walk finds most bugs of the core, and much faster. The world covers what the walk leaves
 //! out: services, connections, deadlines, links to peers, recovery, and the driver's loop.
 //! turmoil's TCP does not retransmit: a connection that lost data in a cut stays silent, and both
-//! ends must detect that by themselves.
+//! ends must detect that by themselves, unless the cut resets it.
 
+mod backup;
 mod capture;
 mod client;
 mod clients_host;
@@ -22,6 +23,7 @@ mod connection;
 mod context;
 mod disk;
 mod faults;
+mod flags;
 mod leaks;
 mod links;
 mod machine;
@@ -52,6 +54,7 @@ use machine::Machine;
 use net::WorldNet;
 use roster::MembershipTask;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -126,6 +129,8 @@ struct World {
     successes: Vec<Rc<Cell<u64>>>,
     watchers: Vec<Rc<RefCell<WatchModel>>>,
     links: Links,
+    /// Decides which cuts refuse connections.
+    cuts: Random,
     /// The number of operator requests so far.
     operators: u64,
     /// Membership changes that are not done yet.
@@ -139,6 +144,8 @@ struct World {
     /// Scheduled faults of elected leaders: time, member and fault.
     ends: Vec<(Instant, usize, LeaderFault)>,
     leaders: Leaders,
+    /// The revisions that any member has compacted to.
+    compactions: BTreeSet<i64>,
     patience: TimeLimit,
 }
 
@@ -159,12 +166,12 @@ impl World {
         let machines = 0..size(knobs.members + knobs.spare);
         let machines: Vec<Rc<Machine>> =
             machines.map(|at| Rc::new(Machine::new(at, &knobs))).collect();
-        context.cluster.replace(Arc::new(machine::first_cluster(&knobs)));
+        context.cluster.replace(Arc::new(flags::first_cluster(&knobs)));
         for machine in &machines {
             let (context, machine) = (Rc::clone(&context), Rc::clone(machine));
             sim.host(machine.name(), move || {
                 let config = machine.config(&context);
-                let net = WorldNet { context: Rc::clone(&context), host: machine.at as u64 };
+                let net = WorldNet::new(&context, machine.at as u64);
                 let (runs, machine, context) =
                     (machine.should_run.get(), Rc::clone(&machine), Rc::clone(&context));
                 async move {
@@ -177,7 +184,8 @@ impl World {
             });
         }
         let crowd = ClientsHost::new(&mut sim);
-        let net = |host| WorldNet { context: Rc::clone(&context), host };
+        let net = |host| WorldNet::new(&context, host);
+        crowd.spawn_task(backup::save_snapshots(net(299)));
         let mut successes = Vec::new();
         for number in 0..size(knobs.clients) {
             let answered = Rc::new(Cell::new(0));
@@ -211,6 +219,7 @@ impl World {
             successes,
             watchers,
             links: Links::default(),
+            cuts: Random::stream(knobs.seed, "cuts"),
             operators: 0,
             errands: Vec::new(),
             followed: Index(0),
@@ -218,6 +227,7 @@ impl World {
             strike: None,
             ends: Vec::new(),
             leaders: Leaders::default(),
+            compactions: BTreeSet::new(),
             patience: TimeLimit::new(),
         };
         world.update_serving();

@@ -2,11 +2,13 @@
 
 use super::context::RunContext;
 use keel_runtime_tokio::net::{Connected, Listener, Net};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -18,18 +20,70 @@ pub(super) struct WorldNet {
     pub(super) context: Rc<RunContext>,
     /// A unique number of the host.
     pub(super) host: u64,
+    /// The ports on which it listens. Shards share them, as with `SO_REUSEPORT`.
+    listeners: Rc<RefCell<BTreeMap<SocketAddr, Weak<TcpListener>>>>,
+}
+
+impl WorldNet {
+    pub(super) fn new(context: &Rc<RunContext>, host: u64) -> WorldNet {
+        WorldNet { context: Rc::clone(context), host, listeners: Rc::default() }
+    }
+
+    fn wire(&self, stream: TcpStream) -> io::Result<Wire> {
+        let ends = [stream.local_addr()?.ip(), stream.peer_addr()?.ip()];
+        Ok(Wire { stream, net: self.clone(), state: self.context.wires.add(ends) })
+    }
+}
+
+/// The ends of all connections that are open.
+#[derive(Default)]
+pub(super) struct OpenWires(RefCell<Vec<Weak<WireState>>>);
+
+struct WireState {
+    ends: [IpAddr; 2],
+    is_reset: Cell<bool>,
+    /// The task that waits for data.
+    reader: Cell<Option<Waker>>,
+}
+
+impl OpenWires {
+    fn add(&self, ends: [IpAddr; 2]) -> Rc<WireState> {
+        let state =
+            Rc::new(WireState { ends, is_reset: Cell::new(false), reader: Cell::new(None) });
+        let mut wires = self.0.borrow_mut();
+        wires.retain(|wire| wire.strong_count() > 0);
+        wires.push(Rc::downgrade(&state));
+        state
+    }
+
+    /// Resets the connections between two hosts.
+    pub(super) fn reset(&self, one: IpAddr, other: IpAddr) {
+        let wires = self.0.borrow();
+        let open = wires.iter().filter_map(Weak::upgrade);
+        for wire in open.filter(|wire| wire.ends == [one, other] || wire.ends == [other, one]) {
+            wire.is_reset.set(true);
+            if let Some(reader) = wire.reader.take() {
+                reader.wake();
+            }
+        }
+    }
 }
 
 impl Net for WorldNet {
     type Listener = Port;
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Port> {
-        Ok(Port { inner: TcpListener::bind(addr).await?, net: self.clone() })
+        let shared = self.listeners.borrow().get(&addr).and_then(Weak::upgrade);
+        let inner = match shared {
+            Some(inner) => inner,
+            None => Rc::new(TcpListener::bind(addr).await?),
+        };
+        self.listeners.borrow_mut().insert(addr, Rc::downgrade(&inner));
+        Ok(Port { inner, net: self.clone() })
     }
 
     async fn connect(&self, to: &str) -> io::Result<Connected<WorldNet>> {
-        let stream = TcpStream::connect(to).await?;
-        Ok(Wire { stream, net: self.clone() })
+        self.wire(TcpStream::connect(to).await?)
     }
 
     async fn look_up(&self, place: &str) -> io::Result<SocketAddr> {
@@ -41,7 +95,7 @@ impl Net for WorldNet {
 }
 
 pub(super) struct Port {
-    inner: TcpListener,
+    inner: Rc<TcpListener>,
     net: WorldNet,
 }
 
@@ -51,7 +105,7 @@ impl Listener for Port {
 
     async fn accept(&mut self) -> io::Result<(Wire, SocketAddr)> {
         let (stream, peer) = self.inner.accept().await?;
-        Ok((Wire { stream, net: self.net.clone() }, peer))
+        Ok((self.net.wire(stream)?, peer))
     }
 
     fn serve(wire: Wire) -> io::Result<Wire> {
@@ -67,9 +121,14 @@ impl Listener for Port {
 pub(super) struct Wire {
     stream: TcpStream,
     net: WorldNet,
+    state: Rc<WireState>,
 }
 
 impl Wire {
+    fn check_reset(&self) -> io::Result<()> {
+        if self.state.is_reset.get() { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
+    }
+
     fn passes(&self, out: u64, bytes: &[u8]) {
         let context = &self.net.context;
         let port = |addr: &io::Result<SocketAddr>| addr.as_ref().map_or(0, SocketAddr::port);
@@ -103,6 +162,8 @@ impl AsyncRead for Wire {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_reset()?;
+        self.state.reader.set(Some(cx.waker().clone()));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.passes(0, &buffer.filled()[before..]);
@@ -116,6 +177,7 @@ impl AsyncWrite for Wire {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_reset()?;
         let wrote = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.passes(1, &bytes[..wrote]);
         Poll::Ready(Ok(wrote))

@@ -4,10 +4,11 @@
 use super::World;
 use super::machine::Machine;
 use crate::coverage::CoveragePoint;
+use crate::history::Call;
 use crate::invariants::Violation;
 use crate::member::id;
 use crate::walk::Role;
-use keel_core::{Batch, Event, NodeId, Term};
+use keel_core::{NodeId, Term};
 use serde_json::Value;
 use std::rc::Rc;
 
@@ -29,7 +30,6 @@ impl World {
             if let Some(ended) = ended {
                 self.ended(&machine, ended);
             }
-            self.restart_if_restorable(&machine);
             self.try_again(&machine);
         }
         Ok(())
@@ -67,20 +67,10 @@ impl World {
         };
         let Some(view) = machine.handle.borrow().as_ref().and_then(newer) else { return Ok(()) };
         let before = looked.map_or(1, |(_, revision)| revision);
-        let from = (before + 1).max(view.kv.compacted() + 1);
-        let events: Vec<Event> = match view.kv.history(from) {
-            Ok(events) => events.collect(),
-            Err(why) => {
-                let what = format!("{} has no history from {from} on: {why:?}", machine.name());
-                return Err(Violation::new("durable", what));
-            }
-        };
-        let batch = Batch { view: view.clone(), before, events };
-        self.context.committed_history.borrow_mut().record_batch(
-            machine.id.get(),
-            &batch,
-            self.context.now.get(),
-        )?;
+        self.context.record_view(machine.id.get(), &view, before)?;
+        machine.known_voters.set(view.cluster.voters().count());
+        // It has started, so it has a state again.
+        machine.lost.set(false);
         self.on_newest_cluster(view.index, &view.cluster);
         machine.looked.replace(Some(view));
         Ok(())
@@ -104,12 +94,18 @@ impl World {
         match message {
             "saved snapshot to disk" => self.context.count_reached(CoveragePoint::Checkpoint),
             "finished scheduled compaction" => self.context.count_reached(CoveragePoint::Compacted),
+            // Members compact by themselves, too. `usize::MAX` stands for one who is not a client.
+            "scheduled compaction" => {
+                let revision = fields["compact-revision"].as_i64().expect("the line names it");
+                if self.compactions.insert(revision) {
+                    self.context.begin(usize::MAX, Call::Compact { revision });
+                }
+            }
             "lease expired" => self.context.count_reached(CoveragePoint::LeaseExpired),
             "applied snapshot" => {
                 self.context.count_reached(CoveragePoint::StateTaken);
                 self.context.log_event(&format!("{} takes another one's state", machine.name()));
             }
-            "taking the state from the other members" => machine.is_restoring.set(true),
             "this member's data is damaged" => {
                 self.context.count_reached(CoveragePoint::DamageFound);
                 let why = fields["error"].as_str().unwrap_or_default();

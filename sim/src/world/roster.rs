@@ -174,11 +174,16 @@ impl World {
         self.context.cluster().members.contains_key(&machine.id.get())
     }
 
-    /// Whether any member has a damaged disk, or may find that it has.
-    fn is_damaged(&self) -> bool {
-        self.machines
-            .iter()
-            .any(|machine| machine.rot_due.get() || machine.rotten.get() || machine.lost.get())
+    /// Whether any member has a damaged disk or no log, or may find that it has.
+    pub(super) fn is_damaged(&self) -> bool {
+        let rots = |machine: &Rc<Machine>| machine.rot_due.get() || machine.rotten.get();
+        self.machines.iter().any(rots) || self.lacks_a_log()
+    }
+
+    /// Whether a member has no log yet. It may need every other member to get one.
+    pub(super) fn lacks_a_log(&self) -> bool {
+        let lacks = |machine: &&Rc<Machine>| machine.lost.get() || !machine.has_log();
+        self.machines.iter().filter(lacks).any(|machine| self.belongs(machine))
     }
 
     /// A process has ended by itself. A removed member never starts again. One that could not join
@@ -205,7 +210,7 @@ impl World {
         self.end_process(machine, false);
     }
 
-    /// Starts an added member again when that is due.
+    /// Starts a member when that is due.
     pub(super) fn try_again(&mut self, machine: &Machine) {
         if machine.restart_at.get().is_some_and(|at| at <= self.context.now.get()) {
             machine.restart_at.set(None);

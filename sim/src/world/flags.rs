@@ -1,0 +1,118 @@
+//! The flags of a server's start: the plan's, or other ones than its peers and its last start have.
+
+use super::context::RunContext;
+use super::machine::Machine;
+use crate::member::{self, CLUSTER, id, name, url};
+use crate::plan::Knobs;
+use crate::random::Random;
+use keel_core::NodeId;
+use keel_core::members::{Cluster, Member};
+use keel_core::planner::FileOptions;
+use keel_proto::identity::Authentication;
+use keel_runtime_tokio::{Config, CorruptionChecks, InitialMembership, Limits, Listen};
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The initial cluster.
+pub(super) fn first_cluster(knobs: &Knobs) -> Cluster {
+    let members = usize::try_from(knobs.members).expect("clusters are small");
+    let listed = |at: usize| {
+        (id(at), Member { name: name(at), peer_urls: vec![url(at, 2380)], ..Member::default() })
+    };
+    Cluster { id: CLUSTER, members: (0..members).map(listed).collect(), ..Cluster::default() }
+}
+
+impl Machine {
+    /// The server's configuration, as an operator would set it with etcd's flags.
+    pub(super) fn config(&self, context: &RunContext) -> Config {
+        let knobs = &context.knobs;
+        let stream = format!("server flags {} {}", self.at, self.boots.get());
+        let mut random = Random::stream(knobs.seed, &stream);
+        let usual = self.usual_config(context);
+        if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
+    }
+
+    fn usual_config(&self, context: &RunContext) -> Config {
+        let (at, knobs) = (self.at, &context.knobs);
+        let first = (at as u64) < knobs.members;
+        // The flags stay those of the initial cluster, unless the member must find the current
+        // members.
+        let cluster = match first && !self.lost.get() {
+            true => first_cluster(knobs),
+            false => self.with_own_name(&context.listed.borrow()),
+        };
+        let node = member::config_of_start(at, self.boots.get(), knobs);
+        // A member without data finds itself in `--initial-cluster` by its name.
+        let node = keel_core::Config { id: self.id.get(), name: name(at), ..node };
+        let authentication = Authentication::new(member::INLINE_PASSWORD_THREADS);
+        Config {
+            listen_client: vec![listen(at, 2379)],
+            listen_peer: vec![listen(at, 2380)],
+            initial: if first { InitialMembership::New } else { InitialMembership::Existing },
+            self_repair: true,
+            compaction_pace: member::compaction_pace(knobs),
+            advertise_peer_urls: vec![url(at, 2380)],
+            files: FileOptions {
+                segment_bytes: knobs.segment,
+                segments_kept: 2,
+                // The same at each start: the simulated device does not let the manifest grow.
+                checkpoints_kept: if at % 2 == 0 { 1 } else { 5 },
+                state_bytes: 64 << 10,
+                piece_bytes: 16 << 10,
+                ..FileOptions::default()
+            },
+            shards: shards(knobs.shards),
+            limits: Limits {
+                keepalive_interval: Duration::from_secs(1),
+                keepalive_timeout: Duration::from_secs(1),
+                watch_progress: Duration::from_millis(500),
+                ..Limits::default()
+            },
+            drain: Duration::from_secs(1),
+            ..Config::new(PathBuf::from(name(at)), node, cluster, authentication)
+        }
+    }
+
+    fn varied(&self, usual: Config, knobs: &Knobs, random: &mut Random) -> Config {
+        let needs_repair = self.lost.get() || self.rotten.get() || self.unsettled.get();
+        let has_run = self.has_log() || self.lost.get();
+        let mut interval = || *random.pick(&[Duration::ZERO, knobs.tick * 10]);
+        let (every, compactions) = (interval(), interval());
+        Config {
+            initial: match has_run && random.happens(500) {
+                true => InitialMembership::Existing,
+                false => usual.initial,
+            },
+            self_repair: needs_repair || random.happens(500),
+            checks: CorruptionChecks { at_start: random.happens(500), every, compactions },
+            files: FileOptions {
+                segment_bytes: *random.pick(&[16 << 10, 64 << 10, 256 << 10]),
+                segments_kept: *random.pick(&[0, 1, 5]),
+                ..usual.files
+            },
+            shards: shards(random.between(1, knobs.shards + 1)),
+            defragment_from: random.below(2),
+            ..usual
+        }
+    }
+
+    /// The member list that `member add` prints, with this member's name in it.
+    fn with_own_name(&self, cluster: &Cluster) -> Cluster {
+        let listed = |(id, member): (&NodeId, &Member)| {
+            let name = if *id == self.id.get() { self.name() } else { member.name.clone() };
+            (*id, Member { name, peer_urls: member.peer_urls.clone(), ..Member::default() })
+        };
+        let members = cluster.members.iter().map(listed).collect();
+        Cluster { id: CLUSTER, members, ..Cluster::default() }
+    }
+}
+
+fn shards(count: u64) -> NonZeroUsize {
+    usize::try_from(count).ok().and_then(NonZeroUsize::new).expect("a plan has a few shards")
+}
+
+fn listen(at: usize, port: u16) -> Listen {
+    Listen { url: url(at, port), addr: SocketAddr::from(([0, 0, 0, 0], port)).into() }
+}
