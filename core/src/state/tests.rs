@@ -139,8 +139,8 @@ fn a_long_history_is_looked_at_by_steps() {
     assert_eq!(placed.iter().map(|placed| placed.number).collect::<Vec<_>>(), [5000]);
 }
 
-/// Files of the previous format are read but not appended to. Files of a later format are refused
-/// with a message that says so, not as damaged.
+/// Files of the previous format, and those that end within a page, are read but not appended to. Files of
+/// a later format are refused with a message that says so, not as damaged.
 #[test]
 fn a_file_says_its_format() {
     let (mut files, mut disk) = (StateFiles::create(options()), BTreeMap::new());
@@ -150,7 +150,8 @@ fn a_file_says_its_format() {
         panic!("a manifest was written");
     };
     let written = Bytes::from(disk[&File::State(1)].clone());
-    for format in [VERSION - 1, VERSION, VERSION + 1] {
+    for (format, len) in [(VERSION - 1, PAGE), (VERSION, 512), (VERSION, PAGE), (VERSION + 1, PAGE)]
+    {
         let (mut bytes, mut chain) = (Vec::new(), 0);
         let mut frames = Frames::new(&written, PAGE as u64).expect("it is that long");
         while let Some(mut found) = frames.next().expect("good") {
@@ -161,9 +162,8 @@ fn a_file_says_its_format() {
             bytes.extend(pieces.flatten());
             chain = next;
         }
-        let len = bytes.len() as u64;
-        bytes.resize(PAGE, 0);
-        scans[0].manifest.files = vec![ListedFile { number: 1, len, chain }];
+        bytes.resize(2 * PAGE, 0);
+        scans[0].manifest.files = vec![ListedFile { number: 1, len: len as u64, chain }];
         let fed = ScannedFiles::from([(1, Bytes::from(bytes))]);
         match scans[0].read(&fed) {
             Ok(read) => {
@@ -177,7 +177,7 @@ fn a_file_says_its_format() {
                 );
                 let first = files.poll().expect("there is news").remove(0);
                 let appends = matches!(first, DiskOp::Write { file: File::State(1), .. });
-                assert_eq!(appends, format == VERSION, "{first:?}");
+                assert_eq!(appends, (format, len) == (VERSION, PAGE), "{first:?}");
             }
             Err(damage) => {
                 assert!(format > VERSION, "{damage:?}");

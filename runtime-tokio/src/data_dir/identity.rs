@@ -36,13 +36,15 @@ const STAGES: [(DirStage, &str); 4] = [
     (DirStage::Used, "used"),
 ];
 
-/// The content of the file. Of the one beside the log only the id counts.
+/// The content of the file. Of the one beside the log only the id and the segment count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DirIdentity {
     pub(super) id: u128,
     pub(super) stage: DirStage,
     /// Where the log was at the last start, if not in the data directory.
     pub(super) log_dir: Option<PathBuf>,
+    /// The number of a segment that the log has reached. Nothing in the older ones tells of it.
+    pub(super) segment: Option<u64>,
 }
 
 /// Why the file is of no use.
@@ -55,7 +57,11 @@ pub(super) enum IdentityError {
 
 impl DirIdentity {
     pub(super) fn unique(stage: DirStage) -> DirIdentity {
-        DirIdentity { id: unique_id(), stage, log_dir: None }
+        DirIdentity { stage, ..DirIdentity::used(unique_id()) }
+    }
+
+    pub(super) fn used(id: u128) -> DirIdentity {
+        DirIdentity { id, stage: DirStage::Used, log_dir: None, segment: None }
     }
 
     /// Reads the file in a directory; `None` if there is none.
@@ -75,8 +81,9 @@ impl DirIdentity {
     fn text(&self) -> String {
         let (_, stage) = STAGES.iter().find(|it| it.0 == self.stage).expect("each has a name");
         let log_dir = self.log_dir.as_ref().map(|dir| format!("wal-dir {}\n", dir.display()));
-        let (id, log_dir) = (self.id, log_dir.unwrap_or_default());
-        format!("format {FORMAT}\nid {id:032x}\nstage {stage}\n{log_dir}")
+        let segment = self.segment.map(|number| format!("segment {number}\n"));
+        let optional: String = log_dir.into_iter().chain(segment).collect();
+        format!("format {FORMAT}\nid {:032x}\nstage {stage}\n{optional}", self.id)
     }
 
     fn parse(text: &str) -> Result<DirIdentity, IdentityError> {
@@ -89,7 +96,8 @@ impl DirIdentity {
         let stage = STAGES.iter().find(|(_, name)| value("stage") == Some(name));
         match (format, id, stage) {
             (Some(FORMAT), Some(id), Some(&(stage, _))) => {
-                Ok(DirIdentity { id, stage, log_dir: value("wal-dir").map(PathBuf::from) })
+                let segment = value("segment").and_then(|number| number.parse().ok());
+                Ok(DirIdentity { id, stage, log_dir: value("wal-dir").map(PathBuf::from), segment })
             }
             _ => Err(IdentityError::Invalid),
         }

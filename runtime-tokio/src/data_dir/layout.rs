@@ -53,6 +53,8 @@ pub(crate) enum LayoutError {
         .logs.display(), .dir.display()
     )]
     ForeignLog { dir: PathBuf, logs: PathBuf },
+    #[error("{}: the end of the log is missing", .0.display())]
+    LogEndMissing(PathBuf),
     #[error("{}: it has held a member, but member/state/keel.id is missing", .0.display())]
     StateMissing(PathBuf),
     #[error("{}: a restore was interrupted: remove the directory, and restore again", .0.display())]
@@ -85,7 +87,8 @@ impl Layout<'_> {
         let (dir, logs) = (self.dir.to_path_buf(), self.log_home());
         let state = read_identity(&self.state_home())?;
         self.check_no_log_inside()?;
-        let log_id = read_identity(&logs)?.map(|log| log.id);
+        let log = read_identity(&logs)?;
+        let log_id = log.as_ref().map(|log| log.id);
         let segments = segments_in(&logs).map_err(LayoutError::Unreadable)?;
         let of_format_1 = segments.iter().filter(|(file, path)| !is_named(*file, path)).count();
         let is_all_format_1 = log_id.is_none() && of_format_1 == segments.len();
@@ -103,8 +106,11 @@ impl Layout<'_> {
             DirStage::Upgrading => log_id == Some(state.id) || is_all_format_1,
             DirStage::New | DirStage::Used => log_id == Some(state.id) && of_format_1 == 0,
         };
-        if is_own && !segments.is_empty() {
-            return Ok(());
+        if let Some((newest, _)) = segments.last().filter(|_| is_own) {
+            let reached = log.and_then(|log| log.segment).map(File::Segment);
+            let lost = reached.filter(|reached| reached > newest);
+            return lost
+                .map_or(Ok(()), |it| Err(LayoutError::LogEndMissing(self.path_of(&it.name()))));
         }
         let holds_own = |there: &PathBuf| {
             *there != absolute(&logs)
@@ -165,6 +171,12 @@ impl Layout<'_> {
         make_all(&self.completion(DirStage::New)?)
     }
 
+    /// Records that the log has reached this segment, so that it is missed if it goes with all later ones.
+    pub(crate) fn record_segment(self, number: u64) -> Result<(), DiskFailure> {
+        let Some(log) = DirIdentity::read(&self.log_home()).ok().flatten() else { return Ok(()) };
+        make_all(&DirIdentity { segment: Some(number), ..log }.write(&self.log_home()))
+    }
+
     /// The paths of both files with the id.
     pub(crate) fn identity_files(self) -> [PathBuf; 2] {
         [self.state_home(), self.log_home()].map(|home| home.join(IDENTITY_FILE))
@@ -188,8 +200,7 @@ impl Layout<'_> {
         changes.extend(self.logs.into_iter().flat_map(stand_ins::missing_in_log_dir));
         let log = DirIdentity::read(&self.log_home()).ok().flatten();
         if log.is_none_or(|log| log.id != identity.id) {
-            let log = DirIdentity { id: identity.id, stage: DirStage::Used, log_dir: None };
-            changes.extend(log.write(&self.log_home()));
+            changes.extend(DirIdentity::used(identity.id).write(&self.log_home()));
         }
         (identity, changes)
     }
@@ -203,7 +214,7 @@ impl Layout<'_> {
             }
         }
         let log_dir = self.logs.map(absolute);
-        let used = DirIdentity { id: identity.id, stage: DirStage::Used, log_dir };
+        let used = DirIdentity { log_dir, ..DirIdentity::used(identity.id) };
         if used != identity {
             changes.extend(used.write(&self.state_home()));
         }

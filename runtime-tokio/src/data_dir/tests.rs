@@ -6,9 +6,10 @@ use super::{DataDir, Layout, LayoutError, WAL_STAND_IN, is_stand_in_file, segmen
 use crate::disk::{Disk, MapDisk};
 use crate::offline::{NewDataDir, StoppedDataDir};
 use crate::{CommitMethod, EtcdDir};
+use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::planner::FileOptions;
 use keel_core::{HardState, Index, NodeId, Term, Write};
-use keel_runtime_testing::disk_suite::lock;
+use keel_runtime_testing::disk_suite::{lock, must};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -138,7 +139,29 @@ fn inside(home: &Path) -> TestMember {
 #[test]
 fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
     type Case = (&'static str, fn(&Path) -> TestMember, Option<&'static str>);
-    let cases: [Case; 12] = [
+    let cases: [Case; 13] = [
+        (
+            "the newest segments are gone",
+            |home| {
+                let member = inside(home);
+                let mut disk = member.start();
+                let runtime = tokio::runtime::Builder::new_current_thread().build();
+                for file in [File::Segment(2), File::Segment(3)] {
+                    let make = vec![DiskOp::Allocate { file, len: 4096 }, DiskOp::Publish { file }];
+                    runtime.as_ref().expect("a runtime").block_on(must(
+                        &mut disk,
+                        Lane::Bulk,
+                        make,
+                    ));
+                }
+                drop(disk);
+                remove_all(member.segments().split_off(2));
+                member.layout().check().expect("the newest one held nothing");
+                remove_all(member.segments().split_off(1));
+                member
+            },
+            Some("2.segment: the end of the log is missing"),
+        ),
         (
             "the segments are gone",
             |home| {

@@ -282,6 +282,10 @@ impl Files {
                 }
                 Ok(())
             }
+            (DiskOp::Publish { file: file @ File::Segment(spare @ 2..) }, Lane::Bulk) => {
+                self.publish(*file)?;
+                self.record_segment(spare - 1)
+            }
             (DiskOp::Publish { file }, _) => self.publish(*file),
             (DiskOp::Remove { file }, _) => self.remove(*file),
         }
@@ -413,6 +417,12 @@ impl Files {
             self.begin_use()?;
         }
         Ok(())
+    }
+
+    /// Records the segment that is being written, once the one after it exists: no commit waits for that.
+    fn record_segment(&self, number: u64) -> Result<(), DiskFailure> {
+        let [_, identity] = self.dir.layout().identity_files();
+        self.expected.replace(identity, || self.dir.layout().record_segment(number))
     }
 
     /// Removes a file. Its blocks may be freed later, or become those of a later segment.

@@ -47,6 +47,21 @@ impl ExpectedFiles {
         self.lock().remove(path);
     }
 
+    /// Lets the member itself write a file anew, unless that is lost: it has to be missed, and put back.
+    pub(super) fn replace(
+        &self,
+        path: PathBuf,
+        write: impl FnOnce() -> Result<(), DiskFailure>,
+    ) -> Result<(), DiskFailure> {
+        let old = self.lock().get(&path).cloned();
+        if old.is_some_and(|old| is_lost(&path, &old)) {
+            return Err(DiskFailure::removed(&path));
+        }
+        self.forget(&path);
+        write()?;
+        self.open(path)
+    }
+
     pub(super) fn forget_all(&self) {
         self.lock().clear();
     }
