@@ -212,6 +212,9 @@ mutants! {
     ForeignPastStays: "The log keeps entries that conflict with a received snapshot.",
 
     // The state files.
+    NeverSealed: "An idle log gets no seal.",
+    SealProvesNothing: "A seal does not say that the batch before it was synced.",
+    CheckpointsSharePage: "A checkpoint ends within a page, which the next one writes again.",
     StateUnsynced: "A manifest is written before the files that it names are synced.",
     OneSlot: "Each manifest overwrites the previous one.",
     ThinnedChunkStays: "The state files keep the old version of a rewritten chunk.",

@@ -212,6 +212,12 @@ impl Device {
         (self.full, self.broken, self.truncates_next_write) = (false, false, false);
     }
 
+    /// The space for new files, in bytes.
+    #[must_use]
+    pub fn free_bytes(&self) -> u64 {
+        if self.full { 0 } else { u64::MAX }
+    }
+
     /// An empty disk that replaces this one. It stays full if this one is, so that a member may
     /// have to wait.
     #[must_use]

@@ -191,6 +191,9 @@ pub const FAST: &[Mutant] = &[
     Mutant::LogUnsynced,
     Mutant::TermUnsynced,
     Mutant::StateUnsynced,
+    Mutant::NeverSealed,
+    Mutant::SealProvesNothing,
+    Mutant::CheckpointsSharePage,
 ];
 
 impl fmt::Display for Hunt {

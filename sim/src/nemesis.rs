@@ -320,6 +320,7 @@ impl FaultKind {
             }
             FaultKind::FullDisk => vec![
                 (NOW, A::Fill(role)),
+                (lasts / 2, A::Start(Target::All)),
                 (lasts, A::Free(Target::All)),
                 (lasts, A::Start(Target::All)),
             ],

@@ -85,6 +85,7 @@ async fn wait_until_small(member: &Server) {
 
 fn size_of(folder: &Path) -> u64 {
     let files = std::fs::read_dir(folder).expect("a folder of the data directory");
+    let files = files.flatten().filter(|file| file.file_name() != "keel.id");
     // A file may be removed meanwhile.
-    files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }

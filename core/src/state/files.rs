@@ -12,7 +12,7 @@ use super::retention::RetainedCheckpoints;
 use super::search::ChunkSearch;
 use super::usage::SpaceUsage;
 use crate::disk::{DiskOp, File};
-use crate::limits::PAGE;
+use crate::limits::{PAGE, SECTOR};
 use crate::mvcc::Chunk;
 use crate::planner::layout::{FileOptions, Placed};
 use crate::types::{Index, Mark};
@@ -307,7 +307,8 @@ impl StateFiles {
             return Vec::new();
         };
         let end = open.written + open.pending_bytes;
-        let fill = round_up(end, PAGE) - end;
+        let block = if mutant!(CheckpointsSharePage) { SECTOR } else { PAGE };
+        let fill = round_up(end, block) - end;
         open.pending.push_back(zeros(fill as usize));
         open.pending_bytes += fill;
         let usage = self.usage.files.entry(open.number).or_default();

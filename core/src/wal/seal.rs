@@ -6,7 +6,7 @@
 //! write that only advanced the commit index is the proof already, that is synced.
 
 use super::record::batch_bytes;
-use super::{BatchInFlight, LogPlanner};
+use super::{BatchInFlight, LogPlanner, OpenSegment};
 use crate::disk::{DiskOp, File};
 use crate::types::Instant;
 use alloc::vec::Vec;
@@ -32,7 +32,7 @@ impl LogPlanner {
     /// Takes the time. Returns when the seal will be due, if one is missing.
     pub(crate) fn tick(&mut self, now: Instant) -> Option<Instant> {
         let Seal::Missing { idle_since } = &mut self.seal else { return None };
-        if self.flight.is_some() {
+        if self.flight.is_some() || mutant!(NeverSealed) {
             return None;
         }
         let due = idle_since.get_or_insert(now).after(SEAL_DELAY);
@@ -59,6 +59,9 @@ impl LogPlanner {
             if synced > tail.len {
                 self.needs_segment = true;
                 return self.poll();
+            }
+            if mutant!(SealProvesNothing) {
+                self.tail = Some(OpenSegment { synced: 0, ..tail });
             }
             ops.push(self.append_batch(&[], self.time));
         }

@@ -6,22 +6,48 @@ use crate::coverage::CoveragePoint;
 use crate::device::Fault;
 use crate::invariants::Violation;
 use crate::mutants::{Mutant, is_armed};
-use keel_core::disk::{DiskOp, Lane};
+use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::limits::PAGE;
 use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
+use keel_core::wal::held;
 use keel_core::{Input, Instant};
+use std::time::Duration;
+
+/// How long after a commit an idle log has to be sealed.
+const SEALED_WITHIN: Duration = Duration::from_millis(500);
+
+/// The batch of a commit, and when it became durable.
+#[derive(Clone, Copy)]
+pub(super) struct LastCommit {
+    file: File,
+    offset: u64,
+    durable_at: Instant,
+}
 
 impl Walk {
     /// Gives idle lanes their next plans. Returns whether one was completed at once.
     pub(super) fn start_plans(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
         let mut heard = false;
+        if life.planner.is_disk_full() {
+            life.planner.set_free_space(self.members[at].device.free_bytes());
+            life.planner_has_input = true;
+        }
         life.planner.tick(clock);
         life.planner.set_time(self.date());
         // Time alone gives only the log something to do.
         let has_input = std::mem::take(&mut life.planner_has_input);
         for lane in [Lane::Log].into_iter().chain(has_input.then_some(Lane::Bulk)) {
             while let Some(plan) = life.planner.poll(lane) {
-                *life.flight(lane) = Some(PlanInFlight { plan: plan.id, ops: plan.ops.into() });
+                // A torn block shows this, too, but only if the power fails at that very write.
+                let splits_page = |op: &DiskOp| matches!(op, DiskOp::Write { at, .. } if !at.is_multiple_of(PAGE as u64));
+                assert!(!plan.ops.iter().any(splits_page), "a write begins within a page");
+                let synced_write = match plan.ops[..] {
+                    [.., DiskOp::Write { file, at, .. }, DiskOp::Sync { .. }] => Some((file, at)),
+                    _ => None,
+                };
+                *life.flight(lane) =
+                    Some(PlanInFlight { plan: plan.id, ops: plan.ops.into(), synced_write });
                 if !self.execute_plan(at, life, lane) {
                     break;
                 }
@@ -70,6 +96,9 @@ impl Walk {
         let done = life.planner.done(flight.plan);
         life.planner_has_input = true;
         if let Some(mark) = done.persisted {
+            if let Some((file, offset)) = flight.synced_write.filter(|(_, offset)| *offset > 0) {
+                life.last_commit = Some(LastCommit { file, offset, durable_at: clock });
+            }
             self.members[at].durable.complete_writes(mark);
             life.node.step(clock, Input::Persisted { mark });
         }
@@ -84,6 +113,37 @@ impl Walk {
             let chunks = placed.into_iter().map(chunk).collect();
             life.node.step(clock, Input::Stored { mark, chunks });
         }
+    }
+
+    /// Once the disk was idle for a moment, a flipped bit in the last commit has to be known as damage.
+    pub(super) fn check_seal(
+        &self,
+        at: usize,
+        life: &mut Process,
+        clock: Instant,
+    ) -> Result<(), Violation> {
+        let is_idle = life.log.is_none() && life.bulk.is_none();
+        let is_due =
+            |commit: &mut LastCommit| is_idle && clock.since(commit.durable_at) >= SEALED_WITHIN;
+        let Some(LastCommit { file, offset, .. }) = life.last_commit.take_if(is_due) else {
+            return Ok(());
+        };
+        let mut device = self.members[at].device.clone();
+        if !device.rot(file, usize::try_from(offset).expect("it is within the file"), 0) {
+            return Ok(()); // A checkpoint has released the segment.
+        }
+        let segments = device.list().into_iter().filter_map(|(file, _)| match file {
+            File::Segment(number) => Some((number, device.read_whole(file))),
+            File::State(_) | File::Manifest => None,
+        });
+        if held(&segments.collect()).is_err() {
+            return Ok(());
+        }
+        let what = format!(
+            "damage in the last commit of {} passes as an unfinished write",
+            Walk::name(at)
+        );
+        Err(Violation::new("sealed-log", what))
     }
 
     /// The first operation of a lane is finished.

@@ -4,6 +4,7 @@
 
 use super::archive::Archiver;
 use super::clock::Clock;
+use super::disk::LastCommit;
 use super::recorder::RecordedNode;
 use super::repair::RepairProgress;
 use super::roster::MembershipState;
@@ -20,11 +21,13 @@ use crate::invariants::{Violation, check_quorum};
 use crate::plan::Knobs;
 use crate::random::Random;
 use keel_core::auth::{Token, Tokens};
-use keel_core::disk::{DiskOp, Lane};
+use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::members::Cluster;
 use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
-use keel_core::{Index, Input, Instant, Node, NodeId, Note, Output, Planner, Term, Ticket};
+use keel_core::{
+    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Term, Ticket,
+};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,6 +96,8 @@ pub(super) struct Process {
     pub(super) planner_has_input: bool,
     pub(super) log: Option<PlanInFlight>,
     pub(super) bulk: Option<PlanInFlight>,
+    /// The newest commit, until its seal was checked.
+    pub(super) last_commit: Option<LastCommit>,
     /// The time for which the timer is set.
     wake: Option<Instant>,
     /// Writes the archive, if there is one.
@@ -116,6 +121,8 @@ pub(super) enum ProcessEnd {
 pub(super) struct PlanInFlight {
     pub(super) plan: u64,
     pub(super) ops: VecDeque<DiskOp>,
+    /// The file and the offset of the write with which it ends, if it syncs that.
+    pub(super) synced_write: Option<(File, u64)>,
 }
 
 impl Process {
@@ -137,6 +144,7 @@ impl Process {
             is_in_turn: false,
             planner,
             planner_has_input: true,
+            last_commit: None,
             log,
             bulk,
             wake,
@@ -255,6 +263,7 @@ impl Walk {
                 break;
             }
         }
+        self.check_seal(at, &mut life, clock)?;
         self.fingerprint(&life.node);
         if life.end == Some(ProcessEnd::Leave) {
             if life.node.status().leader == Walk::id(at) {
@@ -281,6 +290,20 @@ impl Walk {
         }
         life.is_in_turn = false;
         self.step_member(at, None)
+    }
+
+    /// Answers a request that the driver keeps from the node.
+    pub(super) fn refuse(
+        &mut self,
+        at: usize,
+        ticket: Ticket,
+        refusal: Refusal,
+    ) -> Result<(), Violation> {
+        let clock = self.members[at].clock.reading_at(self.now);
+        let mut life = self.members[at].running_process.take().expect("the member runs");
+        self.handle_output(at, &mut life, clock, Output::Reply { ticket, reply: Err(refusal) })?;
+        self.members[at].running_process = Some(life);
+        Ok(())
     }
 
     /// Adds a node's state to the trace: a summary at each turn, a full digest at some.
@@ -428,7 +451,8 @@ impl Walk {
 
     /// Sets a member's timer, unless it is set for an earlier time.
     fn set_timer(&mut self, at: usize, life: &mut Process) {
-        let due = [life.node.deadline(), life.hub.deadline()].into_iter().flatten().min();
+        let seal = life.planner.tick(self.members[at].clock.reading_at(self.now));
+        let due = [life.node.deadline(), life.hub.deadline(), seal].into_iter().flatten().min();
         let Some(due) = due.map(|due| self.members[at].clock.time_of_reading(due)) else { return };
         let due = due.max(self.now);
         if life.wake.is_none_or(|set| due < set) {

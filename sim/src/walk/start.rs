@@ -55,6 +55,9 @@ impl Walk {
             }
             Err(why) => return Err(Violation::new("recovery", format!("{name}: {why}"))),
         };
+        if planner.is_disk_full() {
+            self.log_event(&format!("{name} starts on a full disk"));
+        }
         let me = Walk::id(at);
         let member = &mut self.members[at];
         let base = boot.checkpoint.as_ref().map(|checkpoint| checkpoint.index);
@@ -104,6 +107,7 @@ impl Walk {
             Ok(read) => read,
             Err(damage) => return damaged(damage),
         };
+        planner.set_free_space(member.device.free_bytes());
         while let Some(plan) = planner.poll(Lane::Log) {
             for op in &plan.ops {
                 if member.count_disk_op() {
