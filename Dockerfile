@@ -42,7 +42,7 @@ RUN set -e; root=/out/root; \
     echo 'hosts: files dns' > $root/etc/nsswitch.conf
 
 FROM scratch AS runtime
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="keel" \
       org.opencontainers.image.description="An etcd v3 server with a deterministic core" \
@@ -62,7 +62,7 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=5s --retries=3 \
 CMD ["/usr/local/bin/etcd"]
 
 FROM ${DEV_BASE} AS dev
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="keel-dev" \
       org.opencontainers.image.description="keel with its tools, a shell and a package manager" \

@@ -246,3 +246,16 @@ fn another_life_than_the_recorded_one_is_seen() {
     let (said, content) = replay(&hand.dir, &[]);
     assert!(!content && said.contains("DIVERGED: after 5 steps the digest is"), "{said}");
 }
+
+/// Only the code that wrote a recording can replay it.
+#[test]
+fn the_recording_of_a_released_version_names_that_version() {
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/released/recording-9bed8332");
+    let recording = Recording::open(&dir).expect("there is one");
+    let said = match replay_recording(&recording, Until::default(), &mut ()) {
+        Ok(member) => keel_sim::recording::result_text(&member),
+        Err(why) => why,
+    };
+    assert!(said.contains("recorded by keel 0.1.0"), "{said}");
+    assert!(said.contains("needs the version that wrote it"), "{said}");
+}

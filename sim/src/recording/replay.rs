@@ -116,6 +116,12 @@ fn begin(recording: &Recording, number: u64) -> Result<Option<ReplayedMember>, S
     let header = state.header;
     let born = catch_panic(|| Replay::begin(state.body, header.steps, parse));
     let (replay, end) = match born {
+        Ok(None) if header.code != env!("CARGO_PKG_VERSION") => {
+            let code = header.code;
+            return Err(format!(
+                "recorded by keel {code}; a recording needs the version that wrote it"
+            ));
+        }
         Ok(None) => return Ok(None),
         Ok(Some(replay)) => (Some(replay), ReplayEnd::Complete),
         Err(replayed) => (None, ReplayEnd::Panic { replayed, recorded: None, went_on: false }),
