@@ -154,6 +154,8 @@ mutants! {
     ReplayRaisesNoSpace: "A member that catches up raises NOSPACE for a state that is gone.",
 
     // Leases.
+    DeposedLeaderRenews: "A leader that is cut off renews leases until it steps down.",
+    PromotesAgain: "Each empty entry starts the timers of all leases again.",
     CheckpointUndoesRenewal: "A lease is renewed while its checkpoint is on the way into the log.",
     FollowerRenews: "A follower renews leases.",
     DoubtfulLeaderRenews: "A leader renews leases although no quorum has answered it for long.",
@@ -193,6 +195,7 @@ mutants! {
     WatchStarves: "Events are lost when a stream has no credit.",
     GapUnnoticed: "A batch is accepted although the one before it is missing.",
     CompactedWatchGoesOn: "A watch from a compacted revision is continued, not canceled.",
+    WatchOutlivesUser: "A watch goes on after its user has lost the permission.",
     ProgressAhead: "A progress notification is sent before the events that it covers.",
 
     // The log on disk.

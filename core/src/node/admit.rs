@@ -164,7 +164,9 @@ impl Node {
 
     /// Answers the requests that waited for committed entries to be applied.
     pub(super) fn answer_linearizable_requests(&mut self) {
-        if self.behind.is_empty() || self.raft.has_committed() || self.raft.begins_term() {
+        // A committed membership change may wait for the disk, and so do the entries after it.
+        if self.behind.is_empty() || self.applied.0 < self.raft.commit() || self.raft.begins_term()
+        {
             return;
         }
         for (ticket, question) in core::mem::take(&mut self.behind) {

@@ -19,7 +19,7 @@ impl Node {
     /// The same, until the large ones have `large_bytes`. If more are committed, the next deadline is
     /// due at once.
     pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
-        self.backlog.extend_once(self.raft.cluster_commit());
+        self.backlog.complete(self.raft.cluster_commit());
         let entries = self.raft.next_committed_within(APPLY_MAX, large_bytes);
         if entries.is_empty() {
             return;
@@ -44,7 +44,11 @@ impl Node {
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {
         match entry.payload {
-            Payload::Empty => self.on_term_begun(entry.term),
+            Payload::Empty if entry.term > self.applied.1 || mutant!(PromotesAgain) => {
+                self.on_term_begun(entry.term)
+            }
+            // It stands for a membership change that came while another one was pending.
+            Payload::Empty => {}
             Payload::Command(proposal) => {
                 let done = self.apply_proposal(&proposal);
                 work.add(proposal.command.kind(), done);
@@ -59,6 +63,7 @@ impl Node {
         if !self.leads || term != self.raft.term() {
             return;
         }
+        assert!(!self.lessor.is_primary(), "a lease that has expired is not revived");
         self.lessor.promote(self.now, self.config.election);
         if let Some(context) = self.reads.retry_round(self.now, self.rng.next_u64()) {
             self.raft.read_index(self.now, context);

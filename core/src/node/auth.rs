@@ -16,24 +16,30 @@ use alloc::sync::Arc;
 /// this member cannot tell.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
-    pub(super) last: Index,
-    /// Whether `last` includes the cluster's commit index.
-    is_complete: bool,
+    /// The last entry of the log at the start that is still in it.
+    logged: Index,
+    /// The first commit index of the cluster that became known.
+    committed: Option<Index>,
 }
 
-crate::recording::code!(struct Backlog { last, is_complete });
+crate::recording::code!(struct Backlog { logged, committed });
 
 impl Backlog {
-    /// Begins with the last entry of the log.
-    pub(super) fn new(last: Index) -> Backlog {
-        Backlog { last, is_complete: false }
+    pub(super) fn new(logged: Index) -> Backlog {
+        Backlog { logged, committed: None }
     }
 
-    /// Includes the first commit index of the cluster that becomes known.
-    pub(super) fn extend_once(&mut self, committed: Option<Index>) {
-        if let Some(committed) = committed.filter(|_| !self.is_complete) {
-            *self = Backlog { last: self.last.max(committed), is_complete: true };
-        }
+    pub(super) fn complete(&mut self, committed: Option<Index>) {
+        self.committed = self.committed.or(committed);
+    }
+
+    /// The entries after `kept` have left the log.
+    pub(super) fn truncate(&mut self, kept: Index) {
+        self.logged = self.logged.min(kept);
+    }
+
+    fn includes(&self, index: Index) -> bool {
+        self.committed.is_none_or(|committed| index <= committed.max(self.logged))
     }
 }
 
@@ -51,7 +57,8 @@ impl Node {
                 // All members, including etcd's, derive the same token: its suffix is the index of
                 // the entry before this one.
                 let token = format!("{prefix}.{}", self.applied.0.0);
-                let is_new = self.applied.0 >= self.backlog.last || self.tickets.is_open(ticket);
+                let is_new =
+                    !self.backlog.includes(self.applied.0.next()) || self.tickets.is_open(ticket);
                 if is_new || mutant!(ReplayIssuesTokens) {
                     let (token, user) = (token.clone(), user.clone());
                     self.emit_token_change(Token::Issued { token, user });

@@ -160,7 +160,9 @@ impl Node {
 
     fn check_removal(&self, id: NodeId) -> Result<(), Refusal> {
         let known = self.cluster.members.get(&id);
-        if !self.config.strict_reconfig || known.is_some_and(|member| member.learner) {
+        // Without a voter the cluster could never change again.
+        let is_checked = self.config.strict_reconfig || self.raft.config().only_voter_is(id);
+        if !is_checked || known.is_some_and(|member| member.learner) {
             return Ok(());
         }
         let (voters, started) = self.voters_without(id);

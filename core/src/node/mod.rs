@@ -294,6 +294,9 @@ impl Node {
                     },
                     Ready::Persist { mark, write } => {
                         self.checkpoints.count_logged(&write);
+                        if let Some(cut) = write.cut_from {
+                            self.backlog.truncate(cut.prev());
+                        }
                         self.outputs.push_back(Output::Persist { mark, write });
                     }
                     Ready::Read { context, index } => self.reads.confirm(context, index),

@@ -94,9 +94,7 @@ impl Node {
         if mutant!(ReplayRaisesNoSpace) {
             return true;
         }
-        // A new leader may not know yet that the end of this member's log is committed.
-        let committed = self.raft.cluster_commit().map(|index| index.max(self.backlog.last));
-        shortage.index = shortage.index.or(committed);
+        shortage.index = shortage.index.or(self.raft.cluster_commit());
         if shortage.index.is_none_or(|index| index > self.applied.0) {
             return false;
         }

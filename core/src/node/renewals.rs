@@ -18,7 +18,9 @@ impl Node {
     /// Whether this member leads and need not confirm its leadership first. Half of the election
     /// timeout is left for clocks that run at different speeds.
     fn is_confirmed_leader(&self) -> bool {
-        let is_recent = |at: Instant| self.now.since(at) <= self.config.election / 2;
+        let election = self.config.election;
+        let window = if mutant!(DeposedLeaderRenews) { election * 2 } else { election / 2 };
+        let is_recent = |at: Instant| self.now.since(at) <= window;
         let is_confirmed = self.raft.confirmed_at().is_some_and(is_recent);
         self.leads && (is_confirmed || mutant!(DoubtfulLeaderRenews))
     }
@@ -59,7 +61,7 @@ impl Node {
     /// Renews a lease as the confirmed leader. If the lease is unknown, the entry that grants it
     /// may be committed but not applied yet.
     pub(super) fn renew(&mut self, ticket: Ticket, lease: LeaseId) {
-        if !self.lessor.knows(lease) && self.raft.has_committed() {
+        if !self.lessor.knows(lease) && self.applied.0 < self.raft.commit() {
             self.behind.push((ticket, LinearizableRequest::Renew(lease)));
             return;
         }

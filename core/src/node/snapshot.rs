@@ -85,6 +85,7 @@ impl Node {
         self.cluster = Arc::new(start.cluster);
         self.replace_auth(start.auth);
         self.applied = (index, term);
+        self.backlog.truncate(index);
         self.retry.clear_in_flight();
         self.changed = true;
         self.lineage.number += 1;

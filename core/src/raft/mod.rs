@@ -586,10 +586,12 @@ impl Raft {
     }
 
     /// The cluster's commit index as far as a leader has stated it since the start, even if this
-    /// log is shorter. `None` until then: the stored commit index may be far behind.
+    /// log is shorter. `None` until then, and until an entry of this term is committed: a stored
+    /// commit index may be far behind, also a new leader's.
     pub(crate) fn cluster_commit(&self) -> Option<Index> {
-        let own = (self.leads() && !self.begins_term()).then_some(self.log.commit);
-        own.or(self.announced.map(|announced| announced.max(self.log.commit)))
+        let commit = self.log.commit;
+        let stated = if self.leads() { Some(commit) } else { self.announced };
+        stated.filter(|_| self.log.term(commit) == Some(self.term)).map(|stated| stated.max(commit))
     }
 
     /// The index of the last entry.

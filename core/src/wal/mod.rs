@@ -30,7 +30,7 @@
 //! at all.
 //!
 //! The last batch has no such proof until the next one comes. So a log that is idle for a moment is
-//! **sealed** ([`seal`]).
+//! **sealed** (`seal`).
 //!
 //! Batches of a removed segment are invalid, since each segment has its own seed.
 //!

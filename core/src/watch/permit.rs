@@ -81,7 +81,7 @@ impl Hub {
     /// Cancels the watches that have lost their permission since users and roles were `before`.
     pub(super) fn cancel_denied(&mut self, before: &Auth) {
         let version = |auth: &Auth| (auth.revision(), auth.is_enabled());
-        if version(before) == version(&self.view.auth) {
+        if version(before) == version(&self.view.auth) || mutant!(WatchOutlivesUser) {
             return;
         }
         let denied = self.watchers.iter().filter(|(_, watcher)| watcher.is_denied(&self.view));

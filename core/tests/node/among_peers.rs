@@ -2,6 +2,7 @@
 //! entries or not.
 
 use crate::{ELECTION, ME, boot, config};
+use keel_core::auth::{Request, Token};
 use keel_core::command::Command;
 use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::mvcc::Store;
@@ -444,4 +445,84 @@ fn what_leaves_the_log_within_a_turn_is_not_acknowledged() {
         }
         assert_eq!(acknowledged, expected, "{turn}");
     }
+}
+
+/// The second of two membership changes becomes an empty entry, as the first of a term is.
+#[test]
+fn overlapping_member_changes_revive_no_lease() {
+    let mut world = World::new(3, true);
+    world.lead();
+    let lease = LeaseId(5);
+    let command = Arc::new(Command::Grant { lease, ttl: 2 });
+    let proposal = Proposal { bytes: Default::default(), ticket: Ticket(1), command, by: None };
+    world.step(Input::Propose { proposal });
+    world.pass(ELECTION * 3 / 2);
+    for ticket in [2, 3].map(Ticket) {
+        let change = Arc::new(Change {
+            ticket,
+            steps: vec![ChangeStep::Update(OTHER)],
+            ..Change::default()
+        });
+        world
+            .node
+            .step(world.now, Input::Reconfigure { ticket, bytes: Default::default(), change });
+    }
+    world.pass(ELECTION);
+    world.step(Input::Admin { ticket: Ticket(4), order: Order::Leases });
+    assert_eq!(world.replies[&Ticket(4)], Ok(Reply::Leases(Vec::new())));
+}
+
+/// A member whose log ends with entries that were never committed starts, and a new leader with a
+/// stale commit index sends it two logins: the first one is older than that leader.
+#[test]
+fn a_member_takes_the_tokens_of_this_term_and_no_older_ones() {
+    let entry = |index, term, request: Option<Request>| {
+        let payload = request.map_or(Payload::Empty, |request| {
+            let command = Arc::new(Command::Auth(Box::new(request)));
+            Payload::Command(Proposal {
+                bytes: Default::default(),
+                ticket: Ticket(index),
+                command,
+                by: None,
+            })
+        });
+        Entry { term: Term(term), index: Index(index), payload }
+    };
+    let (user, role) = (String::from("root"), String::from("root"));
+    let login =
+        |prefix: &str| Some(Request::Authenticate { user: user.clone(), prefix: prefix.into() });
+    let mut boot = boot(3);
+    boot.entries.extend([
+        entry(
+            4,
+            1,
+            Some(Request::AddUser {
+                user: user.clone(),
+                hash: Some("h".into()),
+                no_password: false,
+            }),
+        ),
+        entry(5, 1, Some(Request::GrantRole { user: user.clone(), role })),
+        entry(6, 1, Some(Request::Enable)),
+    ]);
+    boot.entries.extend((7..50).map(|index| entry(index, 1, None)));
+    let mut node = Node::new(config(), boot, 7, Instant(0));
+    let mut issued = Vec::new();
+    for (prev, prev_term, entries, commit) in [
+        (6, 1, vec![entry(7, 2, login("old")), entry(8, 3, None)], 6),
+        (8, 3, vec![], 8),
+        (8, 3, vec![entry(9, 3, login("new"))], 9),
+        (9, 3, vec![], 9),
+    ] {
+        let (prev, prev_term, commit) = (Index(prev), Term(prev_term), Index(commit));
+        let message =
+            Message { term: Term(3), body: Body::Append { prev, prev_term, entries, commit } };
+        node.step(Instant(0), Input::Peer { from: OTHER, message });
+        while let Some(output) = node.poll() {
+            if let Output::Token(Token::Issued { token, .. }) = output {
+                issued.push(token);
+            }
+        }
+    }
+    assert_eq!(issued, ["new.8"]);
 }

@@ -163,3 +163,9 @@ fn a_name_that_no_snapshot_holds_does_not_reach_the_log() {
         }
     }
 }
+
+#[test]
+fn the_only_voter_is_not_removed_even_without_the_strict_check() {
+    let mut world = World::start(Config { strict_reconfig: false, ..config() });
+    assert_eq!(change(&mut world, ChangeStep::Remove(ME)), Err(Refusal::NotEnoughStarted));
+}

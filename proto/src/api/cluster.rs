@@ -66,7 +66,10 @@ impl pb::ClusterService for ServiceContext {
         let request = request.into_inner();
         let id = NodeId(request.id);
         // As in etcd, the server does not validate these URLs; clients do.
-        let member = Member { peer_urls: request.peer_ur_ls, ..Member::default() };
+        let peer_urls = request.peer_ur_ls;
+        // Early releases of etcd 3.5 take this from the entry, too.
+        let learner = self.handle.latest().cluster.members.get(&id).is_some_and(|it| it.learner);
+        let member = Member { peer_urls, learner, ..Member::default() };
         let context = members::member_json(id, &member);
         let cluster = self.reconfigure(ChangeStep::Update(id), &context).await;
         let cluster = cluster.map_err(refusal::status)?;

@@ -188,7 +188,9 @@ impl ServiceContext {
             self.wait_for_older_keys(by, queue, place.created).await?;
             let mine = pb::RangeRequest { key: place.key.clone(), ..Default::default() };
             let mine = self.range_as_caller(by, mine).await?;
-            Ok(mine.header.filter(|_| !mine.kvs.is_empty()))
+            // A key that was deleted and created again stands behind others.
+            let is_same = first_of(&mine).is_some_and(|key| key.create == place.created);
+            Ok(mine.header.filter(|_| is_same))
         };
         tokio::select! {
             biased;

@@ -43,7 +43,9 @@ impl pb::MaintenanceService for ServiceContext {
             self.admit_root(&request).await?;
         }
         let by = self.extract_caller(&request);
-        let request = request.into_inner();
+        let mut request = request.into_inner();
+        // An unknown type becomes none: etcd would store it, and etcd 3.5 would end.
+        request.set_alarm(request.alarm());
         let command = request::alarm(&request);
         let operation = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
         let alarms = match self.propose_and_wait(&by, command, operation).await?.reply {

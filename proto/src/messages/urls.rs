@@ -6,6 +6,7 @@
 use http::uri::Authority;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::net::Ipv6Addr;
 use std::path::Path;
 
 /// Parses comma-separated URLs; returns them sorted and without duplicates, as etcd stores them.
@@ -45,8 +46,16 @@ pub fn normalize_url(text: &str) -> Result<String, String> {
     // An IPv6 address needs brackets, or its end is ambiguous. User and password may precede the
     // host.
     let host = host.rsplit('@').next().unwrap_or(host);
-    let is_host = host.starts_with('[') && host.ends_with(']') || !host.contains(':');
-    if port.parse::<u16>().is_err() || !is_host || host.contains(char::is_whitespace) {
+    let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => {
+            address.split("%25").next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+        }
+        None => !host.contains([':', '%', '[', ']']),
+    };
+    // An etcd ends at every start if a member's URL is one that Go cannot parse.
+    let is_strange = |it: char| it.is_whitespace() || it.is_control() || r"\^`{|}".contains(it);
+    let is_port = port.bytes().all(|digit| digit.is_ascii_digit()) && port.parse::<u16>().is_ok();
+    if !is_port || !is_host || host_port.contains(is_strange) {
         return Err(format!("URL address does not have the form \"host:port\": {text}"));
     }
     Ok(format!("{scheme}://{host_port}"))
@@ -131,6 +140,7 @@ mod tests {
         assert_eq!(normalize_url("HTTP://A:1").as_deref(), Ok("http://A:1"));
         assert_eq!(normalize_url("https://[::1]:1").as_deref(), Ok("https://[::1]:1"));
         assert_eq!(normalize_url("http://me:pw@a:1").as_deref(), Ok("http://me:pw@a:1"));
+        assert!(normalize_url("http://[fe80::1%25eth0]:1").is_ok());
         for unix in ["unix://127.0.0.1:1", "unixs:///a/b", "unix:a", "unix:/a"] {
             assert_eq!(normalize_url(unix).as_deref(), Ok(unix));
         }
@@ -145,6 +155,10 @@ mod tests {
             "http://a:1/path",
             "http://::1:2379",
             "http://a b:1",
+            "http://a:+1",
+            "http://${HOST}:1",
+            "http://%zz:1",
+            "http://[a]:1",
         ];
         for bad in refused {
             assert!(normalize_url(bad).is_err(), "{bad}");

@@ -81,13 +81,13 @@ impl<H: Host> Corruption<H> {
     /// Asks a peer; `None` if it does not answer, or belongs to another cluster.
     async fn ask_state(&self, id: NodeId, url: &str, mine: &View) -> Option<PeerState> {
         // Only the revision in the answer counts, and this hash is the one that a peer has ready.
+        let next = mine.kv.revision() + 1;
         let revision = match self.ask_at(id, url, mine.kv.compacted().max(1)).await {
             Ok(answer) => answer.current_revision,
-            Err(_) => match self.ask_at(id, url, mine.kv.revision()).await {
+            // The peer has compacted more. Only one that is ahead knows the next revision.
+            Err(_) => match self.ask_at(id, url, next).await {
                 Ok(answer) => answer.current_revision,
-                Err(error) if error.to_string().ends_with("has been compacted") => {
-                    mine.kv.revision() + 1
-                }
+                Err(error) if error.to_string().ends_with("has been compacted") => next,
                 Err(_) => return None,
             },
         };

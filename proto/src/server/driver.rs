@@ -380,7 +380,11 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 }
                 Output::Members(cluster) => {
                     // Before a new member can get any message: it may get a vote.
-                    self.publisher.publish_if_changed(self.node.status());
+                    // A member that is left alone says so with the view that follows.
+                    let status = self.node.status();
+                    if !status.alone {
+                        self.publisher.publish_if_changed(status);
+                    }
                     self.links.follow(&cluster);
                 }
                 Output::Token(news) => self.publisher.forward_token_change(self.now(), news),

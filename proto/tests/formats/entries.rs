@@ -4,12 +4,14 @@
 //! The seed is fixed, so that a failure can be reproduced; raise `cases` for a longer run.
 
 use bytes::Bytes;
+use keel_core::auth::Request;
 use keel_core::command::{Command, Keys, Range};
 use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::{Index, NodeId, Payload, Proposal, Term, Ticket};
-use keel_proto::messages::convert::decode_entry;
+use keel_proto::messages::convert::{auth, decode_entry, request};
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_proto::messages::txn::TXN_LEVELS_MAX;
+use keel_proto::messages::wire::etcdserverpb as wire;
 use proptest::prelude::*;
 use prost::Message;
 
@@ -227,5 +229,63 @@ proptest! {
             prop_assert_eq!((entry.term, entry.index), (Term(2), Index(3)));
             prop_assert_eq!(entry.payload.bytes(), &bytes);
         }
+    }
+}
+
+/// etcd 3.5 and 3.6 log these requests as they come.
+#[test]
+fn what_an_older_etcd_does_not_check_is_applied() {
+    let get = pb::AuthUserGetRequest { name: "j?rgen".into() };
+    let mut bytes =
+        pb::InternalRaftRequest { auth_user_get: Some(get), ..Default::default() }.encode_to_vec();
+    *bytes.iter_mut().find(|byte| **byte == b'?').expect("it is in the name") = 0xfc;
+    let proposal = decoded(bytes.clone()).expect("any name is one");
+    let get = Request::GetUser { user: "j\u{10fffc}rgen".into() };
+    assert_eq!((&*proposal.command, &*proposal.bytes), (&Command::Auth(Box::new(get)), &*bytes));
+
+    let range = pb::RangeRequest { key: "k".into(), sort_order: 7, ..Default::default() };
+    let success =
+        vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) }];
+    let txn = Some(pb::TxnRequest { success, ..Default::default() });
+    let proposal = decoded(pb::InternalRaftRequest { txn, ..Default::default() }.encode_to_vec());
+    assert!(matches!(*proposal.expect("any order is one").command, Command::Txn(_)));
+}
+
+#[test]
+fn a_name_that_is_not_utf_8_is_the_same_after_a_snapshot() {
+    let user = |name: &[u8], role: &[u8]| [&[0x0a, 1], name, &[0x1a, 1], role].concat();
+    let (name, read) = auth::read_user(b"\xfc", &user(b"\xfc", b"\xff")).expect("any name is one");
+    assert_eq!(
+        auth::user_item((&name, &read)),
+        (Bytes::from_static(b"\xfc"), user(b"\xfc", b"\xff").into())
+    );
+}
+
+#[test]
+fn a_put_cannot_keep_what_its_transaction_has_deleted() {
+    use wire::request_op::Request::{RequestDeleteRange, RequestPut, RequestTxn};
+    let of = |all: Vec<_>| wire::TxnRequest {
+        success: all.into_iter().map(|one| wire::RequestOp { request: Some(one) }).collect(),
+        ..Default::default()
+    };
+    let from = |key: &'static str| {
+        RequestDeleteRange(wire::DeleteRangeRequest {
+            key: key.into(),
+            range_end: "\0".into(),
+            prev_kv: false,
+        })
+    };
+    let put = |ignore_value| {
+        RequestPut(wire::PutRequest { key: "k".into(), ignore_value, ..Default::default() })
+    };
+    for (operations, is_taken) in [
+        (vec![from("a"), put(true)], false),
+        (vec![RequestTxn(of(vec![from("k")])), RequestTxn(of(vec![put(true)]))], false),
+        (vec![from("a"), put(false)], true),
+        (vec![from("l"), put(true)], true),
+        (vec![put(true), from("a")], true),
+    ] {
+        let txn = of(operations);
+        assert_eq!(request::txn(txn.clone(), 128).is_ok(), is_taken, "{txn:?}");
     }
 }

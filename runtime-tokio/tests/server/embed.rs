@@ -1,6 +1,8 @@
 //! Servers inside this process, as programs embed them.
 
 use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_proto::messages::pb::v3lockpb::LockRequest;
+use keel_proto::messages::pb::v3lockpb::lock_client::LockClient;
 use keel_proto::runtime::tls::{
     Admission, ClientCredentials, Connector, Credentials, ServerCredentials,
 };
@@ -8,6 +10,7 @@ use keel_proto::runtime::{Host, http1};
 use keel_runtime_tokio::embed::{Config, Server, log_to};
 use keel_runtime_tokio::{InitialMembership, Level, TokioHost};
 use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, TcpListener};
@@ -199,4 +202,37 @@ async fn clients_may_come_with_tls() {
     let page = http1::get(&host, url, "/version", 1024, Duration::from_secs(10));
     let (_, page) = local.run_until(page).await.expect("the server shows the certificate");
     assert!(page.starts_with(b"{\"etcdserver\""), "{page:?}");
+}
+
+/// The key stands behind a later waiter's then, which gets the lock.
+#[tokio::test]
+async fn a_waiter_whose_key_was_made_anew_does_not_get_the_lock() {
+    let server = Server::start(Config::default()).expect("the ports are free");
+    let channel =
+        Endpoint::new(server.client_urls()[0].clone()).expect("it is a URL").connect_lazy();
+    let mut calls = Vec::new();
+    for lease in 1..=3 {
+        let grant = pb::LeaseGrantRequest { id: lease, ttl: 600 };
+        LeaseClient::new(channel.clone()).lease_grant(grant).await.expect("it is new");
+        let mut locks = LockClient::new(channel.clone());
+        calls.push(tokio::spawn(async move {
+            locks.lock(LockRequest { name: "l".into(), lease }).await
+        }));
+        let key = pb::RangeRequest { key: format!("l/{lease}").into(), ..Default::default() };
+        while client(&server).await.range(key.clone()).await.expect("a read").into_inner().count
+            == 0
+        {}
+    }
+    let delete = async |key: &'static str| {
+        let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+        client(&server).await.delete_range(delete).await.expect("a deletion");
+    };
+    delete("l/2").await;
+    put(&server, "l/2", "").await;
+    delete("l/1").await;
+    let mut holds = Vec::new();
+    for call in calls {
+        holds.push(call.await.expect("the call ends").is_ok());
+    }
+    assert_eq!(holds, [true, false, true]);
 }

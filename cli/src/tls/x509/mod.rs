@@ -8,6 +8,8 @@
 //! The verifier of rustls has other rules: it refuses X.509 v1 and an authority's own certificate as
 //! a client's, and it checks neither an authority's key usage nor policies.
 
+#![expect(clippy::result_large_err, reason = "the parsers of `asn1` return its error")]
+
 mod certificate;
 mod chains;
 mod constraints;

@@ -71,12 +71,12 @@ pub(super) fn alarm_key(member: NodeId, kind: AlarmKind) -> Bytes {
     AlarmMember { member_id: member.0, alarm: alarm.into() }.encode_to_vec().into()
 }
 
-/// Parses a key of the bucket `alarm`. The inner `None` is an alarm without a type, which etcd may
-/// store and which has no meaning.
+/// Parses a key of the bucket `alarm`. The inner `None` is an alarm without a known type, which
+/// etcd may store and which has no meaning.
 pub(super) fn read_alarm(key: &[u8]) -> Option<Option<(NodeId, AlarmKind)>> {
     let alarm = AlarmMember::decode(key).ok()?;
     let member = NodeId(alarm.member_id);
-    match AlarmType::try_from(alarm.alarm).ok()? {
+    match alarm.alarm() {
         AlarmType::None => Some(None),
         AlarmType::Nospace => Some(Some((member, AlarmKind::NoSpace))),
         AlarmType::Corrupt => Some(Some((member, AlarmKind::Corrupt))),

@@ -1,5 +1,6 @@
 //! Users, roles and requests about them: between etcd's messages and the core's types.
 
+use super::names::{escape, unescape};
 use crate::messages::DecodeError;
 use crate::messages::pb::authpb;
 use crate::messages::wire::etcdserverpb as pb;
@@ -89,30 +90,46 @@ pub fn permission_of(permission: &Permission) -> authpb::Permission {
     authpb::Permission { perm_type, key, range_end }
 }
 
+/// `authpb.User`, whose roles need not be UTF-8.
+#[derive(Clone, PartialEq, Message)]
+struct StoredUser {
+    #[prost(bytes = "bytes", tag = "1")]
+    name: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    password: Bytes,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    options: Option<authpb::UserAddOptions>,
+}
+
 /// A user as an item of etcd's bucket `authUsers`, keyed by name.
 #[must_use]
 pub fn user_item((name, user): (&String, &User)) -> (Bytes, Bytes) {
-    let name = Bytes::copy_from_slice(name.as_bytes());
+    let name = Bytes::from(unescape(name));
     let User { hash, no_password, roles } = user.clone();
     let options = no_password.map(|no_password| authpb::UserAddOptions { no_password });
-    let user = authpb::User { name: name.clone(), password: hash, roles, options };
+    let mut roles: Vec<Vec<u8>> = roles.iter().map(|role| unescape(role)).collect();
+    roles.sort();
+    let user = StoredUser { name: name.clone(), password: hash, roles, options };
     (name, user.encode_to_vec().into())
 }
 
 /// Parses what [`user_item`] writes; `None` for anything else.
 #[must_use]
 pub fn read_user(key: &[u8], value: &[u8]) -> Option<(String, User)> {
-    let name = String::from_utf8(key.to_vec()).ok()?;
-    let user = authpb::User::decode(value).ok()?;
+    let user = StoredUser::decode(value).ok()?;
     let no_password = user.options.map(|options| options.no_password);
     let hash = Bytes::copy_from_slice(&user.password);
-    Some((name, User { hash, no_password, roles: user.roles }))
+    let mut roles: Vec<String> = user.roles.iter().map(|role| escape(role)).collect();
+    roles.sort();
+    Some((escape(key), User { hash, no_password, roles }))
 }
 
 /// A role as an item of etcd's bucket `authRoles`, keyed by name.
 #[must_use]
 pub fn role_item((name, role): (&String, &Role)) -> (Bytes, Bytes) {
-    let name = Bytes::copy_from_slice(name.as_bytes());
+    let name = Bytes::from(unescape(name));
     let key_permission = role.iter().map(permission_of).collect();
     let role = authpb::Role { name: name.clone(), key_permission };
     (name, role.encode_to_vec().into())
@@ -121,7 +138,6 @@ pub fn role_item((name, role): (&String, &Role)) -> (Bytes, Bytes) {
 /// Parses what [`role_item`] writes; `None` for anything else.
 #[must_use]
 pub fn read_role(key: &[u8], value: &[u8]) -> Option<(String, Role)> {
-    let name = String::from_utf8(key.to_vec()).ok()?;
     let role = authpb::Role::decode(Bytes::copy_from_slice(value)).ok()?;
-    Some((name, role.key_permission.into_iter().map(permission).collect()))
+    Some((escape(key), role.key_permission.into_iter().map(permission).collect()))
 }

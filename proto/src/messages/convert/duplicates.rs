@@ -4,7 +4,8 @@
 //! level in any order; those of an inner transaction conflict with later puts, but not with earlier
 //! ones; the two branches of an inner transaction exclude each other and never conflict; and a
 //! deletion "from this key on" conflicts with nothing, because etcd takes its `range_end` for a
-//! plain key.
+//! plain key. But a put that keeps a value or a lease is refused after that deletion, too: it has
+//! nothing to keep, and an etcd that applies it ends.
 
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
@@ -42,7 +43,35 @@ impl DeletedRange {
 
 /// Refuses a list that changes a key twice.
 pub(super) fn check(ops: &[pb::RequestOp]) -> Result<(), BadRequest> {
-    changes(ops).map(|_| ())
+    changes(ops)?;
+    check_kept(ops, None).map(drop)
+}
+
+/// Refuses a put that keeps something of a key at or after `deleted`. Returns the first key from
+/// which on all may be deleted after these operations.
+fn check_kept<'a>(
+    ops: &'a [pb::RequestOp],
+    mut deleted: Option<&'a Bytes>,
+) -> Result<Option<&'a Bytes>, BadRequest> {
+    for request in ops.iter().filter_map(|op| op.request.as_ref()) {
+        let more = match request {
+            Request::RequestDeleteRange(delete) if delete.range_end[..] == [0] => {
+                [Some(&delete.key), deleted]
+            }
+            Request::RequestTxn(txn) => {
+                [check_kept(&txn.success, deleted)?, check_kept(&txn.failure, deleted)?]
+            }
+            Request::RequestPut(put)
+                if (put.ignore_value || put.ignore_lease)
+                    && deleted.is_some_and(|from| *from <= put.key) =>
+            {
+                return Err(BadRequest::DuplicateKey);
+            }
+            _ => continue,
+        };
+        deleted = more.into_iter().flatten().min();
+    }
+    Ok(deleted)
 }
 
 fn changes(ops: &[pb::RequestOp]) -> Result<KeyChangeSet, BadRequest> {

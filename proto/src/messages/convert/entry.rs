@@ -1,7 +1,7 @@
 //! Log entries: built from requests, parsed when they are read back.
 
 use super::change::decode_change;
-use super::{request, v2};
+use super::{names, request, v2};
 use crate::messages::DecodeError;
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
@@ -160,7 +160,11 @@ pub fn decode_entry(raw: RawEntry) -> Result<Entry, DecodeError> {
 
 /// Parses a normal entry, in the v3 format or that of the v2 API.
 fn proposal(bytes: Bytes) -> Result<Proposal, DecodeError> {
-    let request = match pb::InternalRaftRequest::decode(bytes.clone()) {
+    let request = pb::InternalRaftRequest::decode(bytes.clone()).or_else(|error| {
+        let escaped = names::escape_entry(&bytes).map(Bytes::from);
+        escaped.and_then(|entry| pb::InternalRaftRequest::decode(entry).ok()).ok_or(error)
+    });
+    let request = match request {
         Ok(request) => request,
         Err(error) => {
             let (ticket, command) = v2::bare(&bytes).unwrap_or_else(|| Err(error.into()))?;

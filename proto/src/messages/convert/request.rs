@@ -144,7 +144,13 @@ pub fn txn_unchecked(request: pb::TxnRequest) -> Result<Txn, BadRequest> {
 fn op(op: pb::RequestOp) -> Result<Op, BadRequest> {
     use pb::request_op::Request;
     match op.request {
-        Some(Request::RequestRange(request)) => range(request).map(Op::Range),
+        Some(Request::RequestRange(mut request)) => {
+            // etcd 3.5 does not check these. They change no state, and no client waits here.
+            if !(0..=2).contains(&request.sort_order) || !(0..=4).contains(&request.sort_target) {
+                (request.sort_order, request.sort_target) = (0, 0);
+            }
+            range(request).map(Op::Range)
+        }
         Some(Request::RequestPut(request)) => put(request).map(Op::Put),
         Some(Request::RequestDeleteRange(request)) => delete(request).map(Op::Delete),
         Some(Request::RequestTxn(request)) => txn_unchecked(request).map(Op::Txn),
