@@ -252,11 +252,13 @@ impl AnyRequest<'_> {
         self.revision + 1 - self.random.below(20).cast_signed()
     }
 
-    /// The name of a user or a role; sometimes of the greatest length, or longer.
+    /// The name of a user or a role; sometimes of the greatest length, or longer, or that of the
+    /// client model.
     fn name(&mut self, kind: &str) -> String {
         match self.random.below(40) {
             0 if self.large > 0 => "n".repeat(NAME_BYTES_MAX),
             1 if self.large > 0 => "n".repeat(NAME_BYTES_MAX + 1),
+            2 | 3 => String::from("client"),
             _ => format!("{kind}{}", self.random.below(NAMES)),
         }
     }

@@ -13,6 +13,7 @@ pub mod lease;
 pub mod linear;
 pub mod logs;
 pub mod once;
+pub mod permits;
 pub mod quorum;
 pub mod reference;
 pub mod search;

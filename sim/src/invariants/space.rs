@@ -3,6 +3,7 @@
 
 use super::Violation;
 use keel_core::Index;
+use keel_core::mvcc::Store;
 
 /// What one process may raise the alarm for.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +18,7 @@ pub struct SpaceBudget {
 
 impl SpaceBudget {
     /// Checks an alarm of the process. `used` are the bytes in use after each entry since it started,
-    /// with all compactions finished. Half of the quota is allowed for those that the member has not
+    /// with all compactions finished. Half of the room is allowed for those that the member has not
     /// finished because they came after the shortage.
     ///
     /// # Errors
@@ -29,7 +30,8 @@ impl SpaceBudget {
         used: impl Iterator<Item = i64>,
     ) -> Result<(), Violation> {
         let (most, quota) = (used.max().unwrap_or(0), self.quota);
-        if quota > 0 && most + self.largest_cost >= quota / 2 {
+        let empty = Store::new().usage().in_use;
+        if quota > 0 && most + self.largest_cost >= empty.midpoint(quota) {
             return Ok(());
         }
         let what =
@@ -45,10 +47,10 @@ mod tests {
     #[test]
     fn an_alarm_without_a_cause_is_seen() {
         for (quota, largest_cost, used, is_due) in [
-            (1000, 0, 990, true),
-            (1000, 900, 100, true),
-            (1000, 100, 100, false),
-            (0, 100, 100, false),
+            (100_000, 0, 99_000, true),
+            (100_000, 90_000, 10_000, true),
+            (100_000, 1000, 10_000, false),
+            (0, 1000, 10_000, false),
         ] {
             let budget = SpaceBudget { since: Index(0), quota, largest_cost };
             assert_eq!(budget.check_alarm("n1", [0, used, 0].into_iter()).is_ok(), is_due);

@@ -144,6 +144,11 @@ impl Walk {
         let arrives = there && whole;
         if arrives {
             let state = Box::new(restored(state));
+            // A leader sends it again if it has not learned that it arrived.
+            if !self.quiet && self.bus.random.happens(self.plan.knobs.duplicate * 5) {
+                let state = state.clone();
+                self.transmit(from, to, NetworkEvent::State { from, term, state }, SNAPSHOT_FACTOR);
+            }
             self.transmit(from, to, NetworkEvent::State { from, term, state }, SNAPSHOT_FACTOR);
         }
         let sent = NetworkEvent::StateSent { peer: to, arrived: arrives };

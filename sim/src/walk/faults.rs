@@ -156,6 +156,7 @@ impl Walk {
 
     /// Starts the actions that wait for an election.
     pub(super) fn elected(&mut self, at: usize) {
+        self.schedule_after(self.plan.knobs.tick, WalkEvent::RenewAtDeposed);
         match self.doom.take() {
             // Not even the leader's first message is delivered.
             Some(Duration::ZERO) => self.silence(at),

@@ -22,14 +22,12 @@ use crate::plan::Knobs;
 use crate::random::Random;
 use keel_core::auth::{Token, Tokens};
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::members::Cluster;
 use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
 use keel_core::{
-    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Term, Ticket,
+    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Term, Ticket, View,
 };
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an unused token stays valid.
@@ -77,8 +75,8 @@ pub(super) struct Member {
 pub(super) struct Process {
     pub(super) node: RecordedNode,
     pub(super) hub: Hub,
-    /// The cluster as of its last applied batch.
-    known_cluster: Arc<Cluster>,
+    /// The state after its last applied batch.
+    pub(super) published: View,
     /// The pending requests.
     pub(super) pending_requests: OpenTickets<PendingRequest>,
     /// The requests that their clients have canceled. A reply may have been on its way.
@@ -128,13 +126,12 @@ pub(super) struct PlanInFlight {
 impl Process {
     pub(super) fn new(node: RecordedNode, planner: Planner, space: SpaceBudget) -> Process {
         let view = node.view();
-        let knows = Arc::clone(&view.cluster);
-        let hub = Hub::new(hub(), view);
+        let hub = Hub::new(hub(), view.clone());
         let (asked, log, bulk, wake, end) = (OpenTickets::default(), None, None, None, None);
         Process {
             node,
             hub,
-            known_cluster: knows,
+            published: view,
             pending_requests: asked,
             canceled: BTreeSet::new(),
             tokens: Tokens::new(TOKEN_TTL),
@@ -337,6 +334,9 @@ impl Walk {
                 self.logs.record_entries(&write)?;
                 self.once.record_tickets(&write);
                 self.reference.record_entries(&write);
+                if life.led.is_some() {
+                    self.renew_beside_checkpoints(at, &write.entries);
+                }
                 self.check_own_alarms(at, life, write.entries.iter().map(|entry| &entry.payload))?;
                 if write.cut_from.is_some() {
                     self.reached_points.count_reached(CoveragePoint::LogCut);
@@ -358,7 +358,7 @@ impl Walk {
                 self.quorum.applied(batch.view.index)?;
                 self.advance_reference(at, batch.view.index)?;
                 self.committed_history.record_batch(Walk::id(at), &batch, self.now)?;
-                life.known_cluster = Arc::clone(&batch.view.cluster);
+                life.published = batch.view.clone();
                 life.hub.step(clock, HubInput::Applied(batch));
                 self.deliver(at, life)?;
             }
@@ -391,7 +391,7 @@ impl Walk {
     fn check_message(&mut self, at: usize, life: &Process, body: &Body) -> Result<(), Violation> {
         match body {
             Body::Propose { payloads } => self.check_own_alarms(at, life, payloads.iter()),
-            Body::Heartbeat { .. } if life.known_cluster.voters().count() > 1 => {
+            Body::Heartbeat { .. } if life.published.cluster.voters().count() > 1 => {
                 let silence = self.now.since(life.heard.max(self.members[at].suspended_until));
                 check_quorum::check(&Walk::name(at), silence, self.plan.knobs.tick * 10)
             }
@@ -406,7 +406,7 @@ impl Walk {
         }
         let disk =
             |id: NodeId| self.members.get(Walk::member_index(id)).map(|member| &member.durable);
-        let (before, now) = (&life.known_cluster, life.node.view().cluster);
+        let (before, now) = (&life.published.cluster, life.node.view().cluster);
         // The member may have left the term of the commit within the same turn.
         let term = life.led.unwrap_or(life.node.status().term);
         self.quorum.check_commit(index, term, [before, &now], disk)

@@ -23,6 +23,7 @@ mod queue;
 mod quiescence;
 mod recorder;
 mod reference;
+mod renewals;
 mod repair;
 mod roster;
 mod serve;
@@ -101,6 +102,8 @@ enum WalkEvent {
     Poll { member: usize, boot: u64 },
     /// A request of any kind is sent.
     AnyRequest,
+    /// Leaders of earlier terms get a keep-alive.
+    RenewAtDeposed,
     /// A member's state is taken, the first or the second of a pair.
     Sample { is_first: bool },
     /// The first operation of a disk lane is finished.
@@ -308,6 +311,10 @@ impl Walk {
             WalkEvent::Wake { member, boot } => self.on_timer(member, boot),
             WalkEvent::Poll { member, boot } => self.end_turn(member, boot),
             WalkEvent::Sample { is_first } => self.take_sample(is_first),
+            WalkEvent::RenewAtDeposed => {
+                self.renew_at_deposed_leaders();
+                Ok(())
+            }
             WalkEvent::AnyRequest => self.send_any_request(),
             WalkEvent::Disk { member, boot, lane } => self.disk_done(member, boot, lane),
             WalkEvent::Arrive { to, what } => self.on_arrival(to, what),

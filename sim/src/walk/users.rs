@@ -10,7 +10,7 @@ use keel_proto::messages::pb::authpb;
 use keel_proto::messages::wire::etcdserverpb as pb;
 
 /// The clients' user, and the name of its role.
-const CLIENT: &str = "client";
+pub(super) const CLIENT: &str = "client";
 
 impl Walk {
     /// The identity of client requests at a member; `None` while authentication is disabled.

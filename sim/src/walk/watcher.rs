@@ -1,15 +1,17 @@
 //! Clients that watch. If the stream breaks with its member, they continue at another one.
 
 use super::member::Process;
+use super::users::CLIENT;
 use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
-use crate::invariants::Violation;
 use crate::invariants::committed::Change;
 use crate::invariants::watch::ObservedChange;
+use crate::invariants::{Violation, permits};
 use crate::watch_model::WatchModel;
-use keel_core::Event;
+use keel_core::auth::ROOT;
 use keel_core::mvcc::record;
-use keel_core::watch::{HubInput, StreamId, Watch, WatchResponse};
+use keel_core::watch::{Hub, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
+use keel_core::{Event, Index, Instant};
 use std::time::Duration;
 
 /// How often a watcher checks its stream.
@@ -36,6 +38,10 @@ struct StreamState {
     /// The member's boot number.
     boot: u64,
     stream: StreamId,
+    /// The user, unless authentication was disabled.
+    user: Option<&'static str>,
+    /// The entry after which the watch was permitted.
+    permitted_at: Index,
 }
 
 impl WalkWatcher {
@@ -91,7 +97,17 @@ impl Walk {
         }
         watcher.opened += 1;
         let stream = StreamId(watcher.opened * (WHOSE + 1) + number as u64);
-        watcher.current_stream = Some(StreamState { member: at, boot: member.boot, stream });
+        let view = life.node.view();
+        let keys = &watcher.model.current_watch.watch_request.keys;
+        let mut users = [None, Some(CLIENT), Some(ROOT)].into_iter();
+        let user = users.find(|user| permits::check(*user, keys, &view).is_ok()).flatten();
+        let permit = match user {
+            None => WatchPermit::anonymous(&view),
+            Some(ROOT) => WatchPermit::by_certificate(ROOT.into(), &view),
+            Some(user) => WatchPermit::by_token(user.into(), &view),
+        };
+        let (boot, permitted_at) = (member.boot, view.index);
+        watcher.current_stream = Some(StreamState { member: at, boot, stream, user, permitted_at });
         watcher.model.current_watch.on_stream_opened();
         let wish = watcher.model.current_watch.watch_request.clone();
         let watch = Watch {
@@ -106,7 +122,7 @@ impl Walk {
         };
         self.step_hub(at, HubInput::Open { stream })?;
         self.step_hub(at, HubInput::Credit { stream, bytes: CREDIT })?;
-        self.step_hub(at, HubInput::Create { stream, watch })
+        self.with_hub(at, |hub, clock| hub.create_permitted(clock, stream, watch, permit))
     }
 
     /// A watcher's stream, if the process it was opened at still runs.
@@ -121,12 +137,20 @@ impl Walk {
     /// Steps a member's hub with an input, and carries out everything that follows. Does nothing
     /// while the process is suspended.
     fn step_hub(&mut self, at: usize, input: HubInput) -> Result<(), Violation> {
+        self.with_hub(at, |hub, clock| hub.step(clock, input))
+    }
+
+    fn with_hub(
+        &mut self,
+        at: usize,
+        step: impl FnOnce(&mut Hub, Instant),
+    ) -> Result<(), Violation> {
         if self.members[at].suspended_until > self.now {
             return Ok(());
         }
         let clock = self.members[at].clock.reading_at(self.now);
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
-        life.hub.step(clock, input);
+        step(&mut life.hub, clock);
         let delivered = self.deliver(at, &mut life);
         self.members[at].running_process = Some(life);
         delivered?;
@@ -159,11 +183,16 @@ impl Walk {
             let number = usize::try_from(delivery.stream.0 & WHOSE).expect("watchers are few");
             let watcher = &mut self.watchers[number];
             // The watcher has another stream, so it does not read this one.
-            if watcher.current_stream.is_none_or(|at| at.stream != delivery.stream) {
+            let Some(open) = watcher.current_stream.filter(|at| at.stream == delivery.stream)
+            else {
                 continue;
-            }
+            };
             match delivery.answer {
                 WatchResponse::Events { events, prev_kv, fragment } => {
+                    if life.published.index >= open.permitted_at {
+                        let keys = &watcher.model.current_watch.watch_request.keys;
+                        permits::check(open.user, keys, &life.published)?;
+                    }
                     let changes: Vec<ObservedChange> =
                         events.iter().map(|event| heard(event, prev_kv)).collect();
                     let forgotten = watcher.model.current_watch.seen_compactions.last();
@@ -188,9 +217,12 @@ impl Walk {
                     watcher.current_stream = None;
                     life.hub.step(clock, HubInput::Close { stream: delivery.stream });
                 }
-                WatchResponse::Created
-                | WatchResponse::Canceled { .. }
-                | WatchResponse::Refused { .. } => {}
+                // The user has lost the permission: the watcher goes on as another one.
+                WatchResponse::Canceled { .. } | WatchResponse::Refused { .. } => {
+                    watcher.current_stream = None;
+                    life.hub.step(clock, HubInput::Close { stream: delivery.stream });
+                }
+                WatchResponse::Created => {}
             }
             let (stream, bytes) = (delivery.stream, delivery.cost);
             if self.quiet || self.plan.knobs.linger.is_zero() {
