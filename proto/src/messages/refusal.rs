@@ -23,6 +23,8 @@ pub enum BadRequest {
     InvalidSortOption,
     /// The entry would be larger than `--max-request-bytes`.
     RequestTooLarge,
+    /// A user or role whose name an etcd before 3.7 has taken, and which no entry of ours can name.
+    NameNotUtf8,
     /// `client-api-version` metadata that is not UTF-8.
     InvalidClientApiVersion,
     /// A member's URLs are invalid.
@@ -63,6 +65,9 @@ impl BadRequest {
             }
             BadRequest::RequestTooLarge => {
                 (Code::InvalidArgument, "etcdserver: request is too large")
+            }
+            BadRequest::NameNotUtf8 => {
+                (Code::InvalidArgument, "etcdserver: name is not valid UTF-8")
             }
             BadRequest::InvalidClientApiVersion => {
                 (Code::InvalidArgument, "etcdserver: invalid client api version")

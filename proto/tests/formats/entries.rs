@@ -4,11 +4,11 @@
 //! The seed is fixed, so that a failure can be reproduced; raise `cases` for a longer run.
 
 use bytes::Bytes;
-use keel_core::auth::Request;
+use keel_core::auth::{Identity, Request};
 use keel_core::command::{Command, Keys, Range};
 use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::{Index, NodeId, Payload, Proposal, Term, Ticket};
-use keel_proto::messages::convert::{auth, decode_entry, request};
+use keel_proto::messages::convert::{auth, decode_entry, propose, request};
 use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_proto::messages::txn::TXN_LEVELS_MAX;
 use keel_proto::messages::wire::etcdserverpb as wire;
@@ -287,5 +287,46 @@ fn a_put_cannot_keep_what_its_transaction_has_deleted() {
     ] {
         let txn = of(operations);
         assert_eq!(request::txn(txn.clone(), 128).is_ok(), is_taken, "{txn:?}");
+    }
+}
+
+/// etcd logs a request with its unknown fields.
+#[test]
+fn fields_that_go_skips_are_skipped() {
+    let groups = [[15 << 3 | 3; 101], [15 << 3 | 4; 101]].concat();
+    let table: [(&str, &[u8]); 4] = [
+        ("a key above 32 bits", &[0xf8, 0x80, 0x80, 0x80, 0x10, 1]),
+        ("deep groups", &groups),
+        ("a known number with another wire type", &[1 << 3, 5]),
+        ("that, and fixed sizes", &[1 << 3 | 5, 1, 0, 0, 0, 15 << 3 | 1, 0, 0, 0, 0, 0, 0, 0, 0]),
+    ];
+    let field = |number: u8, body: &[u8]| {
+        let mut field = vec![number << 3 | 2];
+        prost::encode_length_delimiter(body.len(), &mut field).expect("a vector grows");
+        [&field, body].concat()
+    };
+    let put = |more: &[u8]| [&field(1, b"k")[..], more, &[3 << 3, 7]].concat();
+    for (what, more) in table {
+        let alone = |more| field(4, &put(more));
+        let nested = |more| field(6, &field(2, &field(2, &put(more))));
+        for (odd, plain) in [(alone(more), alone(&[])), (nested(more), nested(&[]))] {
+            let command = |bytes| decoded(bytes).map(|proposal| proposal.command);
+            assert_eq!(command(odd), Ok(command(plain).expect("it is a put")), "{what}");
+        }
+    }
+}
+
+/// etcd would take the name for that of another user, and deny what the others apply.
+#[test]
+fn nothing_is_proposed_under_a_name_that_is_not_utf_8() {
+    let odd = String::from("j\u{10fffc}rgen");
+    let delete = Command::Auth(Box::new(Request::DeleteUser { user: odd.clone() }));
+    let revoke = Command::Revoke { lease: keel_core::LeaseId(1) };
+    for (command, user, is_proposed) in
+        [(delete, "root", false), (revoke.clone(), &odd, false), (revoke, "jürgen", true)]
+    {
+        let by = Some(Identity { user: user.into(), revision: 1 });
+        let proposal = propose(Ticket(1), command, wire::InternalRaftRequest::default(), by, 1000);
+        assert_eq!(proposal.is_ok(), is_proposed, "{user}");
     }
 }

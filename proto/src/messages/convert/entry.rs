@@ -1,7 +1,7 @@
 //! Log entries: built from requests, parsed when they are read back.
 
 use super::change::decode_change;
-use super::{names, request, v2};
+use super::{known_fields, names, request, v2};
 use crate::messages::DecodeError;
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
@@ -94,7 +94,7 @@ fn has_negative_enum(txn: &pb::TxnRequest) -> bool {
 ///
 /// # Errors
 ///
-/// The encoded entry is larger than `bytes_max`.
+/// The encoded entry is larger than `bytes_max`, or it would name a user or role that is not UTF-8.
 pub fn propose(
     ticket: Ticket,
     command: Command,
@@ -102,6 +102,9 @@ pub fn propose(
     by: Option<Identity>,
     bytes_max: usize,
 ) -> Result<Proposal, BadRequest> {
+    if names::has_escapes(&command, by.as_ref()) {
+        return Err(BadRequest::NameNotUtf8);
+    }
     let Operation { mut request, received } = operation.into();
     let (username, auth_revision) =
         by.as_ref().map(|by| (by.user.clone(), by.revision)).unwrap_or_default();
@@ -160,15 +163,15 @@ pub fn decode_entry(raw: RawEntry) -> Result<Entry, DecodeError> {
 
 /// Parses a normal entry, in the v3 format or that of the v2 API.
 fn proposal(bytes: Bytes) -> Result<Proposal, DecodeError> {
-    let request = pb::InternalRaftRequest::decode(bytes.clone()).or_else(|error| {
-        let escaped = names::escape_entry(&bytes).map(Bytes::from);
-        escaped.and_then(|entry| pb::InternalRaftRequest::decode(entry).ok()).ok_or(error)
-    });
-    let request = match request {
+    let request = match pb::InternalRaftRequest::decode(bytes.clone()) {
         Ok(request) => request,
         Err(error) => {
-            let (ticket, command) = v2::bare(&bytes).unwrap_or_else(|| Err(error.into()))?;
-            return Ok(Proposal { bytes, ticket, command: Arc::new(command), by: None });
+            if let Some(parsed) = v2::bare(&bytes) {
+                let (ticket, command) = parsed?;
+                return Ok(Proposal { bytes, ticket, command: Arc::new(command), by: None });
+            }
+            let known = known_fields::of_entry(&bytes).map(Bytes::from);
+            known.and_then(|known| pb::InternalRaftRequest::decode(known).ok()).ok_or(error)?
         }
     };
     let header = request.header.as_ref().map_or(0, |header| header.id);

@@ -6,6 +6,7 @@ mod change;
 mod duplicates;
 mod entry;
 mod keys;
+mod known_fields;
 mod names;
 pub mod request;
 mod v2;

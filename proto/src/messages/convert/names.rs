@@ -4,7 +4,8 @@
 //! Each stray byte becomes one of Unicode's last 128 characters, which are for private use, and turns
 //! back into that byte in a snapshot.
 
-use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
+use keel_core::Command;
+use keel_core::auth::{Identity, Request};
 
 /// The character that stands for a byte is this plus the byte.
 const ESCAPES: u32 = 0x10_ff00;
@@ -33,42 +34,31 @@ pub(super) fn unescape(text: &str) -> Vec<u8> {
     if escape(&bytes) == text { bytes } else { text.into() }
 }
 
-/// An entry with its texts escaped; `None` if it is no protobuf message.
-pub(super) fn escape_entry(entry: &[u8]) -> Option<Vec<u8>> {
-    map_fields(entry, |number, body| {
-        // The fields of `InternalRaftRequest` that a client's texts get into, and those texts.
-        let texts: &[u32] = match number {
-            100 => &[2],
-            1100 => &[1, 2, 4],
-            1012 | 1103 => &[1, 2, 3],
-            1104 | 1105 => &[1, 2],
-            1101 | 1102 | 1200..=1204 => &[1],
-            _ => return Some(body.to_vec()),
-        };
-        map_fields(body, |number, text| {
-            Some(if texts.contains(&number) { escape(text).into_bytes() } else { text.to_vec() })
-        })
-    })
-}
-
-/// A message in which `map` has replaced each field that has a length.
-fn map_fields(mut message: &[u8], map: impl Fn(u32, &[u8]) -> Option<Vec<u8>>) -> Option<Vec<u8>> {
-    let mut mapped = Vec::with_capacity(message.len());
-    while !message.is_empty() {
-        let (number, wire_type) = decode_key(&mut message).ok()?;
-        let value = decode_varint(&mut message).ok()?;
-        encode_key(number, wire_type, &mut mapped);
-        match wire_type {
-            WireType::Varint => encode_varint(value, &mut mapped),
-            WireType::LengthDelimited => {
-                let body = map(number, message.split_off(..usize::try_from(value).ok()?)?)?;
-                encode_varint(body.len() as u64, &mut mapped);
-                mapped.extend(body);
+/// Whether a proposal names such a user or role. Its entry would name another one to an etcd.
+pub(super) fn has_escapes(command: &Command, by: Option<&Identity>) -> bool {
+    let is_escaped = |name: &String| name.chars().any(|it| u32::from(it) >= ESCAPES + 0x80);
+    let Command::Auth(request) = command else { return by.is_some_and(|by| is_escaped(&by.user)) };
+    by.is_some_and(|by| is_escaped(&by.user))
+        || match &**request {
+            Request::GrantRole { user, role } | Request::RevokeRole { user, role } => {
+                is_escaped(user) || is_escaped(role)
             }
-            _ => return None,
+            Request::Authenticate { user: name, .. }
+            | Request::AddUser { user: name, .. }
+            | Request::DeleteUser { user: name }
+            | Request::ChangePassword { user: name, .. }
+            | Request::AddRole { role: name }
+            | Request::DeleteRole { role: name }
+            | Request::GrantPermission { role: name, .. }
+            | Request::RevokePermission { role: name, .. } => is_escaped(name),
+            Request::Enable
+            | Request::Disable
+            | Request::Status
+            | Request::GetUser { .. }
+            | Request::ListUsers
+            | Request::GetRole { .. }
+            | Request::ListRoles => false,
         }
-    }
-    Some(mapped)
 }
 
 #[cfg(test)]
