@@ -55,13 +55,16 @@ impl Node {
     /// same turn must not meet the log and the state that it replaces. The changes before and after
     /// it are batches of their own, since the snapshot has no events.
     pub(super) fn on_snapshot_received(&mut self, from: NodeId, term: Term, state: Box<Restored>) {
-        self.collect_outputs();
+        let at_once = !mutant!(InstallsAtPoll);
+        if at_once {
+            self.collect_outputs();
+        }
         let (index, at, config) = (state.index, state.term, Box::new(state.config.clone()));
         let body = Body::Snapshot { index, term: at, config };
         self.raft.step(self.now, from, Message { term, body });
         self.update_leadership();
         self.arrived = Some(ReceivedSnapshot { index, state });
-        if !mutant!(InstallsAtPoll) {
+        if at_once {
             self.collect_outputs();
         }
     }

@@ -83,6 +83,8 @@ pub(super) struct Process {
     pub(super) canceled: BTreeSet<Ticket>,
     pub(super) tokens: Tokens,
     pub(super) space: SpaceBudget,
+    /// Whether it has proposed its NOSPACE alarm in this turn.
+    pub(super) has_raised_alarm: bool,
     /// The term that it leads, as of its last note.
     led: Option<Term>,
     /// When it last heard a peer, or had no need to.
@@ -136,6 +138,7 @@ impl Process {
             canceled: BTreeSet::new(),
             tokens: Tokens::new(TOKEN_TTL),
             space,
+            has_raised_alarm: false,
             led: None,
             heard: Instant(0),
             is_in_turn: false,
@@ -261,6 +264,7 @@ impl Walk {
             }
         }
         self.check_seal(at, &mut life, clock)?;
+        self.check_own_alarm(at, &mut life)?;
         self.fingerprint(&life.node);
         if life.end == Some(ProcessEnd::Leave) {
             if life.node.status().leader == Walk::id(at) {
@@ -337,7 +341,7 @@ impl Walk {
                 if life.led.is_some() {
                     self.renew_beside_checkpoints(at, &write.entries);
                 }
-                self.check_own_alarms(at, life, write.entries.iter().map(|entry| &entry.payload))?;
+                self.note_own_alarms(at, life, write.entries.iter().map(|entry| &entry.payload));
                 if write.cut_from.is_some() {
                     self.reached_points.count_reached(CoveragePoint::LogCut);
                 }
@@ -388,9 +392,17 @@ impl Walk {
     }
 
     /// Checks whether a member has a cause to send a message.
-    fn check_message(&mut self, at: usize, life: &Process, body: &Body) -> Result<(), Violation> {
+    fn check_message(
+        &mut self,
+        at: usize,
+        life: &mut Process,
+        body: &Body,
+    ) -> Result<(), Violation> {
         match body {
-            Body::Propose { payloads } => self.check_own_alarms(at, life, payloads.iter()),
+            Body::Propose { payloads } => {
+                self.note_own_alarms(at, life, payloads.iter());
+                Ok(())
+            }
             Body::Heartbeat { .. } if life.published.cluster.voters().count() > 1 => {
                 let silence = self.now.since(life.heard.max(self.members[at].suspended_until));
                 check_quorum::check(&Walk::name(at), silence, self.plan.knobs.tick * 10)

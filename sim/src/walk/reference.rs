@@ -37,26 +37,35 @@ impl Walk {
         Ok(())
     }
 
-    /// Checks the proposals that a member hands to its disk or its leader for its own NOSPACE alarm.
-    pub(super) fn check_own_alarms<'a>(
+    /// Notes a member's proposals for its own NOSPACE alarm among those that it hands to its disk or
+    /// its leader.
+    pub(super) fn note_own_alarms<'a>(
         &mut self,
         at: usize,
-        life: &Process,
+        life: &mut Process,
         payloads: impl Iterator<Item = &'a Payload>,
-    ) -> Result<(), Violation> {
+    ) {
         let (action, kind) = (AlarmAction::Activate, Some(AlarmKind::NoSpace));
         let alarm = Command::Alarm { action, member: Walk::id(at), kind };
         for payload in payloads {
             let Payload::Command(proposal) = payload else { continue };
             // A node draws the tickets of its own proposals at random.
             let is_own = *proposal.command == alarm && proposal.ticket.0 > self.next_ticket;
-            if is_own && self.own_alarms.insert(proposal.ticket) {
-                self.reached_points.count_reached(CoveragePoint::NoSpace);
-                let states = self.reference.states_from(life.space.since);
-                life.space
-                    .check_alarm(&Walk::name(at), states.iter().map(|it| it.kv.usage().in_use))?;
-            }
+            life.has_raised_alarm |= is_own && self.own_alarms.insert(proposal.ticket);
         }
-        Ok(())
+    }
+
+    /// Checks such an alarm at the end of the turn, when the entries that led to it are published.
+    pub(super) fn check_own_alarm(
+        &mut self,
+        at: usize,
+        life: &mut Process,
+    ) -> Result<(), Violation> {
+        if !std::mem::take(&mut life.has_raised_alarm) {
+            return Ok(());
+        }
+        self.reached_points.count_reached(CoveragePoint::NoSpace);
+        let states = self.reference.states_from(life.space.since);
+        life.space.check_alarm(&Walk::name(at), states.iter().map(|it| it.kv.usage().in_use))
     }
 }

@@ -100,7 +100,7 @@ impl Walk {
 
     /// Whether any member has a damaged disk, or may find that it has.
     pub(super) fn is_damaged(&self) -> bool {
-        self.members.iter().any(|member| member.rot_due || member.rotten)
+        self.members.iter().any(|member| member.rot_due || member.rotten || member.repair.is_some())
     }
 
     /// The number of voters that remain, according to the member that knows the fewest: changes may
