@@ -13,6 +13,9 @@ use bytes::Bytes;
 /// The error for a log whose older segments are missing.
 pub(crate) const MISSING: &str = "a segment of the log is missing";
 
+/// The error for a segment that looks as if it was never started, although it was.
+const ERASED: &str = "the segment was in use, but its beginning is erased";
+
 /// The contents of a log.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveredLog {
@@ -207,14 +210,22 @@ fn contiguous_segments(
             SegmentKind::Bad(damage) => bad = Some(damage),
         }
     }
-    // Only one segment is created in advance, and only after the previous one was started.
-    let last = kept.last().map_or(0, |header| header.number);
-    let mut ahead = segments.range(last + 1..).map(|(&number, _)| number).zip(last + 1..);
-    if let Some((_, missing)) = ahead.find(|(number, expected)| number != expected) {
-        let file = File::Segment(missing);
-        bad = bad.or(Some(Damage { file, at: 0, why: MISSING }));
-    }
-    bad.map_or(Ok((kept, broken)), Err)
+    let last = kept.last().map(|header| header.number);
+    bad.or_else(|| lost_segment(segments, last)).map_or(Ok((kept, broken)), Err)
+}
+
+/// The segment that was started after `last`, the newest that is not blank, if the files prove that there
+/// was one. A segment is created in advance only when the header of the one before it is durable, and the
+/// first one gets its name with its header. So only the one right after `last` may be blank.
+pub(super) fn lost_segment(segments: &BTreeMap<u64, Bytes>, last: Option<u64>) -> Option<Damage> {
+    let before_newest = segments.last_key_value()?.0.saturating_sub(1);
+    let lost = match last {
+        Some(last) if last >= before_newest => return None,
+        Some(last) => last + 1,
+        None => before_newest.max(1),
+    };
+    let why = if segments.contains_key(&lost) { ERASED } else { MISSING };
+    Some(Damage { file: File::Segment(lost), at: 0, why })
 }
 
 pub(super) fn kind(number: u64, bytes: &Bytes) -> SegmentKind {
@@ -222,6 +233,8 @@ pub(super) fn kind(number: u64, bytes: &Bytes) -> SegmentKind {
     match SegmentHeader::decode(bytes) {
         Ok(header) if header.number == number => SegmentKind::Begun(header),
         Ok(_) => bad("the segment has another segment's number"),
+        // A file has its full length before it gets its name.
+        Err(_) if bytes.len() as u64 <= FIRST_BATCH => bad("the segment is cut short"),
         // The header is synced before the first batch is written, so an invalid header without a
         // batch is an interrupted write.
         Err(_) if is_blank(bytes, FIRST_BATCH as usize) => SegmentKind::Blank,

@@ -5,7 +5,7 @@
 //! continues them in the same term: then one leader has written both.
 
 use super::record::{FIRST_BATCH, LogRecord, SegmentHeader, decode_batch};
-use super::recovery::{MISSING, RecoveredLog, SegmentKind, batch_headers, kind};
+use super::recovery::{MISSING, RecoveredLog, SegmentKind, batch_headers, kind, lost_segment};
 use crate::disk::{Damage, File};
 use crate::entry::RawEntry;
 use crate::types::{Index, NodeId};
@@ -35,20 +35,24 @@ pub(crate) fn salvage_log(
 ) -> SalvagedLog {
     let found = SalvagedLog { owner, commit: stored, ..SalvagedLog::default() };
     let mut reader = SalvageReader { found, ..SalvageReader::default() };
-    let kinds = segments.iter().map(|(&number, bytes)| (kind(number, bytes), bytes));
-    let mut kinds = kinds.peekable();
-    while let Some((kind, bytes)) = kinds.next() {
+    let kinds = segments.iter().map(|(&number, bytes)| (kind(number, bytes), number, bytes));
+    let (mut kinds, mut last) = (kinds.peekable(), None);
+    while let Some((kind, number, bytes)) = kinds.next() {
         match (kind, kinds.peek()) {
             // What follows the end of a finished segment was never synced.
-            (SegmentKind::Begun(header), Some((SegmentKind::Begun(next), _)))
+            (SegmentKind::Begun(header), Some((SegmentKind::Begun(next), ..)))
                 if next.number == header.number + 1 =>
             {
                 reader.read_segment(&header, bytes, next.before_end);
             }
             (SegmentKind::Begun(header), _) => reader.read_segment(&header, bytes, u64::MAX),
             (SegmentKind::Bad(damage), _) => reader.skip(damage),
-            (SegmentKind::Blank, _) => {}
+            (SegmentKind::Blank, _) => continue,
         }
+        last = Some(number);
+    }
+    if let Some(damage) = lost_segment(segments, last) {
+        reader.skip(damage);
     }
     reader.finish()
 }

@@ -282,6 +282,35 @@ fn lost_sectors_are_no_end() {
 }
 
 #[test]
+fn an_erased_segment_is_not_taken_for_one_that_was_created_in_advance() {
+    let mut young = World::new(options());
+    append(&mut young, 1, 1, 100);
+    young.settle();
+    // The world, how many bytes stay, and whether the segment after it exists.
+    for (world, len, has_spare) in [
+        (&recorded(), 0, true),
+        (&recorded(), 0, false),
+        (&recorded(), usize::MAX, true),
+        (&young, usize::MAX, true),
+        (&young, usize::MAX, false),
+    ] {
+        let mut disk = world.runner.disk.clone();
+        let (number, _) = log_end(&disk);
+        let file = File::Segment(number);
+        let mut bytes = disk.read(file).to_vec();
+        bytes[..2 * SECTOR].fill(0);
+        bytes.truncate(len);
+        disk.replace(file, bytes);
+        if !has_spare {
+            disk.remove(File::Segment(number + 1));
+        }
+        let damage = recover(&disk, &world.options).expect_err("it held acknowledged entries");
+        assert_eq!(damage.file, file, "{damage}");
+        assert_eq!(salvaged(&disk).damage, [damage]);
+    }
+}
+
+#[test]
 fn a_batch_from_elsewhere_is_no_batch() {
     let mut world = World::new(options());
     for round in 1..=3 {
