@@ -99,9 +99,10 @@ impl DataDir {
         self.create_inside(STATE_DIR)
     }
 
-    fn create_inside(&self, inside: &str) -> Result<(), DiskFailure> {
+    /// Creates a directory inside the data directory and those above it, durably.
+    pub(crate) fn create_inside(&self, inside: impl AsRef<Path>) -> Result<(), DiskFailure> {
         let mut path = self.path.clone();
-        for part in Path::new(inside) {
+        for part in inside.as_ref() {
             let parent = path.clone();
             path.push(part);
             if !path.is_dir() {

@@ -163,7 +163,7 @@ impl Disk for MapDisk {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        Ok(self.files.dir().layout().check()?)
+        self.files.check()
     }
 
     fn path_of(&self, file: File) -> Option<PathBuf> {
@@ -229,6 +229,8 @@ impl Disk for MapDisk {
     }
 
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
+        // A repair may begin in a directory that was refused, where nothing was created.
+        self.files.dir().create_inside(MEMBER_DIR).map_err(|failure| failure.source)?;
         create_spill(&self.files.dir().path().join(MEMBER_DIR))
     }
 

@@ -1,6 +1,6 @@
 //! The data directory of an etcd member that is stopped.
 
-use crate::data_dir::{Layout, is_stand_in_file};
+use crate::data_dir::{LOCK_FILE, Layout, is_stand_in_file};
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
@@ -37,7 +37,8 @@ impl EtcdDir {
     #[must_use]
     pub fn is_there(&self) -> bool {
         let (database, wal) = (self.database_path(), self.snap.with_file_name("wal"));
-        if !(Layout { dir: &self.dir, logs: None }).is_marked() {
+        // With `--wal-dir` at etcd's default, that directory is locked before anything is marked.
+        if !(Layout { dir: &self.dir, logs: None }).is_marked() && !wal.join(LOCK_FILE).exists() {
             return database.exists() || wal.exists();
         }
         let is_segment = |path: &PathBuf| {

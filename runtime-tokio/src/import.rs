@@ -9,7 +9,7 @@
 //! After it only the second rename is missing. etcd's files do not keep their name: an etcd that
 //! was started on them later would lack all later writes.
 
-use crate::data_dir::{LockWait, lock_for_server, log_waiting_once};
+use crate::data_dir::{Layout, LockWait, lock_for_server, log_waiting_once};
 use crate::etcd_dir::{EtcdDir, import_failure, list_dir};
 use crate::new_data_dir::NewDataDir;
 use crate::portable::sync_dir;
@@ -70,7 +70,9 @@ pub(crate) async fn import_etcd_files(
     }
     let shown = dir.display().to_string();
     logger.info("importing etcd's data directory", &[("data-dir", shown.into())]);
-    let made = NewDataDir::begin(&making, logs)?;
+    // A log inside `member` has to arrive with the new one, not leave with etcd's.
+    let moving = Layout { dir, logs }.log_dir_in_member().map(|it| making.join("member").join(it));
+    let made = NewDataDir::begin(&making, moving.as_deref().or(logs))?;
     let mut spill = made.spill().map_err(|error| import_failure("write to", &making, &error))?;
     let read = etcds.read(&mut *spill).await;
     if read.is_err() {

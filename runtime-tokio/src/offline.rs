@@ -145,12 +145,17 @@ impl StoppedDataDir {
                 _ => read_failure(at, &error),
             })?);
         }
+        let found = StoppedDataDir::list(Layout { dir, logs }, locks)?;
+        Ok((!found.files.is_empty() || found.layout().is_marked()).then_some(found))
+    }
+
+    /// Lists directories that this process has locked, with `locks` or otherwise.
+    pub(crate) fn list(
+        layout: Layout<'_>,
+        locks: Vec<fs::File>,
+    ) -> Result<StoppedDataDir, Failure> {
         let mut files = BTreeMap::new();
-        for home in [LOG_DIR, STATE_DIR] {
-            let at = match logs {
-                Some(logs) if home == LOG_DIR => logs.to_path_buf(),
-                _ => dir.join(home),
-            };
+        for (home, at) in [(LOG_DIR, layout.log_home()), (STATE_DIR, layout.state_home())] {
             if !at.is_dir() {
                 continue;
             }
@@ -160,9 +165,8 @@ impl StoppedDataDir {
                 files.extend(File::parse(&name).map(|file| (file, entry.path())));
             }
         }
-        let (dir, logs) = (dir.to_path_buf(), logs.map(Path::to_path_buf));
-        let found = StoppedDataDir { dir, logs, files, _locks: locks };
-        Ok((!found.files.is_empty() || found.layout().is_marked()).then_some(found))
+        let (dir, logs) = (layout.dir.to_path_buf(), layout.logs.map(Path::to_path_buf));
+        Ok(StoppedDataDir { dir, logs, files, _locks: locks })
     }
 
     fn layout(&self) -> Layout<'_> {
@@ -228,8 +232,11 @@ impl StoppedDataDir {
             Err(error) if error.is_damage() => {
                 // Where the state is gone, the log alone may reach back far enough.
                 has_own_log = !matches!(error, LayoutError::ForeignLog { .. })
+                    || self.layout().may_own_log()
                     || !self.files.contains_key(&File::Manifest);
-                passed_over(error.to_string());
+                let outcome =
+                    if has_own_log { "what is there is read" } else { "the log is left out" };
+                passed_over(format!("{error}; {outcome}"));
             }
             Err(error) => return Err(error.into()),
         }

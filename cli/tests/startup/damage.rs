@@ -156,6 +156,32 @@ fn a_checkpoint_is_salvaged_whatever_its_log_has_lost() {
 }
 
 #[test]
+fn a_log_is_salvaged_unless_its_id_is_that_of_another_directory() {
+    on_each_runtime(async |launch| {
+        let dir = launch.dir.clone();
+        let mut server = with_a_key(launch).await;
+        server.restart().await.expect("it starts again, from a checkpoint");
+        etcdctl(&server, &["put", "later", "logged"]).expect("it takes a put");
+        server.kill().expect("it lives");
+        let path = dir.join("data/member/log/keel.id");
+        let sound = fs::read_to_string(&path).expect("it is there");
+        let id = sound.lines().find_map(|line| line.strip_prefix("id ")).expect("it has one");
+        let number = u128::from_str_radix(id, 16).expect("a number");
+        for (other, revision) in [(Some(number ^ 1), 3), (Some(!number), 2), (None, 3)] {
+            let changed = match other {
+                Some(other) => fs::write(&path, sound.replace(id, &format!("{other:032x}"))),
+                None => fs::remove_file(&path),
+            };
+            changed.expect("it is there");
+            let said = etcdutl(&dir, &["snapshot", "salvage", "data", "s.db"]).expect("sound");
+            assert!(said.contains(&format!("up to revision {revision} ")), "{other:?}: {said}");
+            assert!(said.contains("later entries may be lost"), "{other:?}: {said}");
+            fs::remove_file(dir.join("s.db")).expect("it was saved");
+        }
+    });
+}
+
+#[test]
 fn a_restore_names_the_alarms_that_the_state_carries() {
     on_each_runtime(async |mut launch| {
         launch.extra.extend(

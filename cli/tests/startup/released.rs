@@ -3,7 +3,7 @@
 //! Each `released-COMMIT.tar.gz` is the data directory of a member that was ended by `kill -9`, and the
 //! text next to it is the output of the commands below at that time.
 
-use crate::{etcdctl, etcdutl, files_in, on_each_runtime};
+use crate::{etcdctl, etcdutl, files_in, on_each_runtime, with_a_key};
 use keel_cli::load::process::Server;
 use std::path::Path;
 use std::process::Command;
@@ -50,6 +50,32 @@ fn a_directory_of_a_released_version_opens_whole() {
             check_answers(&server, &then);
         });
     }
+}
+
+#[test]
+fn another_members_log_is_refused_before_anything_is_converted() {
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/startup/released-9bed8332.tar.gz");
+    on_each_runtime(async |mut launch| {
+        let (data, logs) = (launch.dir.join("data"), launch.dir.join("logs"));
+        launch.extra.push(format!("--wal-dir={}", logs.display()));
+        let mut server = with_a_key(launch).await;
+        server.kill().expect("it lives");
+        // Its log gets the names of format 1, and its state is replaced by that of another member.
+        std::fs::remove_file(logs.join("keel.id")).expect("it is there");
+        for path in files_in(&logs).into_keys() {
+            if path.extension().is_some_and(|it| it == "segment") {
+                std::fs::rename(&path, path.with_extension("log")).expect("it is there");
+            }
+        }
+        std::fs::remove_dir_all(&data).expect("it is there");
+        unpack(&archive, &data);
+        std::fs::remove_dir_all(data.join("member/log")).expect("it is there");
+        let before = [files_in(&data), files_in(&logs)];
+        let said = server.revive().await.expect_err("it must not serve").to_string();
+        assert!(said.contains("belongs to another member"), "{said}");
+        assert!([files_in(&data), files_in(&logs)] == before, "the refusal has changed files");
+    });
 }
 
 fn unpack(archive: &Path, data: &Path) {

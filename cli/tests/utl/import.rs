@@ -88,6 +88,20 @@ fn it_goes_on_where_etcd_stopped_and_keeps_the_originals() {
 }
 
 #[test]
+fn the_log_may_be_named_where_etcd_has_it_by_default() {
+    run(async |dir| {
+        fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 12);
+        let originals = listing(&dir.join("data/member")).len();
+        let flag = format!("--wal-dir={}", dir.join("data/member/wal").display());
+        let mut server = launch(dir, &[flag]);
+        server.ready().await.unwrap_or_else(|why| panic!("{why}"));
+        server.restart().await.expect("it starts again");
+        assert_eq!(get(&server.addr, "behind19").await.as_deref(), Some("log"));
+        assert_eq!(listing(&dir.join("data/member.etcd-1")).len(), originals);
+    });
+}
+
+#[test]
 fn a_crash_in_the_midst_of_it_leaves_one_of_both_whole() {
     run(async |dir| {
         let data = dir.join("data");

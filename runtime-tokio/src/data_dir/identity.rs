@@ -64,6 +64,11 @@ impl DirIdentity {
         DirIdentity { id, stage: DirStage::Used, log_dir: None, segment: None }
     }
 
+    /// Whether the ids are equal but for damage. Two random ones differ in about half of their bits.
+    pub(super) fn resembles(&self, other: &DirIdentity) -> bool {
+        (self.id ^ other.id).count_ones() <= u128::BITS / 8
+    }
+
     /// Reads the file in a directory; `None` if there is none.
     pub(super) fn read(home: &Path) -> Result<Option<DirIdentity>, IdentityError> {
         match fs::read(home.join(IDENTITY_FILE)) {

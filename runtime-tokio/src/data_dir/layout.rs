@@ -11,7 +11,7 @@
 
 use super::change::{DirChange, make_all};
 use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
-use super::{LOG_DIR, STATE_DIR, stand_ins};
+use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
 use keel_core::disk::File;
 use keel_proto::files::disk::DiskFailure;
 use keel_proto::runtime::{Failure, REPAIR_ADVICE};
@@ -47,6 +47,12 @@ pub(crate) enum LayoutError {
     Unreadable(DiskFailure),
     #[error("{}: its log is missing: {} holds no segment", .dir.display(), .logs.display())]
     LogMissing { dir: PathBuf, logs: PathBuf },
+    #[error(
+        "{}: its log is missing: an earlier version was started here, but {} holds no segment (check \
+         --wal-dir; remove the directory if that start never succeeded)",
+        .dir.display(), .logs.display()
+    )]
+    LogOfFormat1Missing { dir: PathBuf, logs: PathBuf },
     #[error(
         "{}: the log there belongs to another data directory than {} (their files keel.id differ, or \
          one is missing): name the directories that belong together",
@@ -97,8 +103,15 @@ impl Layout<'_> {
             if was_used {
                 return Err(LayoutError::StateMissing(dir));
             }
-            let is_unowned = segments.is_empty() || is_all_format_1;
-            return if is_unowned { Ok(()) } else { Err(LayoutError::ForeignLog { dir, logs }) };
+            let has_guard = stand_ins::has_guard_of_format_1(self.dir);
+            // Every version creates the state's directory before the first segment.
+            let may_have_log = has_guard || self.state_home().is_dir() || logs.starts_with(&dir);
+            return match segments.is_empty() {
+                true if has_guard => Err(LayoutError::LogOfFormat1Missing { dir, logs }),
+                true => Ok(()),
+                false if is_all_format_1 && may_have_log => Ok(()),
+                false => Err(LayoutError::ForeignLog { dir, logs }),
+            };
         };
         let is_own = match state.stage {
             DirStage::Restoring => return Err(LayoutError::RestoreInterrupted(dir)),
@@ -134,6 +147,25 @@ impl Layout<'_> {
             return Ok(());
         }
         Err(LayoutError::LogInside { inside, logs: logs.to_path_buf() })
+    }
+
+    /// Whether a log that the [`check`](Layout::check) calls foreign may only have lost its id, or a part.
+    pub(crate) fn may_own_log(self) -> bool {
+        let log = DirIdentity::read(&self.log_home()).ok().flatten();
+        let is_alike = |state: DirIdentity| log.is_none_or(|log| log.resembles(&state));
+        !self.has_format_1() && self.identity().is_some_and(is_alike)
+    }
+
+    /// The path from `member` to a separate directory of the log, if renaming `member` takes that along.
+    pub(crate) fn log_dir_in_member(self) -> Option<PathBuf> {
+        let (logs, member) = (self.logs?, fs::canonicalize(self.dir.join(MEMBER_DIR)).ok()?);
+        let below_member = |path: PathBuf| {
+            let is_member = |above: &&Path| fs::canonicalize(above).is_ok_and(|it| it == member);
+            let rest = path.strip_prefix(path.ancestors().find(is_member)?).ok()?;
+            (!rest.starts_with("..")).then(|| rest.to_path_buf())
+        };
+        // A link may lead out of it, or into it.
+        below_member(absolute(logs)).or_else(|| below_member(fs::canonicalize(logs).ok()?))
     }
 
     /// Brings a directory that has passed the [`check`](Layout::check) to format 2, unless it is new.

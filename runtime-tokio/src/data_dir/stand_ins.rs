@@ -54,13 +54,18 @@ pub(super) fn any_in(dir: &Path) -> bool {
     member.join("wal").join(WAL_STAND_IN).exists() || is_stand_in_file(&member.join("snap/db"))
 }
 
+/// Whether a data directory has the file that stops etcd in data format 1.
+pub(super) fn has_guard_of_format_1(dir: &Path) -> bool {
+    dir.join(MEMBER_DIR).join("snap").is_file()
+}
+
 /// The changes that add those which a data directory lacks. The log's comes first: in data format 1
 /// `member/snap` is a file that stops etcd, and that has to go.
 pub(super) fn missing_in(dir: &Path) -> Vec<DirChange> {
     let member = dir.join(MEMBER_DIR);
     let (wal, snap) = (member.join("wal"), member.join("snap"));
     let mut changes = missing(&wal, WAL_STAND_IN);
-    if snap.is_file() {
+    if has_guard_of_format_1(dir) {
         changes.push(DirChange::Remove(snap.clone()));
     }
     changes.extend(missing(&snap, "db"));

@@ -93,7 +93,7 @@ fn has_extension(extension: &str) -> impl Fn(&PathBuf) -> bool {
 
 #[test]
 fn an_upgrade_from_format_1_may_be_killed_after_each_step() {
-    for (is_apart, has_guard) in [(false, true), (true, true), (false, false)] {
+    for (is_apart, has_guard) in [(false, true), (true, true), (false, false), (true, false)] {
         for steps in 0.. {
             let home = tempfile::tempdir().expect("there is room");
             let logs = is_apart.then(|| home.path().join("logs"));
@@ -139,7 +139,7 @@ fn inside(home: &Path) -> TestMember {
 #[test]
 fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
     type Case = (&'static str, fn(&Path) -> TestMember, Option<&'static str>);
-    let cases: [Case; 13] = [
+    let cases: [Case; 16] = [
         (
             "the newest segments are gone",
             |home| {
@@ -242,6 +242,25 @@ fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
             Some("a log lies in the data directory"),
         ),
         (
+            "an empty directory, and a log in format 1",
+            |home| TestMember { dir: home.join("empty"), ..apart(home).into_format_1(true) },
+            Some("belongs to another data directory"),
+        ),
+        (
+            "the segments of format 1 are gone",
+            |home| {
+                let member = inside(home).into_format_1(true);
+                remove_all(member.segments());
+                member
+            },
+            Some("its log is missing"),
+        ),
+        (
+            "the flag is forgotten in format 1",
+            |home| TestMember { logs: None, ..apart(home).into_format_1(true) },
+            Some("check --wal-dir"),
+        ),
+        (
             "a restore did not end",
             |home| {
                 drop(NewDataDir::begin(&home.join("data"), None).expect("there is room"));
@@ -301,4 +320,16 @@ fn a_repair_replaces_a_foreign_log_but_not_one_that_is_only_elsewhere() {
         remove_dir(&member.dir);
         apart(home.path());
     }
+}
+
+#[test]
+fn a_log_inside_the_members_directory_is_set_aside_with_it() {
+    let home = tempfile::tempdir().expect("there is room");
+    let dir = home.path().join("data");
+    let member = TestMember::create(dir.clone(), Some(dir.join("member/wal")));
+    let mut disk = member.start();
+    let aside = PathBuf::from(disk.set_aside().expect("it can be moved"));
+    assert!(!segments_in(&aside.join("wal")).expect("it can be listed").is_empty());
+    assert!(member.layout().log_home().is_dir() && member.segments().is_empty());
+    disk.check().expect("what is left is new");
 }

@@ -6,11 +6,13 @@ use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, segments_in, sync_dir};
+use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::limits::PAGE;
 use keel_proto::files::disk::{CommitMethod, DiskFailure, LogFiles};
+use keel_proto::runtime::Failure;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 use std::collections::BTreeMap;
@@ -73,8 +75,6 @@ impl Files {
     /// Creates the directories that are missing, and brings a member's files to the current format. Files
     /// that do not belong together stay as they are.
     pub(super) fn open(dir: DataDir, backend: CommitMethod) -> Result<Files, DiskFailure> {
-        dir.create_member_dirs()?;
-        let is_used = dir.layout().check().is_ok() && dir.layout().upgrade()?;
         let (recycled, open, unlinked, write_totals, expected) = Default::default();
         let files = Files {
             recycled,
@@ -86,10 +86,24 @@ impl Files {
             expected,
             is_used: AtomicBool::new(false),
         };
-        if is_used {
-            files.begin_use()?;
+        if files.check().is_ok() {
+            files.dir.create_member_dirs()?;
+            if files.dir.layout().upgrade()? {
+                files.begin_use()?;
+            }
         }
         Ok(files)
+    }
+
+    /// Checks that the files belong together. In format 1 only their contents tell that, so they are
+    /// recovered once before the conversion gives state and log the same id.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let layout = self.dir.layout();
+        layout.check()?;
+        if layout.has_format_1() {
+            StoppedDataDir::list(layout, Vec::new())?.recover()?;
+        }
+        Ok(())
     }
 
     /// From now on the directories and their identity have to stay.
@@ -139,8 +153,11 @@ impl Files {
         let mark = root.join(REPAIR_MARKER);
         fs::File::create(&mark).and_then(|mark| mark.sync_all()).map_err(fail(&mark))?;
         sync_dir(root)?;
+        self.dir.create_inside(MEMBER_DIR)?;
+        let logs_in_member = self.dir.layout().log_dir_in_member();
+        let logs_apart = self.dir.log_dir().filter(|_| logs_in_member.is_none());
         let places = |number: u32| {
-            let logs = self.dir.log_dir().map(|logs| logs.join(format!("damaged-{number}")));
+            let logs = logs_apart.map(|logs| logs.join(format!("damaged-{number}")));
             (root.join(format!("{MEMBER_DIR}.damaged-{number}")), logs)
         };
         let is_free = |(member, logs): &(PathBuf, Option<PathBuf>)| {
@@ -152,7 +169,10 @@ impl Files {
         self.is_used.store(false, Relaxed);
         fs::rename(root.join(MEMBER_DIR), &aside).map_err(fail(&aside))?;
         sync_dir(root)?;
-        if let Some((logs, aside)) = self.dir.log_dir().zip(logs_aside) {
+        if let Some(logs) = logs_in_member {
+            self.dir.create_inside(Path::new(MEMBER_DIR).join(logs))?;
+        }
+        if let Some((logs, aside)) = logs_apart.zip(logs_aside) {
             // The log's directory may be on another file system, so its files are moved into a
             // directory beside them.
             fs::create_dir(&aside).map_err(fail(&aside))?;

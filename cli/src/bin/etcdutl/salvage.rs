@@ -24,9 +24,12 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let stopped = Source::open_ours(common, data_dir, wal_dir.as_deref())?;
     let stopped = stopped
         .ok_or_else(|| ExitError::new(format!("{data_dir} is no data directory of keel's")))?;
-    let warn =
-        |error: String| common.logger.warn("passing over damage", &[("error", error.into())]);
-    let Salvaged { recovered, last_known, damage } = stopped.salvage(warn)?;
+    let mut is_damaged = false;
+    let mut warn = |error: String| {
+        is_damaged = true;
+        common.logger.warn("passing over damage", &[("error", error.into())]);
+    };
+    let Salvaged { recovered, last_known, damage } = stopped.salvage(&mut warn)?;
     for found in damage {
         let path = stopped.path_of(found.file);
         warn(format!("{}: damaged at offset {}: {}", path.display(), found.at, found.why));
@@ -42,12 +45,18 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let (revision, left_out) = (state.kv.revision(), last_known.0.saturating_sub(state.index.0));
     if json {
         let index = state.index.0;
-        return say(
-            json!({ "file": file, "revision": revision, "index": index, "entriesLeftOut": left_out }),
-        );
+        return say(json!({
+            "damaged": is_damaged,
+            "file": file,
+            "revision": revision,
+            "index": index,
+            "entriesLeftOut": left_out,
+        }));
     }
     let rest = match left_out {
+        0 if is_damaged => String::from("later entries may be lost: see the warnings"),
         0 => String::from("the files name no later entry"),
+        count if is_damaged => format!("later entries that are left out: at least {count}"),
         count => format!("later entries that are lost or not known as committed: {count}"),
     };
     say(format_args!("salvaged everything up to revision {revision} to {file}; {rest}"))
