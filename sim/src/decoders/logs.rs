@@ -5,7 +5,7 @@ use super::databases::sample;
 use super::pieces::{InputPart, pieces, put};
 use super::samples::operations;
 use super::state::{assert_transferable, block_on};
-use crate::member::CLUSTER;
+use crate::member::{CLUSTER, id};
 use bytes::Bytes;
 use keel_core::node::still;
 use keel_core::{Index, NodeId};
@@ -37,8 +37,9 @@ const DATABASE_AT: u64 = 3;
 fn seeds() -> Vec<Vec<u8>> {
     let mut log = Vec::new();
     // The ids of the cluster and the member, as etcd writes them.
-    let mut owner = vec![0x08, 1, 0x10];
-    prost::encoding::encode_varint(CLUSTER, &mut owner);
+    let (mut owner, member) = (Vec::new(), id(0).0);
+    prost::encoding::uint64::encode(1, &member, &mut owner);
+    prost::encoding::uint64::encode(2, &CLUSTER, &mut owner);
     put(&mut log, METADATA, 0, &owner);
     put(&mut log, SNAPSHOT, 0, &walpb::Snapshot::default().encode_to_vec());
     let mut seeds = vec![log.clone()];
@@ -46,10 +47,10 @@ fn seeds() -> Vec<Vec<u8>> {
         let data = Some(bytes.into());
         let entry = raftpb::Entry { term: Some(1), index: Some(index), data, ..Default::default() };
         put(&mut log, ENTRY, 0, &entry.encode_to_vec());
-        let hard = raftpb::HardState { term: Some(1), vote: Some(1), commit: Some(index) };
+        let hard = raftpb::HardState { term: Some(1), vote: Some(member), commit: Some(index) };
         put(&mut log, STATE, 0, &hard.encode_to_vec());
         if index == DATABASE_AT {
-            let voters = raftpb::ConfState { voters: vec![1], ..Default::default() };
+            let voters = raftpb::ConfState { voters: vec![member], ..Default::default() };
             let (index, term) = (Some(index), Some(1));
             let snapshot = walpb::Snapshot { index, term, conf_state: Some(voters) };
             put(&mut log, SNAPSHOT, 0, &snapshot.encode_to_vec());
@@ -128,7 +129,6 @@ fn said(wal: &Wal) -> impl Iterator<Item = &WalRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::id;
 
     /// The longest seeds contain operations that this build does not know.
     #[test]
