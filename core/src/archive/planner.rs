@@ -129,6 +129,8 @@ pub struct ArchivePlanner {
     since: Instant,
     /// The log's entries after this one are still needed.
     needed_after: Index,
+    /// The entry after the newest gap that was found in the log. A line that began before it would end there.
+    log_start: Index,
     notes: Vec<ArchiveNote>,
 }
 
@@ -147,6 +149,7 @@ impl ArchivePlanner {
             date: 0,
             since: now,
             needed_after: Index(0),
+            log_start: Index(0),
             notes: Vec::new(),
         }
     }
@@ -205,7 +208,8 @@ impl ArchivePlanner {
                 if let TaskResult::Snapshot(snapshot) = result {
                     let options = self.options.clone();
                     let line = self.search.begin_line(self.date, options.member);
-                    let writer = LineWriter::begin(options, line, snapshot, now, self.date);
+                    let writer =
+                        LineWriter::begin(options, line, snapshot, self.log_start, now, self.date);
                     self.notes.push(ArchiveNote::Begun { line });
                     self.duty = ArchiveDuty::Write(Box::new(writer));
                 }
@@ -231,7 +235,7 @@ impl ArchivePlanner {
                 Ok(WriterOutcome::Gone(first)) => {
                     let archived = writer.archived;
                     self.notes.push(ArchiveNote::LogGone { archived, first });
-                    self.duty = ArchiveDuty::Begin;
+                    (self.duty, self.log_start) = (ArchiveDuty::Begin, first);
                     Ok(())
                 }
                 Ok(WriterOutcome::Going) => Ok(()),

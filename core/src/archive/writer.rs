@@ -127,21 +127,24 @@ impl LineWriter {
         }
     }
 
-    /// Begins a line with a snapshot that was taken at `date`, in milliseconds since 1970.
+    /// Begins a line with a snapshot that was taken at `date`, in milliseconds since 1970. The log
+    /// is known to lack the entry before `log_start`.
     pub(super) fn begin(
         options: ArchiveOptions,
         line: ArchiveLine,
         snapshot: SnapshotInfo,
+        log_start: Index,
         now: Instant,
         date: u64,
     ) -> LineWriter {
         let upload = CheckpointUpload::new(&options, snapshot, date);
-        let first = snapshot.index.0.saturating_sub(ENTRIES_BEFORE) + 1;
+        let first = Index(snapshot.index.0.saturating_sub(ENTRIES_BEFORE) + 1);
+        let first = first.max(log_start.min(snapshot.index.next()));
         LineWriter {
             line,
             checkpoint: upload.folder,
             previous_time: 0,
-            cursor: LogCursor::new(Index(first)).with_time(date),
+            cursor: LogCursor::new(first).with_time(date),
             run: None,
             read_due: now,
             read_at: now,
