@@ -78,8 +78,10 @@ impl PeerLinks {
         peers.filter_map(since).min().map(|(_, peer)| peer)
     }
 
+    /// The version of a peer whose link is up. One that is down may come back with another.
     fn version(&self, peer: NodeId) -> Option<&str> {
-        self.0.get(&peer).map(|link| link.version.as_str()).filter(|version| !version.is_empty())
+        let link = self.0.get(&peer).filter(|link| link.up_since.is_some());
+        link.map(|link| link.version.as_str()).filter(|version| !version.is_empty())
     }
 }
 
@@ -101,30 +103,32 @@ impl Node {
         self.raft.link_down(peer);
     }
 
-    /// Checks a membership change in etcd's order and proposes it.
+    /// Proposes a membership change, with this member's limit of learners.
     pub(super) fn admit_change(&mut self, ticket: Ticket, bytes: Bytes, change: Arc<Change>) {
-        if change.promote && !self.leads {
-            return self.send_reply(ticket, Err(Refusal::NotLeader));
-        }
-        let verdict = change.steps.first().map_or(Ok(()), |step| self.check_change(&change, *step));
-        if let Err(refusal) = verdict {
-            return self.send_reply(ticket, Err(refusal));
-        }
         let bytes = match learner_limit::applies_to(&change) {
             true => learner_limit::append(&bytes, self.config.learners_max),
             false => bytes,
         };
-        self.propose_change(ticket, Payload::Change { bytes, change });
+        self.propose_change(ticket, bytes, change);
     }
 
-    pub(super) fn propose_change(&mut self, ticket: Ticket, payload: Payload) {
-        match self.submit(payload.clone()) {
+    /// Checks a membership change and proposes it. A retry is checked, too: the members may be others by
+    /// then.
+    pub(super) fn propose_change(&mut self, ticket: Ticket, bytes: Bytes, change: Arc<Change>) {
+        let verdict = self.check_change(&change);
+        let payload = Payload::Change { bytes, change };
+        match verdict.and_then(|()| self.submit(payload.clone())) {
             Ok(term) => self.track_in_flight(ticket, term, payload),
             Err(refusal) => self.send_reply(ticket, Err(refusal)),
         }
     }
 
-    fn check_change(&self, change: &Change, step: ChangeStep) -> Result<(), Refusal> {
+    /// The checks before a proposal, in etcd's order.
+    fn check_change(&self, change: &Change) -> Result<(), Refusal> {
+        if change.promote && !self.leads {
+            return Err(Refusal::NotLeader);
+        }
+        let Some(&step) = change.steps.first() else { return Ok(()) };
         match step {
             ChangeStep::AddVoter(id) if change.promote => self.check_promotion(id),
             ChangeStep::AddVoter(_) | ChangeStep::AddLearner(_) if !self.config.strict_reconfig => {
@@ -255,6 +259,10 @@ impl Node {
                     }
                 }
                 ChangeStep::Remove(_) if known.is_none() => return Err(Refusal::MemberNotFound),
+                // Its proposer has not known of an earlier removal. etcd panics at such an entry.
+                ChangeStep::Remove(_) if self.raft.config().only_voter_is(id) => {
+                    return Err(Refusal::NotEnoughStarted);
+                }
                 ChangeStep::Remove(_) => {}
                 ChangeStep::Update(_) if known.is_none() => return Err(Refusal::MemberNotFound),
                 ChangeStep::Update(_) => self.check_peer_urls(urls(), id)?,

@@ -133,7 +133,8 @@ impl Node {
             self.note(Note::ProposalRetried);
             match payload {
                 Payload::Command(proposal) => self.propose(proposal),
-                change => self.propose_change(ticket, change),
+                Payload::Change { bytes, change } => self.propose_change(ticket, bytes, change),
+                Payload::Empty => unreachable!("only raft appends empty entries"),
             }
         }
     }

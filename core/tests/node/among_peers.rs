@@ -247,7 +247,10 @@ fn the_clusters_version_is_the_lowest_that_a_member_speaks() {
     assert_eq!(world.version(), "3.0.0", "one has not");
     world.hear(3, "3.7.4");
     assert_eq!(world.version(), "3.6.0");
+    world.step(Input::LinkDown { peer: NodeId(3) });
     world.hear(2, "3.7.4");
+    assert_eq!(world.version(), "3.6.0", "one that is down may come back with an older version");
+    world.hear(3, "3.7.4");
     assert_eq!(world.version(), "3.7.0", "the last one was renewed");
     world.hear(3, "3.6.4");
     assert_eq!(world.version(), "3.7.0", "it goes back only where the operator says so");
@@ -444,6 +447,36 @@ fn what_leaves_the_log_within_a_turn_is_not_acknowledged() {
             }
         }
         assert_eq!(acknowledged, expected, "{turn}");
+    }
+}
+
+/// A follower asks for its own removal while its leader is removed. Its request is in the log, or it is lost
+/// and retried.
+#[test]
+fn the_only_voter_stays_whichever_removals_overlap() {
+    for is_appended in [false, true] {
+        let mut world = World::new(2, true);
+        world.step(Input::PeerChecksTerm { peer: OTHER, checks: true });
+        world.hear(2, "3.7.4");
+        world.now = world.now.after(Duration::from_secs(6));
+        let last = world.node.status().commit;
+        world.step(append(2, 2, last.0 + 1..=last.0 + 1, last.0 + 1));
+        assert_eq!(world.change(1, ChangeStep::Remove(ME)), None, "it is forwarded");
+
+        let removals = [(Ticket(2), OTHER), (Ticket(1), ME)];
+        let entries = (last.0 + 2..).zip(removals).map(|(index, (ticket, id))| {
+            let change =
+                Change { ticket, steps: vec![ChangeStep::Remove(id)], ..Change::default() };
+            let payload = Payload::Change { bytes: Default::default(), change: Arc::new(change) };
+            Entry { term: Term(2), index: Index(index), payload }
+        });
+        let entries = entries.take(1 + usize::from(is_appended)).collect();
+        let (prev, commit) = (last.next(), Index(last.0 + 2));
+        let body = Body::Append { prev, prev_term: Term(2), entries, commit };
+        world.step(Input::Peer { from: OTHER, message: Message { term: Term(2), body } });
+        world.lead();
+        assert_eq!(world.replies[&Ticket(1)], Err(Refusal::NotEnoughStarted), "{is_appended}");
+        assert!(world.node.view().cluster.members.contains_key(&ME));
     }
 }
 
