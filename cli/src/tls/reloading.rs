@@ -58,6 +58,15 @@ impl<C, const N: usize> Reloading<C, N> {
         }
         Ok(Arc::clone(&loaded.config))
     }
+
+    /// For each group, the contents that were read last if they are not in use.
+    pub(super) fn unusable(&self) -> [Option<Contents>; N] {
+        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        std::array::from_fn(|group| {
+            let Loaded { used, seen, .. } = loaded.as_ref()?;
+            seen[group].as_ref().ok().filter(|seen| **seen != used[group]).cloned()
+        })
+    }
 }
 
 impl<C, const N: usize> Loaded<C, N> {

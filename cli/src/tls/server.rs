@@ -4,7 +4,7 @@ use super::files::CertificateSource;
 use super::reloading::{Contents, Reloading};
 use super::suites::{SLOW_GROUPS, USUAL_GROUPS};
 use super::verifiers::ClientVerifier;
-use super::x509::{Certificate, Malformed, Purpose, revoked_serials};
+use super::x509::{Certificate, Malformed, Purpose, is_cut_short, revoked_serials};
 use super::{AllowedNames, CertifiedPair, Suites, origin};
 use keel_proto::runtime::Logger;
 use keel_proto::runtime::tls::CommonName;
@@ -66,7 +66,7 @@ impl ClientRequirements {
         let revoked = match self.revoked.as_ref().zip(list) {
             None => BTreeSet::new(),
             Some((path, list)) => revoked_serials(list)
-                .ok_or_else(|| format!("{}: not a revocation list in DER", path.display()))?,
+                .ok_or_else(|| format!("{}: not a revocation list", path.display()))?,
         };
         Ok(ClientVerifier::new(self.authorities.roots(authorities)?, self.allowed.clone(), revoked))
     }
@@ -119,6 +119,12 @@ impl ServerTls {
 impl ServerCredentials for ServerTls {
     fn config(&self, offered: Option<&[NamedGroup]>) -> io::Result<Arc<ServerConfig>> {
         let configs = self.files.get(|contents| self.make(contents))?;
+        // A list that is whole may revoke anybody.
+        if let [.., Some(list)] = self.files.unusable()
+            && !is_cut_short(&list[0])
+        {
+            return Err(io::Error::other("the revocation list cannot be parsed: replace its file"));
+        }
         let usual =
             |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
         let has_usual = offered.is_none_or(|offered| offered.iter().any(usual));

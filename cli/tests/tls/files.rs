@@ -1,6 +1,7 @@
 //! Certificates as files: replaced, self-signed, and in invalid combinations.
 
 use crate::{Secured, dir};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use keel_testing::certificates::Authority;
 use keel_testing::{ours, runtimes};
 use std::fs;
@@ -60,6 +61,15 @@ fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
         halve(&list);
         goes_on("not a revocation list");
         put(&revoked).expect_err("it stays revoked");
+        let der = fs::read(authority.revoke(&[3])).expect("it is there");
+        let text = STANDARD.encode(der);
+        let pem = format!("-----BEGIN X509 CRL-----\r\n{text}\r\n-----END X509 CRL-----\r\n");
+        fs::write(&list, pem).expect("it can be written");
+        assert_eq!([put(&good).is_ok(), put(&revoked).is_ok()], [false, true], "a list in PEM");
+        halve(&list);
+        assert_eq!(put(&revoked), Ok(()));
+        fs::copy(authority.file(), &list).expect("it can be copied");
+        put(&revoked).expect_err("a whole file that is no list admits nobody");
     }
 }
 

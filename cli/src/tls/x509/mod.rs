@@ -28,7 +28,7 @@ cfg_if::cfg_if! {
 
         pub(super) use der::Malformed;
         pub(super) use public_key::KeyKind;
-        pub(super) use revocation::revoked_serials;
+        pub(super) use revocation::{is_cut_short, revoked_serials};
     }
 }
 

@@ -1,8 +1,14 @@
 //! Revocation lists.
 
 use super::der::{Algorithm, Signed, Time, read, without_zeros};
+use crate::tls::files::without_marks;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::{self, PemObject};
 use std::collections::BTreeSet;
+
+/// The first byte of a list in DER.
+const SEQUENCE: u8 = 0x30;
 
 #[derive(Asn1Read)]
 struct RevocationList<'a> {
@@ -23,10 +29,31 @@ struct Revocation<'a> {
     _extensions: Option<Sequence<'a>>,
 }
 
-/// The serial numbers on a revocation list, which is in DER, as in etcd. Its signature is not
-/// checked: the operator provided the file.
+/// The serial numbers in a file of revocation lists: in DER, or in PEM as etcd 3.5 takes them. Signatures are
+/// not checked: the operator provided the file.
 pub(in crate::tls) fn revoked_serials(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
-    let (first, _) = asn1::strip_tlv(file).ok()?;
+    if file.first() == Some(&SEQUENCE) {
+        return serials_in(file);
+    }
+    let text = without_marks(file);
+    let lists =
+        CertificateRevocationListDer::pem_slice_iter(&text).map(|list| serials_in(&list.ok()?));
+    lists.collect::<Option<Vec<_>>>()?.into_iter().reduce(|all, more| &all | &more)
+}
+
+/// Whether a file that is no revocation list may be the beginning of one.
+pub(in crate::tls) fn is_cut_short(file: &[u8]) -> bool {
+    if file.first() == Some(&SEQUENCE) {
+        return asn1::strip_tlv(file).is_err();
+    }
+    let text = without_marks(file);
+    let mut lists = CertificateRevocationListDer::pem_slice_iter(&text);
+    b"-----BEGIN X509 CRL-----".starts_with(&text)
+        || lists.any(|list| matches!(list, Err(pem::Error::MissingSectionEnd { .. })))
+}
+
+fn serials_in(der: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+    let (first, _) = asn1::strip_tlv(der).ok()?;
     let signed: Signed<'_> = read(first.full_data())?;
     let list: RevocationList<'_> = read(signed.content.full_data())?;
     let revoked = list.revoked.into_iter().flatten();
