@@ -144,7 +144,8 @@ impl CommitTask {
                 _ => DirectSegment::begin(handle).await?,
             };
             tail.write(at, pieces).await?;
-            self.tail = Some(tail);
+            // A file that was synced before would stay open, and keep its space when it is removed.
+            (self.tail, self.last_synced) = (Some(tail), None);
             Ok(())
         };
         match wrote.await {

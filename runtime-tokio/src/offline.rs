@@ -204,6 +204,15 @@ impl StoppedDataDir {
     ///
     /// Names the damaged file, and the position and kind of the damage.
     pub fn recover(&self) -> Result<Recovered, Failure> {
+        self.recover_with(FileOptions::default())
+    }
+
+    /// Recovers as a start does, which goes on from an older checkpoint if the newest is damaged.
+    pub(crate) fn recover_from_any_checkpoint(&self) -> Result<Recovered, Failure> {
+        self.recover_with(FileOptions { checkpoints_kept: 0, ..FileOptions::default() })
+    }
+
+    fn recover_with(&self, options: FileOptions) -> Result<Recovered, Failure> {
         self.check()?;
         let damaged = |damage: Damage| damaged_at(&self.path_of(damage.file), &damage);
         let mut lengths = Vec::new();
@@ -211,7 +220,7 @@ impl StoppedDataDir {
             let len = fs::metadata(path).map_err(|error| read_failure(path, &error))?.len();
             lengths.push((*file, len));
         }
-        let mut recovery = Recovery::new(FileOptions::default(), lengths);
+        let mut recovery = Recovery::new(options, lengths);
         while let Some(wanted) = recovery.wants() {
             recovery.feed(wanted, self.read(wanted)?).map_err(damaged)?;
         }

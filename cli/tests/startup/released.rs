@@ -5,6 +5,7 @@
 
 use crate::{etcdctl, etcdutl, files_in, on_each_runtime, with_a_key};
 use keel_cli::load::process::Server;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -62,20 +63,55 @@ fn another_members_log_is_refused_before_anything_is_converted() {
         let mut server = with_a_key(launch).await;
         server.kill().expect("it lives");
         // Its log gets the names of format 1, and its state is replaced by that of another member.
-        std::fs::remove_file(logs.join("keel.id")).expect("it is there");
-        for path in files_in(&logs).into_keys() {
-            if path.extension().is_some_and(|it| it == "segment") {
-                std::fs::rename(&path, path.with_extension("log")).expect("it is there");
-            }
-        }
+        name_as_in_format_1(&logs);
         std::fs::remove_dir_all(&data).expect("it is there");
         unpack(&archive, &data);
         std::fs::remove_dir_all(data.join("member/log")).expect("it is there");
-        let before = [files_in(&data), files_in(&logs)];
+        let files = || BTreeSet::from_iter(files_in(&data).into_iter().chain(files_in(&logs)));
+        let before = files();
         let said = server.revive().await.expect_err("it must not serve").to_string();
         assert!(said.contains("belongs to another member"), "{said}");
-        assert!([files_in(&data), files_in(&logs)] == before, "the refusal has changed files");
+        let changed = (&before ^ &files()).into_iter().map(|(path, _)| path);
+        // The kill may have left a segment half made.
+        let changed: Vec<_> = changed.filter(|it| it.extension() != Some("tmp".as_ref())).collect();
+        assert!(changed.is_empty(), "the refusal has changed {changed:?}");
     });
+}
+
+#[test]
+fn a_damaged_checkpoint_that_a_start_passes_over_does_not_stop_the_conversion() {
+    on_each_runtime(async |launch| {
+        let member = launch.dir.join("data/member");
+        let mut server = with_a_key(launch).await;
+        server.restart().await.expect("it starts again, from a checkpoint");
+        etcdctl(&server, &["put", "later", "in the newest"]).expect("it takes a put");
+        server.stop().expect("it writes another one");
+        for (path, mut bytes) in files_in(&member.join("state")) {
+            if let Some(at) = bytes.windows(13).position(|it| it == b"in the newest") {
+                bytes[at] ^= 1;
+                std::fs::write(path, bytes).expect("it is there");
+            }
+        }
+        for stand_in in ["snap", "wal"] {
+            std::fs::remove_dir_all(member.join(stand_in)).expect("it is there");
+        }
+        name_as_in_format_1(&member);
+        server.revive().await.expect("it starts from the older one");
+        assert!(server.last_words().contains("using an older one"), "{}", server.last_words());
+        let value = etcdctl(&server, &["get", "later", "--print-value-only"]);
+        assert_eq!(value.expect("it serves").trim(), "in the newest");
+    });
+}
+
+fn name_as_in_format_1(dir: &Path) {
+    for path in files_in(dir).into_keys() {
+        match path.extension().and_then(|it| it.to_str()) {
+            Some("segment") => std::fs::rename(&path, path.with_extension("log")),
+            Some("id") => std::fs::remove_file(&path),
+            _ => Ok(()),
+        }
+        .expect("it is there");
+    }
 }
 
 fn unpack(archive: &Path, data: &Path) {

@@ -48,8 +48,8 @@ pub(crate) enum LayoutError {
     #[error("{}: its log is missing: {} holds no segment", .dir.display(), .logs.display())]
     LogMissing { dir: PathBuf, logs: PathBuf },
     #[error(
-        "{}: its log is missing: an earlier version was started here, but {} holds no segment (check \
-         --wal-dir; remove the directory if that start never succeeded)",
+        "{}: its log is missing: an earlier version was started here, but {} holds no segment: check \
+         --wal-dir; remove the directory if that member has never served, else start it with --self-repair",
         .dir.display(), .logs.display()
     )]
     LogOfFormat1Missing { dir: PathBuf, logs: PathBuf },
@@ -80,7 +80,9 @@ impl LayoutError {
 impl From<LayoutError> for Failure {
     fn from(error: LayoutError) -> Failure {
         match error {
-            LayoutError::RestoreInterrupted(_) => Failure::damage(error.to_string()),
+            LayoutError::RestoreInterrupted(_) | LayoutError::LogOfFormat1Missing { .. } => {
+                Failure::damage(error.to_string())
+            }
             _ if error.is_damage() => Failure::damage(format!("{error}; {REPAIR_ADVICE}")),
             _ => Failure::new(error.to_string()),
         }

@@ -101,7 +101,7 @@ impl Files {
         let layout = self.dir.layout();
         layout.check()?;
         if layout.has_format_1() {
-            StoppedDataDir::list(layout, Vec::new())?.recover()?;
+            StoppedDataDir::list(layout, Vec::new())?.recover_from_any_checkpoint()?;
         }
         Ok(())
     }
