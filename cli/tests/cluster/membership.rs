@@ -112,6 +112,12 @@ fn a_member_moves_to_another_peer_url_and_its_peers_follow() {
         moving.stop().expect("it stops when it is asked");
         moving = Server::launch(launch.clone()).expect("it can be started");
         moving.ready().await.expect("it listens at both");
+        for peer_ur_ls in [Vec::new(), vec![new.clone()]] {
+            let (addr, update) = (&cluster.addrs()[0], pb::MemberUpdateRequest { id, peer_ur_ls });
+            let done = call::<()>(addr, "/etcdserverpb.Cluster/MemberUpdate", &update).await;
+            let why = done.expect_err("an etcd could not parse it").to_string();
+            assert!(why.contains("URLs are invalid"), "{why}");
+        }
         let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![format!("http://{new}")] };
         let _: pb::MemberUpdateResponse =
             retry(&cluster.addrs()[0], "/etcdserverpb.Cluster/MemberUpdate", &update).await;

@@ -3,7 +3,7 @@
 use crate::{Secured, ctl, dir, https_get};
 use keel_testing::certificates::Authority;
 use keel_testing::runtimes;
-use keel_testing::server::{free_addr, http_get};
+use keel_testing::server::{free_addr, http_exchange, http_get};
 use std::net::TcpStream;
 use std::process::Command;
 
@@ -210,6 +210,11 @@ fn names_are_asked_of_plain_clients_only() {
     let secured = Secured::start(&[files[0], files[1], "--host-whitelist=127.0.0.1"]);
     let by_name = |addr: &str| addr.replace("127.0.0.1", "localhost");
     let plain = http_get(&by_name(secured.server.endpoint()), "/version").expect("it answers");
+    assert!(plain.starts_with("HTTP/1.1 421 "), "{plain}");
+    // A page in a browser may name any content type.
+    let grpc = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nHost: rebound.test\r\nConnection: close\r\n\
+                Content-Type: application/grpc\r\nContent-Length: 8\r\n\r\n\0\0\0\0\x03\x0a\x01k";
+    let plain = http_exchange(secured.server.endpoint(), grpc).expect("it answers");
     assert!(plain.starts_with("HTTP/1.1 421 "), "{plain}");
     let secure = https_get(&authority, None, &by_name(&secured.secure), "/version");
     assert!(secure.starts_with("HTTP/1.1 200 "), "{secure}");

@@ -65,8 +65,11 @@ impl pb::ClusterService for ServiceContext {
         self.admit_root(&request).await?;
         let request = request.into_inner();
         let id = NodeId(request.id);
-        // As in etcd, the server does not validate these URLs; clients do.
         let peer_urls = request.peer_ur_ls;
+        // etcd leaves this check to clients, and panics at the entry.
+        if peer_urls.is_empty() || peer_urls.iter().any(|url| urls::normalize_url(url).is_err()) {
+            return Err(refusal::BadRequest::BadUrls.into());
+        }
         // Early releases of etcd 3.5 take this from the entry, too.
         let learner = self.handle.latest().cluster.members.get(&id).is_some_and(|it| it.learner);
         let member = Member { peer_urls, learner, ..Member::default() };

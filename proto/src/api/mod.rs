@@ -37,6 +37,7 @@ pub use paths::redirect;
 pub(crate) use unary::{KvCall, KvMethod, KvResponse};
 
 use crate::identity::Authentication;
+use crate::messages::grpc_call::is_grpc;
 use crate::messages::grpc_call::{GrpcCall, GrpcResponse};
 use crate::messages::refusal;
 use crate::messages::rpcs::{self, RPCS};
@@ -234,9 +235,8 @@ impl Services {
 
     /// Answers a request: gRPC by its content type, otherwise a JSON call or a page.
     pub async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
-        let kind = request.headers().get(http::header::CONTENT_TYPE);
         let context = &self.context;
-        if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        if is_grpc(request.headers()) {
             self.call(request).await
         } else if context.info.access.gateway && gateway::is_gateway_path(request.uri().path()) {
             self.json_call(request).await

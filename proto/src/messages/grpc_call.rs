@@ -22,6 +22,13 @@ use tonic::{Request, Response, Status, Streaming};
 /// The body of a request: a client's, or one that was made here.
 pub type RequestBody = Either<Incoming, Body>;
 
+/// Whether headers name gRPC as their content type.
+#[must_use]
+pub fn is_grpc(headers: &http::HeaderMap) -> bool {
+    let kind = headers.get(http::header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// The response to a call, with its status.
 pub type GrpcResponse = Pin<Box<dyn Future<Output = http::Response<Body>> + Send>>;
 

@@ -31,7 +31,8 @@ pub fn normalize_url(text: &str) -> Result<String, String> {
     if matches!(scheme.as_str(), "unix" | "unixs") {
         return match rest.trim_start_matches('/') {
             "" => Err(format!("URL must contain the path of a socket: {text}")),
-            _ => Ok(format!("{scheme}:{rest}")),
+            _ if is_parsed_by_go(rest) => Ok(format!("{scheme}:{rest}")),
+            _ => Err(format!("URL contains characters that need to be escaped: {text}")),
         };
     }
     let Some(rest) = rest.strip_prefix("//").filter(|_| matches!(&*scheme, "http" | "https"))
@@ -42,23 +43,46 @@ pub fn normalize_url(text: &str) -> Result<String, String> {
     if host_port.contains(['/', '?', '#']) {
         return Err(format!("URL must not contain a path: {text}"));
     }
-    let (host, port) = host_port.rsplit_once(':').unwrap_or((host_port, ""));
-    // An IPv6 address needs brackets, or its end is ambiguous. User and password may precede the
-    // host.
-    let host = host.rsplit('@').next().unwrap_or(host);
-    let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(address) => {
-            address.split("%25").next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
-        }
-        None => !host.contains([':', '%', '[', ']']),
-    };
-    // An etcd ends at every start if a member's URL is one that Go cannot parse.
-    let is_strange = |it: char| it.is_whitespace() || it.is_control() || r"\^`{|}".contains(it);
-    let is_port = port.bytes().all(|digit| digit.is_ascii_digit()) && port.parse::<u16>().is_ok();
-    if !is_port || !is_host || host_port.contains(is_strange) {
+    let port = host_port.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    if port.is_none() || !is_authority(host_port) {
         return Err(format!("URL address does not have the form \"host:port\": {text}"));
     }
     Ok(format!("{scheme}://{host_port}"))
+}
+
+/// Whether Go can parse what follows a scheme. An etcd ends at every start if it cannot parse a member's URL.
+fn is_parsed_by_go(rest: &str) -> bool {
+    let authority = rest.strip_prefix("//").and_then(|rest| rest.split(['/', '?', '#']).next());
+    !rest.contains(char::is_control)
+        && has_whole_escapes(rest)
+        && authority.is_none_or(is_authority)
+}
+
+/// Whether a text is `user:password@host:port`, of which each part may be missing.
+fn is_authority(text: &str) -> bool {
+    let (user, place) = text.rsplit_once('@').unwrap_or(("", text));
+    let is_of_user = |it: char| it.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(it);
+    let (host, port) =
+        place.rsplit_once(':').filter(|_| !place.ends_with(']')).unwrap_or((place, ""));
+    // An IPv6 address needs brackets, or its end is ambiguous.
+    let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => {
+            let (address, zone) = address.split_once("%25").unwrap_or((address, ""));
+            address.parse::<Ipv6Addr>().is_ok() && !zone.contains('%')
+        }
+        None => !host.contains([':', '%', '[', ']']),
+    };
+    let is_strange = |it: char| it.is_whitespace() || it.is_control() || r"\^`{|}".contains(it);
+    user.chars().all(is_of_user)
+        && has_whole_escapes(user)
+        && is_host
+        && !host.contains(is_strange)
+        && port.bytes().all(|digit| digit.is_ascii_digit())
+}
+
+fn has_whole_escapes(text: &str) -> bool {
+    let is_byte = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+    text.split('%').skip(1).all(|rest| rest.as_bytes().get(..2).is_some_and(is_byte))
 }
 
 /// Whether a URL requires TLS, and the place that it leads to; `None` if it has none of etcd's
@@ -159,6 +183,11 @@ mod tests {
             "http://${HOST}:1",
             "http://%zz:1",
             "http://[a]:1",
+            "http://%zz@a:1",
+            "http://ü@a:1",
+            "unix://a b:1",
+            "unix://a:x",
+            "unix:///a%",
         ];
         for bad in refused {
             assert!(normalize_url(bad).is_err(), "{bad}");

@@ -2,9 +2,10 @@
 
 pub(crate) use super::host::AnyTime;
 use super::{Time, TimedOut};
+use crate::messages::grpc_call::is_grpc;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Request, Response, header};
+use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::{Frame, SizeHint};
 use keel_core::Instant;
 use std::pin::Pin;
@@ -34,8 +35,7 @@ where
     F: Future<Output = Response<Body>>,
 {
     let Some(value) = request.headers().get(TIMEOUT) else { return answer(request).await };
-    let kind = request.headers().get(header::CONTENT_TYPE);
-    if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+    if !is_grpc(request.headers()) {
         request.extensions_mut().insert(AnyTime::of(time));
         return answer(request).await;
     }

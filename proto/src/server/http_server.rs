@@ -7,10 +7,11 @@ use super::{Host, Logger, Stop, Time, http2};
 use crate::Services;
 use crate::api::{OverTls, RequestBody, WebSocketCall};
 use crate::http2::PREFACE;
+use crate::messages::grpc_call::is_grpc;
 use crate::runtime::deadline::respond_within_timeout;
 use crate::runtime::tls::{Acceptor, CommonName, Stream};
 use crate::telemetry::audit::ClientInfo;
-use http::{Extensions, Request, Response};
+use http::{Extensions, Request, Response, header};
 use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
@@ -210,6 +211,10 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         let websocket = Cell::new(None);
         let service = service_fn(|mut request: Request<Incoming>| {
             mark(request.extensions_mut());
+            // gRPC needs HTTP/2, as in etcd. A browser could otherwise avoid the check of the host.
+            if is_grpc(request.headers()) {
+                request.headers_mut().remove(header::CONTENT_TYPE);
+            }
             let (answer, client) = (self.answer.clone(), Arc::clone(&client));
             let answer = async move |request| answer.answer(request, client).await;
             let time = self.host.time().clone();

@@ -6,9 +6,10 @@ use super::http_server::Answer;
 use super::http2::InputBuffer;
 use crate::Services;
 use crate::api::RequestBody;
+use crate::messages::grpc_call::is_grpc;
 use crate::runtime::tls::Endpoint;
 use crate::telemetry::audit::ClientInfo;
-use http::{Request, Response, StatusCode, header};
+use http::{Request, Response, StatusCode};
 use hyper::server::conn::http1;
 use std::io;
 use std::sync::Arc;
@@ -71,8 +72,7 @@ impl Traffic {
         services: &Services,
         request: Request<RequestBody>,
     ) -> Response<Body> {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        let grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let grpc = is_grpc(request.headers());
         let path = request.uri().path();
         let health = ["/livez", "/readyz"].iter().any(|page| path.starts_with(page));
         let there = match self {

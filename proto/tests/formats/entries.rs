@@ -294,7 +294,11 @@ fn a_put_cannot_keep_what_its_transaction_has_deleted() {
 #[test]
 fn fields_that_go_skips_are_skipped() {
     let groups = [[15 << 3 | 3; 101], [15 << 3 | 4; 101]].concat();
-    let table: [(&str, &[u8]); 4] = [
+    let above_64_bits = |low: u8| [&[low | 0x80][..], &[0x80; 8], &[2]].concat();
+    let table: [(&str, &[u8]); 7] = [
+        ("a value above 64 bits", &[&[15 << 3][..], &above_64_bits(1)].concat()),
+        ("a key above 64 bits", &[&above_64_bits(15 << 3)[..], &[1]].concat()),
+        ("a length above 64 bits", &[&[15 << 3 | 2][..], &above_64_bits(1), &[1]].concat()),
         ("a key above 32 bits", &[0xf8, 0x80, 0x80, 0x80, 0x10, 1]),
         ("deep groups", &groups),
         ("a known number with another wire type", &[1 << 3, 5]),
@@ -314,6 +318,17 @@ fn fields_that_go_skips_are_skipped() {
             assert_eq!(command(odd), Ok(command(plain).expect("it is a put")), "{what}");
         }
     }
+}
+
+/// The characters that stand for stray bytes are valid in a name, too.
+#[test]
+fn a_stray_byte_and_its_character_are_different_names() {
+    let added = |name: &[u8]| {
+        let role = [&[1 << 3 | 2, name.len() as u8], name].concat();
+        let entry = [&[0x82, 0x4b, role.len() as u8], &role[..]].concat();
+        decoded(entry).expect("it adds a role").command
+    };
+    assert_ne!(added(b"a\xff"), added("a\u{10ffff}".as_bytes()));
 }
 
 /// etcd would take the name for that of another user, and deny what the others apply.

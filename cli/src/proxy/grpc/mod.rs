@@ -32,6 +32,7 @@ use cluster::Listing;
 use feeds::Feeds;
 use keel_proto::Timing;
 use keel_proto::api::RequestBody;
+use keel_proto::messages::grpc_call::is_grpc;
 use keel_proto::messages::pb::etcdserverpb as pb;
 use kv::Kv;
 use message::{FramedMessages, answered, read};
@@ -41,7 +42,7 @@ use prost::Message;
 use std::rc::Rc;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{HeaderMap, Request, Response, header};
+use tonic::codegen::http::{HeaderMap, Request, Response};
 use upstream::Upstream;
 
 /// Maximum size of a client's request in bytes, as in etcd's proxy.
@@ -69,8 +70,7 @@ struct Proxy {
 impl Proxy {
     /// Handles one request.
     async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        if !is_grpc(request.headers()) {
             return self.page(&request).await;
         }
         let path = request.uri().path().to_owned();

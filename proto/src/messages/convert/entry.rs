@@ -163,17 +163,29 @@ pub fn decode_entry(raw: RawEntry) -> Result<Entry, DecodeError> {
 
 /// Parses a normal entry, in the v3 format or that of the v2 API.
 fn proposal(bytes: Bytes) -> Result<Proposal, DecodeError> {
-    let request = match pb::InternalRaftRequest::decode(bytes.clone()) {
-        Ok(request) => request,
-        Err(error) => {
-            if let Some(parsed) = v2::bare(&bytes) {
-                let (ticket, command) = parsed?;
-                return Ok(Proposal { bytes, ticket, command: Arc::new(command), by: None });
-            }
-            let known = known_fields::of_entry(&bytes).map(Bytes::from);
-            known.and_then(|known| pb::InternalRaftRequest::decode(known).ok()).ok_or(error)?
-        }
+    let normalized = || {
+        let known = Bytes::from(known_fields::of_entry(&bytes)?);
+        pb::InternalRaftRequest::decode(known).ok()
     };
+    match pb::InternalRaftRequest::decode(bytes.clone()) {
+        Ok(request) => {
+            let proposal = proposal_of(request, bytes.clone())?;
+            let has_escapes = names::has_escapes(&proposal.command, proposal.by.as_deref());
+            match has_escapes.then(normalized).flatten() {
+                Some(request) => proposal_of(request, bytes),
+                None => Ok(proposal),
+            }
+        }
+        Err(error) => match v2::bare(&bytes).transpose()? {
+            Some((ticket, command)) => {
+                Ok(Proposal { bytes, ticket, command: Arc::new(command), by: None })
+            }
+            None => proposal_of(normalized().ok_or(error)?, bytes),
+        },
+    }
+}
+
+fn proposal_of(request: pb::InternalRaftRequest, bytes: Bytes) -> Result<Proposal, DecodeError> {
     let header = request.header.as_ref().map_or(0, |header| header.id);
     let ticket = Ticket(if request.id == 0 { header } else { request.id });
     let by = request.header.as_ref().and_then(identity).map(Arc::new);

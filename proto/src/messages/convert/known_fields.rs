@@ -5,7 +5,7 @@ use super::names::escape;
 use crate::messages::pb::DESCRIPTORS;
 use crate::messages::txn::TXN_LEVELS_MAX;
 use prost::Message;
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::encode_varint;
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ fn of_message(mut rest: &[u8], name: &str, depth: usize) -> Option<Vec<u8>> {
     let (schema, depth) = (MESSAGES.get(name)?, depth.checked_sub(1)?);
     let (mut known, mut open_groups) = (Vec::new(), 0_usize);
     while !rest.is_empty() {
-        let key = decode_varint(&mut rest).ok()?;
+        let key = take_varint(&mut rest)?;
         let (value, body) = take_value(&mut rest, key & 7)?;
         let field = schema.field.iter().find(|field| u64::try_from(field.number()) == Ok(key >> 3));
         let body = match (key & 7, field.map(|field| (field.r#type(), field.type_name()))) {
@@ -68,12 +68,19 @@ fn of_message(mut rest: &[u8], name: &str, depth: usize) -> Option<Vec<u8>> {
 /// Takes what follows a key from the front: a number, or bytes.
 fn take_value<'a>(rest: &mut &'a [u8], wire_type: u64) -> Option<(u64, &'a [u8])> {
     let len = match wire_type {
-        VARINT => return Some((decode_varint(rest).ok()?, &[])),
-        DELIMITED => usize::try_from(decode_varint(rest).ok()?).ok()?,
+        VARINT => return Some((take_varint(rest)?, &[])),
+        DELIMITED => usize::try_from(take_varint(rest)?).ok()?,
         FIXED_64 => 8,
         FIXED_32 => 4,
         GROUP_START | GROUP_END => 0,
         _ => return None,
     };
     Some((0, rest.split_off(..len)?))
+}
+
+/// Takes a number of up to ten bytes from the front. Go drops the bits beyond 64, which prost refuses.
+fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    let last = rest.iter().take(10).position(|byte| byte & 0x80 == 0)?;
+    let bytes = rest.split_off(..=last)?;
+    Some(bytes.iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)))
 }
