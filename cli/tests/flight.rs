@@ -1,11 +1,11 @@
 //! The flight recorder of a server under load: its recording replays to the same state and stays
 //! within its size, and a failure of its disk does not affect clients.
 
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
 use keel_sim::recording::{Recording, ReplayEnd, ReplayedMember, Until, replay_recording};
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours, runtimes, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::fs;
 use std::io;

@@ -1,13 +1,13 @@
 //! Failures that operators meet: the server reports each in one line, loses no acknowledged write,
 //! and recovers once the cause is gone.
 
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_cli::load::process::Server as Process;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::process::Server as Process;
 use keel_testing::collector::Collector;
 use keel_testing::disks::{ChecksummedDisk, SmallDisk};
 use keel_testing::server::{Server, free_addr, http_get};
 use keel_testing::{block_on, ours, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use rustix::thread::{CapabilitySet, capabilities};
 use std::net::TcpListener;

@@ -1,10 +1,10 @@
 //! Settings as people write them: what starts an etcd starts ours. The table, settings.txt, has what a
 //! real etcd said to each line; no server is started here.
 
-use keel_cli::exit::ExitError;
 use keel_cli::server::{Invocation, Settings, check};
 use keel_testing::openssl::openssl;
 use keel_testing::skipped;
+use keel_tools::exit::ExitError;
 use std::fs;
 use std::path::Path;
 

@@ -164,18 +164,22 @@ fn nothing_breaks_replay() {
         "std::time::Instant",
         "RandomState",
     ];
-    // The two files that read the machine's clock and entropy, output that only a terminal shows,
+    // The files that read the machine's clock and entropy, output that only a terminal shows,
     // and a bug that the simulator plants.
     let exempt = [
         "runtime-tokio/src/clock.rs",
-        "runtime-tokio/src/entropy.rs",
+        "proto/process/src/clock.rs",
+        "proto/storage/src/entropy.rs",
+        "proto/process/src/entropy.rs",
         "sim/src/main.rs",
         "sim/src/world/leaks.rs",
     ];
     let mut complaints = Vec::new();
     for source in sources() {
-        let bound = ["core/src/", "proto/src/", "runtime-tokio/src/", "sim/src/"];
-        if !bound.iter().any(|room| source.path.starts_with(room)) {
+        let bound = ["core/", "proto/", "runtime-tokio/", "sim/"];
+        // The simulator has no TLS.
+        let is_tls = source.path.starts_with("proto/host/src/tls/");
+        if is_tls || !bound.iter().any(|room| source.path.starts_with(room)) {
             continue;
         }
         if exempt.contains(&source.path.as_str()) {
@@ -196,45 +200,27 @@ fn nothing_breaks_replay() {
     refuse(&complaints);
 }
 
+/// Cargo keeps every other layer, since it allows no circle.
 #[test]
-fn the_arrows_point_one_way() {
-    let known = |room: &str| fs::read_to_string(root().join(room).join("Cargo.toml")).expect("one");
-    let dependencies = |room: &str| {
-        let text = known(room);
-        let begun = text.find("[dependencies]").expect("dependencies");
-        let rest = text[begun..].to_owned();
-        let end = rest[1..].find("\n[").map_or(rest.len(), |at| at + 1);
-        rest[..end].to_owned()
-    };
-    let core = dependencies("core");
-    let names: Vec<&str> = core
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.split('.').next())
-        .collect();
-    for name in names.iter().filter(|name| !name.is_empty() && !name.starts_with('[')) {
-        assert!(["bytes", "crc32fast", "crc"].contains(name), "core must not know {name}");
-    }
-    assert!(!dependencies("proto").contains("keel-runtime"), "proto knows no runtime");
-    for (runtime, other) in [("runtime-tokio", "glommio"), ("runtime-glommio", "runtime-tokio")] {
-        let known = known(runtime);
-        assert!(!known.contains("keel-cli"), "a runtime knows no command");
-        assert!(!known.contains(other), "the runtimes don't know each other, in tests neither");
-    }
-    // Whatever the runtimes' tests depend on, they depend on these, too.
-    let helpers = dependencies("proto/tests/common");
-    assert!(["keel-cli", "tokio", "glommio"].iter().all(|other| !helpers.contains(other)));
-    assert!(!known("core").contains("keel-proto"), "the core knows nobody, in tests neither");
-    let entry = fs::read_to_string(root().join("core/src/lib.rs")).expect("the core's entry");
+fn the_core_has_few_dependencies_and_no_runtime_needs_the_other() {
+    let read = |path: &str| fs::read_to_string(root().join(path)).expect("it is there");
+    let core = read("core/Cargo.toml");
+    let (_, rest) = core.split_once("[dependencies]\n").expect("dependencies");
+    let lines = rest.lines().take_while(|line| !line.is_empty());
+    let names: Vec<_> = lines.filter_map(|line| line.strip_suffix(".workspace = true")).collect();
+    assert_eq!(names, ["bytes", "crc", "crc32fast"]);
+    let entry = read("core/src/lib.rs");
     assert!(entry.contains("#![no_std]") && entry.contains("#![forbid(unsafe_code)]"));
+    assert!(!read("runtime-tokio/Cargo.toml").contains("glommio"));
+    assert!(!read("runtime-glommio/Cargo.toml").contains("runtime-tokio"));
 }
 
 #[test]
 fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
     let allowed = [
-        "runtime-tokio/src/mapped.rs",
-        "runtime-tokio/src/disk/map.rs",
-        "runtime-tokio/src/disk/fault.rs",
+        "proto/storage/src/mapped.rs",
+        "proto/storage/src/disk/map.rs",
+        "proto/storage/src/disk/fault.rs",
         "runtime-glommio/src/disk.rs",
         "runtime-glommio/src/net.rs",
         "runtime-glommio/src/probe.rs",
@@ -281,30 +267,21 @@ fn nothing_that_is_planted_ships() {
     refuse(&complaints);
 }
 
-/// The rooms of `proto`, each of which uses only those before it.
-const ROOMS: [&str; 10] = [
-    "messages",
-    "runtime",
-    "files",
-    "telemetry",
-    "node",
-    "identity",
-    "api",
-    "peer",
-    "http2",
-    "server",
-];
+/// The modules of the server, each of which uses only those before it.
+const MODULES: [&str; 8] =
+    ["rpcs", "deadline", "telemetry", "node", "identity", "api", "peer", "member"];
 
 #[test]
-fn the_rooms_of_proto_import_one_way() {
+fn the_modules_of_the_server_import_one_way() {
     let mut complaints = Vec::new();
     for source in sources() {
-        let Some(path) = source.path.strip_prefix("proto/src/") else { continue };
-        let Some(room) = ROOMS.iter().position(|room| path.split('/').next() == Some(room)) else {
-            assert_eq!(path, "lib.rs", "a file of proto stands in a room");
+        let Some(path) = source.path.strip_prefix("proto/server/src/") else { continue };
+        let name = path.split(['/', '.']).next();
+        let Some(module) = MODULES.iter().position(|module| name == Some(module)) else {
+            assert_eq!(path, "lib.rs", "a module of the server has its place in the order");
             continue;
         };
-        for later in &ROOMS[room + 1..] {
+        for later in &MODULES[module + 1..] {
             for (at, line) in lines_with(&source.shipped, &format!("crate::{later}")) {
                 complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
             }

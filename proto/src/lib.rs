@@ -1,51 +1,33 @@
-//! etcd's protocols and the server around the core, for any runtime.
+//! etcd's protocols and the server in one crate, for programs that use keel. It has no code: each module
+//! is a crate below this folder, or a part of one.
 //!
-//! ```text
-//!   request ──► api ──► messages::convert ──► node::Handle ──► server::driver ──► core::Node
-//!                                                 ▲                                   │
-//!   response ◄─ api ◄─────────────────────────────┴── node::PendingRequests ◄─────────┘
-//! ```
-//!
-//! Each module imports only those before it. The first three are all that the tools need, and they
-//! compile for every system; the others are the server, which runs on Linux.
-//!
-//! - [`messages`]: etcd's schema, its conversion to and from the core's types, and the API's errors
-//! - [`runtime`]: what a runtime lends ([`runtime::Host`]), TLS, deadlines, the logger, signals
-//! - [`files`]: etcd's database and write-ahead log, how they become a member's state, and the disk
-//! - [`telemetry`]: metrics, trace spans, slow requests
-//! - [`node`]: the way to the node and back: requests, replies, watch events, calls to the leader
-//! - [`identity`]: passwords and tokens
-//! - [`api`]: etcd's gRPC services, their JSON gateway and the HTTP pages
-//! - [`peer`]: etcd's protocol between members
-//! - [`http2`]: a server's side of an HTTP/2 connection, without input and output
-//! - [`server`]: configuration, recovery, the driver, links to peers, listeners
-//!
-//! Nothing here opens a socket or a file, reads the clock or starts a thread: a runtime lends that
-//! as a [`runtime::Host`] and a [`files::disk::Disk`].
+//! The first three are what tools need, and compile for every system. The others are the server, which runs
+//! on Linux.
 
-// What only the server calls is unused elsewhere.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+pub use keel_host as runtime;
+pub use keel_wire::messages::{self, bootstrap};
 
-pub mod files;
-pub mod messages;
-pub mod runtime;
-
-pub use messages::bootstrap;
+/// etcd's database and write-ahead log, and the disk on which a member keeps its own files.
+pub mod files {
+    pub use keel_host::disk;
+    pub use keel_wire::files::*;
+}
 
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
-        pub mod api;
-        pub mod http2;
-        pub mod identity;
-        pub mod node;
-        pub mod peer;
-        pub mod server;
-        pub mod telemetry;
-
-        pub use api::{MemberInfo, Services};
-        pub use node::{
-            DriverCall, Handle, HubCall, HubHandle, HubRunner, PendingRequests, PublishedState,
+        pub use keel_http2 as http2;
+        pub use keel_server::{
+            Calls, DriverCall, Handle, HubCall, HubHandle, HubRunner, MemberInfo, Metrics,
+            PendingRequests, PublishedState, Services, Timing, api, identity, node, peer, telemetry,
         };
-        pub use telemetry::{Calls, Metrics, Timing};
+
+        /// A member: its configuration and its start, and what it needs from a runtime.
+        pub mod server {
+            pub use keel_host::{
+                Failure, Fields, Host, LogSink, Logger, REPAIR_ADVICE, Spawner, Stop, TaskGuard, Time,
+                TimedOut, UNAVAILABLE, WriteLine, disk, format_timestamp, go_duration, signals, yield_now,
+            };
+            pub use keel_server::*;
+        }
     }
 }

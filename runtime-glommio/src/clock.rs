@@ -2,7 +2,8 @@
 
 use glommio::timer::Timer;
 use keel_core::Instant;
-use keel_proto::server::{DeadlineTimer, Time};
+use keel_host::Time;
+use keel_server::DeadlineTimer;
 use send_wrapper::SendWrapper;
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -19,7 +19,7 @@ use crate::net::to_io_error;
 use bytes::Bytes;
 use glommio::io::BufferedFile;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_proto::server::disk::{Completion, DiskFailure, LogFiles, LogLane, after_a_failure};
+use keel_host::disk::{Completion, DiskFailure, LogFiles, LogLane, after_a_failure};
 use std::cell::Cell;
 use std::fs;
 use std::io;
@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 type PlanRest = Result<Vec<DiskOp>, DiskFailure>;
 
 /// Creates a log lane on the ring of the calling executor. It ends when the disk drops it. This
-/// function is a [`MakeLane`](keel_proto::server::disk::MakeLane).
+/// function is a [`MakeLane`](keel_host::disk::MakeLane).
 ///
 /// # Errors
 ///

@@ -1,7 +1,7 @@
 //! The glommio runtime: the server on io_uring, with one executor per core.
 //!
 //! ```text
-//!   shard 0..n  serve ─► proto Services ─► Handle ──inbox──► driver (shard 0) ─► core::Node
+//!   shard 0..n  serve ─► Services ───────► Handle ──inbox──► driver (shard 0) ─► core::Node
 //!                 ▲                                            │  │
 //!                 └── hub ◄── Arc<Batch> ──────────────────────┘  └─► disk ─► the ring's fdatasync
 //! ```
@@ -9,8 +9,8 @@
 //! A shard is a thread with a glommio executor and its rings. All shards accept on the same port,
 //! and a connection is served by the shard that has the fewest connections when it is accepted.
 //! Shard 0 also runs the driver, the links to peers and the commits. What does not depend on the
-//! runtime (services, driver, links, recovery) is in `keel-proto`, and is the same as with tokio.
-//! The disk does not depend on an executor and is passed in by the caller, with [`ring_lane`] for
+//! runtime (services, driver, links, recovery) is in `keel-server`, and is the same as with tokio.
+//! The disk is that of `keel-storage`, with [`ring_lane`] for
 //! its log.
 //!
 //! Two things differ from tokio. A task that is always ready keeps the executor from its ring until
@@ -27,6 +27,7 @@
 //! - Multishot accepts and receives: glommio 0.9 has neither.
 
 mod clock;
+mod deprecated;
 mod direct_log;
 mod disk;
 mod net;
@@ -36,10 +37,10 @@ mod run;
 mod tests;
 mod workarounds;
 
-// Imported only to enable a feature of the crate, which `keel-core` must not ask for itself.
-use crc32fast as _;
-
 pub use disk::ring_lane;
-pub use keel_proto::server::Ready;
+pub use keel_server::Ready;
 pub use probe::probe;
-pub use run::{Lent, run};
+pub use run::serve;
+
+#[allow(deprecated, reason = "programs that use them are told")]
+pub use deprecated::{Lent, run};

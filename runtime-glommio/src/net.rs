@@ -5,14 +5,16 @@ use futures_io::{AsyncRead as _, AsyncWrite as _};
 use glommio::net::{TcpListener, TcpStream};
 use glommio::{GlommioError, Latency, Shares, TaskQueueHandle};
 use hyper_util::rt::TokioIo;
-use keel_proto::messages::urls::socket_path;
-use keel_proto::runtime::BoxedTask;
-use keel_proto::runtime::tls::Connector;
-use keel_proto::server::config::{ListenAddress, SOCKET_CLIENT};
-use keel_proto::server::{Host, Listener, ServerRuntime, SocketFile, yield_now};
+use keel_host::connect::keepalive;
+use keel_host::tls::Connector;
+use keel_host::{BoxedTask, Host, yield_now};
+use keel_process::ports::bind_socket;
+use keel_server::config::{ListenAddress, SOCKET_CLIENT};
+use keel_server::{Listener, ServerRuntime, SocketFile};
+use keel_wire::messages::urls::socket_path;
 use std::cell::RefCell;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::path::Path;
 use std::pin::Pin;
@@ -207,14 +209,6 @@ async fn connect_to_any(addrs: &[SocketAddr]) -> io::Result<Stream> {
     Err(last)
 }
 
-/// The time without traffic between two probes of a connection, as in etcd: balancers and NAT forget
-/// connections that stay silent.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
-fn keepalive() -> socket2::TcpKeepalive {
-    socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE)
-}
-
 /// Connects to a Unix socket, which succeeds or fails at once.
 fn connect_to_file(path: &Path) -> io::Result<Stream> {
     let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
@@ -223,26 +217,6 @@ fn connect_to_file(path: &Path) -> io::Result<Stream> {
     // The ring waits for the socket only if that may block.
     socket.set_nonblocking(false)?;
     Ok(Stream::from_socket(socket.into()))
-}
-
-/// Binds a socket. SO_REUSEADDR lets a restarted server bind while old connections are in
-/// TIME_WAIT.
-fn bind_socket(addr: SocketAddr) -> io::Result<socket2::Socket> {
-    let socket = socket2::Socket::new(
-        socket2::Domain::for_address(addr),
-        socket2::Type::STREAM,
-        Some(socket2::Protocol::TCP),
-    )?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    // Accepted connections inherit it.
-    socket.set_tcp_keepalive(&keepalive())?;
-    if addr.ip() == Ipv6Addr::UNSPECIFIED {
-        // All addresses, as in Go: those of IPv4, too, whatever the machine's default is.
-        socket.set_only_v6(false)?;
-    }
-    socket.bind(&addr.into())?;
-    Ok(socket)
 }
 
 /// Listens on this machine.
@@ -258,7 +232,7 @@ impl RingListener {
     /// Listens on an address that other shards of this process may listen on, too. glommio's own
     /// `bind` does not set SO_REUSEADDR.
     pub(crate) fn bind(addr: SocketAddr) -> io::Result<RingListener> {
-        RingListener::on(bind_socket(addr)?, None)
+        RingListener::on(bind_socket(addr, true)?, None)
     }
 
     fn bind_to_file(path: &Path) -> io::Result<RingListener> {

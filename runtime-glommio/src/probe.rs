@@ -1,6 +1,6 @@
 //! Checks whether this process may use io_uring, and says what to change if not.
 
-use keel_proto::server::Failure;
+use keel_host::Failure;
 use rustix::io::Errno;
 use rustix::io_uring::IoringRegisterOp::RegisterProbe;
 use rustix::io_uring::{
@@ -26,7 +26,7 @@ const IO_URING_DISABLED_PATH: &str = "/proc/sys/kernel/io_uring_disabled";
 /// # Errors
 ///
 /// What prevents the use of io_uring, and how to change it. The process should exit with
-/// [`UNAVAILABLE`](keel_proto::server::UNAVAILABLE).
+/// [`UNAVAILABLE`](keel_host::UNAVAILABLE).
 pub fn probe() -> Result<(), Failure> {
     let uname = rustix::system::uname();
     let release = uname.release().to_string_lossy();

@@ -2,15 +2,15 @@
 
 use crate::disk::ring_lane;
 use crate::net::{self, Ring};
+use crate::probe::probe;
 use crate::workarounds::heartbeat;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
-use keel_proto::Metrics;
-use keel_proto::server::disk::{DiskFailure, MakeLane, PolledDisk};
-use keel_proto::server::{
-    self, Config, Failure, Logger, OpenRecorder, Ready, ServerParts, Shard, Stop, lifecycle_log,
-    signals,
-};
-use keel_proto::telemetry::metrics::Process;
+use keel_host::disk::{DiskFailure, MakeLane, PolledDisk};
+use keel_host::{Failure, Logger, Stop, signals};
+use keel_process::{Recorder, ServerSetup};
+use keel_server::telemetry::metrics::Process;
+use keel_server::{self, Config, Metrics, OpenRecorder, Ready, ServerParts, Shard, lifecycle_log};
+use keel_storage::disk::MapDisk;
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -27,67 +27,59 @@ const PREEMPT_INTERVAL: Duration = Duration::from_millis(3);
 /// Memory that is registered with each ring for direct I/O. glommio allocates more if needed.
 const IO_MEMORY: usize = 64 * 1024;
 
-/// What the caller supplies to a server.
-pub struct Lent<'a, D> {
-    /// The server's log.
-    pub journal: Logger,
-    /// The disk, or a function that opens it with a log lane of this runtime. The caller holds the
-    /// locks of its directory.
-    pub disk: D,
-    /// Opens the flight recorder.
-    pub tape: OpenRecorder<'a>,
-    /// The seed of the core's randomness.
-    pub seed: u64,
-    /// Called when the server is ready.
-    pub ready: Ready,
-}
-
-/// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the calling thread. The caller
-/// must have called [`probe`](crate::probe) before.
+/// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the calling thread.
 ///
 /// # Errors
 ///
-/// If the server cannot start, or fails. A [`Failure`] prints as one line for the operator; the
-/// process then exits with the failure's code.
-pub fn run<D: PolledDisk>(
-    config: Config,
-    lent: Lent<'_, impl FnOnce(MakeLane) -> Result<D, DiskFailure>>,
-) -> Result<(), Failure> {
-    let Lent { journal, disk, tape, seed, ready } = lent;
-    let disk: OpenDisk<'_> = Box::new(|lane| Ok(Box::new(disk(lane)?)));
-    serve_until_signal(config, Lent { journal, disk, tape, seed, ready })
+/// If this machine has no io_uring, or the server cannot start, or fails. A [`Failure`] prints as one line
+/// for the operator; the process then exits with the failure's code.
+pub fn serve(config: Config) -> Result<(), Failure> {
+    probe()?;
+    let ServerSetup { logger, dir, seed, init } = ServerSetup::prepare(&config)?;
+    let config = Arc::new(config);
+    let parts = ProcessParts {
+        logger: logger.clone(),
+        disk: Box::new(|lane| Ok(Box::new(MapDisk::with_lane(dir, config.backend, lane)?))),
+        recorder: &|run, epoch| Recorder::recorder(&config, run, epoch, &logger),
+        seed,
+        ready: Box::new(move || init.notify()),
+    };
+    serve_until_signal(&config, parts)
 }
 
-/// Opens the caller's disk with a log lane of this runtime.
+/// What a server gets from its process.
+pub(crate) struct ProcessParts<'a> {
+    pub(crate) logger: Logger,
+    pub(crate) disk: OpenDisk<'a>,
+    pub(crate) recorder: OpenRecorder<'a>,
+    pub(crate) seed: u64,
+    pub(crate) ready: Ready,
+}
+
+/// Opens a disk with a log lane of this runtime.
 type OpenDisk<'a> = Box<dyn FnOnce(MakeLane) -> Result<Box<dyn PolledDisk>, DiskFailure> + 'a>;
 
-fn serve_until_signal(config: Config, lent: Lent<'_, OpenDisk<'_>>) -> Result<(), Failure> {
+pub(crate) fn serve_until_signal(
+    config: &Arc<Config>,
+    parts: ProcessParts<'_>,
+) -> Result<(), Failure> {
     signals::exit_on_signals()?;
-    let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
-    let ring = Ring { tls, local, ..Ring::machine() };
-    let logger = lent.journal.clone();
-    let result = heartbeat::run(&executor()?, async {
-        let Lent { journal: logger, disk, tape: recorder, seed, ready } = lent;
-        let lent = Lent { journal: logger, disk: disk(ring_lane)?, tape: recorder, seed, ready };
-        serve(&Arc::new(config), lent, ring).await
-    });
+    let logger = parts.logger.clone();
+    let result = heartbeat::run(&executor()?, run_first_shard(config, parts));
     logger.flush();
     result
 }
 
 /// Runs a server on the thread of shard 0.
-async fn serve(
-    config: &Arc<Config>,
-    lent: Lent<'_, Box<dyn PolledDisk>>,
-    ring: Ring,
-) -> Result<(), Failure> {
-    let Lent { journal: logger, disk, tape: recorder, seed, ready } = lent;
+async fn run_first_shard(config: &Arc<Config>, parts: ProcessParts<'_>) -> Result<(), Failure> {
+    let ProcessParts { logger, disk, recorder, seed, ready } = parts;
+    let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
     let metrics = Metrics::new();
     metrics.register(Process::default());
     let stop = Stop::new();
     let parts = ServerParts {
-        host: ring,
-        disk,
+        host: Ring { tls, local, ..Ring::machine() },
+        disk: disk(ring_lane)?,
         seed,
         logger: logger.clone(),
         metrics,
@@ -97,7 +89,7 @@ async fn serve(
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    let server = server::start(config, parts, spawn_shard).await?;
+    let server = keel_server::start(config, parts, spawn_shard).await?;
     // Before this call the signals end the process.
     stop_on_signals(stop, logger.clone())?;
     let result = glommio::spawn_local(server.run()).await;
@@ -157,8 +149,9 @@ fn stop_on_signals(stop: Stop, logger: Logger) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::net::RingListener;
-    use keel_proto::server::{Host, Listener, Time, yield_now};
+    use keel_host::{Host, Time, yield_now};
     use keel_runtime_testing::skipped;
+    use keel_server::Listener;
     use std::cell::Cell;
     use std::rc::Rc;
 
@@ -168,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_ring_is_heard_beside_a_task_that_never_waits() {
-        if let Err(failure) = crate::probe() {
+        if let Err(failure) = probe() {
             return skipped(failure);
         }
         let ring = Ring::machine();

@@ -6,11 +6,12 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
-use keel_proto::api::RequestBody;
-use keel_proto::server::config::{Level, Limits, LogFormat};
-use keel_proto::server::{Host, HttpServer, Listener, Logger, Spawner, Stop, serve_alone};
-use keel_proto::telemetry::audit::ClientInfo;
+use keel_host::{Host, Logger, Spawner, Stop};
 use keel_runtime_testing::skipped;
+use keel_server::api::RequestBody;
+use keel_server::config::{Level, Limits, LogFormat};
+use keel_server::telemetry::audit::ClientInfo;
+use keel_server::{HttpServer, Listener, serve_alone};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::body::Body;
@@ -38,7 +39,7 @@ fn with_server<F: Future<Output = ()>>(client: impl FnOnce(Ring, SocketAddr, Sto
         let addr = listener.addr().expect("it is bound");
         let (logger, _) = Logger::memory(Level::Debug, LogFormat::Json, ring.clock);
         let (stop, limits) = (Stop::new(), Limits::default());
-        let traffic = keel_proto::Metrics::new().traffic();
+        let traffic = keel_server::Metrics::new().traffic();
         let mine = stop.clone();
         let server = HttpServer {
             answer: echo,
@@ -157,7 +158,7 @@ fn a_stop_lets_a_call_finish_and_takes_no_new_connection() {
         let answer = answer.await.expect("a graceful stop waits for it");
         assert_eq!(answer.headers()["grpc-status"], "4");
         while ring.connect(&addr.to_string()).await.is_ok() {
-            keel_proto::server::yield_now().await;
+            keel_host::yield_now().await;
         }
     });
 }

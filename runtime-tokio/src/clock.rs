@@ -1,7 +1,7 @@
 //! The server's clock. No other file of this crate reads the time.
 
 use keel_core::Instant;
-use keel_proto::runtime::Time;
+use keel_host::Time;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -81,7 +81,7 @@ impl Clock {
     #[must_use]
     pub fn unix(&self) -> Duration {
         match &self.source {
-            TimeSource::Machine => machine_date(),
+            TimeSource::Machine => SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
             TimeSource::Simulated(pace) => pace.unix(self.epoch.elapsed()),
         }
     }
@@ -101,9 +101,4 @@ impl Time for Clock {
     fn sleep_until(&self, at: Instant) -> Sleep {
         tokio::time::sleep_until(self.timer(at))
     }
-}
-
-/// The machine's time since 1970; zero if its date is earlier.
-pub(crate) fn machine_date() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -2,13 +2,13 @@
 
 use crate::clock::Clock;
 use hyper_util::rt::TokioIo;
-use keel_proto::messages::urls::socket_path;
-use keel_proto::runtime::tls::Connector;
-use keel_proto::runtime::{BoxedTask, Host};
+use keel_host::connect::keepalive;
+use keel_host::tls::Connector;
+use keel_host::{BoxedTask, Host};
+use keel_wire::messages::urls::socket_path;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// The connections, clock and tasks of a client.
@@ -93,12 +93,4 @@ pub(crate) fn as_tcp(stream: tokio::net::UnixStream) -> io::Result<std::net::Tcp
 pub(crate) async fn look_up(place: &str) -> io::Result<SocketAddr> {
     let mut found = tokio::net::lookup_host(place).await?;
     found.next().ok_or_else(|| io::ErrorKind::NotFound.into())
-}
-
-/// The time without traffic between two probes of a connection, as in etcd: balancers and NAT forget
-/// connections that stay silent.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
-pub(crate) fn keepalive() -> socket2::TcpKeepalive {
-    socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE)
 }

@@ -3,13 +3,13 @@
 
 use crate::clock::Clock;
 use crate::net::{TcpNet, TokioHost};
-use crate::run::{executor, stop_on_signals};
-use crate::setup::open_logger;
+use crate::run::stop_on_signals;
 use keel_core::NodeId;
-use keel_proto::runtime::tls::Connector;
-use keel_proto::server::config::LogConfig;
-use keel_proto::server::registry::Registry;
-use keel_proto::server::{Failure, Stop, signals};
+use keel_host::tls::Connector;
+use keel_host::{Failure, Stop, signals};
+use keel_process::{executor, open_logger};
+use keel_server::config::LogConfig;
+use keel_server::registry::Registry;
 use tokio::task::LocalSet;
 
 /// Waits until all members of a new cluster, including this one, are in the registry. Returns them
@@ -26,7 +26,7 @@ pub fn meet(
     id: NodeId,
     urls: &str,
 ) -> Result<String, Failure> {
-    let logger = open_logger(log, Clock::machine())?;
+    let logger = open_logger(log)?;
     let runtime = executor()?;
     let host = TokioHost { net: TcpNet, clock: Clock::machine(), tls, local: None };
     let met = LocalSet::new().block_on(&runtime, async {

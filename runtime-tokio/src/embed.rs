@@ -2,8 +2,8 @@
 //! programs that bring their own store.
 //!
 //! ```
-//! use keel_proto::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
-//! use keel_runtime_tokio::embed::{Config, Server};
+//! use keel_wire::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
+//! use crate::embed::{Config, Server};
 //! use tonic::transport::Endpoint;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
@@ -32,17 +32,17 @@
 mod config;
 
 use crate::clock::Clock;
-use crate::data_dir::{DataDir, LockWait};
-use crate::disk::MapDisk;
-use crate::entropy;
-use crate::import::import_etcd_files;
 use crate::net::{TcpNet, TokioHost};
-use crate::run::{Running, executor, spawn_shard};
+use crate::run::{Running, spawn_shard};
 use config::{ChosenConfig, with_initial_cluster};
 pub use config::{Config, log_to};
-use keel_proto::server::{self, Failure, Logger, Ready, ServerParts, Stop, lifecycle_log};
-use keel_proto::telemetry::metrics::Process;
-use keel_proto::{Handle, Metrics};
+use keel_host::{Failure, Logger, Stop};
+use keel_process::executor;
+use keel_server::telemetry::metrics::Process;
+use keel_server::{self, Handle, Metrics, Ready, ServerParts, lifecycle_log};
+use keel_storage::disk::MapDisk;
+use keel_storage::import_etcd_files;
+use keel_storage::{DataDir, LockWait};
 use rustix::process::{Resource, getrlimit};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -252,7 +252,7 @@ struct EmbeddedParts {
 
 impl EmbeddedParts {
     /// Runs the server on this thread.
-    async fn run(self, config: Arc<server::Config>) -> Result<(), Failure> {
+    async fn run(self, config: Arc<keel_server::Config>) -> Result<(), Failure> {
         let logger = self.logger.clone();
         lifecycle_log::beginning(&logger, &config);
         let result = self.serve(&config).await;
@@ -261,7 +261,7 @@ impl EmbeddedParts {
         result
     }
 
-    async fn serve(self, config: &Arc<server::Config>) -> Result<(), Failure> {
+    async fn serve(self, config: &Arc<keel_server::Config>) -> Result<(), Failure> {
         let EmbeddedParts { logger, stop, cut, ready, started } = self;
         let dir = DataDir::for_server(&config.data_dir, LockWait::Short, &logger)?;
         import_etcd_files(dir.path(), None, LockWait::Short, &logger).await?;
@@ -271,7 +271,7 @@ impl EmbeddedParts {
         let parts = ServerParts {
             host: TokioHost { net: TcpNet, clock: Clock::machine(), tls, local },
             disk: MapDisk::open(dir, config.backend)?,
-            seed: entropy::seed()?,
+            seed: keel_process::seed()?,
             logger,
             metrics,
             recorder: &|_, _| Ok(None),
@@ -284,7 +284,7 @@ impl EmbeddedParts {
             biased;
             // A member that joins may wait for the others.
             () = stop.triggered() => return Ok(()),
-            server = server::start(config, parts, spawn_shard) => server?,
+            server = keel_server::start(config, parts, spawn_shard) => server?,
         };
         // The program may have given up.
         let _ = started.send(server.handle.clone());

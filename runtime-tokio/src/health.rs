@@ -2,11 +2,11 @@
 
 use crate::clock::Clock;
 use crate::net::{TcpNet, TokioHost};
-use crate::run::executor;
-use keel_proto::runtime::http1;
-use keel_proto::runtime::tls::go_error_text;
-use keel_proto::server::config::{Listen, ListenAddress};
-use keel_proto::server::{Config, Failure, Traffic};
+use keel_host::tls::go_error_text;
+use keel_host::{Failure, http1};
+use keel_process::executor;
+use keel_server::config::{Listen, ListenAddress};
+use keel_server::{Config, Traffic};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::task::LocalSet;

@@ -1,88 +1,76 @@
-//! The tokio runtime: the server with sockets, disk and clock for production.
+//! The tokio runtime: sockets, clock and threads for the server.
 //!
 //! ```text
-//!   shard 0..n  serve ─► proto Services ─► Handle ──inbox──► driver (shard 0) ─► core::Node
+//!   shard 0..n  serve ─► Services ───────► Handle ──inbox──► driver (shard 0) ─► core::Node
 //!                 ▲                                            │  │  │  │
 //!                 └── hub ◄── Arc<Batch> ──────────────────────┘  │  │  └─► logger (stderr)
 //!                                                                 │  └─► disk (two threads),
 //!                                                                 │      recorder (optional)
 //!   peers ◄── links: queues, readers, posts, snapshots ◄──────────┘
-//!     └─────► peers' port (shard 0) ─► proto PeerServices ── PeerInput ──► driver
+//!     └─────► peers' port (shard 0) ─► PeerServices ──────── PeerInput ──► driver
 //! ```
 //!
 //! A shard is a thread with a current-thread executor. All shards accept on the same port, and a
 //! connection is served by the shard that has the fewest connections when it is accepted. Shard 0
 //! also runs the driver, so a machine with one core needs no second thread. What happens there is
-//! the same on each runtime and in [`keel_proto::server`]; this crate lends sockets, disk, clock
-//! and threads. Only [`net::Net`], [`disk::Disk`] and a simulated clock's [`clock::ClockSpeed`] are
-//! traits: the simulator calls [`start`] with its own, and everything else is the code of
-//! production.
+//! the same on each runtime and in [`keel_server`]. Only [`net::Net`], [`disk::Disk`] and a
+//! simulated clock's [`clock::ClockSpeed`] are traits: the simulator calls [`start`] with its own,
+//! and everything else is the code of production.
 //!
 //! [`embed`] is for programs that have a server inside.
 //!
-//! [`offline`] is for tools: it reads and writes the files of members that are stopped. A data
-//! directory that etcd wrote is imported before anything else (`import`).
+//! It also exports what a program needs of [`keel_storage`] and [`keel_process`], so that one
+//! dependency is enough.
 //!
 //! The server runs on Linux, the tools also on macOS and Windows.
 
 // What only the server calls is unused elsewhere.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-pub mod archive;
 pub mod clock;
 mod connect;
-mod data_dir;
-mod entropy;
-mod etcd_dir;
-mod mapped;
-mod new_data_dir;
-pub mod object_storage;
 pub mod offline;
-pub mod portable;
-
-// Imported only to enable a feature of the crate, which `keel-core` must not ask for itself.
-use crc32fast as _;
 
 pub use connect::{ClientHost, connect};
-pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file};
-pub use etcd_dir::EtcdDir;
-pub use keel_proto::runtime::logger::{Level, LogFormat};
-pub use keel_proto::runtime::{Failure, Logger};
+pub use keel_host::logger::{Level, LogFormat};
+pub use keel_host::{Failure, Logger};
+pub use keel_storage::{
+    DataDir, EtcdDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, object_storage, portable,
+};
+
+/// The archive of a cluster: its objects, and the thread of a server that writes it.
+pub mod archive {
+    #[cfg(target_os = "linux")]
+    pub use keel_process::ObjectArchive;
+    pub use keel_storage::ArchiveStore;
+}
 
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
         mod discovery;
-        pub mod disk;
         pub mod embed;
         mod health;
-        mod import;
-        mod init_daemon;
-        mod listen_address;
-        mod memory_lock;
         pub mod net;
-        mod password_threads;
         mod proxy_port;
-        mod recorder;
         mod run;
-        mod setup;
         #[cfg(test)]
         mod tests;
         mod timer;
 
         pub use discovery::meet;
         pub use health::ask_ready;
-        pub use init_daemon::InitDaemon;
-        pub use keel_proto::server::config::{
+        pub use keel_process::{
+            InitDaemon, Recorder, ServerSetup, aside, in_both_families, listen_address, start_audit_log,
+            use_all_descriptors,
+        };
+        pub use keel_server::config::{
             CommitMethod, CompactionPace, Config, CorruptionChecks, InitialMembership, Limits, Listen, LogConfig,
             LogOutput, RecorderConfig, Rotation,
         };
-        pub use listen_address::{in_both_families, listen_address};
+        pub use keel_storage::disk;
         pub use net::TokioHost;
-        pub use password_threads::aside;
         pub use proxy_port::attend;
-        pub use recorder::Recorder;
         pub use run::{Running, World, run, start};
-        pub use setup::{ServerSetup, start_audit_log, use_all_descriptors};
     }
 }
 
@@ -110,3 +98,16 @@ mod renamed {
 #[allow(deprecated, reason = "programs that use them are told")]
 #[doc(hidden)]
 pub use renamed::*;
+
+/// A program with a server inside, written against a released version, compiles and prints the same.
+#[cfg(doctest)]
+#[doc = concat!(
+    "```standalone_crate\n",
+    include_str!("../tests/released/embedded.rs"),
+    r#"
+// Takes the place of the standard one above.
+#[macro_export]
+macro_rules! println { ($($words:tt)*) => { assert_eq!(format!($($words)*), "inside 2") } }
+```"#
+)]
+struct Released;

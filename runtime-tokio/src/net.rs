@@ -1,19 +1,20 @@
 //! The network that a server uses: the machine's TCP, or the simulator's.
 
 use crate::clock::Clock;
-use crate::connect::{as_tcp, connect, keepalive, look_up};
+use crate::connect::{as_tcp, connect, look_up};
 use crate::timer::MovableTimer;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use keel_proto::messages::urls::socket_path;
-use keel_proto::runtime::BoxedTask;
-use keel_proto::runtime::tls::Connector;
-pub use keel_proto::server::Listener;
-use keel_proto::server::config::{ListenAddress, SOCKET_CLIENT};
-use keel_proto::server::{Host, ServerRuntime, SocketFile};
+use keel_host::connect::keepalive;
+use keel_host::tls::Connector;
+use keel_host::{BoxedTask, Host};
+use keel_process::ports::{self, bind_socket};
+pub use keel_server::Listener;
+use keel_server::config::{ListenAddress, SOCKET_CLIENT};
+use keel_server::{ServerRuntime, SocketFile};
+use keel_wire::messages::urls::socket_path;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 /// A network: listens and connects.
@@ -176,16 +177,7 @@ impl TcpNet {
     ///
     /// The error of binding without SO_REUSEPORT.
     pub fn probe(addr: &ListenAddress) -> io::Result<()> {
-        let path = match addr {
-            ListenAddress::Tcp(addr) => return bind_socket(*addr, false).map(drop),
-            ListenAddress::Unix(path) => path,
-        };
-        // The file of an ended process refuses.
-        match UnixStream::connect(path).map_err(|error| error.kind()) {
-            Ok(_) => Err(io::ErrorKind::AddrInUse.into()),
-            Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => Ok(()),
-            Err(other) => Err(other.into()),
-        }
+        ports::probe(addr)
     }
 }
 
@@ -194,6 +186,7 @@ impl Net for TcpNet {
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<MachineListener> {
         let socket = bind_socket(addr, true)?;
+        socket.set_nonblocking(true)?;
         socket.listen(BACKLOG)?;
         Ok(MachineListener::Tcp(tokio::net::TcpListener::from_std(socket.into())?))
     }
@@ -234,27 +227,6 @@ impl Net for TcpNet {
     async fn look_up(&self, place: &str) -> io::Result<SocketAddr> {
         look_up(place).await
     }
-}
-
-/// Binds a socket. SO_REUSEADDR lets a restarted server bind while old connections are in
-/// TIME_WAIT.
-pub(crate) fn bind_socket(addr: SocketAddr, shared: bool) -> io::Result<socket2::Socket> {
-    let socket = socket2::Socket::new(
-        socket2::Domain::for_address(addr),
-        socket2::Type::STREAM,
-        Some(socket2::Protocol::TCP),
-    )?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(shared)?;
-    socket.set_nonblocking(true)?;
-    // Accepted connections inherit it.
-    socket.set_tcp_keepalive(&keepalive())?;
-    if addr.ip() == Ipv6Addr::UNSPECIFIED {
-        // All addresses, as in Go: those of IPv4, too, whatever the machine's default is.
-        socket.set_only_v6(false)?;
-    }
-    socket.bind(&addr.into())?;
-    Ok(socket)
 }
 
 /// A listener on this machine.
@@ -305,7 +277,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_addresses_are_those_of_both_families() {
-        let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
+        let any = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 0));
         let Ok(mut listener) = TcpNet.listen(any).await else {
             return eprintln!("SKIPPED: this machine has no IPv6");
         };

@@ -1,8 +1,8 @@
 //! A listener for programs that are not members, such as a gRPC proxy.
 
 use crate::net::{Net, TcpNet, TokioHost};
-use keel_proto::server::config::ListenAddress;
-use keel_proto::server::{Answer, HttpServer, serve_alone};
+use keel_server::config::ListenAddress;
+use keel_server::{Answer, HttpServer, serve_alone};
 use std::io;
 
 /// Listens on `addr`. The returned future serves the connections until the server is asked to stop.

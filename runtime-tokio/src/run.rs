@@ -1,21 +1,19 @@
 //! Starts servers on tokio: in production with the machine's sockets, disk, clock and threads.
 
 use crate::clock::Clock;
-use crate::disk::{Disk, MapDisk};
-use crate::init_daemon::InitDaemon;
 use crate::net::{Net, TcpNet, TokioHost};
-use crate::recorder::Recorder;
-use crate::setup::ServerSetup;
-use keel_proto::server::{
-    self, Config, Failure, Logger, RunningServer, ServerParts, Shard, Stop, lifecycle_log, signals,
+use keel_host::{Failure, Logger, Stop, signals};
+use keel_process::executor;
+use keel_process::{InitDaemon, Recorder, ServerSetup};
+use keel_server::telemetry::metrics::Process;
+use keel_server::{
+    self, Config, Handle, Metrics, RunningServer, ServerParts, Shard, lifecycle_log,
 };
-use keel_proto::telemetry::metrics::Process;
-use keel_proto::{Handle, Metrics};
+use keel_storage::disk::{Disk, MapDisk};
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use std::sync::Arc;
 use std::thread;
-use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinError, JoinHandle, LocalSet};
 
@@ -143,7 +141,7 @@ async fn launch<N: Net, D: Disk>(
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    Ok(Running::new(stop, server::start(&config, parts, place).await?))
+    Ok(Running::new(stop, keel_server::start(&config, parts, place).await?))
 }
 
 /// Runs a shard on a thread of its own.
@@ -161,11 +159,6 @@ fn task_result(result: Result<Result<(), Failure>, JoinError>) -> Result<(), Fai
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => Err(Failure::new("the executor ended before the server")),
     })
-}
-
-pub(crate) fn executor() -> Result<Runtime, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::new(format!("cannot start an executor: {error}")))
 }
 
 /// Stops the server at the first SIGTERM or SIGINT. Before this call the signals end the process.

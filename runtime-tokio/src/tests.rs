@@ -8,10 +8,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn;
 use hyper_util::rt::TokioIo;
-use keel_proto::api::RequestBody;
-use keel_proto::server::config::{Level, Limits, LogFormat};
-use keel_proto::server::{HttpServer, Logger, Spawner, Stop, serve_alone};
-use keel_proto::telemetry::audit::ClientInfo;
+use keel_host::{Logger, Spawner, Stop};
+use keel_server::api::RequestBody;
+use keel_server::config::{Level, Limits, LogFormat};
+use keel_server::telemetry::audit::ClientInfo;
+use keel_server::{HttpServer, serve_alone};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,7 @@ fn with_server<F: Future>(client: impl FnOnce(SocketAddr, Stop) -> F) -> F::Outp
         let (logger, _) = Logger::memory(Level::Debug, LogFormat::Json, Clock::machine());
         let stop = Stop::new();
         let limits = Limits::default();
-        let traffic = keel_proto::Metrics::new().traffic();
+        let traffic = keel_server::Metrics::new().traffic();
         let mine = stop.clone();
         let server = HttpServer {
             answer: echo,

@@ -2,7 +2,7 @@
 
 use crate::clock::Clock;
 use keel_core::Instant;
-use keel_proto::server::DeadlineTimer;
+use keel_server::DeadlineTimer;
 use std::future::pending;
 use std::pin::Pin;
 use tokio::time::Sleep;

@@ -4,8 +4,8 @@
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::limits::{LEASE_TTL_MAX, NAME_BYTES_MAX, TXN_OPS_MAX};
-use keel_proto::messages::pb::authpb;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::pb::authpb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 use pb::compare::TargetUnion;
 use pb::request_op::Request;
 

@@ -5,8 +5,8 @@ use crate::random::Random;
 use keel_core::NodeId;
 use keel_core::limits::LEASE_CHECKPOINT_INTERVAL;
 use keel_core::node::{AutoCompaction, Config};
-use keel_proto::identity::passwords::PasswordThreads;
-use keel_proto::server::config::CompactionPace;
+use keel_server::config::CompactionPace;
+use keel_server::identity::passwords::PasswordThreads;
 use std::time::Duration;
 
 /// The id of every simulated cluster.

@@ -2,7 +2,7 @@
 
 use crate::history::second_value;
 use bytes::Bytes;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 
 /// Put a key if it has the expected value, else read it.
 pub(crate) fn swap(key: &str, from: Option<&str>, to: &str) -> pb::TxnRequest {

@@ -3,7 +3,7 @@
 //!
 //! `cargo metadata --locked --format-version 1 | keel-sbom keel-cli`
 
-use keel_cli::exit::{ExitError, exit_code};
+use keel_tools::exit::{ExitError, exit_code};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;

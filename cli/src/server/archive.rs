@@ -1,10 +1,11 @@
 //! The flags of the archive.
 
 use super::settings::Settings;
-use crate::connection::public_servers;
-use crate::exit::ExitError;
-use keel_proto::server::archive::ArchiveWriter;
-use keel_runtime_tokio::archive::{ArchiveStore, ObjectArchive};
+use keel_process::ObjectArchive;
+use keel_server::archive::ArchiveWriter;
+use keel_storage::ArchiveStore;
+use keel_tools::connection::public_servers;
+use keel_tools::exit::ExitError;
 use std::sync::Arc;
 use std::time::Duration;
 

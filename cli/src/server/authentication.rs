@@ -1,18 +1,18 @@
 //! The authentication flags: `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
 
 use super::settings::Settings;
-use crate::duration;
-use crate::exit::ExitError;
-use keel_proto::identity::jwt::{self, Keys};
-use keel_proto::identity::passwords::{self, Passwords};
-use keel_proto::identity::{Authentication, TokenKind};
+use keel_server::identity::jwt::{self, Keys};
+use keel_server::identity::passwords::{self, Passwords};
+use keel_server::identity::{Authentication, TokenKind};
+use keel_tools::duration;
+use keel_tools::exit::ExitError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Checks the flags, and reads the key files that they name.
 pub(super) fn authentication(settings: &Settings) -> Result<Authentication, ExitError> {
-    let aside = keel_runtime_tokio::aside();
+    let aside = keel_process::aside();
     let defaults = Authentication::new(aside);
     let cost: u32 = settings.parsed("bcrypt-cost")?;
     // As in etcd, an invalid cost does not keep the server from starting.

@@ -8,23 +8,24 @@ use super::log::logs;
 use super::remarks::{WATCH_PROGRESS_MIN, remarks};
 use super::settings::Settings;
 use super::tls;
-use crate::duration;
-use crate::exit::ExitError;
 use keel_core::NodeId;
 use keel_core::members::Cluster;
 use keel_core::node::AutoCompaction;
 use keel_core::planner::FileOptions;
-use keel_proto::api::{Access, CLUSTER_VERSION};
-use keel_proto::messages::initial_cluster::{InitialCluster, member_id};
-use keel_proto::messages::urls::split_host_port;
-use keel_proto::runtime::tls::Credentials;
-use keel_proto::server::config::{
-    CommitMethod, CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits,
-    Listen, QUOTA_DEFAULT, RecorderConfig, check_intervals,
+use keel_host::disk::CommitMethod;
+use keel_host::tls::Credentials;
+use keel_process::listen_address;
+use keel_server::api::{Access, CLUSTER_VERSION};
+use keel_server::config::{
+    CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits, Listen,
+    QUOTA_DEFAULT, RecorderConfig, check_intervals,
 };
-use keel_proto::telemetry::spans::{RATE_MAX, Tracing};
-use keel_proto::telemetry::timing::SlowThresholds;
-use keel_runtime_tokio::listen_address;
+use keel_server::telemetry::spans::{RATE_MAX, Tracing};
+use keel_server::telemetry::timing::SlowThresholds;
+use keel_tools::duration;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
+use keel_wire::messages::urls::split_host_port;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -175,7 +176,7 @@ fn compaction_pace(settings: &Settings) -> Result<Option<CompactionPace>, ExitEr
 fn access(settings: &Settings) -> Result<Access, ExitError> {
     let origins = match settings.text("cors") {
         "*" => Ok(vec![String::from("*")]),
-        origins => origins.split(',').map(keel_proto::messages::urls::normalize_url).collect(),
+        origins => origins.split(',').map(keel_wire::messages::urls::normalize_url).collect(),
     };
     let hosts = settings.text("host-whitelist").split(',').map(String::from).collect();
     let origins = origins.map_err(|why: String| settings.invalid("cors", &why))?;
@@ -310,7 +311,7 @@ fn initial(settings: &Settings) -> Result<InitialMembership, ExitError> {
 }
 
 fn advertised(settings: &Settings, flag: &'static str) -> Result<Vec<String>, ExitError> {
-    let urls = keel_proto::messages::urls::list(settings.text(flag));
+    let urls = keel_wire::messages::urls::list(settings.text(flag));
     let urls = urls.map_err(|why| ExitError::new(format!("--{flag}: {why}")))?;
     match urls.iter().find(|url| split_host_port(url).0.is_empty()) {
         Some(url) => Err(ExitError::new(format!("--{flag}: unexpected empty host ({url})"))),
@@ -322,7 +323,7 @@ fn listened(settings: &Settings, flag: &'static str) -> Result<Vec<Listen>, Exit
     let mut all = Vec::new();
     for text in settings.text(flag).split(',').filter(|text| !text.trim().is_empty()) {
         let refused = |why: String| ExitError::new(format!("--{flag}: {why}"));
-        let url = keel_proto::messages::urls::normalize_url(text).map_err(refused)?;
+        let url = keel_wire::messages::urls::normalize_url(text).map_err(refused)?;
         let addr = listen_address(&url).map_err(refused)?;
         if all.iter().all(|one: &Listen| one.url != url) {
             all.push(Listen { url, addr });

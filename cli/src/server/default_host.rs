@@ -3,7 +3,7 @@
 
 use super::flags::flag;
 use super::settings::Settings;
-use keel_proto::messages::urls::split_host_port;
+use keel_wire::messages::urls::split_host_port;
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, sendto,

@@ -9,8 +9,8 @@ mod domain;
 mod registry;
 
 use super::settings::Settings;
-use crate::exit::ExitError;
-use keel_runtime_tokio::WAL_STAND_IN;
+use keel_storage::WAL_STAND_IN;
+use keel_tools::exit::ExitError;
 use std::fs;
 use std::path::PathBuf;
 

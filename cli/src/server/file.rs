@@ -4,7 +4,7 @@
 //! ignored, as in etcd.
 
 use super::flags::{Flag, flags};
-use crate::exit::ExitError;
+use keel_tools::exit::ExitError;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -1,9 +1,9 @@
 //! `--feature-gates`: etcd's feature gates, and their effect here.
 
 use super::settings::Settings;
-use crate::command_line::values::boolean;
-use crate::exit::ExitError;
-use keel_proto::server::config::{FeatureGate, SET_MEMBER_LOCAL_ADDR};
+use keel_server::config::{FeatureGate, SET_MEMBER_LOCAL_ADDR};
+use keel_tools::command_line::values::boolean;
+use keel_tools::exit::ExitError;
 
 /// The effect of changing a gate.
 #[derive(Clone, Copy, Debug)]

@@ -1,10 +1,10 @@
 //! The flags of the server's log and of the audit log: levels, format and outputs.
 
 use super::settings::Settings;
-use crate::exit::ExitError;
-use keel_proto::messages::urls;
-use keel_proto::server::config::{AuditConfig, AuditLevel};
-use keel_runtime_tokio::{Level, LogConfig, LogFormat, LogOutput, Rotation};
+use keel_host::logger::{Level, LogFormat};
+use keel_server::config::{AuditConfig, AuditLevel, LogConfig, LogOutput, Rotation};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -93,7 +93,7 @@ fn audit(settings: &Settings) -> Result<Option<AuditConfig>, ExitError> {
             "--audit-log-outputs: systemd/journal is not supported; use stderr, stdout or a file",
         ));
     }
-    let start = keel_runtime_tokio::start_audit_log;
+    let start = keel_process::start_audit_log;
     Ok(level.map(|level| AuditConfig { level, outputs, start }))
 }
 

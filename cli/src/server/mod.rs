@@ -24,11 +24,11 @@ pub use config::config;
 pub use runtime::why_not_glommio;
 pub use settings::{Invocation, Settings, help};
 
-use crate::exit::{ExitError, exit_code};
-use crate::proxy;
-use crate::stdout::print;
-use keel_proto::api::VERSION;
-use keel_proto::server::{Config, signals};
+use keel_host::signals;
+use keel_server::Config;
+use keel_server::api::VERSION;
+use keel_tools::exit::{ExitError, exit_code};
+use keel_tools::stdout::print;
 use runtime::Runtime;
 use std::env::consts::{ARCH, OS};
 use std::ffi::OsString;
@@ -37,9 +37,9 @@ use std::process::ExitCode;
 /// Runs the server until it is stopped.
 #[must_use]
 pub fn main() -> ExitCode {
-    keel_runtime_tokio::use_all_descriptors();
-    if std::env::args().nth(1).is_some_and(|first| proxy::COMMANDS.contains(&&*first)) {
-        return proxy::main();
+    keel_process::use_all_descriptors();
+    if std::env::args().nth(1).is_some_and(|first| keel_proxy::COMMANDS.contains(&&*first)) {
+        return keel_proxy::main();
     }
     exit_code("etcd: ", run())
 }

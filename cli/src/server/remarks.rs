@@ -2,9 +2,9 @@
 //! and which do harm.
 
 use super::settings::Settings;
-use crate::exit::ExitError;
-use keel_proto::runtime::logger::go_duration;
-use keel_proto::server::config::StartupLine;
+use keel_host::logger::go_duration;
+use keel_server::config::StartupLine;
+use keel_tools::exit::ExitError;
 use std::time::Duration;
 
 /// The shortest interval of progress notifications.

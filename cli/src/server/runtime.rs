@@ -1,12 +1,9 @@
 //! Selects the runtime: `--runtime=tokio|glommio|auto`.
 
 use super::settings::Settings;
-use crate::exit::ExitError;
-use keel_proto::server::{Config, Failure};
-#[cfg(feature = "glommio")]
-use keel_runtime_glommio::Lent;
-#[cfg(feature = "glommio")]
-use keel_runtime_tokio::{Recorder, ServerSetup, disk::MapDisk};
+use keel_host::Failure;
+use keel_server::Config;
+use keel_tools::exit::ExitError;
 use serde_json::Value;
 use std::num::NonZeroUsize;
 use std::thread;
@@ -74,19 +71,7 @@ impl Runtime {
         match self {
             Runtime::Tokio => keel_runtime_tokio::run(config),
             #[cfg(feature = "glommio")]
-            Runtime::Glommio => {
-                keel_runtime_glommio::probe()?;
-                let ServerSetup { logger, dir, seed, init } = ServerSetup::prepare(&config)?;
-                let told = config.clone();
-                let lent = Lent {
-                    journal: logger.clone(),
-                    disk: |lane| MapDisk::with_lane(dir, told.backend, lane),
-                    tape: &|run, epoch| Recorder::recorder(&told, run, epoch, &logger),
-                    seed,
-                    ready: Box::new(move || init.notify()),
-                };
-                keel_runtime_glommio::run(config, lent)
-            }
+            Runtime::Glommio => keel_runtime_glommio::serve(config),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! The flags' values from the command line, the environment and the configuration file.
 
 use super::flags::{self, Flag, FlagEffect, Kind, flag, flags};
-use crate::exit::ExitError;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
-use keel_proto::server::config::StartupLine;
+use keel_server::config::StartupLine;
+use keel_tools::exit::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -260,7 +260,7 @@ impl Settings {
 
     /// A flag's duration, in Go's format.
     pub fn duration(&self, name: &'static str) -> Result<std::time::Duration, ExitError> {
-        let parsed = crate::duration::parse(self.text(name));
+        let parsed = keel_tools::duration::parse(self.text(name));
         parsed.ok_or_else(|| self.invalid(name, "parse error"))
     }
 

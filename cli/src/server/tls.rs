@@ -9,12 +9,11 @@ mod prepare;
 pub(super) use prepare::prepare;
 
 use super::settings::Settings;
-use crate::exit::ExitError;
-use crate::tls::{ClientTls, Suites, Trust};
 use files::{CLIENTS, CertificateRules, PEERS, TlsFiles};
-use keel_proto::runtime::tls::{Connector, Credentials};
-use keel_proto::server::Config;
-use keel_proto::server::config::Listen;
+use keel_host::tls::{ClientTls, Connector, Credentials, Suites, Trust};
+use keel_server::Config;
+use keel_server::config::Listen;
+use keel_tools::exit::ExitError;
 use std::sync::Arc;
 
 fn suites(settings: &Settings) -> Result<Suites, ExitError> {

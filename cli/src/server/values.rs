@@ -1,7 +1,7 @@
 //! Converts flag values from all accepted forms to the one in the settings.
 
 use super::flags::Kind;
-use crate::command_line::values::{boolean, duration, integer, unsigned};
+use keel_tools::command_line::values::{boolean, duration, integer, unsigned};
 use serde_json::Value;
 
 impl Kind {

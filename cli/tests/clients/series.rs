@@ -3,11 +3,11 @@
 use crate::install::{self, Source};
 use crate::program::Program;
 use crate::{CLIENTS, Client, Fared};
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, call, put_request, retry};
 use keel_testing::{block_on, members};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

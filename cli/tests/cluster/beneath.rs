@@ -1,10 +1,10 @@
 //! A disk that lost data which the file system still has in memory.
 
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::process::Server;
 use keel_testing::calls::{put_request, retry};
 use keel_testing::disks::FreezableDisk;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

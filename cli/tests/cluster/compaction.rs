@@ -1,9 +1,9 @@
 //! A member that stops during a compaction goes on with it when it starts again.
 
 use crate::with_cluster;
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::Instant;
 
 /// Where the cluster is compacted.

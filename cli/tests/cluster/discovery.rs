@@ -3,11 +3,11 @@
 use crate::net::Net;
 use crate::wire::address;
 use crate::with_cluster;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::{Launch, Server};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::{Launch, Server};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::net::UdpSocket;

@@ -1,10 +1,10 @@
 //! Leaders are restarted, as in an upgrade: clients that write at the other members do not notice.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::leader;
-use keel_cli::load::http2::{Method, once};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::leader;
+use keel_load::http2::{Method, once};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,13 +1,13 @@
 //! Leases survive their leader, and so does their remaining time if lease checkpoints are enabled.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_cli::load::http2::{Method, once};
-use keel_proto::http2::STREAM_WINDOW;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_http2::STREAM_WINDOW;
+use keel_load::cluster::{Cluster, leader};
+use keel_load::http2::{Method, once};
 use keel_testing::calls::{TIMEOUT, put_request, retry};
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::lease_client::LeaseClient;
 use prost::Message;
 use std::time::{Duration, Instant};

@@ -1,14 +1,14 @@
 //! Members are killed, stop or lag, while clients continue.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_cli::load::process::{Launch, free_addr};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
+use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::process::{Launch, free_addr};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
 use keel_testing::disks::SmallDisk;
 use keel_testing::history::History;
 use keel_testing::{block_on, large_state, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::time::Instant;
 

@@ -20,7 +20,7 @@ mod stop;
 mod tls;
 mod wire;
 
-use keel_cli::load::cluster::Cluster;
+use keel_load::cluster::Cluster;
 use keel_testing::members::mix_runtimes;
 use keel_testing::{block_on, ours};
 

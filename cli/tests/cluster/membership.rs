@@ -1,17 +1,17 @@
 //! Members are added and removed while clients write.
 
 use crate::with_cluster;
-use keel_cli::load::process::{Launch, Server, free_addr};
 use keel_core::NodeId;
 use keel_core::members::Member;
-use keel_proto::messages::members;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::process::{Launch, Server, free_addr};
 use keel_testing::calls::{
     POLL_INTERVAL, TIMEOUT, call, equal_meanwhile, put_request, retry, wait_until_equal,
 };
 use keel_testing::history::History;
 use keel_testing::members::{CONNECTED, JoinAs, add_member, member_id, remove_first_member};
 use keel_testing::ours;
+use keel_wire::messages::members;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
@@ -333,7 +333,7 @@ fn who_comes_back_and_does_not_belong_any_more_is_told_so_in_a_line() {
 fn a_removed_member_that_is_forced_to_go_on_names_the_way_to_its_data() {
     with_cluster(2, &["--strict-reconfig-check=false"], async |cluster| {
         // A leader has applied its own removal when it leaves.
-        let leader = keel_cli::load::cluster::leader(cluster).await.expect("one leads");
+        let leader = keel_load::cluster::leader(cluster).await.expect("one leads");
         let mut gone = cluster.members.remove(leader);
         let put = put_request("/kept", "yes");
         let _: pb::PutResponse = retry(&gone.addr, "/etcdserverpb.KV/Put", &put).await;

@@ -9,7 +9,7 @@
 //! ```
 
 use crate::wire::{MTU, Wire, address};
-use keel_cli::load::process::Launch;
+use keel_load::process::Launch;
 use keel_testing::skipped;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;

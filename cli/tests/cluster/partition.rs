@@ -1,13 +1,13 @@
 //! The network between members fails in the ways in which cables and switches do.
 
 use crate::net::Net;
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
 use keel_testing::calls::{
     CALL_TIMEOUT, POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal,
 };
 use keel_testing::history::History;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_client::WatchClient;
 use std::time::{Duration, Instant};
 use tonic::Code;

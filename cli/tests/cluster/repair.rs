@@ -1,13 +1,13 @@
 //! A member whose disk is damaged takes its state from the others, if a flag allows it.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::{Launch, Server};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::{Launch, Server};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
 use keel_testing::history::History;
 use keel_testing::members::{member_id, mix_runtimes};
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,12 +1,12 @@
 //! One member's disk hangs: the member stops leading, and does not delay the others.
 
 use crate::life::move_leader;
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
 use keel_testing::disks::FreezableDisk;
 use keel_testing::history::History;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::Instant;
 
 const CLIENTS: usize = 8;

@@ -2,7 +2,7 @@
 
 use crate::net::Net;
 use crate::wire::address;
-use keel_cli::load::process::{Launch, Server};
+use keel_load::process::{Launch, Server};
 use keel_testing::calls::TIMEOUT;
 use keel_testing::{block_on, ours, runtimes};
 use std::process::Command;

@@ -1,10 +1,10 @@
 //! A store that has reached its quota, and recovers.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, retry};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use std::path::Path;
 use std::time::Instant;

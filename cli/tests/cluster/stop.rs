@@ -2,13 +2,13 @@
 //! the keys that waiting calls have written.
 
 use crate::with_cluster;
-use keel_cli::load::cluster::leader;
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::leader;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, retry};
 use keel_testing::members::{CONNECTED, member_id};
 use keel_testing::open_calls::{channel, hold, keys, open_streams, wait_for_keys, waiting_calls};
 use keel_testing::{block_on, ours, runtimes};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

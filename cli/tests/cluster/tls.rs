@@ -1,7 +1,7 @@
 //! Peers over TLS, with members on both runtimes.
 
 use crate::with_cluster;
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, wait_until_equal};
 use keel_testing::certificates::Authority;
 use keel_testing::history::History;

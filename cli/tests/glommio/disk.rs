@@ -4,9 +4,10 @@
 use crate::flags;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_host::disk::CommitMethod;
 use keel_runtime_glommio::ring_lane;
-use keel_runtime_tokio::disk::MapDisk;
-use keel_runtime_tokio::{CommitMethod, DataDir};
+use keel_storage::DataDir;
+use keel_storage::disk::MapDisk;
 use keel_testing::disk_suite as suite;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! More connections than a ring holds at once, and clients that disappear.
 
 use crate::flags;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::io::{Read, Write};
 use std::net::TcpStream;

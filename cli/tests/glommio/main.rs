@@ -39,7 +39,7 @@ fn play(transcript: &str) {
     keel_testing::transcripts::play(transcript, flags, |server| (server.endpoint().to_owned(), ()));
 }
 
-/// The flag of a runtime, as [`keel_cli::load`] takes it.
+/// The flag of a runtime, as [`keel_bench`] takes it.
 fn on(runtime: &str) -> Vec<String> {
     vec![format!("--runtime={runtime}")]
 }

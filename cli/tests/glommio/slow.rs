@@ -1,12 +1,12 @@
 //! A disk that hangs: commits wait for it, and nothing else does.
 
 use crate::flags;
-use keel_cli::load::http2::{Method, once};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Method, once};
+use keel_load::process::Server;
 use keel_testing::calls::put_request;
 use keel_testing::disks::FreezableDisk;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 
 /// Number of reads that succeed while a commit waits.

@@ -1,12 +1,12 @@
 //! Members on both runtimes in one cluster, and one directory used by both.
 
 use crate::{flags, on};
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
+use keel_load::process::Server;
 use keel_testing::calls::{equal_meanwhile, put_request, retry, wait_until_equal};
 use keel_testing::history::History;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// Small enough that a member needs a snapshot after a short absence.
 const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];

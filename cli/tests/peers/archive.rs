@@ -3,9 +3,9 @@
 use crate::snapshot::{hash, run};
 use crate::takeover::take_home;
 use crate::{start, with_peers};
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
 use keel_testing::ours;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,8 +1,8 @@
 //! A watcher and a client that keeps a lease alive, while members are added and removed.
 
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_testing::calls::{CALL_TIMEOUT, POLL_INTERVAL, TIMEOUT, call, put_request, retry};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -3,7 +3,7 @@
 
 use crate::clients::{Ctl, Lines};
 use crate::with_peers;
-use keel_cli::load::cluster::Cluster;
+use keel_load::cluster::Cluster;
 use keel_testing::calls::TIMEOUT;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

@@ -4,7 +4,7 @@
 use crate::workload::{Both, Random};
 use crate::{Pair, with_peers};
 use bytes::Bytes;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
 
 const SEEDS: [u64; 3] = [1, 2, 3];

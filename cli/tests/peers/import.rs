@@ -3,10 +3,10 @@
 use crate::snapshot::{hash, run};
 use crate::takeover::take_home;
 use crate::{start, with_peers};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::process::Server;
 use keel_testing::calls::{call, put_request, retry};
 use keel_testing::runtimes;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::path::Path;
 

@@ -29,7 +29,7 @@ mod told;
 mod users;
 mod workload;
 
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use keel_testing::{block_on, ours, releases, skipped};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};

@@ -2,10 +2,10 @@
 
 use crate::mixed::cluster;
 use crate::{Pair, with_peers};
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, retry};
 use keel_testing::ours;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request as Operation;
 use pb::watch_request::RequestUnion;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,13 +5,13 @@ use crate::beside::Beside;
 use crate::takeover::small;
 use crate::told::{LOST, Refusals, Told};
 use crate::{with_peers, with_release};
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_cli::load::process::{Launch, Server};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
+use keel_load::process::{Launch, Server};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, equal_meanwhile, retry, wait_until_equal};
 use keel_testing::history::History;
 use keel_testing::members::{CONNECTED, JoinAs, add_member, mix_runtimes, remove_first_member};
 use keel_testing::{large_state, ours, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 

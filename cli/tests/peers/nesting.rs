@@ -2,12 +2,12 @@
 
 use crate::mixed::cluster;
 use crate::{Pair, with_peers};
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::txn::TXN_LEVELS_MAX;
 use keel_testing::calls::{put_request, retry, wait_until_equal};
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::txn::TXN_LEVELS_MAX;
 use pb::kv_client::KvClient;
 use pb::request_op::Request;
 

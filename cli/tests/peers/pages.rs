@@ -2,8 +2,8 @@
 //! text as etcd's.
 
 use crate::{Pair, start, with_peers};
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::grpc::health::v1 as health;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::grpc::health::v1 as health;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use crate::clients::{Ctl, walk};
 use crate::{Pair, with_peers};
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use keel_testing::open_calls::{Calls, channel, hold, open_streams, wait_for_keys, waiting_calls};
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;

@@ -1,9 +1,9 @@
 //! etcd's own tools read a snapshot of keel as a database, and restore the same data from it.
 
 use crate::{Pair, start, with_peers, with_release};
-use keel_cli::load::http2::{Method, once};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Method, once};
 use keel_testing::releases::{RELEASES, Release};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::path::Path;
 use std::process::Command;

@@ -2,9 +2,9 @@
 //! servers.
 
 use crate::{start, with_peers};
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request};
 use keel_testing::collector::{Collector, describe};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;

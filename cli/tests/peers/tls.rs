@@ -2,8 +2,8 @@
 
 use crate::mixed::{SMALL, each_in_turn};
 use crate::with_peers;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::{Server, free_addr};
+use keel_load::cluster::Cluster;
+use keel_load::process::{Server, free_addr};
 use keel_testing::calls::wait_until_equal;
 use keel_testing::certificates::Authority;
 use keel_testing::members::mix_runtimes;

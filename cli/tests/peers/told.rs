@@ -1,7 +1,7 @@
 //! The errors that gRPC clients get while members are added and removed.
 
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, put_request};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::watch_client::WatchClient;

@@ -3,9 +3,9 @@
 
 use crate::{Pair, with_peers};
 use bytes::Bytes;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::etcdserverpb::request_op::Request;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::etcdserverpb::request_op::Request;
 use prost::Message;
 
 /// Number of operations.

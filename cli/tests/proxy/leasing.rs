@@ -1,11 +1,11 @@
 //! `etcd grpc-proxy start --experimental-leasing-prefix`: proxies that own keys.
 
 use crate::{ctl, said};
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{put_request, retry};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 fn start(server: &Server, namespace: &str) -> Proxy {
     let flags = ["--experimental-leasing-prefix=owners/", &format!("--namespace={namespace}")];

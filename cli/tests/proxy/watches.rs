@@ -1,12 +1,12 @@
 //! Watches through a proxy: many clients, one watch at the cluster.
 
 use crate::said;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, http_get};
 use keel_testing::transcripts::client::{Client, Stream};
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 use std::time::{Duration, Instant};

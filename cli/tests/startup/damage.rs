@@ -1,7 +1,7 @@
 //! Files that are removed, damaged or mixed up: no member serves a wrong state, and what is sound can be had.
 
 use crate::{ended, etcdctl, etcdutl, files_in, has_the_key, on_each_runtime, with_a_key};
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
 use std::fs;
 use std::os::unix::fs::FileExt;

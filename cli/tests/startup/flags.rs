@@ -1,9 +1,9 @@
 //! Flags that only matter to a new member.
 
 use crate::{on_each_runtime, waiting};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::process::Server;
 use keel_testing::calls::{put_request, retry};
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// A third of the store is garbage, so no chunk was worth rewriting before.
 #[test]

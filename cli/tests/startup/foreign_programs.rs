@@ -1,10 +1,10 @@
 //! Programs that cannot read data format 2 fail on it, and destroy nothing.
 //!
 //! `KEEL_RELEASED` names folders with the programs of released versions, separated by colons. Without it,
-//! `runtime-tokio/src/data_dir/tests.rs` still checks what makes their code refuse.
+//! `proto/storage/src/data_dir/tests.rs` still checks what makes their code refuse.
 
 use crate::{etcdutl, files_in, has_the_key, launch, run, with_a_key};
-use keel_cli::load::process::{Launch, Server};
+use keel_load::process::{Launch, Server};
 use keel_testing::releases::{RELEASES, release};
 use keel_testing::{block_on, skipped};
 use std::fs;

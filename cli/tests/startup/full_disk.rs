@@ -1,7 +1,7 @@
 //! A start on a disk that other files have filled.
 
 use crate::{etcdctl, has_the_key, launch, with_a_key};
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use keel_testing::disks::SmallDisk;
 use keel_testing::{block_on, runtimes};
 use std::{fs, io};

@@ -1,7 +1,7 @@
 //! Limits of the process that a server is started in.
 
 use crate::on_each_runtime;
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -20,7 +20,7 @@ async fn answered(addr: &str) -> TcpStream {
 
 #[test]
 fn a_low_soft_limit_of_descriptors_leaves_no_client_without_an_answer() {
-    keel_runtime_tokio::use_all_descriptors();
+    keel_process::use_all_descriptors();
     on_each_runtime(async |mut launch| {
         let limited = ["sh", "-c", r#"ulimit -Sn 512 && exec "$0" "$@""#];
         launch.under = limited.map(String::from).to_vec();

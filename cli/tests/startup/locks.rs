@@ -1,10 +1,10 @@
 //! A directory or a port that another process still uses.
 
 use crate::{ended, on_each_runtime, waiting};
-use keel_cli::load::process::{Launch, Server};
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_runtime_tokio::{DataDir, LOCK_FILE};
+use keel_load::process::{Launch, Server};
+use keel_storage::{DataDir, LOCK_FILE};
 use keel_testing::calls::{put_request, retry};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::any::Any;
 use std::fs::{self, File};

@@ -10,7 +10,7 @@ mod locks;
 mod released;
 mod signals;
 
-use keel_cli::load::process::{Launch, Server, free_addr};
+use keel_load::process::{Launch, Server, free_addr};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
 use keel_testing::{block_on, runtimes};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! text next to it is the output of the commands below at that time.
 
 use crate::{etcdctl, etcdutl, files_in, on_each_runtime, with_a_key};
-use keel_cli::load::process::Server;
+use keel_load::process::Server;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;

@@ -2,7 +2,7 @@
 //! it that it does not handle.
 
 use crate::{ended, on_each_runtime, waiting};
-use keel_cli::load::process::Launch;
+use keel_load::process::Launch;
 use keel_testing::skipped;
 use std::fs;
 use std::path::Path;

@@ -4,10 +4,10 @@
 //! The seed is fixed, so that a failure can be reproduced.
 
 use crate::{RANGE, with_server};
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
 use keel_cli::server::flags::flags;
 use keel_cli::server::{Invocation, Settings, config};
 use keel_core::rng::Rng;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_sim::decoders::{changed, requests};
 use keel_sim::random::Random;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,9 +3,9 @@
 
 use crate::{RANGE, with_server};
 use bytes::Bytes;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::process::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 use std::collections::BTreeMap;

@@ -3,10 +3,10 @@
 mod garbage;
 mod load;
 
-use keel_cli::load::http2::{Method, once};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Method, once};
+use keel_load::process::Server;
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";

@@ -2,12 +2,12 @@
 
 use crate::{ctl, dir};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
 use keel_testing::certificates::Authority;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, free_addr, http_get};
 use keel_testing::{block_on, ours, runtimes};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request as Operation;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};

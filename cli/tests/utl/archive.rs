@@ -3,12 +3,12 @@
 use crate::faulty_proxy::FaultyProxy;
 use crate::restore::{get, hash, restored_by, run, told};
 use crate::{utl, utl_fails};
-use keel_cli::load::cluster::{Cluster, leader};
 use keel_core::archive::{CheckpointFolder, RunName};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::{Cluster, leader};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal};
 use keel_testing::minio::{BUCKET, Minio};
 use keel_testing::ours;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

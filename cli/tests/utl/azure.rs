@@ -2,11 +2,11 @@
 
 use crate::restore::run;
 use crate::utl;
-use keel_cli::load::cluster::Cluster;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
 use keel_testing::azurite::Azurite;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
 use keel_testing::{ours, program};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::process::Command;
 use std::time::Instant;
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use keel_core::entry::EntryKind;
 use keel_core::members::Cluster;
 use keel_core::{HardState, Index, RawEntry};
-use keel_proto::bootstrap;
-use keel_proto::files::bbolt::Backend;
-use keel_proto::files::wal::{Snapshot, WalRecord, WalWriter};
+use keel_wire::files::bbolt::Backend;
+use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter};
+use keel_wire::messages::bootstrap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -68,7 +68,7 @@ fn flipped(snapshot: &[u8]) -> Vec<u8> {
 
 /// Requests of every kind, as in etcd's log.
 fn requests() -> Vec<Bytes> {
-    use keel_proto::messages::pb::etcdserverpb as pb;
+    use keel_wire::messages::pb::etcdserverpb as pb;
     use prost::Message;
     let put =
         pb::PutRequest { key: "/a/b".into(), value: "c".into(), lease: 9, ..Default::default() };
@@ -100,17 +100,17 @@ fn requests() -> Vec<Bytes> {
     let grant = pb::LeaseGrantRequest { id: 9, ttl: 600 };
     let leases = pb::LeaseCheckpointRequest { checkpoints: vec![checkpoint] };
     let compaction = pb::CompactionRequest { revision: 47, physical: true };
-    let attributes = keel_proto::messages::pb::membershippb::Attributes {
+    let attributes = keel_wire::messages::pb::membershippb::Attributes {
         name: "m1".into(),
         client_urls: vec!["http://localhost:2379".into()],
     };
-    let publish = keel_proto::messages::pb::membershippb::ClusterMemberAttrSetRequest {
+    let publish = keel_wire::messages::pb::membershippb::ClusterMemberAttrSetRequest {
         member_id: 5,
         member_attributes: Some(attributes),
     };
     let version =
-        keel_proto::messages::pb::membershippb::ClusterVersionSetRequest { ver: "3.7.0".into() };
-    let downgrade = keel_proto::messages::pb::membershippb::DowngradeInfoSetRequest {
+        keel_wire::messages::pb::membershippb::ClusterVersionSetRequest { ver: "3.7.0".into() };
+    let downgrade = keel_wire::messages::pb::membershippb::DowngradeInfoSetRequest {
         enabled: true,
         ver: "3.6.0".into(),
     };

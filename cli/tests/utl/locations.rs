@@ -2,12 +2,12 @@
 
 use crate::fixtures;
 use crate::mock_store::{MockStore, Respond, response};
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{TIMEOUT, put_request, retry};
 use keel_testing::minio::Minio;
 use keel_testing::server::Server;
 use keel_testing::terminal::{Terminal, terminate};
 use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs::{self, File};
 use std::iter;
 use std::path::Path;

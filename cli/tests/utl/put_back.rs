@@ -1,10 +1,10 @@
 //! `etcdctl put-back`: deleted keys come back from an archive, and what others write meanwhile stays.
 
 use crate::restore::run;
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
 use keel_testing::ours;
 use keel_testing::server::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

@@ -1,11 +1,11 @@
 //! Restored directories start new clusters of one and of three keel members.
 
 use crate::{fixtures, utl, utl_fails};
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::{Launch, free_addr};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::{Launch, free_addr};
 use keel_testing::calls::{call, put_request, retry, wait_until_equal};
 use keel_testing::{block_on, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -105,7 +105,7 @@ fn one_member_goes_on_from_a_snapshot() {
             retry(&addr, "/etcdserverpb.Cluster/MemberList", &pb::MemberListRequest::default())
                 .await;
         let peer = format!("http://{}", cluster.members[0].launched().peer);
-        let id = keel_proto::messages::ids::member(std::slice::from_ref(&peer), "etcd-cluster");
+        let id = keel_wire::messages::ids::member(std::slice::from_ref(&peer), "etcd-cluster");
         assert_eq!(list.members.len(), 1, "who was there before is forgotten");
         assert_eq!((list.members[0].id, &list.members[0].peer_ur_ls), (id.0, &vec![peer]));
         let put: pb::PutResponse =

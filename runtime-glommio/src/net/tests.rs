@@ -25,7 +25,7 @@ fn any_port() -> SocketAddr {
 #[test]
 fn a_name_is_reached_where_only_its_last_address_listens() {
     with_executor(async {
-        let deaf = bind_socket(any_port()).expect("the loopback has ports");
+        let deaf = bind_socket(any_port(), true).expect("the loopback has ports");
         let deaf = deaf.local_addr().expect("it is bound").as_socket().expect("it is TCP's");
         let (_listener, addr) = listen();
         connect_to_any(&[deaf, addr]).await.expect("the second one listens");

@@ -21,7 +21,7 @@ use super::thread_start::{TIMER_INTERVAL, interrupt_until_awake};
 use crate::probe::has_cooperative_rings;
 use glommio::LocalExecutor;
 use glommio::timer::Timer;
-use keel_proto::server::Failure;
+use keel_host::Failure;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;

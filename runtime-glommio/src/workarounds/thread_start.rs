@@ -1,6 +1,6 @@
 //! Wakes a thread whose executor may sleep in its first turn, until that turn has run.
 
-use keel_proto::server::Failure;
+use keel_host::Failure;
 use signal_hook::consts::SIGURG;
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};

@@ -2,19 +2,18 @@
 
 use crate::clock::Clock;
 use crate::health::local_url;
-use crate::listen_address::listen_address;
-use crate::net::{TcpNet, bind_socket};
-use crate::password_threads::aside;
 use keel_core::node::AutoCompaction;
-use keel_proto::identity::Authentication;
-use keel_proto::messages::initial_cluster::{InitialCluster, member_id};
-use keel_proto::messages::urls;
-use keel_proto::runtime::tls::Credentials;
-use keel_proto::server::config::{
+use keel_host::tls::Credentials;
+use keel_host::{Failure, Logger};
+use keel_process::ports::{self, bind_socket};
+use keel_process::{aside, listen_address};
+use keel_server::config::{
     self, InitialMembership, LISTEN_PEER, Level, Limits, Listen, ListenAddress, LogFormat,
     QUOTA_DEFAULT,
 };
-use keel_proto::server::{self, Failure, Logger};
+use keel_server::identity::Authentication;
+use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
+use keel_wire::messages::urls;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -150,7 +149,7 @@ impl ChosenConfig {
     }
 
     /// The configuration of the server.
-    pub(super) fn server_config(&self) -> Result<server::Config, Failure> {
+    pub(super) fn server_config(&self) -> Result<keel_server::Config, Failure> {
         let Config { name, initial_cluster_token: token, heartbeat, election, .. } = &self.config;
         config::check_intervals(*heartbeat, *election).map_err(Failure::new)?;
         let members = match self.config.initial_cluster.as_str() {
@@ -166,7 +165,7 @@ impl ChosenConfig {
             cluster_id: cluster.id,
             name: name.clone(),
             client_urls: self.config.advertise_client_urls.clone(),
-            version: keel_proto::api::CLUSTER_VERSION.to_owned(),
+            version: keel_server::api::CLUSTER_VERSION.to_owned(),
             heartbeat: *heartbeat,
             election: *election,
             pre_vote: true,
@@ -184,7 +183,7 @@ impl ChosenConfig {
         };
         let home = self.home.as_ref().map(|home| home.path().join("data"));
         let data_dir = self.config.data_dir.clone().or(home).unwrap_or_default();
-        Ok(server::Config {
+        Ok(keel_server::Config {
             listen_client: self.listen_client.clone(),
             listen_peer: self.listen_peer.clone(),
             advertise_peer_urls: self.config.advertise_peer_urls.clone(),
@@ -196,7 +195,7 @@ impl ChosenConfig {
                 ..Limits::default()
             },
             tls: self.config.tls.clone(),
-            ..server::Config::new(data_dir, node, cluster, Authentication::new(aside()))
+            ..keel_server::Config::new(data_dir, node, cluster, Authentication::new(aside()))
         })
     }
 }
@@ -238,7 +237,7 @@ fn choose_port(flag: &str, url: &str, ports: &mut Vec<socket2::Socket>) -> Resul
     let mut url = urls::normalize_url(url).map_err(refused)?;
     let addr = listen_address(&url).map_err(refused)?;
     let mut listen = Listen { url: url.clone(), addr };
-    let chosen = TcpNet::probe(&listen.addr).and_then(|()| match listen.addr {
+    let chosen = ports::probe(&listen.addr).and_then(|()| match listen.addr {
         ListenAddress::Tcp(addr) => bind_socket(addr, true).map(Some),
         ListenAddress::Unix(_) => Ok(None),
     });

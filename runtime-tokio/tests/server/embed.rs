@@ -1,14 +1,14 @@
 //! Servers inside this process, as programs embed them.
 
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::v3lockpb::LockRequest;
-use keel_proto::messages::pb::v3lockpb::lock_client::LockClient;
-use keel_proto::runtime::tls::{
-    Admission, ClientCredentials, Connector, Credentials, ServerCredentials,
-};
-use keel_proto::runtime::{Host, http1};
+use keel_host::logger::Level;
+use keel_host::tls::{Admission, ClientCredentials, Connector, Credentials, ServerCredentials};
+use keel_host::{Host, http1};
+use keel_runtime_tokio::TokioHost;
 use keel_runtime_tokio::embed::{Config, Server, log_to};
-use keel_runtime_tokio::{InitialMembership, Level, TokioHost};
+use keel_server::config::InitialMembership;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::v3lockpb::LockRequest;
+use keel_wire::messages::pb::v3lockpb::lock_client::LockClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use std::fs::File;

@@ -2,6 +2,7 @@
 //! than acknowledge lost data.
 
 mod embed;
+mod released_paths;
 
 use keel_core::command::Range;
 use keel_core::disk::{File, Lane};
@@ -9,20 +10,22 @@ use keel_core::entry::EntryKind;
 use keel_core::members::{Cluster, Member};
 use keel_core::node::AutoCompaction;
 use keel_core::{Index, Keys, NodeId, Payload, Plan, RawEntry, Refusal, Reply, Term};
-use keel_proto::Handle;
-use keel_proto::identity::Authentication;
-use keel_proto::messages::convert::decode_entry;
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::mvccpb::KeyValue;
-use keel_runtime_tokio::DataDir;
-use keel_runtime_tokio::Logger;
+use keel_host::disk::CommitMethod;
+use keel_host::logger::{Level, LogFormat};
+use keel_host::{Failure, Logger};
+use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::disk::{Completion, Disk, DiskFailure, MapDisk};
 use keel_runtime_tokio::embed::Server;
 use keel_runtime_tokio::net::TcpNet;
-use keel_runtime_tokio::{
-    CommitMethod, Config, Failure, InitDaemon, Level, Listen, LogFormat, World, start,
-};
+use keel_runtime_tokio::{World, start};
+use keel_server::config::Listen;
+use keel_server::identity::Authentication;
+use keel_server::{Config, Handle};
+use keel_storage::DataDir;
+use keel_storage::disk::{Completion, Disk, DiskFailure, MapDisk};
+use keel_wire::messages::convert::decode_entry;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::mvccpb::KeyValue;
 use prost::Message;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -52,7 +55,7 @@ fn config(dir: &Path) -> Config {
         learners_max: 1,
         auto_compaction: AutoCompaction::Off,
     };
-    let authentication = Authentication::new(keel_runtime_tokio::aside());
+    let authentication = Authentication::new(keel_process::aside());
     let config = Config::new(dir.to_path_buf(), node, cluster, authentication);
     Config { listen_client: vec![listen], ..config }
 }

@@ -2,7 +2,7 @@
 
 use super::Decoder;
 use http::{HeaderMap, Request, StatusCode};
-use keel_proto::http2::{ErrorCode, Event, Http2Connection};
+use keel_http2::{ErrorCode, Event, Http2Connection};
 
 pub(super) const CONNECTIONS: Decoder =
     Decoder { name: "connections", what: "the frames of an HTTP/2 client", seeds, read };

@@ -8,9 +8,9 @@ use super::state::{assert_transferable, block_on, database};
 use crate::member::{CLUSTER, id};
 use bytes::Bytes;
 use keel_core::node::still;
-use keel_proto::files::MemorySpill;
-use keel_proto::files::bbolt::{Bucket, PAGE, SummaryBuilder, Survey, Trailer, copy, strip};
-use keel_proto::files::restore::restore_database;
+use keel_wire::files::MemorySpill;
+use keel_wire::files::bbolt::{Bucket, PAGE, SummaryBuilder, Survey, Trailer, copy, strip};
+use keel_wire::files::restore::restore_database;
 
 pub(super) const DATABASES: Decoder = Decoder {
     name: "databases",

@@ -15,7 +15,7 @@ use keel_core::node::still;
 use keel_core::planner::{FileOptions, Recovered, Recovery};
 use keel_core::state::Checkpoint;
 use keel_core::{Boot, Mark, NodeId, Planner};
-use keel_proto::messages::convert::decode_entry;
+use keel_wire::messages::convert::decode_entry;
 use std::sync::Arc;
 
 pub(super) const DISK: Decoder = Decoder {

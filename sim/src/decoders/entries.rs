@@ -10,7 +10,7 @@ use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::node::still;
 use keel_core::raft::ChangeStep;
 use keel_core::{Boot, Index, NodeId, Term, Ticket};
-use keel_proto::messages::convert::{change, decode_entry};
+use keel_wire::messages::convert::{change, decode_entry};
 
 pub(super) const ENTRIES: Decoder = Decoder {
     name: "entries",

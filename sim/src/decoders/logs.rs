@@ -9,10 +9,10 @@ use crate::member::{CLUSTER, id};
 use bytes::Bytes;
 use keel_core::node::still;
 use keel_core::{Index, NodeId};
-use keel_proto::files::MemorySpill;
-use keel_proto::files::import::import;
-use keel_proto::files::wal::{Wal, WalRecord, WalWriter, name};
-use keel_proto::messages::pb::{raftpb, walpb};
+use keel_wire::files::MemorySpill;
+use keel_wire::files::import::import;
+use keel_wire::files::wal::{Wal, WalRecord, WalWriter, name};
+use keel_wire::messages::pb::{raftpb, walpb};
 use prost::Message;
 use std::sync::LazyLock;
 

@@ -10,24 +10,23 @@ use http::{HeaderMap, Method, Request, Response, Uri};
 use hyper::body::{Body as HttpBody, Frame};
 use keel_core::auth::Tokens;
 use keel_core::{Input, Instant, Node, Order, Output, Reply, watch};
-use keel_proto::api::{Access, MemberInfo};
-use keel_proto::files::MemorySpill;
-use keel_proto::identity::Authentication;
-use keel_proto::identity::passwords::Passwords;
-use keel_proto::node::LeaderCall;
-use keel_proto::node::LeaderClient;
-use keel_proto::peer::headers::PeerIdentity;
-use keel_proto::peer::snapshot::{SnapshotAnnouncement, restored};
-use keel_proto::peer::{DatabasePart, PeerInput, PeerServer};
-use keel_proto::server::{Logger, StatePublisher};
-use keel_proto::telemetry::audit::AuditLog;
-use keel_proto::telemetry::spans::Spans;
-use keel_proto::telemetry::timing::{SlowThresholds, Timing};
-use keel_proto::telemetry::top::CallCounts;
-use keel_proto::{
+use keel_host::Logger;
+use keel_server::api::{Access, MemberInfo};
+use keel_server::identity::Authentication;
+use keel_server::identity::passwords::Passwords;
+use keel_server::node::{LeaderCall, LeaderClient};
+use keel_server::peer::headers::PeerIdentity;
+use keel_server::peer::snapshot::{SnapshotAnnouncement, restored};
+use keel_server::peer::{DatabasePart, PeerInput, PeerServer};
+use keel_server::telemetry::audit::AuditLog;
+use keel_server::telemetry::spans::Spans;
+use keel_server::telemetry::timing::{SlowThresholds, Timing};
+use keel_server::telemetry::top::CallCounts;
+use keel_server::{
     DriverCall, Handle, HubCall, HubHandle, HubRunner, Metrics, PendingRequests, PublishedState,
-    Services,
+    Services, StatePublisher,
 };
+use keel_wire::files::MemorySpill;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};

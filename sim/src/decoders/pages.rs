@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::Method;
 use keel_core::raft::{Body, Configuration, Message};
 use keel_core::{Index, Term};
-use keel_proto::messages::pb::{etcdserverpb, leasepb};
-use keel_proto::messages::raft::bytes as encoded;
+use keel_wire::messages::pb::{etcdserverpb, leasepb};
+use keel_wire::messages::raft::bytes as encoded;
 use prost::Message as _;
 
 pub(super) const PAGES: Decoder =

@@ -15,8 +15,8 @@ use keel_core::recording::{
     Replay, Writer, read,
 };
 use keel_core::{Index, Input, Instant, Node, Output, Payload, Term, Ticket};
-use keel_proto::files::MemorySpill;
-use keel_proto::files::restore::restore_database;
+use keel_wire::files::MemorySpill;
+use keel_wire::files::restore::restore_database;
 
 pub(super) const RECORDINGS: Decoder =
     Decoder { name: "recordings", what: "flight recordings", seeds, read: decode };

@@ -6,7 +6,7 @@ use super::pieces::{InputPart, pieces, put};
 use super::samples::requests;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, header};
-use keel_proto::api::RequestBody;
+use keel_server::api::RequestBody;
 use std::sync::LazyLock;
 use tonic::body::Body;
 

@@ -1,8 +1,8 @@
 //! Sample requests of every kind. In order they form a small scenario: keys are written, read,
 //! leased, locked and deleted.
 
-use keel_proto::messages::pb::etcdserverpb::{self as pb, compare, request_op, watch_request};
-use keel_proto::messages::pb::{membershippb, v3electionpb, v3lockpb};
+use keel_wire::messages::pb::etcdserverpb::{compare, request_op, watch_request};
+use keel_wire::messages::pb::{etcdserverpb as pb, membershippb, v3electionpb, v3lockpb};
 use prost::Message;
 
 const LEASE: i64 = 7;

@@ -5,10 +5,10 @@ use keel_core::Boot;
 use keel_core::command::{Keys, Range};
 use keel_core::members::{Cluster, Member};
 use keel_core::state::Checkpoint;
-use keel_proto::bootstrap;
-use keel_proto::files::MemorySpill;
-use keel_proto::files::bbolt::{Contents, export};
-use keel_proto::files::restore::restore_database;
+use keel_wire::files::MemorySpill;
+use keel_wire::files::bbolt::{Contents, export};
+use keel_wire::files::restore::restore_database;
+use keel_wire::messages::bootstrap;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::raft::{Body, Configuration, Hint, Message};
 use keel_core::{Index, Term};
-use keel_proto::messages::convert::decode_entry;
-use keel_proto::messages::pb::raftpb;
-use keel_proto::messages::raft::{bytes, decode, entry};
-use keel_proto::peer::{Channel, StreamReader};
+use keel_server::peer::{Channel, StreamReader};
+use keel_wire::messages::convert::decode_entry;
+use keel_wire::messages::pb::raftpb;
+use keel_wire::messages::raft::{bytes, decode, entry};
 use prost::Message as _;
 
 pub(super) const STREAMS: Decoder = Decoder {

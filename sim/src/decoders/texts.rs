@@ -8,10 +8,9 @@ use crate::plan::Level;
 use bytes::Bytes;
 use keel_core::disk::File;
 use keel_core::members::Cluster;
-use keel_proto::files::wal;
-use keel_proto::messages::members;
-use keel_proto::messages::urls;
-use keel_proto::peer::corruption;
+use keel_server::peer::corruption;
+use keel_wire::files::wal;
+use keel_wire::messages::{members, urls};
 
 pub(super) const TEXTS: Decoder = Decoder {
     name: "texts",

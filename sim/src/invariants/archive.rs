@@ -9,9 +9,9 @@ use keel_core::archive::{
 };
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
-use keel_proto::files::MemorySpill;
-use keel_proto::files::restore::restore_database;
-use keel_proto::messages::convert::decode_entry;
+use keel_wire::files::MemorySpill;
+use keel_wire::files::restore::restore_database;
+use keel_wire::messages::convert::decode_entry;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use keel_core::entry::RawEntry;
 use keel_core::recording::{RecordingHeader, RecordingKind, RecordingStream, read};
 use keel_core::{Entry, Instant};
-use keel_proto::messages::convert::decode_entry;
+use keel_wire::messages::convert::decode_entry;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;

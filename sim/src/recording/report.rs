@@ -4,7 +4,7 @@ use super::replay::{ReplayEnd, ReplayObserver, ReplayedMember};
 use keel_core::mvcc::record;
 use keel_core::recording::{RecordedEvent, RecordingHeader, Replay};
 use keel_core::{Instant, Output};
-use keel_proto::runtime::format_timestamp;
+use keel_host::format_timestamp;
 use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 

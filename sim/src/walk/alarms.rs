@@ -7,7 +7,7 @@ use crate::invariants::Violation;
 use keel_core::NodeId;
 use keel_core::auth::ROOT;
 use keel_core::command::AlarmKind;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
 impl Walk {

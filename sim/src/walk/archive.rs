@@ -16,7 +16,7 @@ use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
 use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
-use keel_proto::files::bbolt::{Contents, export};
+use keel_wire::files::bbolt::{Contents, export};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

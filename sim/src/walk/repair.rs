@@ -14,7 +14,7 @@ use keel_core::disk::Lane;
 use keel_core::node::{Named, repaired};
 use keel_core::state::Checkpoint;
 use keel_core::{Index, Input, Mark, NodeId, Order, Planner, Term};
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

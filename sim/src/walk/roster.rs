@@ -10,8 +10,8 @@ use crate::plan::Target;
 use keel_core::members::{Cluster, Member as Listed};
 use keel_core::raft::ChangeStep;
 use keel_core::{Input, NodeId};
-use keel_proto::messages::convert::change;
-use keel_proto::messages::members;
+use keel_wire::messages::convert::change;
+use keel_wire::messages::members;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MembershipChange {

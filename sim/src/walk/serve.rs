@@ -16,9 +16,9 @@ use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::mvcc::{self, record};
 use keel_core::node::cost;
 use keel_core::{Index, Input, Instant, Payload, Proposal, RawEntry, Term, Ticket};
-use keel_proto::messages::convert::{decode_entry, propose};
-use keel_proto::messages::refusal::status;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::convert::{decode_entry, propose};
+use keel_wire::messages::refusal::status;
+use keel_wire::messages::wire::etcdserverpb as pb;
 use prost::Message;
 use std::sync::Arc;
 

@@ -14,9 +14,9 @@ use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
 use keel_core::planner::{FileOptions, Recovered, Recovery};
 use keel_core::{Boot, Input, NodeId, Planner};
-use keel_proto::bootstrap;
-use keel_proto::messages::convert::decode_entry;
-use keel_proto::server::config::CompactionPace;
+use keel_server::config::CompactionPace;
+use keel_wire::messages::bootstrap;
+use keel_wire::messages::convert::decode_entry;
 
 /// The result of reading a member's files.
 enum DiskContents {

@@ -6,8 +6,8 @@ use crate::invariants::Violation;
 use crate::plan::Rights;
 use keel_core::auth::{Identity, ROOT};
 use keel_core::{Keys, Refusal, Reply, View};
-use keel_proto::messages::pb::authpb;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::pb::authpb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 
 /// The clients' user, and the name of its role.
 pub(super) const CLIENT: &str = "client";

@@ -11,10 +11,10 @@ use keel_core::limits::TXN_OPS_MAX;
 use keel_core::members::Member;
 use keel_core::raft::ChangeStep;
 use keel_core::{Input, LeaseId, NodeId, Order, View};
-use keel_proto::messages::convert::{change, request};
-use keel_proto::messages::members;
-use keel_proto::messages::pb::membershippb;
-use keel_proto::messages::wire::etcdserverpb as pb;
+use keel_wire::messages::convert::{change, request};
+use keel_wire::messages::members;
+use keel_wire::messages::pb::membershippb;
+use keel_wire::messages::wire::etcdserverpb as pb;
 
 /// The id of no member.
 const STRANGER: NodeId = NodeId(u64::MAX);

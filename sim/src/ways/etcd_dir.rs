@@ -5,9 +5,9 @@ use super::{Sample, raw};
 use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
 use keel_core::{Entry, Index, NodeId, Payload, Ticket};
-use keel_proto::files::wal::{Snapshot, Wal, WalDamage, WalRecord, WalWriter};
-use keel_proto::messages::convert::change;
-use keel_proto::messages::members::{member_json, promotion};
+use keel_wire::files::wal::{Snapshot, Wal, WalDamage, WalRecord, WalWriter};
+use keel_wire::messages::convert::change;
+use keel_wire::messages::members::{member_json, promotion};
 
 /// A log whose last entries up to the state are changes that etcd has refused: it logs a change
 /// before it checks it. The entries of the sample follow.

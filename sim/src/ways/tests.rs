@@ -8,9 +8,9 @@ use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
 use keel_core::state::LeaseRecord;
 use keel_core::{Index, LeaseId, Term, Ticket};
-use keel_proto::messages::convert::{bootstrap, change, decode_entry};
-use keel_proto::messages::members::member_json;
-use keel_proto::messages::pb::{etcdserverpb as pb, membershippb};
+use keel_wire::messages::convert::{bootstrap, change, decode_entry};
+use keel_wire::messages::members::member_json;
+use keel_wire::messages::pb::{etcdserverpb as pb, membershippb};
 use prost::Message;
 
 const MEMBERS: [u64; 3] = [0x7f, 0x80, u64::MAX];

@@ -1,11 +1,11 @@
 //! Decodes the messages between members from their connections, for the timeline. A member connects
-//! to its peer and reads an endless response (`keel_proto::peer`), so the side that accepts the
+//! to its peer and reads an endless response (`keel_server::peer`), so the side that accepts the
 //! connection is the sender.
 
 use crate::walk::{Delivery, MessageContent, SentMessage, Timeline};
 use bytes::{Buf, BytesMut};
 use keel_core::Instant;
-use keel_proto::peer::{Channel, StreamReader};
+use keel_server::peer::{Channel, StreamReader};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 

@@ -9,7 +9,7 @@ use crate::invariants::Violation;
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_runtime_tokio::disk::{Completion, Disk, DiskFailure};
+use keel_storage::disk::{Completion, Disk, DiskFailure};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
@@ -91,7 +91,7 @@ impl WorldDisk {
         let (plan, ops) = work.plans.front_mut().expect("only a lane at work has something due");
         let plan = *plan;
         let result = match ops.pop_front() {
-            _ if failed => Err(keel_proto::server::disk::after_a_failure()),
+            _ if failed => Err(keel_host::disk::after_a_failure()),
             Some(op) => carry_out(&context, &machine, &op),
             None => Ok(()),
         };

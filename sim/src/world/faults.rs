@@ -12,7 +12,7 @@ use crate::member::name;
 use crate::plan::{Action, Target};
 use crate::walk::{MembershipChange, MembershipState};
 use http::Uri;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
 use std::rc::Rc;
 use std::time::Duration;

@@ -40,7 +40,7 @@ impl World {
         if !self.context.has_timeline() {
             return;
         }
-        let status = machine.handle.borrow().as_ref().map(keel_proto::Handle::status);
+        let status = machine.handle.borrow().as_ref().map(keel_server::Handle::status);
         let role = match status {
             None => Role::Down,
             Some(_) if machine.is_suspended(self.context.now.get()) => Role::Suspended,
@@ -61,7 +61,7 @@ impl World {
     /// Compares what a member has applied since the last check with the committed history.
     fn applied(&mut self, machine: &Machine) -> Result<(), Violation> {
         let looked = machine.looked.borrow().as_ref().map(|view| (view.index, view.kv.revision()));
-        let newer = |handle: &keel_proto::Handle| {
+        let newer = |handle: &keel_server::Handle| {
             let applied = handle.status().applied;
             looked.is_none_or(|(index, _)| index != applied).then(|| handle.latest())
         };

@@ -77,7 +77,7 @@ impl World {
             handle.ok_or_else(|| format!("{} does not run, of {}", machine.name(), self.members()))
         };
         let handles = self.final_members().map(lives).collect::<Result<Vec<_>, _>>()?;
-        let stands: Vec<_> = handles.iter().map(keel_proto::Handle::status).collect();
+        let stands: Vec<_> = handles.iter().map(keel_server::Handle::status).collect();
         let leaders: BTreeSet<NodeId> = stands.iter().map(|status| status.leader).collect();
         if leaders.len() != 1 || leaders.contains(&NodeId::NONE) {
             return Err(format!("members follow {leaders:?}"));

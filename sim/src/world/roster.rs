@@ -12,7 +12,7 @@ use crate::walk::{MembershipChange, MembershipState};
 use http::Uri;
 use keel_core::members::Cluster;
 use keel_core::{Index, Instant, NodeId};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -193,7 +193,7 @@ impl World {
             Ok(()) => {
                 self.context.log_event(&format!("{} leaves", machine.name()));
                 self.context.count_reached(CoveragePoint::Left);
-                let status = machine.handle.borrow().as_ref().map(keel_proto::Handle::status);
+                let status = machine.handle.borrow().as_ref().map(keel_server::Handle::status);
                 if status.is_some_and(|status| status.leader == status.id) {
                     self.context.count_reached(CoveragePoint::LeaderLeft);
                 }

@@ -25,7 +25,7 @@ use super::usage::UsageArgs;
 use super::user::User;
 use super::watch::Watch;
 use clap::{CommandFactory, Parser, Subcommand};
-use keel_cli::command_line;
+use keel_tools::command_line;
 use std::fmt::Write as _;
 
 /// Prefix of the global flags' environment variables.

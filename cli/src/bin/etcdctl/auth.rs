@@ -4,9 +4,9 @@ use super::client::CtlClient;
 use super::json::JsonObject;
 use super::output::Output;
 use clap::Subcommand;
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::say;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::say;
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// Subcommands of `auth`.
 #[derive(Debug, Subcommand)]

@@ -3,10 +3,10 @@
 use super::client::CtlClient;
 use super::interrupt::interrupted;
 use clap::{Args as ClapArgs, Subcommand};
-use keel_cli::exit::ExitError;
-use keel_cli::progress;
-use keel_cli::stdout::say;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::progress;
+use keel_tools::stdout::say;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 

@@ -1,7 +1,7 @@
 //! `--discovery-srv`: the endpoints in a domain's DNS records.
 
-use keel_cli::dns_srv;
-use keel_cli::exit::ExitError;
+use keel_tools::dns_srv;
+use keel_tools::exit::ExitError;
 
 /// The endpoints, those with TLS first. Unless `insecure` is set, only those with TLS count: their
 /// certificates prove what the DNS records say.

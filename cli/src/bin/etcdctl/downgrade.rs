@@ -4,8 +4,8 @@ use super::client::CtlClient;
 use super::json;
 use super::output::Output;
 use clap::Subcommand;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 
 /// Subcommands of `downgrade`.

@@ -6,9 +6,10 @@ use super::output::Output;
 use super::session::{LeaseSession, QueuePosition, oldest, queue_of};
 use super::watcher::Watcher;
 use clap::Args as ClapArgs;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::mvccpb::{KeyValue, event::EventType};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::mvccpb::KeyValue;
+use keel_wire::messages::pb::mvccpb::event::EventType;
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 
@@ -112,7 +113,7 @@ fn answer_of(header: Option<pb::ResponseHeader>, kv: KeyValue) -> pb::RangeRespo
 async fn first(client: &CtlClient, queue: &[u8], revision: i64) -> Result<KeyValue, ExitError> {
     let request = pb::WatchCreateRequest {
         key: queue.to_vec().into(),
-        range_end: keel_cli::key_levels::behind_prefix(queue).into(),
+        range_end: keel_tools::key_levels::behind_prefix(queue).into(),
         start_revision: revision,
         ..Default::default()
     };

@@ -4,10 +4,10 @@ use super::client::CtlClient;
 use super::json::{self, JsonObject, array, quoted, slice};
 use super::output::{Output, OutputFormat};
 use clap::Subcommand;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::{human, table};
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::{human, table};
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::{Duration, Instant};
 
 /// Subcommands of `endpoint`.

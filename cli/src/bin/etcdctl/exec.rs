@@ -1,7 +1,7 @@
 //! Runs a user's program, with Go's error messages.
 
-use keel_cli::exit::ExitError;
-use keel_cli::go_errors;
+use keel_tools::exit::ExitError;
+use keel_tools::go_errors;
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::process::{Command, ExitStatus};

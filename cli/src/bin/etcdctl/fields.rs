@@ -1,7 +1,7 @@
 //! The `fields` format: one line per field, names in quotes.
 
-use keel_cli::formats::quoted;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::formats::quoted;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::fmt::Write;
 
 /// A key as a line of its own: as it is, or quoted if it has control characters, is no text, or

@@ -4,9 +4,9 @@ use super::discovery;
 use super::login::Identity;
 use super::output::OutputFormat;
 use clap::{ArgAction, Args};
-use keel_cli::command_line;
-use keel_cli::connection::TlsFlags;
-use keel_cli::exit::ExitError;
+use keel_tools::command_line;
+use keel_tools::connection::TlsFlags;
+use keel_tools::exit::ExitError;
 use std::time::Duration;
 
 /// The global flags.

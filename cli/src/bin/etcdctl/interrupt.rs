@@ -1,11 +1,11 @@
 //! The signals that end a command that would run on.
 
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 
 /// Waits for SIGINT or SIGTERM; from the call on neither ends the process by itself.
 #[cfg(unix)]
 pub(super) fn interrupted() -> Result<impl Future<Output = ()>, ExitError> {
-    use keel_proto::runtime::signals;
+    use keel_host::signals;
     use tokio::signal::unix::{SignalKind, signal};
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     signals::disable_exit_on_signals();

@@ -1,7 +1,7 @@
 //! Go's `encoding/json` of etcd's messages: snake case, base64, zero values left out.
 
-use keel_cli::listing::JsonBytes;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::listing::JsonBytes;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use serde_json::Value;
 
 /// An object under construction. Fields come out in the order they are put in.

@@ -8,10 +8,9 @@ use super::client::CtlClient;
 use super::key_pages::compacted_meanwhile;
 use super::watch::{COMPACTED, reason};
 use super::watcher::{WatchUpdate, Watcher};
-use keel_cli::exit::ExitError;
-use keel_cli::key_levels::behind_prefix;
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::pb::mvccpb;
+use keel_tools::exit::ExitError;
+use keel_tools::key_levels::behind_prefix;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::time::Duration;
 
 /// The longest history that is read without being asked for, in revisions. For each thousand revisions that

@@ -7,9 +7,9 @@
 use super::client::CtlClient;
 use super::keys::{bytes, is_serializable};
 use super::watch::COMPACTED;
-use keel_cli::exit::ExitError;
-use keel_cli::key_levels::behind_prefix;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::key_levels::behind_prefix;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::ffi::OsString;
 
 /// The prefix that a command takes as its only argument, and may lack.

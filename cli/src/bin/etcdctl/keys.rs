@@ -3,11 +3,11 @@
 use super::client::CtlClient;
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::quoted;
-use keel_cli::key_levels::behind_prefix;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::quoted;
+use keel_tools::key_levels::behind_prefix;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::time::Duration;

@@ -8,9 +8,9 @@ use super::session;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 
 /// Subcommands of `lease`.
@@ -177,7 +177,7 @@ async fn life(
             lines.line("TTL", ttl);
             lines.line("GrantedTTL", granted);
             for key in &life.keys {
-                lines.line("Key", keel_cli::formats::quoted(key));
+                lines.line("Key", keel_tools::formats::quoted(key));
             }
         },
     )?;

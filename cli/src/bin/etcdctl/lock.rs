@@ -6,7 +6,7 @@ use super::interrupt::interrupted;
 use super::output::Output;
 use super::session::{LeaseSession, QueuePosition};
 use clap::Args as ClapArgs;
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 use std::ffi::OsString;
 
 /// Arguments of `lock`.

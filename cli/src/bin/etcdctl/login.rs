@@ -5,9 +5,9 @@
 
 use super::password;
 use http_body_util::{BodyExt, Full};
-use keel_cli::exit::ExitError;
-use keel_proto::messages::API_VERSION;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::API_VERSION;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

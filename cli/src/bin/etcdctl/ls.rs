@@ -6,11 +6,11 @@ use super::json::JsonObject;
 use super::key_pages::{KeyPages, prefix_of};
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::{NO_PROTOBUF, NO_TABLE, quoted};
-use keel_cli::key_levels::part_end;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::{NO_PROTOBUF, NO_TABLE, quoted};
+use keel_tools::key_levels::part_end;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::ffi::OsString;
 
 /// Arguments of `ls`.

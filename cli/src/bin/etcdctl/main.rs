@@ -48,10 +48,10 @@ mod coverage;
 
 use args::{CtlArgs, CtlCommand, tree};
 use client::CtlClient;
-use keel_cli::exit::ExitError;
-use keel_cli::listing::JsonBytes;
-use keel_cli::{command_line, stdout};
-use keel_proto::messages::{API_VERSION, VERSION};
+use keel_tools::exit::ExitError;
+use keel_tools::listing::JsonBytes;
+use keel_tools::{command_line, stdout};
+use keel_wire::messages::{API_VERSION, VERSION};
 use output::Output;
 use std::process::ExitCode;
 
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
 fn remote(matches: &clap::ArgMatches) -> ExitCode {
     // Windows ends processes by itself.
     #[cfg(unix)]
-    if let Err(failure) = keel_proto::runtime::signals::exit_on_signals() {
+    if let Err(failure) = keel_host::signals::exit_on_signals() {
         return command_line::exit_code(tree, Err(failure.into()));
     }
     let known = &watch::WATCH_KEYS;

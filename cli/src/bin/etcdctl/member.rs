@@ -5,11 +5,11 @@ use super::json;
 use super::keys::is_serializable;
 use super::output::{Output, OutputFormat};
 use clap::Subcommand;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::table;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
-use keel_proto::messages::urls;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::table;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::urls;
 use prost::Message;
 
 /// Subcommands of `member`.

@@ -3,12 +3,12 @@
 use super::fields::{FieldLines, plain};
 use super::json::{self, JsonObject};
 use clap::ValueEnum;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::{NO_FIELDS, NO_PROTOBUF, NO_TABLE};
-use keel_cli::kubernetes;
-use keel_cli::listing::JsonBytes;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::exit::ExitError;
+use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, NO_TABLE};
+use keel_tools::kubernetes;
+use keel_tools::listing::JsonBytes;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use prost::Message;
 
 /// etcd's `--write-out`.

@@ -1,7 +1,7 @@
 //! Passwords from standard input. On a terminal they are prompted for, and not echoed.
 
-use keel_cli::exit::ExitError;
-use keel_cli::{go_errors, stdout};
+use keel_tools::exit::ExitError;
+use keel_tools::{go_errors, stdout};
 #[cfg(unix)]
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::fs::File;

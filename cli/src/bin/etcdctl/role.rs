@@ -5,11 +5,12 @@ use super::json::{JsonObject, names};
 use super::keys::bytes;
 use super::output::Output;
 use clap::{Args as ClapArgs, Subcommand};
-use keel_cli::exit::ExitError;
-use keel_cli::formats::quoted;
-use keel_cli::key_levels::behind_prefix;
-use keel_proto::messages::pb::authpb::{Permission, permission::Type};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::quoted;
+use keel_tools::key_levels::behind_prefix;
+use keel_wire::messages::pb::authpb::Permission;
+use keel_wire::messages::pb::authpb::permission::Type;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::ffi::OsString;
 
 /// Subcommands of `role`.

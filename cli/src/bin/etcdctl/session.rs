@@ -3,8 +3,8 @@
 
 use super::client::CtlClient;
 use super::watcher::Watcher;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -188,7 +188,7 @@ pub(super) fn queue_of(name: &[u8]) -> Vec<u8> {
 pub(super) fn oldest(queue: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         key: queue.to_vec().into(),
-        range_end: keel_cli::key_levels::behind_prefix(queue).into(),
+        range_end: keel_tools::key_levels::behind_prefix(queue).into(),
         limit: 1,
         sort_order: pb::range_request::SortOrder::Ascend.into(),
         sort_target: pb::range_request::SortTarget::Create.into(),

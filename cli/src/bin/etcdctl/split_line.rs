@@ -1,6 +1,6 @@
 //! Splits a line into words as etcd does: at blanks, except within quotes.
 
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 use std::ffi::OsString;
 
 /// The words of a line. A quote within a word is part of it; a quote that is never closed is

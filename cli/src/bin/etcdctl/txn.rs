@@ -5,11 +5,10 @@ use super::keys::{Del, Get, Put, delete_request, lease_id, put_request, range_re
 use super::output::Output;
 use super::split_line::{quoted, split};
 use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser};
-use keel_cli::command_line;
-use keel_cli::exit::ExitError;
-use keel_cli::formats;
-use keel_cli::stdout::say;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::say;
+use keel_tools::{command_line, formats};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::io::BufRead;
 
 /// Arguments of `txn`.

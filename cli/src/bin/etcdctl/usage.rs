@@ -6,11 +6,11 @@ use super::key_history::{self, CHEAP, KeyHistory, KeyRange};
 use super::key_pages::{KeyPages, prefix_of};
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::{NO_FIELDS, NO_PROTOBUF, human};
-use keel_cli::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};
-use keel_cli::progress;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::exit::ExitError;
+use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, human};
+use keel_tools::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};
+use keel_tools::progress;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 

@@ -5,10 +5,10 @@ use super::json::names;
 use super::output::Output;
 use super::{password, role};
 use clap::{Args as ClapArgs, Subcommand};
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::authpb::UserAddOptions;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::authpb::UserAddOptions;
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// Subcommands of `user`.
 #[derive(Debug, Subcommand)]

@@ -8,11 +8,11 @@ use super::split_line::split;
 use super::watcher::{WatchUpdate, Watcher};
 use clap::error::ErrorKind;
 use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser};
-use keel_cli::command_line;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::quoted;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::command_line;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::quoted;
+use keel_tools::stdout::print;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::ffi::OsString;
 use tokio::sync::mpsc;
 

@@ -2,9 +2,9 @@
 //! event.
 
 use super::client::CtlClient;
-use keel_cli::connection::goes_on;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::connection::goes_on;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::archive::ArchiveCommand;
 use super::inspect::Inspect;
 use super::new_member::NewMemberArgs;
 use clap::{Args as ClapArgs, Parser, Subcommand};
-use keel_cli::command_line;
+use keel_tools::command_line;
 use std::time::Duration;
 
 /// An offline administration tool for the files of etcd and keel

@@ -1,8 +1,8 @@
 //! What several commands need.
 
-use keel_cli::exit::ExitError;
 use keel_core::command::AlarmKind;
-use keel_runtime_tokio::Logger;
+use keel_host::Logger;
+use keel_tools::exit::ExitError;
 use std::time::Duration;
 
 /// What every command needs.

@@ -1,9 +1,9 @@
 //! Checks that the sessions in `cli/tests/utl` contain every command in every format.
 
 use super::tree;
-use keel_cli::command_line::tools::ETCDUTL;
 use keel_testing::sessions::coverage::{Exception, leaves, missing};
 use keel_testing::sessions::formats;
+use keel_tools::command_line::tools::ETCDUTL;
 use std::fs;
 use std::path::Path;
 

@@ -28,11 +28,12 @@ mod coverage;
 use args::{Snapshot, UtlArgs, UtlCommand};
 use clap::CommandFactory;
 use common::Common;
-use keel_cli::command_line;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::{API_VERSION, VERSION};
+use keel_host::Logger;
+use keel_host::logger::{Level, LogFormat};
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::{Level, LogFormat, Logger};
+use keel_tools::command_line;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::{API_VERSION, VERSION};
 use std::process::ExitCode;
 
 /// The command tree with all flags.
@@ -54,11 +55,11 @@ fn main() -> ExitCode {
 
 fn work(args: UtlArgs) -> Result<(), ExitError> {
     #[cfg(target_os = "linux")]
-    keel_runtime_tokio::disk::name_unreadable_files();
+    keel_storage::disk::name_unreadable_files();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // Windows ends processes by itself.
     #[cfg(unix)]
-    keel_proto::runtime::signals::exit_on_signals()?;
+    keel_host::signals::exit_on_signals()?;
     runtime.block_on(run(args))
 }
 

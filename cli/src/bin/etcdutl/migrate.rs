@@ -5,13 +5,13 @@ use super::common::Common;
 use super::database::rewrite;
 use super::source::{Source, database_of, size_of};
 use super::to_etcd::write_etcd;
-use keel_cli::exit::ExitError;
-use keel_cli::go_errors;
 use keel_core::Index;
-use keel_proto::files::bbolt::{Backend, at_version, copy};
-use keel_proto::files::wal::Wal;
-use keel_runtime_tokio::EtcdDir;
-use keel_runtime_tokio::offline::{StoppedDataDir, map};
+use keel_storage::EtcdDir;
+use keel_storage::offline::{StoppedDataDir, map};
+use keel_tools::exit::ExitError;
+use keel_tools::go_errors;
+use keel_wire::files::bbolt::{Backend, at_version, copy};
+use keel_wire::files::wal::Wal;
 use std::path::Path;
 
 /// A schema version: major and minor.

@@ -2,16 +2,17 @@
 
 use super::common::{Common, alarm_name};
 use clap::Args;
-use keel_cli::exit::ExitError;
 use keel_core::NodeId;
 use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
-use keel_proto::messages::initial_cluster::{InitialCluster, member_id};
-use keel_proto::messages::urls;
-use keel_runtime_tokio::LOCK_FILE;
-use keel_runtime_tokio::offline::{NewDataDir, advertised_as_listed};
+use keel_runtime_tokio::offline::advertised_as_listed;
+use keel_storage::LOCK_FILE;
+use keel_storage::offline::NewDataDir;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
+use keel_wire::messages::urls;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};

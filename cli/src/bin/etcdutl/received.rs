@@ -2,12 +2,12 @@
 //! command runs, because a database is not read from its beginning to its end.
 
 use bytes::Bytes;
-use keel_cli::exit::ExitError;
-use keel_cli::snapshot_location::SnapshotLocation;
-use keel_cli::{go_errors, progress};
-use keel_proto::files::Spill;
-use keel_runtime_tokio::object_storage::StoredObject;
-use keel_runtime_tokio::offline::spill;
+use keel_storage::object_storage::StoredObject;
+use keel_storage::offline::spill;
+use keel_tools::exit::ExitError;
+use keel_tools::snapshot_location::SnapshotLocation;
+use keel_tools::{go_errors, progress};
+use keel_wire::files::Spill;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 

@@ -1,8 +1,7 @@
 //! Prints values in etcd's formats.
 
-use keel_cli::exit::ExitError;
-use keel_cli::formats;
-use keel_cli::stdout;
+use keel_tools::exit::ExitError;
+use keel_tools::{formats, stdout};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

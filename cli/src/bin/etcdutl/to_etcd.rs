@@ -2,14 +2,14 @@
 
 use super::database::write;
 use super::source::{contents, state_and_log};
-use keel_cli::exit::ExitError;
-use keel_cli::go_errors;
 use keel_core::members::minor;
 use keel_core::{HardState, Index, RawEntry};
-use keel_proto::files::bbolt::{Survey, at_version};
-use keel_proto::files::wal::{Snapshot, WalRecord, WalWriter, snap_file};
-use keel_runtime_tokio::offline::StoppedDataDir;
-use keel_runtime_tokio::portable::{create_private_dir, private_file, sync_dir};
+use keel_storage::offline::StoppedDataDir;
+use keel_storage::portable::{create_private_dir, private_file, sync_dir};
+use keel_tools::exit::ExitError;
+use keel_tools::go_errors;
+use keel_wire::files::bbolt::{Survey, at_version};
+use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter, snap_file};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Closed loops: a number of clients, each with one call in flight.
 
 use crate::stats::Samples;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::http2::{Conn, ConnectionEvent, Method};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;

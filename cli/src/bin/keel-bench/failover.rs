@@ -1,8 +1,8 @@
 //! The row `no-leader`: how long a cluster has no leader after the leader was killed.
 
 use super::rows::{Figure, put_request};
-use keel_cli::load::cluster::{Cluster, leader};
-use keel_cli::load::http2::{Method, once};
+use keel_load::cluster::{Cluster, leader};
+use keel_load::http2::{Method, once};
 use prost::Message;
 use std::io;
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@
 //! background work in their time.
 
 use super::rows::{self, Figure, Turn};
-use keel_cli::load::cluster::Cluster;
+use keel_load::cluster::Cluster;
 use std::io;
 use std::time::Duration;
 

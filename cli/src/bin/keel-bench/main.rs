@@ -20,9 +20,9 @@ mod stats;
 mod table;
 
 use awake::Awake;
-use keel_cli::exit::{ExitError, exit_code};
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::Server;
+use keel_load::cluster::Cluster;
+use keel_load::process::Server;
+use keel_tools::exit::{ExitError, exit_code};
 use options::{BenchArgs, Program};
 use rows::{Figure, Turn};
 use rustix::thread::{CpuSet, sched_setaffinity};

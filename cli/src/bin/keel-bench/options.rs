@@ -5,7 +5,7 @@ use super::soak;
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, Parser};
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -2,9 +2,9 @@
 
 use super::calls::{Make, Push, closed_loop, ping_pong};
 use super::stats::Samples;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use prost::encoding::decode_varint;
 use std::io;

@@ -2,9 +2,9 @@
 //! not grow.
 
 use super::rows::{Figure, put_request};
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method};
-use keel_cli::load::process::{Server, Usage};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::process::{Server, Usage};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::io;
 use std::time::{Duration, Instant};

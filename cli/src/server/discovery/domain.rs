@@ -1,9 +1,9 @@
 //! `--discovery-srv`: a domain's DNS records name the members of a new cluster.
 
-use crate::dns_srv::{ServiceTarget, look_up};
-use crate::exit::ExitError;
 use crate::server::settings::Settings;
-use keel_proto::messages::urls;
+use keel_tools::dns_srv::{ServiceTarget, look_up};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 /// The members, in the format of `--initial-cluster`.

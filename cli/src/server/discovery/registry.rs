@@ -1,12 +1,12 @@
 //! `--discovery-token`: the members of a new cluster find each other through a running one.
 
-use crate::connection::{TlsFlags, TlsSettings};
-use crate::exit::ExitError;
 use crate::server::log::logs;
 use crate::server::settings::Settings;
-use keel_proto::messages::initial_cluster::{InitialCluster, member_id};
-use keel_proto::runtime::tls::Connector;
-use keel_proto::server::registry::Registry;
+use keel_host::tls::Connector;
+use keel_server::registry::Registry;
+use keel_tools::connection::{TlsFlags, TlsSettings};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 
 /// The members, in the format of `--initial-cluster`, once all have registered.
 pub(super) fn members(settings: &Settings) -> Result<String, ExitError> {

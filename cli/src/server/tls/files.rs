@@ -1,12 +1,11 @@
 //! The TLS flags of one kind of port. Those for clients and for peers differ only in their names.
 
 use super::super::settings::Settings;
-use crate::exit::ExitError;
-use crate::tls::{
-    AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, ClientTls, ServerTls,
-    Suites, Trust,
+use keel_host::tls::{
+    AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, ClientTls, Connector,
+    ServerTls, Suites, Trust,
 };
-use keel_proto::runtime::tls::Connector;
+use keel_tools::exit::ExitError;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

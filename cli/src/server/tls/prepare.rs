@@ -3,11 +3,11 @@
 use super::super::settings::Settings;
 use super::files::{CLIENTS, PEERS, TlsFiles, TlsFlagNames};
 use super::suites;
-use crate::exit::ExitError;
-use crate::tls::{SelfSigned, key_advice};
-use keel_proto::messages::urls::{origin, split_host_port};
-use keel_proto::server::Config;
-use keel_proto::server::config::{Listen, StartupLine};
+use keel_host::tls::{SelfSigned, key_advice};
+use keel_server::Config;
+use keel_server::config::{Listen, StartupLine};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls::{origin, split_host_port};
 use std::io;
 
 /// Creates self-signed certificates if asked to, reads all certificates once, and adds log lines

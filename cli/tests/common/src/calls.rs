@@ -1,8 +1,8 @@
 //! Calls to members that may be down, and checks of what members have to agree on.
 
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::http2::{Method, once};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::http2::{Method, once};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::io;
 use std::time::{Duration, Instant};

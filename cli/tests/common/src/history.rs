@@ -6,9 +6,9 @@
 
 use crate::calls::{CALL_TIMEOUT, POLL_INTERVAL, TIMEOUT, call, put_request, retry};
 use keel_core::LeaseId;
-use keel_proto::messages::pb::etcdserverpb as pb;
 use keel_sim::history::{self as simulated, Call, Outcome};
 use keel_sim::invariants;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

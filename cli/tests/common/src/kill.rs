@@ -2,9 +2,9 @@
 //! and revisions continue without a gap.
 
 use crate::{block_on, ours};
-use keel_cli::load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::process::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! A state that is larger than what a member may hold in memory while it receives it.
 
 use crate::calls::{POLL_INTERVAL, retry, wait_until_equal};
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::Server;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// Size of a value, in bytes.
 const VALUE: usize = 16 * 1024;

@@ -2,9 +2,9 @@
 
 use crate::calls::{POLL_INTERVAL, TIMEOUT, call, retry};
 use crate::runtimes;
-use keel_cli::load::cluster::Cluster;
-use keel_cli::load::process::{Launch, Server};
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_load::cluster::Cluster;
+use keel_load::process::{Launch, Server};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@ use crate::calls::{POLL_INTERVAL, TIMEOUT};
 use crate::certificates::Authority;
 use crate::installed::installed;
 use crate::skipped;
-use keel_cli::load::process::free_addr;
+use keel_load::process::free_addr;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

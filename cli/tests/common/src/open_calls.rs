@@ -1,9 +1,9 @@
 //! Calls that stay open until the server, or what they wait for, ends them.
 
 use crate::calls::{POLL_INTERVAL, TIMEOUT, retry};
-use keel_proto::messages::pb::grpc::health::v1::HealthCheckRequest;
-use keel_proto::messages::pb::grpc::health::v1::health_client::HealthClient;
-use keel_proto::messages::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
+use keel_wire::messages::pb::grpc::health::v1::HealthCheckRequest;
+use keel_wire::messages::pb::grpc::health::v1::health_client::HealthClient;
+use keel_wire::messages::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use std::time::Instant;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_stream::{Stream, StreamExt, once, pending};

@@ -1,7 +1,7 @@
 //! A server process with a directory of its own, on loopback ports that were free a moment ago.
 
 use crate::calls::{POLL_INTERVAL, TIMEOUT};
-use keel_cli::load::process;
+use keel_load::process;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_proto::server::disk::Disk;
+use keel_host::disk::Disk;
 use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;

@@ -4,8 +4,8 @@
 use crate::client::CtlClient;
 use crate::top;
 use bytes::Bytes;
-use keel_cli::exit::ExitError;
-use keel_cli::listing::base64;
+use keel_tools::exit::ExitError;
+use keel_tools::listing::base64;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};

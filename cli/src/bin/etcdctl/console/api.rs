@@ -5,7 +5,7 @@ use super::{cluster, key, tree};
 use crate::client::CtlClient;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 use serde_json::Value;
 
 /// The calls of the page.

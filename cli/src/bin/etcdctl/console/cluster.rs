@@ -1,8 +1,8 @@
 //! The members, their health and their space.
 
 use crate::client::CtlClient;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -2,10 +2,10 @@
 
 use crate::client::CtlClient;
 use crate::key_history::{self, CHEAP, KeyHistory, KeyRange};
-use keel_cli::exit::ExitError;
-use keel_cli::kubernetes;
-use keel_cli::listing::base64;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::exit::ExitError;
+use keel_tools::kubernetes;
+use keel_tools::listing::base64;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;

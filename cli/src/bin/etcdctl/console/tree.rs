@@ -2,11 +2,10 @@
 
 use crate::client::CtlClient;
 use crate::key_pages::KeyPages;
-use keel_cli::exit::ExitError;
-use keel_cli::key_levels::behind_prefix;
-use keel_cli::key_levels::part_end;
-use keel_cli::listing::base64;
-use keel_proto::messages::pb::{etcdserverpb as pb, mvccpb};
+use keel_tools::exit::ExitError;
+use keel_tools::key_levels::{behind_prefix, part_end};
+use keel_tools::listing::base64;
+use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 

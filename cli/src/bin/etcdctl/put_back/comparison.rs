@@ -2,9 +2,9 @@
 
 use crate::client::CtlClient;
 use crate::key_pages::KeyPages;
-use keel_cli::exit::ExitError;
-use keel_cli::live_keys::LiveKeys;
-use keel_proto::messages::pb::mvccpb::KeyValue;
+use keel_tools::exit::ExitError;
+use keel_tools::live_keys::LiveKeys;
+use keel_wire::messages::pb::mvccpb::KeyValue;
 use prost::Message;
 use std::cmp::Ordering;
 use std::mem::replace;

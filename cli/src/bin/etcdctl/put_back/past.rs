@@ -1,17 +1,18 @@
 //! The state whose keys come back.
 
 use super::PutBack;
-use keel_cli::archive::catalog::{ArchiveArgs, Catalog};
-use keel_cli::archive::moment::{Moment, shown};
-use keel_cli::archive::recover::Recovery;
-use keel_cli::database_file;
-use keel_cli::exit::ExitError;
-use keel_cli::live_keys::{LiveKeys, revision_error};
 use keel_core::Keys;
 use keel_core::state::Checkpoint;
+use keel_host::Logger;
+use keel_host::logger::{Level, LogFormat};
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::object_storage::StorageUrl;
-use keel_runtime_tokio::{Level, LogFormat, Logger};
+use keel_storage::object_storage::StorageUrl;
+use keel_tools::archive::catalog::{ArchiveArgs, Catalog};
+use keel_tools::archive::moment::{Moment, shown};
+use keel_tools::archive::recover::Recovery;
+use keel_tools::database_file;
+use keel_tools::exit::ExitError;
+use keel_tools::live_keys::{LiveKeys, revision_error};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(super) struct PastState {
 impl PastState {
     pub(super) async fn read(args: &PutBack) -> Result<PastState, ExitError> {
         #[cfg(target_os = "linux")]
-        keel_runtime_tokio::disk::name_unreadable_files();
+        keel_storage::disk::name_unreadable_files();
         let sink = Box::new(std::io::stderr());
         let logger = Logger::new(Level::Info, LogFormat::Console, Clock::machine(), vec![sink]);
         if !StorageUrl::is_url(&args.source) {

@@ -6,12 +6,11 @@ use super::past::PastState;
 use crate::json::JsonObject;
 use crate::output::{Output, OutputFormat};
 use indicatif::ProgressBar;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::{NO_FIELDS, NO_PROTOBUF, NO_TABLE, human, quoted};
-use keel_cli::listing;
-use keel_cli::progress;
-use keel_cli::stdout::print;
-use keel_proto::messages::pb::mvccpb::KeyValue;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, NO_TABLE, human, quoted};
+use keel_tools::stdout::print;
+use keel_tools::{listing, progress};
+use keel_wire::messages::pb::mvccpb::KeyValue;
 
 pub(super) struct PutBackReport<'a> {
     args: &'a PutBack,

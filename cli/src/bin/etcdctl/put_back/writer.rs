@@ -4,9 +4,9 @@ use super::PutBack;
 use super::comparison::ComparedKey;
 use super::report::PutBackReport;
 use crate::client::CtlClient;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::quoted;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::quoted;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 

@@ -2,9 +2,9 @@
 
 use super::sample::{MemberSample, RECEIVED, SENT, SYNC_SECONDS, SYNCS, Sample, WATCHES};
 use crate::fields::plain;
-use keel_cli::formats::{human, table};
-use keel_cli::listing::{JsonBytes, shown, shown_up_to};
-use keel_proto::messages::pb::keelpb;
+use keel_tools::formats::{human, table};
+use keel_tools::listing::{JsonBytes, shown, shown_up_to};
+use keel_wire::messages::pb::keelpb;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -355,7 +355,7 @@ fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_proto::messages::pb::etcdserverpb as pb;
+    use keel_wire::messages::pb::etcdserverpb as pb;
     use std::time::{Duration, Instant};
 
     fn sample(at: Instant, calls: u64, counts: bool) -> Sample {

@@ -1,8 +1,8 @@
 //! Asks members for their counts, all at the same time.
 
 use crate::client::CtlClient;
-use keel_cli::exit::ExitError;
-use keel_proto::messages::pb::{etcdserverpb as pb, keelpb};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::{etcdserverpb as pb, keelpb};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, LocalSet};

@@ -1,7 +1,7 @@
 //! Shows one report after the other: in the same place on a terminal, else below each other.
 
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::print;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::print;
 use std::io::IsTerminal;
 
 /// Another screen without a cursor, on which long lines are cut off.

@@ -3,8 +3,8 @@
 use super::report::Tallies;
 use crate::client::CtlClient;
 use crate::watcher::Watcher;
-use keel_cli::key_levels::KeyLevels;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_tools::key_levels::KeyLevels;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::future::pending;
 use std::time::Duration;
 

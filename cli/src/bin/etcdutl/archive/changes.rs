@@ -5,8 +5,8 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use super::moment::{Millis, Moment, shown};
 use super::recover::{Recovery, Start};
-use keel_cli::exit::ExitError;
 use keel_core::mvcc::{Stored, record};
+use keel_tools::exit::ExitError;
 
 /// A change of a key.
 pub(crate) struct KeyChange {

@@ -5,10 +5,10 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use clap::Args;
 use jiff::Timestamp;
-use keel_cli::command_line;
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::say;
 use keel_core::archive::{ArchiveSweep, ArchiveTask, TaskResult};
+use keel_tools::command_line;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::say;
 use serde_json::json;
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ use super::catalog::{ArchiveArgs, Catalog};
 use super::moment::{MomentArgs, shown};
 use super::recover::Recovery;
 use clap::Args;
-use keel_cli::exit::ExitError;
-use keel_cli::stdout::say;
 use keel_core::archive::ArchiveLine;
-use keel_proto::files::Spill;
-use keel_proto::files::restore::raised;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::say;
+use keel_wire::files::Spill;
+use keel_wire::files::restore::raised;
 use serde_json::json;
 
 /// Arguments of `archive restore`.

@@ -3,11 +3,11 @@
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use super::moment::shown;
-use keel_cli::exit::ExitError;
-use keel_cli::formats::human;
-use keel_cli::listing::Page;
 use keel_core::Index;
 use keel_core::archive::ArchiveLine;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::human;
+use keel_tools::listing::Page;
 use serde_json::{Value, json};
 
 /// What is known about a line from its names.

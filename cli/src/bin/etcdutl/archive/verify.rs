@@ -4,13 +4,13 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use super::moment::Moment;
 use super::recover::{Recovery, Start, damaged};
-use keel_cli::exit::ExitError;
-use keel_cli::listing::Page;
-use keel_cli::progress;
 use keel_core::Index;
 use keel_core::archive::{
     ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, RunName, decode_run, run_with,
 };
+use keel_tools::exit::ExitError;
+use keel_tools::listing::Page;
+use keel_tools::progress;
 use serde_json::{Value, json};
 
 /// Checkpoints of a line whose state is restored and compared.

@@ -5,7 +5,7 @@ use super::{base64, shown};
 use keel_core::command::{AlarmAction, Command, Compare, Op, Operand, Put, Relation, Txn};
 use keel_core::raft::{Change, ChangeStep};
 use keel_core::{Keys, LeaseId, Payload, RawEntry};
-use keel_proto::messages::convert::decode_entry;
+use keel_wire::messages::convert::decode_entry;
 use serde_json::{Value, json};
 
 /// Describes an entry. An unknown one is shown by its size and its bytes.

@@ -4,11 +4,10 @@ use super::{InspectFormat, JsonList, ONLY_SIMPLE, Page, StateArgs, base64, shown
 use crate::archive::{KeyChange, Millis, changes_of_key, parse_time};
 use crate::common::Common;
 use clap::Args;
-use keel_cli::exit::ExitError;
-use keel_cli::kubernetes;
-use keel_cli::progress;
 use keel_core::LeaseId;
 use keel_core::mvcc::{Stored, record};
+use keel_tools::exit::ExitError;
+use keel_tools::{kubernetes, progress};
 use serde_json::{Value, json};
 
 /// Arguments of `inspect history`.

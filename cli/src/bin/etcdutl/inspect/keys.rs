@@ -4,13 +4,13 @@ use super::{InspectFormat, LiveKeys, StateArgs};
 use crate::common::Common;
 use bytes::Bytes;
 use clap::Args;
-use keel_cli::exit::ExitError;
-use keel_cli::key_levels::behind_prefix;
-use keel_cli::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};
-use keel_cli::listing::JsonBytes;
-use keel_cli::progress;
 use keel_core::Keys;
 use keel_core::mvcc::{KvView, record};
+use keel_tools::exit::ExitError;
+use keel_tools::key_levels::behind_prefix;
+use keel_tools::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};
+use keel_tools::listing::JsonBytes;
+use keel_tools::progress;
 use serde_json::json;
 use std::ffi::OsString;
 

@@ -4,9 +4,9 @@ use super::{InspectFormat, JsonList, ONLY_SIMPLE, Page, RevisionArgs, describe, 
 use crate::common::Common;
 use crate::source::LogEntries;
 use clap::Args;
-use keel_cli::exit::ExitError;
-use keel_cli::kubernetes;
 use keel_core::RawEntry;
+use keel_tools::exit::ExitError;
+use keel_tools::kubernetes;
 use serde_json::json;
 
 /// Arguments of `inspect log`.

@@ -16,12 +16,12 @@ use super::archive::{self, Millis, parse_time};
 use super::common::Common;
 use super::source::Source;
 use clap::{Args, Subcommand};
-use keel_cli::exit::ExitError;
-use keel_cli::formats;
-use keel_cli::listing::{JsonList, Page, base64, shown};
-use keel_cli::live_keys::LiveKeys;
 use keel_core::state::Checkpoint;
-use keel_runtime_tokio::object_storage::StorageUrl;
+use keel_storage::object_storage::StorageUrl;
+use keel_tools::exit::ExitError;
+use keel_tools::formats;
+use keel_tools::listing::{JsonList, Page, base64, shown};
+use keel_tools::live_keys::LiveKeys;
 use std::sync::Arc;
 
 /// Subcommands of `inspect`.

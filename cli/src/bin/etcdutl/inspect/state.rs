@@ -2,9 +2,9 @@
 
 use super::{InspectFormat, Page, RevisionArgs};
 use crate::common::{Common, alarm_name};
-use keel_cli::exit::ExitError;
-use keel_cli::formats::human;
 use keel_core::state::Checkpoint;
+use keel_tools::exit::ExitError;
+use keel_tools::formats::human;
 use serde_json::{Value, json};
 
 pub(super) async fn run(

@@ -2,7 +2,7 @@
 
 use super::{InspectFormat, Page, RevisionArgs};
 use crate::common::Common;
-use keel_cli::exit::ExitError;
+use keel_tools::exit::ExitError;
 use serde_json::json;
 
 /// Opening a source checks its pages; recovering the state checks every record, frame and checksum.

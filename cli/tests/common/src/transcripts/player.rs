@@ -10,7 +10,7 @@ use super::snapshot::describe;
 use crate::server::Server;
 use crate::{block_on, ours};
 use bytes::Bytes;
-use keel_proto::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -48,7 +48,7 @@ pub(super) enum Kind<'a> {
 impl Schema {
     /// The schema that the server is built from.
     pub(super) fn of_etcd() -> Schema {
-        let files = FileDescriptorSet::decode(keel_proto::messages::pb::DESCRIPTORS);
+        let files = FileDescriptorSet::decode(keel_wire::messages::pb::DESCRIPTORS);
         let files = files.expect("the build writes whole descriptors");
         let mut schema = Schema::default();
         for file in &files.file {

@@ -4,8 +4,8 @@ use super::aliases::Aliases;
 use super::render::render;
 use super::schema::Schema;
 use bytes::Bytes;
-use keel_proto::files::bbolt::{Backend, Damage, strip};
-use keel_proto::messages::pb::etcdserverpb::SnapshotResponse;
+use keel_wire::files::bbolt::{Backend, Damage, strip};
+use keel_wire::messages::pb::etcdserverpb::SnapshotResponse;
 use prost::Message as _;
 
 /// Maximum size of a blob, in bytes.

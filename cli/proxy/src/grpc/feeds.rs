@@ -1,0 +1,296 @@
+//! Watches at the cluster. Clients that watch the same keys share one:
+//!
+//! ```text
+//!   watcher ─► a feed of its own ─► it has caught up with another feed ─► they become one
+//! ```
+//!
+//! So each watcher starts at its own revision and gets no event twice. A watcher that is slower
+//! than the others gets a feed of its own again, which waits for it. After a broken connection a
+//! feed resumes at the next revision, and watchers do not notice.
+
+use super::message::{FramedMessages, framed, read, said};
+use super::metrics::Metrics;
+use super::namespace::Namespace;
+use super::upstream::Upstream;
+use super::watcher::{ProxyWatcher, SendWindow, WatcherKey};
+use bytes::Bytes;
+use keel_tools::connection::goes_on;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, spawn_local};
+use tonic::Status;
+use tonic::codegen::http::HeaderMap;
+
+const PATH: &str = "/etcdserverpb.Watch/Watch";
+/// Delay before a broken feed is resumed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What watches that share a feed have in common: the keys, and all that affects the responses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subject {
+    pub(super) key: Bytes,
+    pub(super) end: Bytes,
+    pub(super) prev_kv: bool,
+    /// Whether a revision may come in fragments. Such a watch is not shared: another feed could not
+    /// send the rest of a revision.
+    pub(super) fragment: bool,
+    /// The headers that decide at the cluster whether a watch is allowed and when it ends: names
+    /// and values.
+    pub(super) headers: Vec<(&'static str, Vec<u8>)>,
+}
+
+/// All watches at the cluster.
+pub(super) struct Feeds {
+    upstream: Rc<Upstream>,
+    namespace: Namespace,
+    metrics: Metrics,
+    feeds: RefCell<BTreeMap<Subject, Vec<Rc<Feed>>>>,
+    /// Number of client streams so far.
+    clients: Cell<u64>,
+    /// The newest response header from the cluster.
+    header: RefCell<pb::ResponseHeader>,
+}
+
+/// One watch at the cluster, and the watchers that share it.
+struct Feed {
+    subject: Subject,
+    watchers: RefCell<BTreeMap<WatcherKey, ProxyWatcher>>,
+    /// The revision to resume at. Zero means the latest, until the watch is created.
+    next: Cell<i64>,
+    begun: Cell<bool>,
+    /// Whether it waits for a slow watcher.
+    waits: Cell<bool>,
+    /// Sends requests to the cluster, while there is a stream.
+    say: RefCell<Option<mpsc::UnboundedSender<Bytes>>>,
+    task: RefCell<Option<AbortHandle>>,
+}
+
+impl Feeds {
+    pub(super) fn new(upstream: Rc<Upstream>, namespace: Namespace, metrics: Metrics) -> Feeds {
+        let (feeds, clients, header) = (RefCell::default(), Cell::default(), RefCell::default());
+        Feeds { upstream, namespace, metrics, feeds, clients, header }
+    }
+
+    /// A unique number for a client's stream.
+    pub(super) fn number(&self) -> u64 {
+        self.clients.replace(self.clients.get() + 1)
+    }
+
+    /// The header for a response that does not come from the cluster.
+    pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
+        Some(*self.header.borrow())
+    }
+
+    /// Adds a watcher, with a feed of its own.
+    pub(super) fn add(self: &Rc<Self>, subject: Subject, place: WatcherKey, watcher: ProxyWatcher) {
+        let feed = Rc::new(Feed {
+            subject: subject.clone(),
+            next: Cell::new(watcher.next),
+            watchers: RefCell::new([(place, watcher)].into()),
+            begun: Cell::default(),
+            waits: Cell::default(),
+            say: RefCell::default(),
+            task: RefCell::default(),
+        });
+        self.feeds.borrow_mut().entry(subject).or_default().push(Rc::clone(&feed));
+        let task = spawn_local(Rc::clone(self).follow(Rc::clone(&feed)));
+        feed.task.replace(Some(task.abort_handle()));
+        self.count();
+    }
+
+    /// The feed of a watcher, while it has one.
+    fn find(&self, subject: &Subject, place: WatcherKey) -> Option<Rc<Feed>> {
+        let feeds = self.feeds.borrow();
+        let mut feeds = feeds.get(subject)?.iter();
+        feeds.find(|feed| feed.watchers.borrow().contains_key(&place)).cloned()
+    }
+
+    /// Removes a watcher, unless it has ended by itself.
+    pub(super) fn remove(&self, subject: &Subject, place: WatcherKey) {
+        let Some(feed) = self.find(subject, place) else { return };
+        feed.watchers.borrow_mut().remove(&place);
+        if feed.watchers.borrow().is_empty() {
+            self.forget(&feed);
+            feed.end();
+        }
+        self.count();
+    }
+
+    /// Requests the progress of a watcher's feed, which the watcher will get; returns whether it
+    /// had no such request pending. The cluster may not have responded to that one, so it always
+    /// gets another.
+    pub(super) fn ask_progress(&self, subject: &Subject, place: WatcherKey) -> bool {
+        let Some(feed) = self.find(subject, place) else { return false };
+        feed.ask_progress();
+        let mut watchers = feed.watchers.borrow_mut();
+        let watcher = watchers.get_mut(&place).expect("the watcher is in the map");
+        !std::mem::replace(&mut watcher.asks, true)
+    }
+
+    /// Runs a feed until it has no watchers.
+    async fn follow(self: Rc<Self>, feed: Rc<Feed>) {
+        while let Err(status) = self.listen(&feed).await {
+            if !goes_on(&status) {
+                let watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
+                watchers.into_values().for_each(|watcher| watcher.fail(&status));
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.forget(&feed);
+        self.count();
+    }
+
+    /// Runs one stream of a feed. Returns `Ok` when the watchers have moved to another feed or have
+    /// ended.
+    async fn listen(self: &Rc<Self>, feed: &Rc<Feed>) -> Result<(), Status> {
+        let mut answers = self.open(feed).await?;
+        while let Some(answer) = answers.next().await? {
+            let mut answer: pb::WatchResponse = read(answer)?;
+            self.namespace.watched(&mut answer);
+            if let Some(header) = &answer.header
+                && header.revision >= self.header.borrow().revision
+            {
+                self.header.replace(*header);
+            }
+            let slow = feed.tell(&answer).await;
+            self.metrics.told(feed.watchers.borrow().len());
+            for (place, watcher) in slow {
+                self.add(feed.subject.clone(), place, watcher);
+            }
+            let nobody = feed.watchers.borrow().is_empty();
+            if nobody || answer.canceled || self.joins(feed) {
+                return Ok(());
+            }
+        }
+        Err(Status::unavailable("the watch stream has ended"))
+    }
+
+    async fn open(&self, feed: &Feed) -> Result<FramedMessages, Status> {
+        let Subject { key, end, prev_kv, fragment, headers } = &feed.subject;
+        let mut create = pb::WatchCreateRequest {
+            key: key.clone(),
+            range_end: end.clone(),
+            start_revision: feed.next.get(),
+            prev_kv: *prev_kv,
+            fragment: *fragment,
+            progress_notify: true,
+            ..Default::default()
+        };
+        if !self.namespace.is_all() {
+            if create.key.is_empty() {
+                create.key = Bytes::from_static(&[0]);
+            }
+            self.namespace.enter(&mut create.key, &mut create.range_end)?;
+        }
+        let (say, said) = said();
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        say.send(framed(&request)).expect("the stream was just opened");
+        feed.say.replace(Some(say));
+        if feed.watchers.borrow().values().any(|watcher| watcher.asks) {
+            feed.ask_progress();
+        }
+        let mut asked = HeaderMap::new();
+        for (name, value) in headers {
+            let value = value.as_slice().try_into();
+            asked.insert(*name, value.map_err(|_| Status::internal("malformed header"))?);
+        }
+        self.upstream.begin(PATH, asked, said).await
+    }
+
+    /// Moves a feed's watchers to another feed that has sent nothing they do not know; returns
+    /// whether there is one.
+    fn joins(&self, feed: &Rc<Feed>) -> bool {
+        let feeds = self.feeds.borrow();
+        let others = feeds.get(&feed.subject).into_iter().flatten();
+        let behind = |other: &&Rc<Feed>| {
+            let there = other.begun.get() && !other.waits.get();
+            !feed.subject.fragment
+                && !Rc::ptr_eq(other, feed)
+                && there
+                && other.next.get() <= feed.next.get()
+        };
+        let Some(other) = others.filter(behind).max_by_key(|other| other.next.get()) else {
+            return false;
+        };
+        let mut watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
+        if watchers.values().any(|watcher| watcher.asks) {
+            other.ask_progress();
+        }
+        other.watchers.borrow_mut().append(&mut watchers);
+        true
+    }
+
+    fn forget(&self, feed: &Rc<Feed>) {
+        let mut feeds = self.feeds.borrow_mut();
+        if let Some(same) = feeds.get_mut(&feed.subject) {
+            same.retain(|one| !Rc::ptr_eq(one, feed));
+            if same.is_empty() {
+                feeds.remove(&feed.subject);
+            }
+        }
+    }
+
+    fn count(&self) {
+        let feeds = self.feeds.borrow();
+        let sharing = |feed: &Rc<Feed>| feed.watchers.borrow().len().saturating_sub(1);
+        self.metrics.sharing(feeds.values().flatten().map(sharing).sum());
+    }
+}
+
+impl Feed {
+    /// Ends the watch at the cluster.
+    fn end(&self) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
+    }
+
+    fn ask_progress(&self) {
+        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        let request = pb::WatchRequest { request_union: Some(progress) };
+        if let Some(say) = &*self.say.borrow() {
+            // If the stream is broken, the request is repeated on the next one.
+            let _ = say.send(framed(&request));
+        }
+    }
+
+    /// Passes a response to all watchers. Returns those without room for it, unless there is only
+    /// one watcher: then it waits.
+    async fn tell(&self, answer: &pb::WatchResponse) -> Vec<(WatcherKey, ProxyWatcher)> {
+        let header = answer.header.unwrap_or_default();
+        let again = answer.created && self.begun.replace(true) && !answer.canceled;
+        let from = self.next.get();
+        match answer.events.last().and_then(|event| event.kv.as_ref()) {
+            // After a fragment, the rest of the revision is still to come.
+            Some(version) => self.next.set(version.mod_revision + i64::from(!answer.fragment)),
+            None if answer.created && from > 0 => {}
+            None => self.next.set(from.max(header.revision + 1)),
+        }
+        if again {
+            return Vec::new();
+        }
+        if self.watchers.borrow().len() > 1 {
+            let mut watchers = self.watchers.borrow_mut();
+            return watchers.extract_if(.., |_, watcher| !watcher.tell(answer)).collect();
+        }
+        while let Some(room) = self.tell_the_last(answer) {
+            self.waits.set(true);
+            room.comes().await;
+            self.waits.set(false);
+        }
+        Vec::new()
+    }
+
+    /// Passes a response to the only watcher, or returns the room to wait for.
+    fn tell_the_last(&self, answer: &pb::WatchResponse) -> Option<SendWindow> {
+        let mut watchers = self.watchers.borrow_mut();
+        let watcher = watchers.values_mut().next()?;
+        (!watcher.tell(answer)).then(|| watcher.room())
+    }
+}

@@ -1,0 +1,286 @@
+//! Keys and values through a proxy: reads are cached until the keys change.
+
+use super::cache::{Cache, CacheLookup};
+use super::leasing::{Leasing, writes};
+use super::message::read;
+use super::metrics::Metrics;
+use super::namespace::Namespace;
+use super::upstream::Upstream;
+use bytes::Bytes;
+use keel_core::{Keys, Refusal};
+use keel_wire::messages::convert::keys;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::refusal;
+use pb::request_op::Request;
+use prost::Message;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use tonic::Status;
+use tonic::codegen::http::{HeaderMap, header};
+
+/// Requests per endpoint, on average, in search of a revision that is new enough.
+const ROUNDS: usize = 5;
+
+/// The proxy's service `etcdserverpb.KV`.
+pub(super) struct Kv {
+    upstream: Rc<Upstream>,
+    namespace: Namespace,
+    cache: RefCell<Cache>,
+    metrics: Metrics,
+    /// The newest revision in a response so far, if no later response may be older
+    /// (`--experimental-serializable-ordering`).
+    newest: Option<Cell<i64>>,
+    /// Set with `--experimental-leasing-prefix`.
+    leasing: Option<Rc<Leasing>>,
+}
+
+impl Kv {
+    pub(super) fn new(
+        upstream: Rc<Upstream>,
+        namespace: Namespace,
+        metrics: Metrics,
+        ordered: bool,
+        leasing: Option<Rc<Leasing>>,
+    ) -> Kv {
+        let newest = ordered.then(Cell::default);
+        Kv { upstream, namespace, cache: RefCell::default(), metrics, newest, leasing }
+    }
+
+    /// Finds the revision that no response may be older than.
+    ///
+    /// # Errors
+    ///
+    /// The cluster does not respond.
+    pub(super) async fn recover_order(&self) -> Result<(), Status> {
+        let range = pb::RangeRequest { key: "_".into(), keys_only: true, ..Default::default() };
+        let path = "/etcdserverpb.KV/Range";
+        self.ask_for_new(path, &HeaderMap::new(), &range.encode_to_vec()).await.map(drop)
+    }
+
+    /// Handles a call of the service `etcdserverpb.KV`; `None` for a method that is not about keys.
+    pub(super) async fn call(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Option<Result<Bytes, Status>> {
+        let method = path.strip_prefix("/etcdserverpb.KV/")?;
+        let answer = match method {
+            "Range" => self.range(path, headers, message).await,
+            "Put" => self.put(path, headers, message).await,
+            "DeleteRange" => self.delete(path, headers, message).await,
+            "Txn" => self.txn(path, headers, message).await,
+            "Compact" => self.compact(path, headers, message).await,
+            "RangeStream" => {
+                Err(Status::unimplemented("RangeStream is not supported by the gRPC proxy"))
+            }
+            _ => return None,
+        };
+        self.metrics.cached(self.cache.borrow().len());
+        Some(answer)
+    }
+
+    async fn range(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+        let mut request: pb::RangeRequest = read(message)?;
+        // A client with credentials may get another response: the cluster decides.
+        let anybody =
+            !headers.contains_key("token") && !headers.contains_key(header::AUTHORIZATION);
+        if let Some(leasing) = self.leasing.as_ref().filter(|_| anybody)
+            && let Some(answer) = leasing.read(&headers, &request).await?
+        {
+            return Ok(answer.encode_to_vec().into());
+        }
+        let serializable = std::mem::replace(&mut request.serializable, true);
+        let name = Bytes::from(request.encode_to_vec());
+        if serializable && anybody {
+            match self.cache.borrow_mut().find(&name, request.revision) {
+                CacheLookup::Answer(answer) if self.is_new(&answer)? => {
+                    self.metrics.hit();
+                    return Ok(answer);
+                }
+                CacheLookup::Compacted => {
+                    self.metrics.hit();
+                    return Err(refusal::status(Refusal::Compacted));
+                }
+                CacheLookup::Answer(_) | CacheLookup::Nothing => self.metrics.missed(),
+            }
+        }
+        request.serializable = serializable;
+        let read = keys(request.key.clone(), request.range_end.clone());
+        let (revision, began) = (request.revision, self.cache.borrow().begin());
+        if !self.namespace.is_all() {
+            self.namespace.enter(&mut request.key, &mut request.range_end)?;
+        }
+        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec()).await?;
+        let answer = self.shown(answer, Namespace::ranged)?;
+        if anybody {
+            self.cache.borrow_mut().keep(began, name, read, revision, answer.clone());
+        }
+        Ok(answer)
+    }
+
+    /// Whether a response is at least as new as all before it.
+    fn is_new(&self, answer: &Bytes) -> Result<bool, Status> {
+        let Some(newest) = &self.newest else { return Ok(true) };
+        Ok(revision(answer)? >= newest.get())
+    }
+
+    /// Sends a request, to other endpoints too while the response is older than one before.
+    async fn ask_for_new(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        request: &[u8],
+    ) -> Result<Bytes, Status> {
+        let Some(newest) = &self.newest else {
+            return self.upstream.ask(path, headers.clone(), request).await;
+        };
+        let known = newest.get();
+        for _ in 0..=ROUNDS * self.upstream.width() {
+            let answer = self.upstream.ask(path, headers.clone(), request).await?;
+            let revision = revision(&answer)?;
+            if revision >= known {
+                newest.set(revision.max(newest.get()));
+                return Ok(answer);
+            }
+        }
+        Err(Status::unknown(
+            "etcdclient: no cluster members have a revision higher than the previously received \
+             revision",
+        ))
+    }
+
+    async fn put(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+        let mut request: pb::PutRequest = read(message.clone())?;
+        let _changing = self.changing(vec![Keys::One(request.key.clone())]);
+        if let Some(leasing) = &self.leasing {
+            return leasing.write(&headers, Request::RequestPut(request)).await;
+        }
+        let message = self.inside(message, |namespace| {
+            namespace.enter(&mut request.key, &mut Bytes::new())?;
+            Ok(request.encode_to_vec())
+        })?;
+        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::put)
+    }
+
+    async fn delete(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let mut request: pb::DeleteRangeRequest = read(message.clone())?;
+        let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
+        if let Some(leasing) = &self.leasing {
+            return leasing.write(&headers, Request::RequestDeleteRange(request)).await;
+        }
+        let message = self.inside(message, |namespace| {
+            namespace.enter(&mut request.key, &mut request.range_end)?;
+            Ok(request.encode_to_vec())
+        })?;
+        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::deleted)
+    }
+
+    async fn txn(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+        let mut request: pb::TxnRequest = read(message.clone())?;
+        let mut changed = Vec::new();
+        changes(&request, &mut changed);
+        let _changing = self.changing(changed);
+        if let Some(leasing) = &self.leasing {
+            let txn = Request::RequestTxn(request.clone());
+            if writes(&txn) {
+                return leasing.write(&headers, txn).await;
+            }
+        }
+        let message = self.inside(message, |namespace| {
+            namespace.txn(&mut request)?;
+            Ok(request.encode_to_vec())
+        })?;
+        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::done)
+    }
+
+    async fn compact(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let request: pb::CompactionRequest = read(message.clone())?;
+        let answer = self.upstream.ask(path, headers, &message).await?;
+        self.cache.borrow_mut().compact(request.revision);
+        Ok(answer)
+    }
+
+    fn changing(&self, keys: Vec<Keys>) -> PendingChange<'_> {
+        PendingChange { cache: &self.cache, keys }
+    }
+
+    /// Adds the namespace to a request.
+    fn inside(
+        &self,
+        message: Bytes,
+        enter: impl FnOnce(&Namespace) -> Result<Vec<u8>, refusal::BadRequest>,
+    ) -> Result<Bytes, Status> {
+        if self.namespace.is_all() {
+            return Ok(message);
+        }
+        Ok(enter(&self.namespace)?.into())
+    }
+
+    /// Removes the namespace from a response.
+    fn shown<M: Message + Default>(
+        &self,
+        answer: Bytes,
+        leave: impl FnOnce(&Namespace, &mut M),
+    ) -> Result<Bytes, Status> {
+        if self.namespace.is_all() {
+            return Ok(answer);
+        }
+        let mut answer: M = read(answer)?;
+        leave(&self.namespace, &mut answer);
+        Ok(answer.encode_to_vec().into())
+    }
+}
+
+/// A pending change. When it ends, the cached reads of its keys are dropped, even if it is unknown
+/// whether it was applied.
+struct PendingChange<'a> {
+    cache: &'a RefCell<Cache>,
+    keys: Vec<Keys>,
+}
+
+impl Drop for PendingChange<'_> {
+    fn drop(&mut self) {
+        let mut cache = self.cache.borrow_mut();
+        self.keys.drain(..).for_each(|keys| cache.change(keys));
+    }
+}
+
+/// The revision in a response's header, the first field of every response of the service.
+fn revision(answer: &Bytes) -> Result<i64, Status> {
+    /// A response of which only the header is decoded.
+    #[derive(Clone, PartialEq, Message)]
+    struct HeaderOnly {
+        #[prost(message, tag = "1")]
+        header: Option<pb::ResponseHeader>,
+    }
+    let answer: HeaderOnly = read(answer.clone())?;
+    Ok(answer.header.unwrap_or_default().revision)
+}
+
+/// All keys that a transaction may change, at any depth, and those that it compares: a client whose
+/// compare failed after a stale read must not get the stale value again.
+fn changes(txn: &pb::TxnRequest, found: &mut Vec<Keys>) {
+    let compared = |compare: &pb::Compare| keys(compare.key.clone(), compare.range_end.clone());
+    found.extend(txn.compare.iter().map(compared));
+    for op in txn.success.iter().chain(&txn.failure) {
+        match &op.request {
+            Some(Request::RequestPut(put)) => found.push(Keys::One(put.key.clone())),
+            Some(Request::RequestDeleteRange(delete)) => {
+                found.push(keys(delete.key.clone(), delete.range_end.clone()));
+            }
+            Some(Request::RequestTxn(txn)) => changes(txn, found),
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
+}

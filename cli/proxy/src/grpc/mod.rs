@@ -1,0 +1,137 @@
+//! `etcd grpc-proxy start`: a proxy that takes the load of many clients off a cluster.
+//!
+//! ```text
+//!   call ─► Proxy ─┬─ keys and values ─► kv (cache, leasing) ───┐
+//!                  ├─ watches ─► watch ─► feeds ────────────────┼─► upstream ─► the cluster
+//!                  ├─ keep-alives ─► renewals ──────────────────┤
+//!                  ├─ members ─► cluster                        │
+//!                  └─ other calls, unchanged ───────────────────┘
+//! ```
+
+mod args;
+mod cache;
+mod cluster;
+mod feeds;
+mod kv;
+mod leasing;
+mod message;
+mod metrics;
+mod namespace;
+mod pages;
+mod renewals;
+mod session;
+mod start;
+mod upstream;
+mod watch;
+mod watcher;
+
+pub(super) use args::GrpcProxy;
+
+use bytes::Bytes;
+use cluster::Listing;
+use feeds::Feeds;
+use keel_server::Timing;
+use keel_server::api::RequestBody;
+use keel_wire::messages::grpc_call::is_grpc;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use kv::Kv;
+use message::{FramedMessages, answered, read};
+use metrics::Metrics;
+use namespace::Namespace;
+use prost::Message;
+use std::rc::Rc;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, Request, Response};
+use upstream::Upstream;
+
+/// Maximum size of a client's request in bytes, as in etcd's proxy.
+const REQUEST_MAX: usize = 4 * 1024 * 1024;
+
+/// Streaming calls that are forwarded unchanged.
+const STREAMS: [&str; 2] = ["/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"];
+
+/// Also forwarded, but only without a namespace. etcd's proxy does not support it.
+const RANGES: &str = "/etcdserverpb.KV/RangeStream";
+
+/// Handles the requests of a proxy's clients.
+struct Proxy {
+    upstream: Rc<Upstream>,
+    kv: Rc<Kv>,
+    feeds: Rc<Feeds>,
+    listing: Rc<Listing>,
+    namespace: Namespace,
+    metrics: Metrics,
+    timing: Timing,
+    /// A connection to this proxy at its client URL, for its health check.
+    itself: Option<Upstream>,
+}
+
+impl Proxy {
+    /// Handles one request.
+    async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
+        if !is_grpc(request.headers()) {
+            return self.page(&request).await;
+        }
+        let path = request.uri().path().to_owned();
+        let Some((service, method)) = path.strip_prefix('/').and_then(|p| p.split_once('/')) else {
+            return Status::unimplemented("malformed method name").into_http();
+        };
+        let call = self.metrics.calls.begin(service, method, &self.timing);
+        let response = if path == "/etcdserverpb.Watch/Watch" {
+            watch::watch(&self.feeds, request.map(|body| call.receiving(body)), REQUEST_MAX)
+        } else if path == "/etcdserverpb.Lease/LeaseKeepAlive" {
+            let request = request.map(|body| call.receiving(body));
+            renewals::keep_alive(&self.upstream, request, REQUEST_MAX)
+        } else if STREAMS.contains(&path.as_str()) || path == RANGES && self.namespace.is_all() {
+            let sent =
+                self.upstream.send(request.map(|body| Body::new(call.receiving(body)))).await;
+            sent.map_or_else(|status| status.into_http(), |response| response.map(Body::new))
+        } else {
+            let (head, body) = request.into_parts();
+            let answer = self.one(&path, head.headers, body).await;
+            answer.map_or_else(|status| status.into_http(), |answer| answered(&answer))
+        };
+        call.answered(response)
+    }
+
+    /// Handles a unary call.
+    async fn one(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        body: RequestBody,
+    ) -> Result<Bytes, Status> {
+        let mut asked = FramedMessages::of(body, REQUEST_MAX);
+        let asked = asked.next().await?;
+        let message = asked.ok_or_else(|| Status::internal("the call has no request message"))?;
+        if path == "/etcdserverpb.Cluster/MemberList"
+            && let Some(members) = self.listing.members().await?
+        {
+            return Ok(members);
+        }
+        if path == "/etcdserverpb.Lease/LeaseTimeToLive" {
+            return self.time_to_live(path, headers, &message).await;
+        }
+        match self.kv.call(path, headers.clone(), message.clone()).await {
+            Some(answer) => answer,
+            None => self.upstream.ask(path, headers, &message).await,
+        }
+    }
+
+    /// Removes the namespace from a lease's keys, and drops the keys outside of it.
+    async fn time_to_live(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: &[u8],
+    ) -> Result<Bytes, Status> {
+        let answer = self.upstream.ask(path, headers, message).await?;
+        if self.namespace.is_all() {
+            return Ok(answer);
+        }
+        let mut answer: pb::LeaseTimeToLiveResponse = read(answer)?;
+        answer.keys.retain_mut(|key| self.namespace.leave(key));
+        Ok(answer.encode_to_vec().into())
+    }
+}

@@ -1,0 +1,285 @@
+//! Starts a gRPC proxy from its flags.
+
+use super::cluster::Listing;
+use super::feeds::Feeds;
+use super::kv::Kv;
+use super::leasing::Leasing;
+use super::metrics::Metrics;
+use super::namespace::Namespace;
+use super::upstream::{Bounds, Upstream};
+use super::{GrpcProxy, Proxy, cluster};
+use crate::endpoints::unbound;
+use keel_host::tls::{
+    Acceptor, AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, Endpoint,
+    SelfSigned, ServerCredentials, ServerTls, Suites,
+};
+use keel_host::{Logger, Stop};
+use keel_process::{InitDaemon, in_both_families};
+use keel_runtime_tokio::{TokioHost, attend};
+use keel_server::config::{Limits, ListenAddress};
+use keel_server::telemetry::timing::SlowThresholds;
+use keel_server::{BoxedService, HttpServer, Timing, peers};
+use keel_tools::connection::{TlsFlags, TlsSettings};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls::{socket_path, split_host_port, target};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::lookup_host;
+use tokio::task::spawn_local;
+
+/// Maximum number of client connections.
+const CONNECTIONS: usize = 1 << 16;
+
+impl GrpcProxy {
+    /// Serves until it is dropped.
+    ///
+    /// # Errors
+    ///
+    /// A flag is invalid, or an address cannot be listened on.
+    pub(crate) async fn run(self, logger: Logger) -> Result<(), ExitError> {
+        self.check()?;
+        let server = self.server()?.inspect(|server| server.log_to(&logger));
+        let authorities = Some(self.cacert.as_str()).filter(|path| !path.is_empty());
+        let endpoints = self.named.find(authorities, &logger).await?;
+        let urls: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.url).collect();
+        let tls = self.secure()?;
+        tls.log_to(&logger);
+        let upstream = Rc::new(Upstream::new(&urls, tls, self.bounds())?);
+        let proxy = Rc::new(self.proxy(&upstream, &logger, server.is_some())?);
+        let address = resolved(&self.listen_addr).await?;
+        self.listen(&address, server.clone(), &proxy, &logger).await?;
+        let address = || [("address", self.listen_addr.as_str().into())];
+        logger.info("listening for gRPC proxy client requests", &address());
+        if !self.metrics_addr.is_empty() {
+            let target = target(&self.metrics_addr);
+            let (secure, place) = target.unwrap_or((false, self.metrics_addr.as_str().into()));
+            let address = resolved(&place).await?;
+            let server = server.filter(|_| secure);
+            self.listen(&address, server, &proxy, &logger).await?;
+            logger.info("gRPC proxy server metrics URL serving", &[]);
+        }
+        if self.experimental_serializable_ordering {
+            logger.info("waiting for linearized read from cluster to recover ordering", &[]);
+            while let Err(status) = proxy.kv.recover_order().await {
+                let fields = [("error", status.message().into())];
+                logger.warn("ordering recovery failed, retrying in 1s", &fields);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        logger.info("started gRPC proxy", &address());
+        InitDaemon::named(&logger).notify();
+        if !self.resolver_prefix.is_empty() {
+            let listing = Rc::clone(&proxy.listing);
+            spawn_local(async move { listing.stay().await });
+        }
+        cluster::follow(&upstream, self.endpoints_auto_sync_interval, &logger).await;
+        Ok(())
+    }
+
+    fn remark(&self, logger: &Logger) {
+        let moot = [
+            (self.enable_pprof, "enable-pprof", "there is no Go runtime to profile"),
+            (
+                self.grpc_keepalive_min_time != Duration::from_secs(5),
+                "grpc-keepalive-min-time",
+                "clients may send pings at any rate",
+            ),
+        ];
+        for (_, flag, why) in moot.into_iter().filter(|(said, ..)| *said) {
+            let fields = [("flag", flag.into()), ("reason", why.into())];
+            logger.warn("a flag has no effect here", &fields);
+        }
+        for cert in [&self.cert_file, &self.cert] {
+            if let Some(advice) = keel_host::tls::key_advice(cert.as_ref()) {
+                logger.warn(advice, &[("cert-file", cert.as_str().into())]);
+            }
+        }
+        for suite in self.suites().map(|suites| suites.left_out).unwrap_or_default() {
+            let fields = [("cipher-suite", suite.into())];
+            logger.warn("ignoring an insecure cipher suite", &fields);
+        }
+    }
+
+    /// TLS for connections to the cluster.
+    fn secure(&self) -> Result<TlsSettings, ExitError> {
+        let flags = TlsFlags {
+            cert: some(&self.cert),
+            key: some(&self.key),
+            cacert: some(&self.cacert),
+            plain: true,
+            blind: self.insecure_skip_tls_verify,
+            domain: None,
+        };
+        if let Some(cert) = flags.cert {
+            let name = keel_host::tls::common_name(cert.as_ref())?;
+            if let Some(name) = name {
+                // The cluster would take all clients for that user.
+                return Err(ExitError::new(format!(
+                    "cert has non empty Common Name ({name}): {cert}"
+                )));
+            }
+        }
+        TlsSettings::of(flags)
+    }
+
+    fn bounds(&self) -> Bounds {
+        let size = |bytes| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        let probe = Some(self.dial_keepalive_time).filter(|every| !every.is_zero());
+        Bounds {
+            send: size(self.max_send_bytes).unwrap_or(2 * 1024 * 1024),
+            receive: size(self.max_recv_bytes).unwrap_or(i32::MAX as usize),
+            probe,
+            patience: self.dial_keepalive_timeout,
+            idle: self.permit_without_stream,
+        }
+    }
+
+    /// The TLS versions and cipher suites for clients.
+    fn suites(&self) -> Result<Suites, String> {
+        Suites::of(&self.listen_cipher_suites, &self.tls_min_version, &self.tls_max_version)
+    }
+
+    /// TLS for client connections; `None` for plaintext.
+    fn server(&self) -> Result<Option<Arc<dyn ServerCredentials>>, ExitError> {
+        let suites = self.suites()?;
+        let (cert, key, authorities) =
+            (some(&self.cert_file), some(&self.key_file), some(&self.trusted_ca_file));
+        let pair = match (cert, key) {
+            (Some(cert), Some(key)) => CertifiedPair { cert: cert.into(), key: key.into() },
+            (None, None) if authorities.is_none() && self.auto_tls => self.own_pair()?,
+            (None, None) if authorities.is_none() => return Ok(None),
+            (cert, key) => {
+                let (cert, key) = (cert.unwrap_or_default(), key.unwrap_or_default());
+                return Err(ExitError::new(format!(
+                    "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
+                )));
+            }
+        };
+        let demands = authorities.map(|authorities| ClientRequirements {
+            authorities: CertificateSource::File(authorities.into()),
+            revoked: some(&self.client_crl_file).map(PathBuf::from),
+            allowed: AllowedNames::Everybody,
+            from_its_host: false,
+            names_users: false,
+        });
+        let server = ServerTls::new(pair, suites, demands);
+        server.config(None)?;
+        Ok(Some(Arc::new(server)))
+    }
+
+    fn own_pair(&self) -> Result<CertifiedPair, ExitError> {
+        let years = u32::try_from(self.self_signed_cert_validity).unwrap_or(u32::MAX);
+        if years == 0 {
+            let why = "selfSignedCertValidity is invalid,it should be greater than 0";
+            return Err(ExitError::new(why));
+        }
+        let (dir, host) =
+            (self.data_dir.join("fixtures").join("proxy"), split_host_port(&self.listen_addr).0);
+        let own = SelfSigned::in_dir(&dir, &[host.to_owned()], years)?;
+        Ok(own.pair)
+    }
+
+    fn proxy(
+        &self,
+        upstream: &Rc<Upstream>,
+        logger: &Logger,
+        secure: bool,
+    ) -> Result<Proxy, ExitError> {
+        self.remark(logger);
+        let (metrics, namespace) = (Metrics::new(), Namespace::new(&self.namespace));
+        let upstream = Rc::clone(upstream);
+        let ordered = self.experimental_serializable_ordering;
+        let leasing = some(&self.experimental_leasing_prefix).map(|prefix| {
+            let leasing = Rc::new(Leasing::new(Rc::clone(&upstream), namespace.clone(), prefix));
+            let (running, logger) = (Rc::clone(&leasing), logger.clone());
+            spawn_local(async move { running.run(&logger).await });
+            leasing
+        });
+        let kv =
+            Kv::new(Rc::clone(&upstream), namespace.clone(), metrics.clone(), ordered, leasing);
+        let kv = Rc::new(kv);
+        let feeds = Feeds::new(Rc::clone(&upstream), namespace.clone(), metrics.clone());
+        let listing = Listing {
+            kv: Rc::clone(&kv),
+            upstream: Rc::clone(&upstream),
+            logger: logger.clone(),
+            address: self.advertise_client_url.clone(),
+            prefix: self.resolver_prefix.clone(),
+            ttl: self.resolver_ttl,
+        };
+        let slow = SlowThresholds { unary: Duration::MAX, apply: Duration::MAX };
+        let clock = keel_runtime_tokio::clock::Clock::machine();
+        let (timing, _) = Timing::new(move || clock.now(), slow);
+        let itself = match self.advertise_client_url.as_str() {
+            "" => None,
+            url => Some(self.to_itself(url, secure)?),
+        };
+        let (feeds, listing) = (Rc::new(feeds), Rc::new(listing));
+        Ok(Proxy { upstream, kv, feeds, listing, namespace, metrics, timing, itself })
+    }
+
+    /// A connection to this proxy at its client URL. The certificate there is its own, so it is not
+    /// verified.
+    fn to_itself(&self, url: &str, secure: bool) -> Result<Upstream, ExitError> {
+        let flags = TlsFlags {
+            cert: some(&self.cert_file),
+            key: some(&self.key_file),
+            cacert: None,
+            plain: !secure,
+            blind: secure,
+            domain: None,
+        };
+        let secure = TlsSettings::of(flags)?;
+        Upstream::new(&[url.to_owned()], secure, self.bounds())
+    }
+
+    async fn listen(
+        &self,
+        address: &ListenAddress,
+        server: Option<Arc<dyn ServerCredentials>>,
+        proxy: &Rc<Proxy>,
+        logger: &Logger,
+    ) -> Result<(), ExitError> {
+        let proxy = Rc::clone(proxy);
+        let answer = BoxedService::new(move |request| {
+            let proxy = Rc::clone(&proxy);
+            async move { proxy.answer(request).await }
+        });
+        let server = HttpServer {
+            answer: answer.into_handler(),
+            limits: Limits {
+                concurrent_streams: u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX),
+                keepalive_interval: self.grpc_keepalive_interval,
+                keepalive_timeout: self.grpc_keepalive_timeout,
+                ..Limits::default()
+            },
+            host: TokioHost::machine(),
+            connections: CONNECTIONS,
+            traffic: peers::unread_counters()?,
+            tls: server.map(|server| Acceptor::new(server, Endpoint::Client)),
+            logger: logger.clone(),
+            stop: Stop::new(),
+        };
+        let served = attend(server, address.clone()).await;
+        spawn_local(served.map_err(|error| unbound(address, &error))?);
+        Ok(())
+    }
+}
+
+/// The address to listen on at a place.
+async fn resolved(place: &str) -> Result<ListenAddress, ExitError> {
+    if let Some(path) = socket_path(place) {
+        return Ok(ListenAddress::Unix(path.to_path_buf()));
+    }
+    let found = lookup_host(place).await.map(|mut found| found.next());
+    let found = found.and_then(|found| found.ok_or_else(|| ErrorKind::NotFound.into()));
+    found.map(|addr| in_both_families(addr).into()).map_err(|error| unbound(place, &error))
+}
+
+/// The value of a flag; `None` if it is empty.
+fn some(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}

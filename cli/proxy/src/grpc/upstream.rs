@@ -1,0 +1,314 @@
+//! Connections to the cluster: one to each endpoint, with calls in turn.
+//!
+//! An unreachable endpoint is tried last for a second. A call that was sent is not retried, since
+//! it may have been executed: clients know which of their calls they can repeat.
+
+use super::message::{FramedMessages, GRPC, enframed, lost};
+use crate::endpoints::{connect, unreached};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::TokioTimer;
+use keel_host::Spawner;
+use keel_runtime_tokio::TokioHost;
+use keel_tools::connection::{Address, TlsSettings};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls::authority;
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::task::spawn_local;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::codegen::http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
+};
+use tonic::{Code, Status};
+
+/// How long an unreachable endpoint is tried last.
+const REST: Duration = Duration::from_secs(1);
+/// Flow control window of a call, in bytes.
+const STREAM_WINDOW: u32 = 4 << 20;
+/// Flow control window of a connection, in bytes. The library takes many small responses at once
+/// for an attack, and closes the connection: as many as would fill half of this window.
+const CONNECTION_WINDOW: u32 = 64 << 20;
+/// Timeout and maximum size of a page.
+const PAGE_PATIENCE: Duration = Duration::from_secs(5);
+const PAGE_MAX: usize = 64 << 20;
+
+/// Headers that are set for each connection, not copied from the call.
+const OWN: [HeaderName; 4] =
+    [header::HOST, header::TE, header::CONTENT_TYPE, header::CONTENT_LENGTH];
+/// Headers about compression: messages from here are not compressed.
+const PACKED: [HeaderName; 2] =
+    [HeaderName::from_static("grpc-encoding"), HeaderName::from_static("grpc-accept-encoding")];
+
+/// Size limits and keepalive settings for connections to the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    /// Maximum size of a message to the cluster, in bytes.
+    pub(super) send: usize,
+    /// Maximum size of a message from the cluster, in bytes.
+    pub(super) receive: usize,
+    /// Interval between keepalive pings; `None` for no pings.
+    pub(super) probe: Option<Duration>,
+    /// Timeout for the response to a ping.
+    pub(super) patience: Duration,
+    /// Whether to ping connections without calls, too.
+    pub(super) idle: bool,
+}
+
+/// The cluster's endpoints and the connections to them.
+pub(super) struct Upstream {
+    members: RefCell<Vec<Rc<UpstreamMember>>>,
+    turn: Cell<usize>,
+    secure: TlsSettings,
+    pub(super) bounds: Bounds,
+}
+
+struct UpstreamMember {
+    url: String,
+    address: Address,
+    /// The connection. A call that finds none dials, while others wait for the lock.
+    open: Mutex<Option<http2::SendRequest<Body>>>,
+    /// When it was last unreachable, and the error.
+    away: RefCell<Option<(Instant, String)>>,
+}
+
+impl Upstream {
+    /// Creates the client side for these endpoints; does not connect yet.
+    ///
+    /// # Errors
+    ///
+    /// An endpoint is invalid.
+    pub(super) fn new(
+        urls: &[String],
+        secure: TlsSettings,
+        bounds: Bounds,
+    ) -> Result<Upstream, ExitError> {
+        let members = RefCell::default();
+        let upstream = Upstream { members, turn: Cell::default(), secure, bounds };
+        upstream.follow(urls)?;
+        Ok(upstream)
+    }
+
+    /// Replaces the endpoints, and returns whether they differ; connections to those that stay are
+    /// kept.
+    ///
+    /// # Errors
+    ///
+    /// An endpoint is invalid; then nothing has changed.
+    pub(super) fn follow(&self, urls: &[String]) -> Result<bool, ExitError> {
+        let before = self.members.borrow().clone();
+        let member = |url: &String| {
+            if let Some(member) = before.iter().find(|member| member.url == *url) {
+                return Ok(Rc::clone(member));
+            }
+            let address = self.secure.address(url)?;
+            let (open, away) = (Mutex::default(), RefCell::default());
+            Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, away }))
+        };
+        let members = urls.iter().map(member).collect::<Result<Vec<_>, ExitError>>()?;
+        self.members.replace(members);
+        Ok(before.iter().map(|member| &member.url).ne(urls))
+    }
+
+    /// The number of endpoints.
+    pub(super) fn width(&self) -> usize {
+        self.members.borrow().len()
+    }
+
+    /// All endpoints, in the order in which to try them.
+    fn in_turn(&self) -> Vec<Rc<UpstreamMember>> {
+        let mut members = self.members.borrow().clone();
+        let turn = self.turn.get();
+        self.turn.set(turn.wrapping_add(1));
+        let first = turn % members.len().max(1);
+        members.rotate_left(first);
+        // A stable sort: reachable endpoints come first, and take turns.
+        members.sort_by_key(|member| member.rests());
+        members
+    }
+
+    /// Sends a request to a reachable endpoint. Its path and headers are the call's.
+    ///
+    /// # Errors
+    ///
+    /// No endpoint is reachable, or the connection broke during the call.
+    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Status> {
+        let mut request = request;
+        let path = request.uri().path().to_owned();
+        for name in OWN {
+            request.headers_mut().remove(name);
+        }
+        request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+        request.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+        let mut why = String::from("there is no endpoint");
+        for member in self.in_turn() {
+            let mut sender = match member.sender(self.bounds).await {
+                Ok(sender) => sender,
+                Err(error) => {
+                    why = error;
+                    continue;
+                }
+            };
+            *request.uri_mut() = member.uri(&path)?;
+            match sender.try_send_request(request).await {
+                Ok(response) if response.status() == StatusCode::OK => return Ok(response),
+                Ok(response) => {
+                    let code = response.status().as_u16();
+                    let text = "unexpected HTTP status code received from server";
+                    return Err(Status::unavailable(format!("{text}: {code}")));
+                }
+                Err(mut error) => match error.take_message() {
+                    // The request was not sent: another connection may succeed.
+                    Some(back) => (request, why) = (back, error.into_error().to_string()),
+                    None => return Err(lost(&error.into_error())),
+                },
+            }
+        }
+        Err(Status::unavailable(why))
+    }
+
+    /// Makes a unary call.
+    ///
+    /// # Errors
+    ///
+    /// The error of the cluster, or no endpoint is reachable.
+    pub(super) async fn ask(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: &[u8],
+    ) -> Result<Bytes, Status> {
+        let (len, most) = (message.len(), self.bounds.send);
+        if len > most {
+            let text = format!("trying to send message larger than max ({len} vs. {most})");
+            return Err(Status::resource_exhausted(text));
+        }
+        let mut answer = self.begin(path, headers, Body::new(Full::new(enframed(message)))).await?;
+        let Some(message) = answer.next().await? else {
+            return Err(Status::internal("the response has no message"));
+        };
+        // The status follows the message.
+        answer.next().await?;
+        Ok(message)
+    }
+
+    /// Begins a streaming call.
+    ///
+    /// # Errors
+    ///
+    /// The error with which the cluster responds at once, or no endpoint is reachable.
+    pub(super) async fn begin(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        said: Body,
+    ) -> Result<FramedMessages, Status> {
+        let mut request = Request::new(said);
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = path.parse().map_err(|_| Status::internal("malformed method name"))?;
+        *request.headers_mut() = headers;
+        for name in PACKED {
+            request.headers_mut().remove(name);
+        }
+        let (head, body) = self.send(request).await?.into_parts();
+        match Status::from_header_map(&head.headers) {
+            Some(status) if status.code() != Code::Ok => Err(status),
+            _ => Ok(FramedMessages::of(body, self.bounds.receive)),
+        }
+    }
+
+    /// Gets a page from a reachable endpoint.
+    ///
+    /// # Errors
+    ///
+    /// No endpoint is reachable, or the page is too large.
+    pub(super) async fn page(&self, path: &str) -> io::Result<Bytes> {
+        let mut refused = io::Error::from(io::ErrorKind::NotConnected);
+        for member in self.in_turn() {
+            let page = tokio::time::timeout(PAGE_PATIENCE, member.page(path)).await;
+            match page.unwrap_or_else(|over| Err(over.into())) {
+                Ok(page) => return Ok(page),
+                Err(error) => refused = error,
+            }
+        }
+        Err(refused)
+    }
+}
+
+impl UpstreamMember {
+    /// Whether it was unreachable a short time ago.
+    fn rests(&self) -> bool {
+        self.away.borrow().as_ref().is_some_and(|(since, _)| since.elapsed() < REST)
+    }
+
+    fn uri(&self, path: &str) -> Result<Uri, Status> {
+        let scheme = if self.address.tls.is_some() { "https" } else { "http" };
+        let uri = format!("{scheme}://{}{path}", authority(&self.address.place));
+        uri.parse().map_err(|error| Status::internal(format!("{uri}: {error}")))
+    }
+
+    /// The connection; dials if there is none.
+    async fn sender(&self, bounds: Bounds) -> Result<http2::SendRequest<Body>, String> {
+        let asked = Instant::now();
+        let mut open = self.open.lock().await;
+        if let Some(sender) = open.as_ref().filter(|sender| !sender.is_closed()) {
+            return Ok(sender.clone());
+        }
+        // If the attempt of another call failed meanwhile, it is not repeated.
+        if let Some((_, why)) = self.away.borrow().as_ref().filter(|(since, _)| *since > asked) {
+            return Err(why.clone());
+        }
+        match self.dial(bounds).await {
+            Ok(sender) => {
+                self.away.replace(None);
+                *open = Some(sender.clone());
+                Ok(sender)
+            }
+            Err(error) => {
+                let why = format!(
+                    "connection error: desc = \"transport: Error while dialing: {}\"",
+                    unreached(&self.address.place, &error)
+                );
+                self.away.replace(Some((Instant::now(), why.clone())));
+                Err(why)
+            }
+        }
+    }
+
+    async fn dial(&self, bounds: Bounds) -> io::Result<http2::SendRequest<Body>> {
+        let stream = connect(&self.address, Some(b"h2")).await?;
+        let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
+            .timer(TokioTimer::new())
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .keep_alive_interval(bounds.probe)
+            .keep_alive_timeout(bounds.patience)
+            .keep_alive_while_idle(bounds.idle)
+            .handshake(stream)
+            .await
+            .map_err(io::Error::other)?;
+        // Errors of the connection appear where the response is read.
+        spawn_local(async move { drop(connection.await) });
+        Ok(sender)
+    }
+
+    async fn page(&self, path: &str) -> io::Result<Bytes> {
+        let stream = connect(&self.address, None).await?;
+        let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        spawn_local(async move { drop(connection.await) });
+        let mut request = Request::new(Body::empty());
+        *request.uri_mut() = path.parse().map_err(io::Error::other)?;
+        let host =
+            HeaderValue::try_from(authority(&self.address.place)).map_err(io::Error::other)?;
+        request.headers_mut().insert(header::HOST, host);
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        let body = Limited::new(response.into_body(), PAGE_MAX).collect().await;
+        Ok(body.map_err(io::Error::other)?.to_bytes())
+    }
+}

@@ -1,0 +1,168 @@
+//! A client's watch stream: its requests and its watchers.
+
+use super::feeds::{Feeds, Subject};
+use super::message::{FramedMessages, begun, end, read};
+use super::watcher::{ALL, ProxyResponse, ProxyWatcher, StreamSender};
+use bytes::Bytes;
+use http_body_util::StreamBody;
+use hyper::body::{Body as HttpBody, Frame};
+use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::rc::Rc;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, Request, Response};
+
+/// Number of responses buffered for a client, as in etcd.
+const ANSWERS_MAX: usize = 1024;
+
+/// The headers that decide at the cluster whether a watch is allowed and when it ends.
+const DECIDING: [&str; 3] = ["token", "authorization", "hasleader"];
+
+struct ClientStream {
+    feeds: Rc<Feeds>,
+    number: u64,
+    client: Rc<StreamSender>,
+    headers: Vec<(&'static str, Vec<u8>)>,
+    /// What each watcher watches, by watch id.
+    subjects: BTreeMap<i64, Subject>,
+    /// The next watch id to assign.
+    id: i64,
+}
+
+/// Serves a watch stream in a task of its own, until the client leaves.
+pub(super) fn watch<B>(feeds: &Rc<Feeds>, request: Request<B>, most: usize) -> Response<Body>
+where
+    B: HttpBody<Data = Bytes, Error: Display> + Unpin + 'static,
+{
+    let (head, body) = request.into_parts();
+    let (out, told) = mpsc::channel(ANSWERS_MAX);
+    let stream = ClientStream {
+        feeds: Rc::clone(feeds),
+        number: feeds.number(),
+        client: Rc::new(StreamSender::new(out)),
+        headers: deciding(&head.headers),
+        subjects: BTreeMap::new(),
+        id: 0,
+    };
+    spawn_local(stream.serve(FramedMessages::of(body, most)));
+    let frame = |told| match told {
+        ProxyResponse::Answer(bytes) => Frame::data(bytes),
+        ProxyResponse::End(status) => Frame::trailers(end(&status)),
+    };
+    let told = ReceiverStream::new(told).map(move |told| Ok::<_, Infallible>(frame(told)));
+    begun(Body::new(StreamBody::new(told)))
+}
+
+fn deciding(headers: &HeaderMap) -> Vec<(&'static str, Vec<u8>)> {
+    let value = |name| Some((name, headers.get(name)?.as_bytes().to_vec()));
+    DECIDING.into_iter().filter_map(value).collect()
+}
+
+impl ClientStream {
+    async fn serve<B>(mut self, mut asked: FramedMessages<B>)
+    where
+        B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+    {
+        let mut asks = true;
+        loop {
+            let message = tokio::select! {
+                biased;
+                () = self.client.out.closed() => return,
+                message = asked.next(), if asks => message,
+            };
+            match message {
+                Ok(Some(message)) => {
+                    if let Err(status) = self.take(message) {
+                        let _ = self.client.out.send(ProxyResponse::End(status)).await;
+                        return;
+                    }
+                }
+                // A client without further requests still receives responses.
+                Ok(None) => asks = false,
+                Err(_) => return,
+            }
+        }
+    }
+
+    fn take(&mut self, message: Bytes) -> Result<(), Status> {
+        let request: pb::WatchRequest = read(message)?;
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => self.create(request),
+            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                let (feeds, number) = (&self.feeds, self.number);
+                // Nothing awaits here, so no response arrives before all requests are counted.
+                let asked = self.subjects.iter();
+                let asked =
+                    asked.filter(|(id, subject)| feeds.ask_progress(subject, (number, **id)));
+                let asked = asked.count();
+                self.client.asked.set(self.client.asked.get() + asked);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, request: pb::WatchCreateRequest) {
+        for refused in self.client.refused.take() {
+            self.subjects.remove(&refused);
+        }
+        let id = match request.watch_id {
+            0 => {
+                while self.subjects.contains_key(&self.id) {
+                    self.id += 1;
+                }
+                self.id
+            }
+            chosen => chosen,
+        };
+        if self.subjects.contains_key(&id) {
+            self.client.tell(&pb::WatchResponse {
+                header: self.feeds.header(),
+                watch_id: ALL,
+                created: true,
+                canceled: true,
+                cancel_reason: String::from("mvcc: duplicate watch ID provided on the WatchStream"),
+                ..Default::default()
+            });
+            return;
+        }
+        let watcher = ProxyWatcher::new(Rc::clone(&self.client), id, &request);
+        let subject = Subject {
+            key: request.key,
+            end: request.range_end,
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            headers: self.headers.clone(),
+        };
+        self.subjects.insert(id, subject.clone());
+        self.feeds.add(subject, (self.number, id), watcher);
+    }
+
+    fn cancel(&mut self, id: i64) {
+        let Some(subject) = self.subjects.remove(&id) else { return };
+        self.feeds.remove(&subject, (self.number, id));
+        self.client.tell(&pb::WatchResponse {
+            header: self.feeds.header(),
+            watch_id: id,
+            canceled: true,
+            ..Default::default()
+        });
+    }
+}
+
+impl Drop for ClientStream {
+    fn drop(&mut self) {
+        for (id, subject) in &self.subjects {
+            self.feeds.remove(subject, (self.number, *id));
+        }
+    }
+}

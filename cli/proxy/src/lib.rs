@@ -1,0 +1,106 @@
+//! The commands of the `etcd` program besides the server: proxies in front of a cluster.
+//!
+//! ```text
+//!   etcd gateway start      connections ─► byte by byte ─► a reachable endpoint
+//!   etcd grpc-proxy start   calls ─► cached responses, shared watches ─► the cluster
+//! ```
+//!
+//! Both run on one thread.
+
+mod endpoints;
+mod gateway;
+mod grpc;
+
+use clap::{Parser, Subcommand};
+use gateway::Gateway;
+use grpc::GrpcProxy;
+use keel_host::Logger;
+use keel_runtime_tokio::clock::Clock;
+use keel_server::config::{Level, LogFormat};
+use keel_tools::command_line;
+use keel_tools::exit::{ExitError, exit_code};
+use std::io;
+use std::process::ExitCode;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::LocalSet;
+
+/// The commands in this module. A server's command line begins with neither.
+pub const COMMANDS: [&str; 2] = ["gateway", "grpc-proxy"];
+
+/// etcd server
+#[derive(Debug, Parser)]
+#[command(name = "etcd", disable_version_flag = true)]
+struct ProxyArgs {
+    #[command(subcommand)]
+    command: ProxyCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ProxyCommand {
+    /// Forwards client connections to a cluster
+    Gateway {
+        #[command(subcommand)]
+        command: GatewayCommand,
+    },
+    /// Serves gRPC clients in front of a cluster, with cached reads and shared watches
+    GrpcProxy {
+        #[command(subcommand)]
+        command: GrpcProxyCommand,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+enum GatewayCommand {
+    /// Starts the gateway
+    Start(Gateway),
+}
+
+#[derive(Debug, Subcommand)]
+enum GrpcProxyCommand {
+    /// Starts the proxy
+    Start(Box<GrpcProxy>),
+}
+
+/// Runs a proxy until a signal ends it.
+pub fn main() -> ExitCode {
+    let (args, _) = match command_line::parse::<ProxyArgs>() {
+        Ok(parsed) => parsed,
+        Err(end) => return end,
+    };
+    exit_code("", run(args.command))
+}
+
+fn run(command: ProxyCommand) -> Result<(), ExitError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    LocalSet::new().block_on(&runtime?, async {
+        // The first process of a container gets only the signals that it handles.
+        let mut term = signal(SignalKind::terminate())?;
+        let mut int = signal(SignalKind::interrupt())?;
+        let work = async {
+            match command {
+                ProxyCommand::Gateway { command: GatewayCommand::Start(gateway) } => {
+                    gateway.run(logger(Level::Info)).await
+                }
+                ProxyCommand::GrpcProxy { command: GrpcProxyCommand::Start(proxy) } => {
+                    let logger = logger(proxy.level());
+                    proxy.run(logger).await
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = term.recv() => Ok(()),
+            _ = int.recv() => Ok(()),
+            end = work => end,
+        }
+    })
+}
+
+/// Logs to standard error, as the server does.
+fn logger(level: Level) -> Logger {
+    let logger =
+        Logger::new(level, LogFormat::Json, Clock::machine(), vec![Box::new(io::stderr())]);
+    let words: Vec<String> = std::env::args().collect();
+    logger.info("Running: ", &[("args", words.into())]);
+    logger
+}

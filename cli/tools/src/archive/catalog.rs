@@ -1,0 +1,147 @@
+//! What an archive contains, by the names of its objects.
+
+use crate::connection::public_servers;
+use crate::exit::ExitError;
+use clap::Args;
+use keel_core::Index;
+use keel_core::archive::{
+    ArchiveLine, CheckpointFolder, CheckpointObject, RunName, cluster_folder,
+};
+use keel_storage::ArchiveStore;
+
+/// The id of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterId(u64);
+
+/// The archive to read.
+#[derive(Clone, Debug, Args)]
+pub struct ArchiveArgs {
+    /// URL of the archive: the value of the server's --archive-url
+    pub url: String,
+    /// Id of the cluster, if the archive holds several
+    #[arg(long, value_parser = hexadecimal)]
+    pub cluster: Option<ClusterId>,
+}
+
+impl ArchiveArgs {
+    /// The only archive at a URL.
+    pub fn at(url: &str) -> ArchiveArgs {
+        ArchiveArgs { url: url.to_owned(), cluster: None }
+    }
+}
+
+/// Parses the id of a cluster.
+pub fn hexadecimal(text: &str) -> Result<ClusterId, String> {
+    u64::from_str_radix(text, 16)
+        .map(ClusterId)
+        .map_err(|_| String::from("a cluster's id is hexadecimal"))
+}
+
+/// The archive of a cluster.
+pub struct Catalog {
+    /// Where it is.
+    pub store: ArchiveStore,
+    /// The id of the cluster.
+    pub cluster: u64,
+}
+
+/// The objects of a checkpoint.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CheckpointContents {
+    /// Whether it is whole.
+    pub whole: bool,
+    /// The number of objects.
+    pub objects: usize,
+    /// Their size.
+    pub bytes: u64,
+}
+
+impl Catalog {
+    /// The archives of all clusters at a URL, or of the one that is asked for.
+    pub async fn all(args: &ArchiveArgs) -> Result<Vec<Catalog>, ExitError> {
+        let store = ArchiveStore::open(&args.url, &public_servers())?;
+        let names = store.folders("").await?;
+        let ids = names.iter().filter_map(|name| {
+            let id = u64::from_str_radix(name, 16).ok()?;
+            (cluster_folder(id).trim_end_matches('/') == name).then_some(id)
+        });
+        let wanted = ids.filter(|id| args.cluster.is_none_or(|cluster| cluster == ClusterId(*id)));
+        let found: Vec<_> =
+            wanted.map(|cluster| Catalog { store: store.clone(), cluster }).collect();
+        match (found.is_empty(), args.cluster) {
+            (false, _) => Ok(found),
+            (true, Some(ClusterId(cluster))) => {
+                Err(ExitError::new(format!("{store} holds no archive of cluster {cluster:x}")))
+            }
+            (true, None) => Err(ExitError::new(format!(
+                "{store} holds no archive: name the URL that the servers have as --archive-url"
+            ))),
+        }
+    }
+
+    /// The archive of the only cluster at a URL, or of the one that is asked for.
+    pub async fn open(args: &ArchiveArgs) -> Result<Catalog, ExitError> {
+        let mut found = Catalog::all(args).await?;
+        if found.len() > 1 {
+            let ids: Vec<_> = found.iter().map(|it| format!("{:x}", it.cluster)).collect();
+            return Err(ExitError::arguments(format!(
+                "{} holds the archives of several clusters: choose one with --cluster, of {}",
+                found[0].store,
+                ids.join(", ")
+            )));
+        }
+        Ok(found.remove(0))
+    }
+
+    /// Its lines, oldest first.
+    pub async fn lines(&self) -> Result<Vec<ArchiveLine>, ExitError> {
+        let names = self.store.folders(&cluster_folder(self.cluster)).await?;
+        let mut lines: Vec<_> = names.iter().filter_map(|name| ArchiveLine::parse(name)).collect();
+        lines.sort_unstable();
+        Ok(lines)
+    }
+
+    /// The checkpoints of a line, oldest first.
+    pub async fn checkpoints(&self, line: ArchiveLine) -> Result<Vec<CheckpointFolder>, ExitError> {
+        let names = self.store.folders(&line.folder(self.cluster)).await?;
+        let mut folders: Vec<_> =
+            names.iter().filter_map(|name| CheckpointFolder::parse(name)).collect();
+        folders.sort_unstable();
+        Ok(folders)
+    }
+
+    /// What is in the folder of a checkpoint.
+    pub async fn contents(
+        &self,
+        line: ArchiveLine,
+        folder: &CheckpointFolder,
+    ) -> Result<CheckpointContents, ExitError> {
+        let mut contents = CheckpointContents::default();
+        for (name, bytes) in self.store.objects(&self.folder(line, folder), "", "").await? {
+            contents.objects += 1;
+            contents.bytes += bytes;
+            contents.whole |= CheckpointObject::parse(&name) == Some(CheckpointObject::Manifest);
+        }
+        Ok(contents)
+    }
+
+    /// The runs of a line and their sizes: those that may hold entries after `after`, and begin at `until`
+    /// at the latest.
+    pub async fn runs(
+        &self,
+        line: ArchiveLine,
+        after: Index,
+        until: Option<Index>,
+    ) -> Result<Vec<(RunName, u64)>, ExitError> {
+        let (after, before) =
+            (RunName::bound_with(after), until.map(|it| RunName::bound(it.next())));
+        let folder = line.log_folder(self.cluster);
+        let found = self.store.objects(&folder, &after, &before.unwrap_or_default()).await?;
+        Ok(found.iter().filter_map(|(name, bytes)| Some((RunName::parse(name)?, *bytes))).collect())
+    }
+
+    /// The name of a checkpoint's folder.
+    pub fn folder(&self, line: ArchiveLine, folder: &CheckpointFolder) -> String {
+        format!("{}{folder}/", line.folder(self.cluster))
+    }
+}

@@ -1,0 +1,214 @@
+//! Command lines as etcd's tools read them: the behaviour of Go's flags, on top of clap's parser.
+//!
+//! Flags may stand anywhere, also before the command. A switch takes a value after `=`, the last of
+//! repeated flags counts, commands can be abbreviated, global flags have environment variables, and
+//! errors have the text that scripts look for.
+
+mod candidates;
+mod completion;
+mod find;
+mod refusal;
+pub mod tools;
+pub mod values;
+
+pub use completion::complete;
+pub use refusal::{mistake, usage};
+
+use crate::exit::{self, ExitError};
+use clap::builder::{StyledStr, ValueParser};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
+use find::{Found, WORDS, find};
+use std::any::TypeId;
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Parses the process's command line.
+///
+/// # Errors
+///
+/// The exit code, after help or an error was printed.
+pub fn parse<P: Parser>() -> Result<(P, ArgMatches), ExitCode> {
+    let tool = with_help(P::command());
+    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if let Some(answered) = candidates::answer(&tool, &words) {
+        return Err(answered);
+    }
+    let found = find(&tool, &words);
+    if found.names() == [HELP] {
+        return Err(refusal::topic(&found));
+    }
+    if found.command().has_subcommands() {
+        return Err(refusal::without_command(&found));
+    }
+    matched(&found, &found.ordered())
+}
+
+fn matched<P: Parser>(found: &Found<'_>, words: &[OsString]) -> Result<(P, ArgMatches), ExitCode> {
+    let matches = found.tool.clone().try_get_matches_from(words);
+    let parsed = matches.and_then(|matches| Ok((P::from_arg_matches(&matches)?, matches)));
+    parsed.map_err(|error| refusal::tell(found, &error))
+}
+
+/// The exit code of a tool that has ended; prints its error, and the command's usage where that
+/// helps.
+pub fn exit_code(tree: fn() -> Command, end: Result<(), ExitError>) -> ExitCode {
+    let command = end.as_ref().err().and_then(|error| error.usage);
+    let code = exit::exit_code("Error: ", end);
+    if let Some(command) = command {
+        eprintln!("{}", usage(&tree(), command));
+    }
+    code
+}
+
+/// The command that explains the others.
+const HELP: &str = "help";
+
+/// A tool's command tree with a `help` command that takes any words, as cobra's does.
+fn with_help(command: Command) -> Command {
+    let words = Arg::new(WORDS).num_args(0..).value_name("COMMAND").help("Command to explain");
+    let help = Command::new(HELP).about("Shows the help of any command").arg(words);
+    shaped(command.subcommand(help)).disable_help_subcommand(true)
+}
+
+/// Like [`parse`], with the global flags' environment variables applied: `PREFIX_WRITE_OUT` sets
+/// `--write-out`.
+///
+/// # Errors
+///
+/// The exit code, as with [`parse`]. A variable in conflict with its flag is an error, too.
+pub fn with_environment<P: Parser>(
+    prefix: &str,
+    known: &[&str],
+    matches: &ArgMatches,
+) -> Result<(P, ArgMatches), ExitCode> {
+    let tool = with_help(P::command());
+    let typed: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let found = find(&tool, &typed);
+    let mut words = found.ordered();
+    let mut names = Vec::new();
+    for arg in tool.get_arguments().filter(|arg| arg.is_global_set()) {
+        let Some(flag) = arg.get_long() else { continue };
+        let name = variable(prefix, flag);
+        let said = matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+        if let Some(value) = std::env::var_os(&name) {
+            if said {
+                let what = "conflicting environment variable is shadowed by corresponding \
+                            command-line flag (either unset environment variable or disable flag)";
+                eprintln!("{}", telling("fatal", what, &name));
+                return Err(ExitCode::FAILURE);
+            }
+            if value.is_empty() {
+                names.push(name);
+                continue;
+            }
+            let mut word = OsString::from(format!("--{flag}="));
+            word.push(value);
+            take(&tool, &mut words, word, &name);
+        }
+        names.push(name);
+    }
+    warn_of_unknown(prefix, &names, known);
+    matched(&found, &words)
+}
+
+/// The name of a flag's environment variable.
+pub fn variable(prefix: &str, flag: &str) -> String {
+    format!("{prefix}_{}", flag.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Applies a variable's value as if it were on the command line. As in etcd, an invalid value
+/// changes nothing; here a warning says so.
+fn take(command: &Command, words: &mut Vec<OsString>, word: OsString, name: &str) {
+    let mut more = words.clone();
+    more.insert(1, word);
+    match command.clone().try_get_matches_from(&more) {
+        // An unknown output format is an error of another kind: it is kept, and fails where it is
+        // used.
+        Err(error) if error.kind() == clap::error::ErrorKind::ValueValidation => {
+            warning("environment variable cannot be read", name);
+        }
+        _ => *words = more,
+    }
+}
+
+fn warn_of_unknown(prefix: &str, names: &[String], known: &[&str]) {
+    for (name, value) in std::env::vars_os() {
+        let Some(name) = name.to_str().filter(|name| name.starts_with(&format!("{prefix}_")))
+        else {
+            continue;
+        };
+        if !names.iter().any(|one| one == name) && !known.contains(&name) {
+            let text = format!("{name}={}", value.to_string_lossy());
+            warning("unrecognized environment variable", &text);
+        }
+    }
+}
+
+fn warning(what: &str, variable: &str) {
+    eprintln!("{}", telling("warn", what, variable));
+}
+
+fn telling(level: &str, what: &str, variable: &str) -> String {
+    let line = serde_json::json!({
+        "level": level, "msg": what, "environment-variable": variable,
+    });
+    line.to_string()
+}
+
+/// Makes a command tree behave like Go's. The text after the root's help follows every command's
+/// help.
+pub fn shaped(command: Command) -> Command {
+    let hint = command.get_after_help().cloned().unwrap_or_default();
+    shape(command, &hint, true)
+}
+
+fn shape(command: Command, hint: &StyledStr, root: bool) -> Command {
+    // Where the root's help hides the global flags, it hides `--help`, too.
+    let hidden = root && command.get_arguments().all(Arg::is_hide_set);
+    let help = Arg::new("help").short('h').long("help").action(ArgAction::Help).hide(hidden);
+    let name = command.get_name().to_owned();
+    let command = command
+        .after_help(hint.clone())
+        .infer_subcommands(true)
+        .args_override_self(true)
+        .disable_help_subcommand(!root)
+        .disable_help_flag(true)
+        .arg(help.help(format!("help for {name}")))
+        .mut_args(shaped_arg);
+    command.mut_subcommands(|inner| shape(inner, hint, false))
+}
+
+fn shaped_arg(arg: Arg) -> Arg {
+    if matches!(arg.get_action(), ArgAction::SetTrue) {
+        let default = arg.get_default_values().first().cloned().unwrap_or_else(|| "false".into());
+        return arg
+            .action(ArgAction::Set)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value(default)
+            .default_missing_value("true")
+            .value_parser(ValueParser::new(values::boolean))
+            .hide_default_value(true);
+    }
+    if arg.is_positional() {
+        return arg;
+    }
+    let kind = arg.get_value_parser().type_id();
+    let arg = if kind == TypeId::of::<i64>() {
+        arg.value_parser(ValueParser::new(values::integer))
+    } else if kind == TypeId::of::<u64>() {
+        arg.value_parser(ValueParser::new(values::unsigned))
+    } else if kind == TypeId::of::<Duration>() {
+        arg.value_parser(ValueParser::new(values::duration))
+    } else {
+        arg
+    };
+    if arg.get_action().takes_values() { arg.allow_hyphen_values(true) } else { arg }
+}
+
+/// Parses a duration; [`shaped`] replaces this parser by Go's.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    values::duration(text)
+}

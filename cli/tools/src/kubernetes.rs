@@ -1,0 +1,177 @@
+//! Kubernetes' objects as `kubectl get -o yaml` prints them.
+//!
+//! ```text
+//!   value ─► object: protobuf with the types of `types.txt`, or JSON ─► tree ─► yaml
+//! ```
+
+mod object;
+mod types;
+mod wire;
+mod yaml;
+
+use crate::formats::quoted;
+use object::ObjectError;
+use serde_json::Value;
+
+/// A value in readable form: the YAML of a Kubernetes object, any other text as it is, and other bytes
+/// as a quoted text. The YAML ends without a line break. An object does not hold its own version, which
+/// is the revision of its key.
+pub fn readable(value: &[u8], revision: i64) -> String {
+    shown(value, Some(revision)).unwrap_or_else(|| match std::str::from_utf8(value) {
+        Ok(text) if !text.contains(is_unsafe) => text.to_owned(),
+        _ => quoted(value),
+    })
+}
+
+/// The YAML of a Kubernetes object, or why it cannot be decoded; `None` if the value is something else.
+pub fn object(value: &[u8]) -> Option<String> {
+    shown(value, None)
+}
+
+fn shown(value: &[u8], revision: Option<i64>) -> Option<String> {
+    let mut object = match decoded(value)? {
+        Ok(object) => object,
+        Err(error) => return Some(format!("# This object cannot be decoded: {error}.")),
+    };
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        // kubectl leaves them out, too: they say who set which field, at great length.
+        metadata.remove("managedFields");
+        let version = revision.map(|revision| revision.to_string().into());
+        metadata.extend(version.map(|version| (String::from("resourceVersion"), version)));
+    }
+    Some(yaml::document(&object).trim_end_matches('\n').to_owned())
+}
+
+/// Whether a character may change what a terminal shows elsewhere.
+fn is_unsafe(c: char) -> bool {
+    c.is_control() && !matches!(c, '\n' | '\t')
+}
+
+/// A Kubernetes object; `None` if the value is something else.
+fn decoded(value: &[u8]) -> Option<Result<Value, ObjectError>> {
+    match value.strip_prefix(b"k8s\0") {
+        Some(message) => Some(object::read(message)),
+        None if value.starts_with(b"k8s:enc:") => Some(Err(ObjectError::Encrypted)),
+        None => custom_resource(value).map(Ok),
+    }
+}
+
+/// Custom resources are stored as JSON.
+fn custom_resource(value: &[u8]) -> Option<Value> {
+    if value.first() != Some(&b'{') {
+        return None;
+    }
+    let object: Value = serde_json::from_slice(value).ok()?;
+    ["apiVersion", "kind"].iter().all(|field| object[field].is_string()).then_some(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+
+    /// Objects as an API server stores them, and what kubectl prints of them. `tests/kubernetes/main.go`
+    /// writes them.
+    const OBJECTS: &str = include_str!("../../tests/kubernetes/objects.txt");
+
+    /// The stored bytes and the YAML of each object.
+    fn objects() -> impl Iterator<Item = (Vec<u8>, &'static str)> {
+        OBJECTS.split("---\n").skip(1).map(|object| {
+            let (yaml, stored) = object.split_once("\n...\n").expect("the stored bytes follow");
+            let stored = STANDARD.decode(stored.replace('\n', "")).expect("it is base64");
+            (stored, yaml)
+        })
+    }
+
+    #[test]
+    fn objects_look_as_kubectl_prints_them() {
+        for (stored, yaml) in objects() {
+            assert_eq!(object(&stored).as_deref(), Some(yaml));
+        }
+    }
+
+    /// Each beginning of an object is an error or an object, and so is each with a changed byte.
+    #[test]
+    fn damaged_objects_cause_no_panic() {
+        for (stored, _) in objects() {
+            for end in 4..stored.len() {
+                let shown = readable(&stored[..end], 1);
+                assert!(shown.starts_with("# This object") || shown.contains("kind:"), "{shown}");
+                let mut changed = stored.clone();
+                changed[end] ^= 1 << (end % 8);
+                readable(&changed, 1);
+            }
+        }
+    }
+
+    /// A field with a length, and the lengths around it.
+    fn nested(depth: usize, tag: &[u8], mut inner: Vec<u8>) -> Vec<u8> {
+        for _ in 0..depth {
+            let mut length = inner.len();
+            let mut outer = tag.to_vec();
+            while length > 0x7f {
+                outer.push((length & 0x7f) as u8 | 0x80);
+                length >>= 7;
+            }
+            outer.push(length as u8);
+            outer.extend(inner);
+            inner = outer;
+        }
+        inner
+    }
+
+    /// A stored object of a type, with the bytes of its fields.
+    fn stored(version: &str, kind: &str, fields: Vec<u8>) -> Vec<u8> {
+        let text = |tag: u8, text: &str| nested(1, &[tag], text.as_bytes().to_vec());
+        let kind = nested(1, &[0x0a], [text(0x0a, version), text(0x12, kind)].concat());
+        [b"k8s\0".to_vec(), kind, nested(1, &[0x12], fields)].concat()
+    }
+
+    #[test]
+    fn other_values_and_bad_objects_are_told_in_a_line() {
+        let metadata = nested(1, &[0x0a], b"\x0a\x03web\x1a\x02ns".to_vec());
+        // Of a schema, what is not allowed is a schema, too.
+        let schema = nested(400, &[0xe2, 0x01], Vec::new());
+        let schema =
+            nested(1, &[0x12], nested(1, &[0x3a], nested(1, &[0x22], nested(1, &[0x0a], schema))));
+        for (value, expected) in [
+            (b"plain text\n".to_vec(), "plain text\n"),
+            (b"\x1b[2J".to_vec(), r#""\x1b[2J""#),
+            (b"\xff\0".to_vec(), r#""\xff\x00""#),
+            (br#"{"a":1}"#.to_vec(), r#"{"a":1}"#),
+            (
+                b"{\"apiVersion\":\"a/v1\",\"kind\":\"B\",\"x\":[1,{}]}".to_vec(),
+                "apiVersion: a/v1\nkind: B\nx:\n- 1\n- {}",
+            ),
+            (
+                b"k8s:enc:aescbc:v1:key1:\x8f".to_vec(),
+                "# This object cannot be decoded: the API server has encrypted it.",
+            ),
+            (b"k8s\0".to_vec(), "# This object cannot be decoded: its kind is missing."),
+            (b"k8s\0\x0a".to_vec(), "# This object cannot be decoded: it ends too early."),
+            (
+                stored("a/v1", "New", metadata),
+                "apiVersion: a/v1\nkind: New\nmetadata:\n  name: web\n  namespace: ns\n  resourceVersion: \"7\"",
+            ),
+            (
+                stored("v1", "Pod", vec![0x0a, 9]),
+                "# This object cannot be decoded: it ends too early.",
+            ),
+            (
+                stored("v1", "Pod", vec![0x08, 9]),
+                "# This object cannot be decoded: the field metadata has another type.",
+            ),
+            (
+                stored("v1", "Pod", nested(1, &[0x12], [0x12, 0].repeat(200_000))),
+                "# This object cannot be decoded: it has more than 100000 parts.",
+            ),
+            (
+                stored("apiextensions.k8s.io/v1", "CustomResourceDefinition", schema),
+                "# This object cannot be decoded: its parts are nested deeper than 100 levels.",
+            ),
+        ] {
+            assert_eq!(readable(&value, 7), expected);
+        }
+    }
+}

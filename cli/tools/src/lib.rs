@@ -1,0 +1,24 @@
+//! What the programs share: command lines as etcd's take them, exit codes, connections to a cluster, and
+//! the formats of their output. What only one program needs is in its folder.
+
+// What only the server calls is unused elsewhere.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
+pub mod archive;
+pub mod command_line;
+pub mod connection;
+pub mod database_file;
+pub mod dns_srv;
+pub mod duration;
+pub mod exit;
+pub mod formats;
+pub mod go_errors;
+pub mod key_levels;
+pub mod key_usage;
+pub mod kubernetes;
+pub mod listing;
+pub mod live_keys;
+pub mod progress;
+pub mod snapshot_location;
+pub mod status;
+pub mod stdout;

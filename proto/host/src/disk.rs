@@ -1,0 +1,342 @@
+//! The disk as the server sees it: it executes plans and reports when each is complete.
+
+use crate::{Failure, REPAIR_ADVICE};
+use bytes::Bytes;
+use keel_core::disk::{Damage, DiskOp, File, Lane};
+use keel_core::{Plan, Planner};
+use keel_wire::files::{MemorySpill, Spill};
+use std::fmt;
+use std::fs;
+use std::future::poll_fn;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::sync::mpsc;
+
+/// The error number of a device that failed, for which there is no `ErrorKind`.
+const EIO: i32 = 5;
+
+/// A completed plan.
+#[derive(Debug)]
+pub struct Completion {
+    /// The plan's number.
+    pub plan: u64,
+    /// The plan's lane.
+    pub lane: Lane,
+    /// Whether all of its operations have succeeded.
+    pub result: Result<(), DiskFailure>,
+}
+
+/// The disk of a server: that of the machine, or a simulated one.
+///
+/// Every disk guarantees the following, which the tests of runtime-tokio in tests/disk.rs check:
+/// plans of one lane are executed in the order of their submission, and the lanes do not wait for
+/// each other; a plan is complete once its last operation is; after a failed operation nothing
+/// later in that lane succeeds.
+pub trait Disk: 'static {
+    /// The published files and their lengths, in ascending order. Files that were never published
+    /// are gone.
+    ///
+    /// # Errors
+    ///
+    /// Names the directory that cannot be read.
+    fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure>;
+
+    /// Checks what the files themselves do not tell: that the log is this state's own, and that a disk
+    /// without a log is a new one.
+    ///
+    /// # Errors
+    ///
+    /// Names what is missing or does not belong here.
+    fn check(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Where a file lies, if it has a path.
+    fn path_of(&self, _file: File) -> Option<PathBuf> {
+        None
+    }
+
+    /// The space for new files in bytes; the largest number if that is unknown.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// A part of a file, which must not be changed any more. Reading many parts is cheap.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be read, or that is shorter.
+    fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure>;
+
+    /// Submits a plan. Returns at once: operations that can block run elsewhere.
+    fn submit(&mut self, plan: Plan);
+
+    /// Whether [`submit`](Disk::submit) writes the log's batches itself, so that only their sync is
+    /// left. Otherwise both are one operation.
+    fn writes_on_submit(&self) -> bool {
+        true
+    }
+
+    /// Temporary storage for a state that is being received.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
+        Ok(Box::new(MemorySpill::default()))
+    }
+
+    /// Moves all files aside, where nothing reads them, and records durably that the disk is not
+    /// settled. Returns their new location. No plan is in flight.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be moved.
+    fn set_aside(&mut self) -> Result<String, DiskFailure> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(DiskFailure { action: "set aside", path: String::from("everything"), source })
+    }
+
+    /// Whether files were moved aside and no complete state has taken their place yet.
+    fn is_unsettled(&self) -> bool {
+        false
+    }
+
+    /// Records that the disk holds a complete and durable state again.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn settled(&mut self) -> Result<(), DiskFailure> {
+        Ok(())
+    }
+
+    /// How long the disk's thread has waited for a core since its start: if cores are short, a
+    /// group commit had better wait for more writes. Zero if that is unknown.
+    fn queued(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Waits for the next completed plan; dropping the future loses none. A disk that finds its files
+    /// removed reports that as a failure, without a plan.
+    fn done(&mut self) -> impl Future<Output = Completion>
+    where
+        Self: Sized;
+}
+
+/// A disk that can stand behind a pointer, since its completions can be polled. A runtime whose disk
+/// comes from its caller compiles its server once, for a `Box<dyn PolledDisk>`, and not in each caller.
+pub trait PolledDisk: Disk {
+    /// The next completed plan.
+    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion>;
+}
+
+impl Disk for Box<dyn PolledDisk> {
+    fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
+        (**self).list()
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        (**self).check()
+    }
+
+    fn path_of(&self, file: File) -> Option<PathBuf> {
+        (**self).path_of(file)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        (**self).free_bytes()
+    }
+
+    fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
+        (**self).read(file, part)
+    }
+
+    fn submit(&mut self, plan: Plan) {
+        (**self).submit(plan);
+    }
+
+    fn writes_on_submit(&self) -> bool {
+        (**self).writes_on_submit()
+    }
+
+    fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
+        (**self).spill()
+    }
+
+    fn set_aside(&mut self) -> Result<String, DiskFailure> {
+        (**self).set_aside()
+    }
+
+    fn is_unsettled(&self) -> bool {
+        (**self).is_unsettled()
+    }
+
+    fn settled(&mut self) -> Result<(), DiskFailure> {
+        (**self).settled()
+    }
+
+    fn queued(&self) -> Duration {
+        (**self).queued()
+    }
+
+    async fn done(&mut self) -> Completion {
+        poll_fn(|cx| self.poll_done(cx)).await
+    }
+}
+
+/// Executes plans until both lanes are idle.
+///
+/// # Errors
+///
+/// The first failure.
+pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(), DiskFailure> {
+    let mut plans = 0;
+    loop {
+        for lane in [Lane::Log, Lane::Bulk] {
+            while let Some(plan) = planner.poll(lane) {
+                disk.submit(plan);
+                plans += 1;
+            }
+        }
+        if plans == 0 {
+            return Ok(());
+        }
+        let end = disk.done().await;
+        end.result?;
+        plans -= 1;
+        planner.done(end.plan);
+    }
+}
+
+/// How log records reach the disk, unless io_uring writes them past the page cache. Both methods
+/// are durable; the tokio runtime's benches/wal.rs compares them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CommitMethod {
+    /// Copied into the memory-mapped tail segment, then `fdatasync`.
+    Map,
+    /// `pwrite` on the driver's thread, then `fdatasync`. The default: as fast as the map for small
+    /// commits and faster for large ones, on any file system.
+    #[default]
+    Pwrite,
+}
+
+/// Executes the log's plans on a real disk: each runtime may wait for a device in its own way.
+/// Plans are executed one by one, in the order of their submission.
+pub trait LogLane: fmt::Debug {
+    /// Whether the lane writes the next plan's batches itself. Otherwise they are copied into the
+    /// page cache before it gets the plan, while no other plan is in flight.
+    fn writes(&self) -> bool {
+        false
+    }
+
+    /// Queues the remaining operations of a plan, or the error with which it has failed already.
+    fn submit(&mut self, plan: u64, rest: Result<Vec<DiskOp>, DiskFailure>);
+}
+
+/// Creates the lane for the log of a disk, which reports the plans that it has completed.
+pub type MakeLane = fn(
+    Arc<dyn LogFiles>,
+    mpsc::UnboundedSender<Completion>,
+) -> Result<Box<dyn LogLane>, DiskFailure>;
+
+/// The files of a real disk, for the lane of its log. They can be used on any thread.
+pub trait LogFiles: Send + Sync {
+    /// Executes one operation as its lane requires; blocks until the device has completed it.
+    ///
+    /// # Errors
+    ///
+    /// The operation and the file that failed.
+    fn carry_out(&self, lane: Lane, op: &DiskOp) -> Result<(), DiskFailure>;
+
+    /// An open file: the same one until the file is removed or moved aside.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be opened.
+    fn handle(&self, file: File) -> Result<Arc<fs::File>, DiskFailure>;
+
+    /// The error for an operation on one of the files.
+    fn failure(&self, action: &'static str, file: File, source: io::Error) -> DiskFailure;
+
+    /// Reports that a commit is durable, so that background writes make room for the next one.
+    fn committed(&self);
+}
+
+/// The error for all operations after a failed one: lost data must not look stored because a later
+/// call has succeeded.
+#[must_use]
+pub fn after_a_failure() -> DiskFailure {
+    let source = io::Error::other("an earlier operation failed");
+    DiskFailure { action: "go on with", path: String::from("a plan"), source }
+}
+
+/// A failed operation. It prints as one line for the operator.
+#[derive(Debug, Error)]
+#[error("cannot {action} {path}: {source}; {}", self.advice())]
+pub struct DiskFailure {
+    /// The operation.
+    pub action: &'static str,
+    /// The file or directory.
+    pub path: String,
+    /// The system's error.
+    pub source: io::Error,
+}
+
+impl From<DiskFailure> for Failure {
+    fn from(failure: DiskFailure) -> Failure {
+        Failure::new(failure.to_string())
+    }
+}
+
+impl DiskFailure {
+    /// A file was removed or replaced under a running member.
+    #[must_use]
+    pub fn removed(path: &Path) -> DiskFailure {
+        let source = io::Error::new(io::ErrorKind::NotFound, "it was removed while the member ran");
+        DiskFailure { action: "find", path: path.display().to_string(), source }
+    }
+
+    /// What the operator can do.
+    fn advice(&self) -> &'static str {
+        match self.source.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                "free space on that disk, then start the member again"
+            }
+            io::ErrorKind::ReadOnlyFilesystem => {
+                "the file system is read-only: check it, then start the member again"
+            }
+            io::ErrorKind::PermissionDenied => {
+                "give this user the right to it, then start the member again"
+            }
+            io::ErrorKind::NotFound if self.source.raw_os_error().is_none() => {
+                "stop what removes files there, then start the member again: it has put back the files \
+                 that it had open, if their directory is left"
+            }
+            // A file whose data the device has lost is damaged, which the other members may repair.
+            io::ErrorKind::InvalidData => REPAIR_ADVICE,
+            _ if self.source.raw_os_error() == Some(EIO) => {
+                "the disk is failing: replace it, then let the member take its state from its peers or a backup"
+            }
+            _ => "check the disk, then start the member again",
+        }
+    }
+}
+
+/// The error for a damaged file in a data directory.
+#[must_use]
+pub fn damaged(dir: &Path, damage: &Damage) -> Failure {
+    damaged_at(&dir.join(damage.file.name()), damage)
+}
+
+/// The error for a damaged file that lies at this path.
+#[must_use]
+pub fn damaged_at(path: &Path, damage: &Damage) -> Failure {
+    let Damage { at, why, .. } = damage;
+    Failure::damage(format!("{}: damaged at offset {at}: {why}; {REPAIR_ADVICE}", path.display()))
+}

@@ -1,0 +1,202 @@
+//! What a runtime lends to the server: connections, time and tasks.
+
+use super::tls::Connector;
+use hyper::rt::{Executor, Read, Write};
+use keel_core::Instant;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// A runtime's clock and timers.
+pub trait Time: Clone + Send + Sync + Unpin + 'static {
+    /// The future of a timer.
+    type Sleep: Future<Output = ()> + Send + 'static;
+
+    /// The monotonic time, as the core counts it.
+    fn now(&self) -> Instant;
+
+    /// The date as the time since 1970; zero for dates before that.
+    fn unix(&self) -> Duration;
+
+    /// Waits until a point in time.
+    fn sleep_until(&self, at: Instant) -> Self::Sleep;
+
+    /// Waits for a duration.
+    fn sleep(&self, span: Duration) -> Self::Sleep {
+        self.sleep_until(self.now().after(span))
+    }
+
+    /// Runs a future with a timeout.
+    ///
+    /// # Errors
+    ///
+    /// The timeout has passed; the future is dropped.
+    fn within<F: Future>(
+        &self,
+        span: Duration,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, TimedOut>> {
+        async move {
+            let (future, sleep) = (pin!(future), pin!(self.sleep(span)));
+            tokio::select! {
+                biased;
+                output = future => Ok(output),
+                () = sleep => Err(TimedOut),
+            }
+        }
+    }
+}
+
+/// A timeout has passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimedOut;
+
+impl From<TimedOut> for io::Error {
+    fn from(_: TimedOut) -> io::Error {
+        io::ErrorKind::TimedOut.into()
+    }
+}
+
+/// The clock of any runtime, for code that rarely uses it: each wait is boxed.
+#[derive(Clone)]
+pub struct AnyTime(Arc<dyn Clock>);
+
+type AnySleep = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+trait Clock: Send + Sync {
+    fn now(&self) -> Instant;
+    fn unix(&self) -> Duration;
+    fn sleep_until(&self, at: Instant) -> AnySleep;
+}
+
+impl<T: Time> Clock for T {
+    fn now(&self) -> Instant {
+        Time::now(self)
+    }
+
+    fn unix(&self) -> Duration {
+        Time::unix(self)
+    }
+
+    fn sleep_until(&self, at: Instant) -> AnySleep {
+        Box::pin(Time::sleep_until(self, at))
+    }
+}
+
+impl AnyTime {
+    /// Hides a clock's type.
+    pub fn of(time: impl Time) -> AnyTime {
+        AnyTime(Arc::new(time))
+    }
+}
+
+impl Time for AnyTime {
+    type Sleep = AnySleep;
+
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn unix(&self) -> Duration {
+        self.0.unix()
+    }
+
+    fn sleep_until(&self, at: Instant) -> AnySleep {
+        self.0.sleep_until(at)
+    }
+}
+
+/// A runtime, as seen from a task on one of its threads. Its futures stay on that thread.
+pub trait Host: Clone + 'static {
+    /// An outgoing connection.
+    type Stream: Read + Write + Unpin + 'static;
+    /// The runtime's clock.
+    type Time: Time;
+
+    /// The runtime's clock.
+    fn time(&self) -> &Self::Time;
+
+    /// Secures outgoing connections with TLS, if set.
+    fn tls(&self) -> Option<&Connector>;
+
+    /// The same host with another TLS connector.
+    #[must_use]
+    fn with_tls(self, tls: Option<Connector>) -> Self;
+
+    /// Connects to `host:port`, or to the path of a Unix socket, which has a slash.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn connect(&self, to: &str) -> impl Future<Output = io::Result<Self::Stream>>;
+
+    /// Resolves a `host:port`.
+    ///
+    /// # Errors
+    ///
+    /// The host is unknown.
+    fn look_up(&self, place: &str) -> impl Future<Output = io::Result<SocketAddr>>;
+
+    /// Spawns a task on the same thread. Its output is dropped: a caller that needs a result passes
+    /// a channel.
+    fn spawn(&self, task: impl Future<Output: 'static> + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// The same for a task in a box.
+    fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>);
+
+    /// Spawns a task that ends when the returned guard is dropped.
+    fn spawn_guarded(&self, task: impl Future<Output = ()> + 'static) -> TaskGuard {
+        let (guard, task) = TaskGuard::new(Box::pin(task));
+        self.spawn_boxed(task);
+        guard
+    }
+}
+
+/// A task whose type is hidden. An executor's code would be compiled anew for each type, and the server has
+/// dozens.
+pub type BoxedTask<T = ()> = Pin<Box<dyn Future<Output = T>>>;
+
+/// Ends its task when it is dropped.
+#[derive(Debug)]
+pub struct TaskGuard(oneshot::Sender<()>);
+
+impl TaskGuard {
+    /// A guard, and its task, which is still to be spawned.
+    pub fn new(task: BoxedTask) -> (TaskGuard, BoxedTask) {
+        let (guard, gone) = oneshot::channel();
+        let task = async move {
+            tokio::select! {
+                biased;
+                _ = gone => {}
+                () = task => {}
+            }
+        };
+        (TaskGuard(guard), Box::pin(task))
+    }
+
+    /// Waits until the task has ended.
+    pub async fn ended(mut self) {
+        self.0.closed().await;
+    }
+}
+
+/// Spawns hyper's tasks on the thread of their connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Spawner<H>(pub H);
+
+// The host inside is never pinned.
+impl<H> Unpin for Spawner<H> {}
+
+impl<H: Host, F> Executor<F> for Spawner<H>
+where
+    F: Future<Output: 'static> + 'static,
+{
+    fn execute(&self, future: F) {
+        self.0.spawn(future);
+    }
+}

@@ -1,0 +1,31 @@
+//! What a server or a proxy checks in its own certificate files before it starts.
+
+use super::files::certificates;
+use super::x509::{Certificate, KeyKind};
+use std::path::Path;
+
+/// The common name in a certificate file, if it has one.
+///
+/// # Errors
+///
+/// There is no readable certificate.
+pub fn common_name(path: &Path) -> Result<Option<String>, String> {
+    let unread = |error: &dyn std::error::Error| format!("open {}: {error}", path.display());
+    let text = std::fs::read(path).map_err(|error| unread(&error))?;
+    let chain = certificates(path, &text)?;
+    let name = Certificate::parse(&chain[0]).map_err(|error| unread(&error))?.common_name;
+    Ok(Some(name).filter(|name| !name.is_empty()))
+}
+
+/// What an operator should know of the key in a certificate file.
+pub fn key_advice(path: &Path) -> Option<&'static str> {
+    let chain = certificates(path, &std::fs::read(path).ok()?).ok()?;
+    match Certificate::parse(&chain[0]).ok()?.key.kind {
+        KeyKind::Rsa(..2048) => Some("a short RSA key can be broken: use 2048 bits or more"),
+        KeyKind::Rsa(4097..) => {
+            Some("a long RSA key makes each handshake slow: use at most 4096 bits")
+        }
+        KeyKind::Curve(224) => Some("a key on the curve P-224 works with TLS 1.2 only: use P-256"),
+        _ => None,
+    }
+}

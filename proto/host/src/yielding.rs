@@ -1,0 +1,17 @@
+//! Lets other tasks run, on any executor.
+//!
+//! An executor polls its sockets only after some dozens of tasks, and all of these may be busy
+//! ones. So the work between two yields takes about ten microseconds, not a millisecond: otherwise
+//! a request would wait for sixty of those.
+
+/// Lets the executor's other tasks run once.
+pub async fn yield_now() {
+    futures_lite::future::yield_now().await;
+}
+
+/// Lets tokio also poll its sockets, which costs a system call: for work that is too short to be interrupted
+/// otherwise, but comes again and again, as the pages of a large read do. On another executor it is
+/// [`yield_now`].
+pub async fn yield_to_sockets() {
+    tokio::task::yield_now().await;
+}

@@ -1,0 +1,11 @@
+//! The thread of a server that writes its cluster's archive.
+//!
+//! ```text
+//!   log's segments ─► SegmentDir ─► ArchivePlanner ─► task ─► ArchiveStore ─► object store
+//!   node ── snapshot of the state ─────────────────────┘
+//! ```
+
+mod segments;
+mod thread;
+
+pub use thread::ObjectArchive;

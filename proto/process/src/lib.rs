@@ -1,0 +1,25 @@
+//! What a server's process has around its runtime, whichever that is.
+//!
+//! - [`ServerSetup`]: the log's outputs, free ports, the locked data directory
+//! - [`InitDaemon`]: notifications for systemd
+//! - threads beside the runtime: [`Recorder`], [`ObjectArchive`], the audit log's, those for passwords
+
+mod archive;
+mod clock;
+mod entropy;
+mod init_daemon;
+mod listen_address;
+mod memory_lock;
+mod password_threads;
+pub mod ports;
+mod recorder;
+mod setup;
+
+pub use archive::ObjectArchive;
+pub use clock::executor;
+pub use entropy::seed;
+pub use init_daemon::InitDaemon;
+pub use listen_address::{in_both_families, listen_address};
+pub use password_threads::aside;
+pub use recorder::Recorder;
+pub use setup::{ServerSetup, open_logger, start_audit_log, use_all_descriptors};

@@ -1,0 +1,159 @@
+//! The flight recorder keeps the node's latest inputs in bounded space, so that an incident can be
+//! replayed on a developer's machine (`keel-sim replay`).
+//!
+//! ```text
+//!   driver ─► RecordedNode ─► core::Node
+//!                │ inputs                    panic hook: stops recording, writes everything
+//!                ▼                                │
+//!              Queue (bounded) ◄──────────────────┘
+//!                │
+//!                ▼
+//!   a thread ─► Ring: 0000000000000001.state .inputs, 0000000000000002.state .inputs, ...
+//! ```
+//!
+//! The driver only copies inputs into a queue. If the thread falls behind, the recording has a gap;
+//! if its disk fails, the recording ends. Either is logged, and the server continues.
+
+mod queue;
+mod ring;
+
+use keel_core::recording::RecordingWriter;
+use keel_core::{Boot, Input, Instant, Node};
+use keel_host::{Failure, Logger};
+use keel_server::config::RecorderConfig;
+use keel_server::{Config, InputRecorder};
+use queue::{Item, Queue};
+use ring::{Ring, StateTooLarge};
+use serde_json::Value;
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+/// The name of the thread that writes.
+const THREAD: &str = "keel-recorder";
+
+/// The driver's side of a recording.
+pub struct Recorder {
+    writer: RecordingWriter,
+    queue: Arc<Queue>,
+}
+
+impl Recorder {
+    /// Opens the recorder if the configuration asks for one.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Recorder::open`].
+    pub fn recorder(
+        config: &Config,
+        run: u64,
+        epoch: Duration,
+        logger: &Logger,
+    ) -> Result<Option<Box<dyn InputRecorder>>, Failure> {
+        let Some(told) = &config.recording else { return Ok(None) };
+        Ok(Some(Box::new(Recorder::open(told, run, epoch, logger)?)))
+    }
+
+    /// Opens the directory and starts the thread. From here on a panic is recorded before the
+    /// process ends. `run` distinguishes this process's files from those of others, and `epoch` is
+    /// the date at which the node's clock was zero.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be used.
+    pub fn open(
+        told: &RecorderConfig,
+        run: u64,
+        epoch: Duration,
+        logger: &Logger,
+    ) -> Result<Recorder, Failure> {
+        let ring = Ring::open(told, run, epoch)?;
+        let queue = Arc::new(Queue::new(told.bytes));
+        let (thread_queue, logger) = (Arc::clone(&queue), logger.clone());
+        let write = move || write_items(&thread_queue, ring, &logger);
+        thread::Builder::new()
+            .name(THREAD.to_owned())
+            .spawn(write)
+            .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
+        catch_panics(Arc::clone(&queue));
+        Ok(Recorder { writer: RecordingWriter::new(Instant(0)), queue })
+    }
+}
+
+impl InputRecorder for Recorder {
+    fn record_boot(&mut self, config: &keel_core::Config, boot: &Boot, seed: u64, now: Instant) {
+        self.queue.push_state(0, |out| RecordingWriter::birth(config, boot, seed, now, out));
+        self.writer = RecordingWriter::new(now);
+    }
+
+    fn step(&mut self, node: &Node, now: Instant, input: &Input) {
+        let Recorder { writer: scribe, queue } = self;
+        queue.push_inputs(|out| scribe.step(node, now, input, out));
+    }
+
+    /// Begins a new part of the recording with the node's state, if the thread asked for one.
+    fn poll(&mut self, node: &Node, last: bool) {
+        let Recorder { writer: scribe, queue } = self;
+        scribe.poll();
+        if last && queue.wants_state() && node.is_at_rest() {
+            queue.push_inputs(|out| scribe.rest(node, out));
+            queue.push_state(scribe.steps(), |out| scribe.life(node, out));
+        }
+    }
+
+    fn end(&mut self, node: &Node) {
+        let Recorder { writer: scribe, queue } = self;
+        queue.push_inputs(|out| scribe.rest(node, out));
+        queue.close();
+    }
+}
+
+/// Writes until the queue is closed, or until a write fails.
+fn write_items(queue: &Queue, mut ring: Ring, logger: &Logger) {
+    let mut told = false;
+    while let Some(items) = queue.take() {
+        for item in &items {
+            let written = match item {
+                Item::Inputs(inputs) => ring.inputs(inputs),
+                Item::State { steps, state } => ring.state(*steps, state),
+            };
+            if let Err(error) = written {
+                stop_recording(queue, &ring, &error, logger);
+                return;
+            }
+        }
+        let gap = queue.has_gap();
+        if gap && !told {
+            logger.warn("the flight recorder fell behind; its recording has a gap", &[]);
+        }
+        told = gap;
+        if gap || ring.wants_state() {
+            queue.request_state();
+        }
+        queue.mark_written();
+    }
+}
+
+fn stop_recording(queue: &Queue, ring: &Ring, error: &io::Error, logger: &Logger) {
+    let why = match error.get_ref().and_then(|inner| inner.downcast_ref::<StateTooLarge>()) {
+        Some(full) => full.to_string(),
+        None => format!("cannot write to {}: {error}", ring.dir().display()),
+    };
+    logger.warn("the flight recorder stops; the server goes on", &[("error", Value::from(why))]);
+    queue.abandon();
+}
+
+/// Installs a panic hook that completes the recording before the process ends.
+fn catch_panics(queue: Arc<Queue>) {
+    let before = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        before(panic);
+        if thread::current().name() != Some(THREAD) {
+            queue.panic(&panic.to_string());
+        }
+    }));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,234 @@
+//! What a server needs before it starts, on either runtime: its log, its locked data directory, and
+//! a seed.
+
+mod journal;
+mod queue;
+mod rotation;
+
+use crate::clock::SystemClock;
+use crate::clock::executor;
+use crate::memory_lock::stay_resident;
+use crate::ports;
+use crate::{InitDaemon, entropy};
+use journal::JournalSink;
+use keel_host::Time;
+use keel_host::{Failure, LogSink, Logger};
+use keel_server::config::{LISTEN_PEER, LogConfig, LogOutput};
+use keel_server::telemetry::audit::AuditWriter;
+use keel_server::{Config, lifecycle_log};
+use keel_storage::disk::name_unreadable_files;
+use keel_storage::import_etcd_files;
+use keel_storage::{DataDir, LockWait};
+use queue::QueuedSink;
+use rotation::{RotatingFile, RotatingSink};
+use rustix::fs::{FileType, fstat};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+/// How long lines of the audit log wait for others, with which they are written. The writer then
+/// keeps its core so briefly that no commit waits for long behind it.
+const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(5);
+
+/// The nice value of the audit log's thread. It does not take the core from a thread that serves calls
+/// whenever it wakes, and still gets a quarter of a busy core, which is more than it needs.
+const AUDIT_NICENESS: i32 = 5;
+
+/// Pause between checks of a port that is in use, and their number: an etcd that was asked to stop
+/// may listen for up to eight more seconds while its clients disconnect.
+const PORT_RETRY_DELAY: Duration = Duration::from_millis(10);
+const PORT_RETRIES_MAX: usize = 1000;
+
+/// The log, the seed, and the locked data directory, into which etcd's files have been imported.
+#[derive(Debug)]
+pub struct ServerSetup {
+    /// The server's log.
+    pub logger: Logger,
+    /// The locked data directory.
+    pub dir: DataDir,
+    /// The seed of the core's randomness.
+    pub seed: u64,
+    /// Notifies the init daemon when the server is ready.
+    pub init: InitDaemon,
+}
+
+impl ServerSetup {
+    /// Opens what the flags name, and waits for another server on the same ports or directory to
+    /// exit.
+    ///
+    /// # Errors
+    ///
+    /// Names the port that stays in use, or what cannot be opened, imported or locked.
+    pub fn prepare(config: &Config) -> Result<ServerSetup, Failure> {
+        name_unreadable_files();
+        let logger = open_logger(&config.log)?;
+        lifecycle_log::beginning(&logger, config);
+        if config.stay_resident {
+            stay_resident()?;
+        }
+        // The ports come first: a stopping server closes them before it releases its directory. If
+        // a server keeps running, the error names its port, whereas the wait for its directory has
+        // no timeout.
+        wait_for_ports(config, &logger)?;
+        let mut dir = DataDir::wait_for(&config.data_dir, &logger)?;
+        executor()?.block_on(import_etcd_files(
+            dir.path(),
+            config.wal_dir.as_deref(),
+            LockWait::Unlimited,
+            &logger,
+        ))?;
+        if let Some(logs) = &config.wal_dir {
+            dir = dir.with_server_logs(logs)?;
+        }
+        dir.check_layout(&logger)?;
+        // Another server may have started meanwhile, and SO_REUSEPORT would hide it.
+        wait_for_ports(config, &logger)?;
+        let (seed, init) = (entropy::seed()?, InitDaemon::named(&logger));
+        Ok(ServerSetup { logger, dir, seed, init })
+    }
+}
+
+/// Raises the process's soft limit of file descriptors to the hard one, as Go's runtime does: the usual
+/// soft limit, 1024, is only low for programs that use `select`.
+pub fn use_all_descriptors() {
+    let limit = getrlimit(Resource::Nofile);
+    // A system that forbids it leaves the limit as it is, and the server keeps to that.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+/// Waits for ports that another process listens on, which SO_REUSEPORT would hide.
+fn wait_for_ports(config: &Config, logger: &Logger) -> Result<(), Failure> {
+    let mut told = false;
+    let peers = config.listen_peer.iter().map(|listen| (LISTEN_PEER, listen));
+    let clients = config.listeners().map(|(traffic, listen)| (traffic.flag(), listen));
+    for (flag, listen) in peers.chain(clients) {
+        let pause = || {
+            if !std::mem::replace(&mut told, true) {
+                let fields = [("flag", flag.into()), ("url", listen.url.as_str().into())];
+                logger.warn("another process uses an address; waiting until it ends", &fields);
+            }
+            thread::sleep(PORT_RETRY_DELAY);
+        };
+        let free = retry_while_in_use(|| ports::probe(&listen.addr), pause);
+        free.map_err(|error| listen.refused(flag, &error))?;
+    }
+    Ok(())
+}
+
+/// Retries while a port is in use: the other process may be stopping. Even after an io_uring
+/// process was killed, the kernel needs some milliseconds to close the sockets in its ring.
+fn retry_while_in_use(
+    mut probe: impl FnMut() -> io::Result<()>,
+    mut pause: impl FnMut(),
+) -> io::Result<()> {
+    for _ in 0..PORT_RETRIES_MAX {
+        match probe() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => pause(),
+            answer => return answer,
+        }
+    }
+    probe()
+}
+
+/// Opens the outputs of a log.
+///
+/// # Errors
+///
+/// Names the file that cannot be opened.
+pub fn open_logger(log: &LogConfig) -> Result<Logger, Failure> {
+    let clock = SystemClock::new();
+    let sinks = open_sinks("--log-outputs", &log.outputs, &clock)?;
+    Ok(Logger::new(log.level, log.format, clock, sinks))
+}
+
+/// Opens the outputs of an audit log, and starts the thread that writes to them.
+///
+/// # Errors
+///
+/// Names the file that cannot be opened.
+pub fn start_audit_log(outputs: &[LogOutput], writer: AuditWriter) -> Result<(), Failure> {
+    let sinks = open_sinks("--audit-log-outputs", outputs, &SystemClock::new())?;
+    let body = move || {
+        // If the priority cannot be changed, the thread runs with the usual one.
+        let _ = rustix::process::setpriority_process(None, AUDIT_NICENESS);
+        writer.run(sinks, || thread::sleep(AUDIT_BATCH_DELAY));
+    };
+    let thread = thread::Builder::new().name(String::from("keel-audit")).spawn(body);
+    thread.map(drop).map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
+}
+
+fn open_sinks(
+    flag: &str,
+    outputs: &[LogOutput],
+    clock: &SystemClock,
+) -> Result<Vec<LogSink>, Failure> {
+    let mut sinks: Vec<LogSink> = Vec::new();
+    let unopened = |path: &Path, error: io::Error| {
+        Failure::new(format!("{flag}: cannot open {}: {error}", path.display()))
+    };
+    for output in outputs {
+        sinks.push(match output {
+            LogOutput::Stderr => standard_stream_sink(io::stderr())?,
+            // Stdout is flushed at the end of each line.
+            LogOutput::Stdout => standard_stream_sink(io::stdout())?,
+            LogOutput::Journal => Box::new(JournalSink::open(Path::new(journal::SOCKET))?),
+            LogOutput::File(path) => {
+                let file = OpenOptions::new().append(true).create(true).open(path);
+                Box::new(file.map_err(|error| unopened(path, error))?)
+            }
+            LogOutput::Rotated(path, rotation) => {
+                let log = RotatingFile::open(path, *rotation, clock.unix());
+                let log = log.map_err(|error| unopened(path, error))?;
+                Box::new(RotatingSink { log, clock: clock.clone() })
+            }
+        });
+    }
+    Ok(sinks)
+}
+
+/// A standard stream as an output of the log. A regular file is written to directly. The reader of
+/// a pipe or terminal may stall, and must not stall the member, so a thread writes to those.
+fn standard_stream_sink(stream: impl Write + AsFd + Send + 'static) -> Result<LogSink, Failure> {
+    let kind = fstat(&stream).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    match kind {
+        Ok(FileType::RegularFile) => Ok(Box::new(stream)),
+        _ => Ok(Box::new(QueuedSink::start(Box::new(stream))?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result for a port that is in use for `taken` probes, and the number of pauses.
+    fn probe_result(taken: usize, then: io::ErrorKind) -> (Option<io::ErrorKind>, usize) {
+        let (mut looks, mut pauses) = (0, 0);
+        let probe = || {
+            looks += 1;
+            match looks > taken {
+                true if then == io::ErrorKind::Other => Ok(()),
+                true => Err(then.into()),
+                false => Err(io::ErrorKind::AddrInUse.into()),
+            }
+        };
+        let answer = retry_while_in_use(probe, || pauses += 1);
+        (answer.err().map(|error| error.kind()), pauses)
+    }
+
+    #[test]
+    fn a_port_that_is_taken_is_asked_again_but_not_for_ever() {
+        let free = io::ErrorKind::Other;
+        assert_eq!(probe_result(0, free), (None, 0));
+        assert_eq!(probe_result(3, free), (None, 3));
+        assert_eq!(
+            probe_result(usize::MAX, free),
+            (Some(io::ErrorKind::AddrInUse), PORT_RETRIES_MAX)
+        );
+        let denied = io::ErrorKind::PermissionDenied;
+        assert_eq!(probe_result(2, denied), (Some(denied), 2), "nothing else is waited for");
+    }
+}

@@ -1,0 +1,202 @@
+//! The service `Election`: the oldest key of a name's queue is the leader, and its value is what
+//! the leader proclaims.
+
+use super::ServiceContext;
+use super::identity::CallerIdentity;
+use super::key_queue::{
+    KeyChanges, QueueHead, QueueRequest, compare_create_revision, delete_if_unchanged, oldest,
+    queue_key_range, queue_of, write,
+};
+use super::open_streams::StreamEnd;
+use bytes::Bytes;
+use election::ElectionService;
+use keel_core::Keys;
+use keel_core::mvcc::record;
+use keel_wire::messages::wire::tree::v3electionpb as election;
+use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
+use pb::KvService;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio_stream::Stream;
+use tonic::{Code, Request, Response, Status};
+
+const NO_LEADER_KEY: &str = "\"leader\" field must be provided";
+const NOT_LEADER: &str = "election: not leader";
+
+#[tonic::async_trait]
+impl ElectionService for ServiceContext {
+    async fn campaign(
+        &self,
+        request: Request<election::CampaignRequest>,
+    ) -> Result<Response<election::CampaignResponse>, Status> {
+        let (context, by) = (self.clone(), self.extract_caller(&request));
+        let election::CampaignRequest { name, lease, value } = request.into_inner();
+        let wish =
+            QueueRequest { name: name.clone(), lease, value: Some(value), expired: NOT_LEADER };
+        let call = |caller| async move { context.wait_in_queue(&by, wish, caller).await };
+        let QueueHead { key, created: rev, lease, entered: header, .. } =
+            self.cleanups.run_to_completion(call).await?;
+        let leader = Some(election::LeaderKey { name, key, rev, lease });
+        Ok(Response::new(election::CampaignResponse { header, leader }))
+    }
+
+    async fn proclaim(
+        &self,
+        request: Request<election::ProclaimRequest>,
+    ) -> Result<Response<election::ProclaimResponse>, Status> {
+        let by = &self.extract_caller(&request);
+        let election::ProclaimRequest { leader, value } = request.into_inner();
+        let leader = leader.ok_or_else(|| Status::unknown(NO_LEADER_KEY))?;
+        let lease = self.session(by, leader.lease).await?.lease;
+        let header = self.put_leader_value(by, &leader.key, leader.rev, lease, value).await?;
+        Ok(Response::new(election::ProclaimResponse { header }))
+    }
+
+    async fn leader(
+        &self,
+        request: Request<election::LeaderRequest>,
+    ) -> Result<Response<election::LeaderResponse>, Status> {
+        let by = &self.extract_caller(&request);
+        let queue = queue_of(&request.into_inner().name);
+        let mut answer = self.range_as_caller(by, oldest(queue)).await?;
+        match answer.kvs.pop() {
+            Some(kv) => Ok(Response::new(leader_response(answer.header, kv.0))),
+            None => Err(Status::unknown("election: no leader")),
+        }
+    }
+
+    type ObserveStream = Observation;
+
+    async fn observe(
+        &self,
+        request: Request<election::LeaderRequest>,
+    ) -> Result<Response<Observation>, Status> {
+        let stream_end = self.open_streams.register_stream(request.metadata());
+        let by = self.extract_caller(&request);
+        let queue = queue_of(&request.into_inner().name);
+        let observer = Observer { context: self.clone(), by, queue, following: None };
+        let next = Some(Box::pin(observer.next()) as NextLeader);
+        Ok(Response::new(Observation { stream_end, next }))
+    }
+
+    async fn resign(
+        &self,
+        request: Request<election::ResignRequest>,
+    ) -> Result<Response<election::ResignResponse>, Status> {
+        let by = &self.extract_caller(&request);
+        let leader = request.into_inner().leader;
+        let leader = leader.ok_or_else(|| Status::unknown(NO_LEADER_KEY))?;
+        // As in etcd, a lease is granted even here if the request names none.
+        self.session(by, leader.lease).await?;
+        let answer = self.txn_as_caller(by, delete_if_unchanged(leader.key, leader.rev)).await?;
+        Ok(Response::new(election::ResignResponse { header: answer.header }))
+    }
+}
+
+impl ServiceContext {
+    /// Sets a leader's value, if its key still exists.
+    pub(super) async fn put_leader_value(
+        &self,
+        by: &CallerIdentity,
+        key: &Bytes,
+        created: i64,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Option<pb::ResponseHeader>, Status> {
+        let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let txn = pb::TxnRequest {
+            compare: vec![compare_create_revision(key.clone(), created)],
+            success: vec![write(put)],
+            ..Default::default()
+        };
+        let answer = self.txn_as_caller(by, txn).await?;
+        if !answer.succeeded {
+            return Err(Status::unknown(NOT_LEADER));
+        }
+        Ok(answer.header)
+    }
+}
+
+fn leader_response(header: Option<pb::ResponseHeader>, kv: Bytes) -> election::LeaderResponse {
+    election::LeaderResponse { header, kv: Some(Stored(kv)) }
+}
+
+type NextLeader =
+    Pin<Box<dyn Future<Output = Result<(election::LeaderResponse, Observer), Status>> + Send>>;
+
+/// The stream of `Observe`: leaders and their values.
+pub(crate) struct Observation {
+    stream_end: StreamEnd,
+    next: Option<NextLeader>,
+}
+
+impl Stream for Observation {
+    type Item = Result<election::LeaderResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(next) = &mut self.next else { return Poll::Ready(None) };
+        let ended = match next.as_mut().poll(cx) {
+            Poll::Ready(Ok((answer, observer))) => {
+                self.next = Some(Box::pin(observer.next()));
+                return Poll::Ready(Some(Ok(answer)));
+            }
+            Poll::Ready(Err(why)) => why,
+            Poll::Pending => match self.stream_end.poll(cx) {
+                Some(why) => why,
+                None => return Poll::Pending,
+            },
+        };
+        self.next = None;
+        // Only this error tells the client to go on at another member. As in etcd, all others end
+        // the stream without an error.
+        Poll::Ready((ended.code() == Code::Unavailable).then_some(Err(ended)))
+    }
+}
+
+struct Observer {
+    context: ServiceContext,
+    by: CallerIdentity,
+    queue: Bytes,
+    /// Watches the leader's key, while there is one.
+    following: Option<KeyChanges>,
+}
+
+impl Observer {
+    /// The next response, and the observer for those after it.
+    async fn next(mut self) -> Result<(election::LeaderResponse, Observer), Status> {
+        if let Some(mut following) = self.following.take() {
+            let event = following.next().await?;
+            if !event.tombstone {
+                let header = self.context.header_now(following.revision);
+                self.following = Some(following);
+                return Ok((leader_response(header, event.record), self));
+            }
+        }
+        let oldest = self.by.to_request(oldest(self.queue.clone()));
+        let mut answer = self.context.range(oldest).await?.into_inner();
+        let revision = answer.header.map_or(0, |header| header.revision);
+        let (header, kv) = match answer.kvs.pop() {
+            Some(kv) => (answer.header, kv.0),
+            None => self.first_after(revision).await?,
+        };
+        let from = header.map_or(0, |header| header.revision) + 1;
+        let key = Keys::One(record::key(&kv));
+        self.following = Some(self.context.follow(&self.by, key, from).await?);
+        Ok((leader_response(header, kv), self))
+    }
+
+    /// Waits for the first key of the queue. The header has the revision of that key.
+    async fn first_after(
+        &self,
+        revision: i64,
+    ) -> Result<(Option<pb::ResponseHeader>, Bytes), Status> {
+        let keys = queue_key_range(self.queue.clone());
+        let mut following = self.context.follow(&self.by, keys, revision).await?;
+        loop {
+            let event = following.next().await?;
+            if !event.tombstone {
+                return Ok((self.context.header_now(event.revision.main), event.record));
+            }
+        }
+    }
+}

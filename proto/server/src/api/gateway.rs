@@ -1,0 +1,239 @@
+//! etcd's JSON gateway: a `POST` below `/v3/` is the gRPC call that its path stands for.
+//!
+//! ```text
+//!   POST /v3/kv/put {"key":..} ─► messages ─► Services::call ─► response: one JSON value
+//!                                                           └─► lines: one value per line
+//! ```
+//!
+//! The same calls can be made over WebSocket: see `websocket`.
+//!
+//! Messages are converted by reflection on the schema, so nothing here depends on any of them.
+
+use super::pages::text;
+use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
+use crate::deadline;
+use bytes::{Buf, Bytes};
+use conversion::{CUT_OFF, FRAME, body_error, error, frame, is_refusal, parse_whole_body, to_json};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body::Body as HttpBody;
+use http_body_util::{BodyExt, Limited};
+use keel_host::AnyTime;
+use keel_host::tls::CommonName;
+use lines::ResponseLines;
+use prost_reflect::MethodDescriptor;
+use requests::RequestMessages;
+use routes::{OLD_ROOT, ROOT, route};
+use std::time::Duration;
+use tonic::body::Body;
+use tonic::codegen::StdError;
+use tonic::{Code, Status};
+
+mod conversion;
+mod json;
+mod lines;
+mod requests;
+mod routes;
+mod websocket;
+
+pub(super) use routes::is_gateway_path;
+pub(crate) use websocket::WebSocketCall;
+
+/// Headers with this prefix are passed to the call, without it.
+const METADATA: &str = "grpc-metadata-";
+
+/// etcd's response to a client with a certificate, which the gateway does not support.
+const NO_NAMES: &str = "CommonName of client sending a request against gateway will be ignored and \
+                        not used as expected\n";
+
+/// Answers a request below `/v3/`, if access to the pages is allowed.
+pub(super) async fn answer(services: &Services, request: Request<RequestBody>) -> Response<Body> {
+    let access = &services.context().info.access;
+    // A JSON call is not authenticated by a certificate: tells that to a client that presents one.
+    let name = request.extensions().get::<CommonName>();
+    let named =
+        name.is_some_and(|name| !name.0.is_empty()) && services.context().handle.is_auth_enabled();
+    let refusal = access.reject_unknown_host(&request);
+    let refusal = refusal.or_else(|| named.then(|| text(StatusCode::BAD_REQUEST, NO_NAMES)));
+    if let Some(refusal) = refusal {
+        drain_body(request.into_body()).await;
+        return refusal;
+    }
+    let headers = request.headers().clone();
+    let mut response = match preflight_or_redirect(&request) {
+        Some(response) => {
+            drain_body(request.into_body()).await;
+            response
+        }
+        None => match websocket::switch(services, &request) {
+            Some(response) => response,
+            None => dispatch_json_call(services, request).await,
+        },
+    };
+    access.set_cors_headers(&headers, response.headers_mut());
+    response
+}
+
+/// Responses that need no call: to a browser's CORS preflight, and redirects to the clean path.
+fn preflight_or_redirect<B>(request: &Request<B>) -> Option<Response<Body>> {
+    if request.method() == Method::OPTIONS {
+        // A browser's CORS preflight.
+        return Some(Response::new(Body::empty()));
+    }
+    let path = request.uri().path();
+    if path == ROOT.trim_end_matches('/') {
+        return Some(paths::redirect_to(request, ROOT));
+    }
+    // As in etcd, a path of an old client is redirected to one of today.
+    let path = path.strip_prefix(OLD_ROOT).map_or(path.into(), |rest| format!("{ROOT}{rest}"));
+    let clean = paths::clean(&path);
+    (clean != path).then(|| paths::redirect_to(request, clean))
+}
+
+/// Makes the call that a path stands for.
+async fn dispatch_json_call<B>(services: &Services, request: Request<B>) -> Response<Body>
+where
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<StdError> + Send + 'static,
+{
+    let (head, body) = request.into_parts();
+    let Some(method) = route(&paths::decoded(head.uri.path())) else {
+        drain_body(body).await;
+        return error_response(&Status::not_found("Not Found"), false);
+    };
+    if head.method != Method::POST {
+        drain_body(body).await;
+        return error_response(&Status::unimplemented("Method Not Allowed"), false);
+    }
+    // Before the call is made there is no stream, so a refusal is a plain response.
+    let granted = match deadline::json_call_timeout(&head) {
+        Ok(granted) => granted,
+        Err(status) => {
+            drain_body(body).await;
+            return error_response(&status, false);
+        }
+    };
+    let messages = match messages(services, &method, body).await {
+        Ok(messages) => messages,
+        Err(status) => return error_response(&status, false),
+    };
+    let answered = call_and_encode(services, &method, &head, messages, granted).await;
+    answered.unwrap_or_else(|status| error_response(&status, method.is_server_streaming()))
+}
+
+/// Converts the request's JSON to the call's messages.
+async fn messages<B>(
+    services: &Services,
+    method: &MethodDescriptor,
+    body: B,
+) -> Result<Body, Status>
+where
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<StdError> + Send + 'static,
+{
+    let most = request_limit(services);
+    if method.is_client_streaming() {
+        return Ok(Body::new(RequestMessages::new(body, method.input(), most)));
+    }
+    let body = Limited::new(body, most).collect().await.map_err(body_error)?.to_bytes();
+    Ok(Body::new(http_body_util::Full::new(frame(&parse_whole_body(&method.input(), &body)?)?)))
+}
+
+/// The largest request, in bytes: the call has a limit of its own, and JSON is at least a third
+/// longer.
+fn request_limit(services: &Services) -> usize {
+    2 * (services.context().info.request_bytes + GRPC_OVERHEAD)
+}
+
+/// Makes the call within its timeout, and converts its response to JSON.
+async fn call_and_encode(
+    services: &Services,
+    method: &MethodDescriptor,
+    head: &Parts,
+    messages: Body,
+    granted: Option<(AnyTime, Duration)>,
+) -> Result<Response<Body>, Status> {
+    let mut request = Request::new(RequestBody::Right(messages));
+    *request.method_mut() = Method::POST;
+    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+    *request.uri_mut() = path.parse().expect("names are words");
+    *request.headers_mut() = metadata(&head.headers);
+    let call = services.call(request);
+    let answer = match granted {
+        Some((time, span)) => deadline::within(time, span, call).await,
+        None => call.await,
+    };
+    let (head, body) = answer.into_parts();
+    if let Some(status) = Status::from_header_map(&head.headers).filter(is_refusal) {
+        return Err(status);
+    }
+    let output = method.output();
+    let body = if method.is_server_streaming() {
+        match ResponseLines::begin(body, output).await? {
+            Some(lines) => Body::new(lines),
+            None => return Ok(Response::new(Body::empty())),
+        }
+    } else {
+        let answer = body.collect().await?;
+        let status = answer.trailers().and_then(Status::from_header_map);
+        // A response that was cut off must not look like an empty one.
+        let status = status.ok_or_else(|| Status::internal(CUT_OFF))?;
+        if is_refusal(&status) {
+            return Err(status);
+        }
+        let mut message = answer.to_bytes();
+        message.advance(FRAME.min(message.len()));
+        Body::new(http_body_util::Full::new(Bytes::from(to_json(&output, message)?)))
+    };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+    response.headers_mut().insert(CALL_TYPE, GRPC);
+    Ok(response)
+}
+
+/// The metadata of the call, from a request's headers.
+fn metadata(asked: &HeaderMap) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for (name, value) in asked {
+        let named = name.as_str().strip_prefix(METADATA);
+        if let Some(Ok(name)) = named.map(str::parse::<HeaderName>) {
+            headers.append(name, value.clone());
+        }
+    }
+    if let Some(token) = asked.get(header::AUTHORIZATION) {
+        headers.insert(header::AUTHORIZATION, token.clone());
+    }
+    headers.insert(header::CONTENT_TYPE, GRPC);
+    headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    headers
+}
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+
+/// The content type of the gRPC response, which etcd passes on, too.
+const CALL_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+fn error_response(status: &Status, streams: bool) -> Response<Body> {
+    let code = match status.code() {
+        Code::Ok => 200,
+        Code::Cancelled => 499,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
+        Code::DeadlineExceeded => 504,
+        Code::NotFound => 404,
+        Code::AlreadyExists | Code::Aborted => 409,
+        Code::PermissionDenied => 403,
+        Code::Unauthenticated => 401,
+        Code::ResourceExhausted => 429,
+        Code::Unimplemented => 501,
+        Code::Unavailable => 503,
+        Code::Unknown | Code::Internal | Code::DataLoss => 500,
+    };
+    let code = StatusCode::from_u16(code).expect("the table has valid HTTP status codes");
+    let mut response = super::page_response(code, "application/json", error(status, streams));
+    if code == StatusCode::UNAUTHORIZED && !streams {
+        let why = HeaderValue::from_str(status.message()).ok();
+        response.headers_mut().extend(why.map(|why| (header::WWW_AUTHENTICATE, why)));
+    }
+    response
+}

@@ -1,0 +1,227 @@
+//! Identifies the sender of a request, and checks permissions for requests that do not go through
+//! the log.
+
+use super::ServiceContext;
+use crate::identity::TokenKind;
+use crate::telemetry::audit::CallRecord;
+use crate::telemetry::spans::Span;
+use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderMap, HeaderValue};
+use keel_core::auth::{Denial, Identity, Use};
+use keel_core::watch::WatchPermit;
+use keel_core::{Index, Keys, Order, Refusal, View};
+use keel_host::tls::CommonName;
+use keel_wire::messages::refusal;
+use opentelemetry::KeyValue;
+use tonic::{Request, Status};
+
+/// A request's credentials, the trace span of the work for it, and its record for the audit log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallerIdentity {
+    token: Option<String>,
+    name: Option<CommonName>,
+    pub(super) span: Span,
+    pub(super) record: CallRecord,
+}
+
+impl CallerIdentity {
+    /// The credentials that a client has sent, or shown when it connected.
+    pub(super) fn of(headers: &HeaderMap, extensions: &Extensions) -> CallerIdentity {
+        let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION));
+        let token = token.map(token_text);
+        let name = extensions.get::<CommonName>();
+        // The gateway's certificate does not identify the clients behind it.
+        let name = name.filter(|_| !headers.contains_key("grpcgateway-accept")).cloned();
+        CallerIdentity { token, name, ..CallerIdentity::default() }
+    }
+
+    /// The credentials of a client whose request a peer has forwarded. The peer's certificate names
+    /// no user.
+    pub(crate) fn forwarded(headers: &HeaderMap) -> CallerIdentity {
+        let token = headers.get(AUTHORIZATION).filter(|token| !token.is_empty());
+        CallerIdentity { token: token.map(token_text), ..CallerIdentity::default() }
+    }
+
+    /// The token, in the form in which a request to the leader forwards it.
+    pub(super) fn authorization(&self) -> Option<HeaderValue> {
+        let mut value = HeaderValue::from_str(self.token.as_ref()?).ok()?;
+        value.set_sensitive(true);
+        Some(value)
+    }
+
+    /// The permit for a watch in a state with auth disabled, in which tokens are ignored.
+    pub(super) fn permit_without_auth(&self, view: &View) -> WatchPermit {
+        match &self.name {
+            Some(name) => WatchPermit::by_certificate(name.0.clone(), view),
+            None => WatchPermit::anonymous(view),
+        }
+    }
+
+    /// A request of one service to another, with these credentials.
+    pub(super) fn to_request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(self.clone());
+        request
+    }
+
+    /// The same credentials, with a child span for one operation. The span ends when they are
+    /// dropped.
+    pub(super) fn with_child_span<const N: usize>(
+        self,
+        what: &str,
+        about: impl FnOnce() -> [KeyValue; N],
+    ) -> CallerIdentity {
+        CallerIdentity { span: self.span.part(what, about), ..self }
+    }
+}
+
+fn token_text(header: &HeaderValue) -> String {
+    String::from_utf8_lossy(header.as_bytes()).into_owned()
+}
+
+impl ServiceContext {
+    /// Takes a request's credentials, even while auth is disabled: it may be enabled before the
+    /// request or stream ends.
+    pub(crate) fn extract_caller<T>(&self, request: &Request<T>) -> CallerIdentity {
+        // Requests between services carry the credentials of the original client.
+        if let Some(given) = request.extensions().get::<CallerIdentity>() {
+            return given.clone();
+        }
+        let span = request.extensions().get::<Span>().cloned().unwrap_or_default();
+        let shown = CallerIdentity::of(request.metadata().as_ref(), request.extensions());
+        CallerIdentity { span, record: CallRecord::of(request), ..shown }
+    }
+
+    /// Authenticates a request; `None` if it has no credentials. Tokens are ignored while auth is
+    /// disabled.
+    pub(crate) async fn identify(
+        &self,
+        shown: &CallerIdentity,
+    ) -> Result<Option<Identity>, Status> {
+        let identity = self.authenticated(shown).await?;
+        if let Some(identity) = &identity
+            && shown.record.is_active()
+            && self.handle.is_auth_enabled()
+        {
+            shown.record.set_user(&identity.user);
+        }
+        Ok(identity)
+    }
+
+    async fn authenticated(&self, shown: &CallerIdentity) -> Result<Option<Identity>, Status> {
+        let now = || self.handle.latest().auth.revision();
+        let Some(token) = shown.token.as_ref().filter(|_| self.handle.is_auth_enabled()) else {
+            let identity = |name: &CommonName| Identity { user: name.0.clone(), revision: now() };
+            return Ok(shown.name.as_ref().map(identity));
+        };
+        let token = token.strip_prefix("Bearer ").unwrap_or(token);
+        let identity = match &self.info.authentication.tokens {
+            TokenKind::None => None,
+            TokenKind::Simple => {
+                let holder = self.simple_token_user(token).await;
+                holder.map(|user| Identity { user, revision: now() })
+            }
+            TokenKind::Signed(keys) => {
+                keys.verify_token(token, self.info.authentication.passwords.date())
+            }
+        };
+        identity.map(Some).ok_or_else(|| {
+            // etcd logs the token, too, but that may still be valid at another member.
+            self.info.logger.warn("invalid auth token", &[]);
+            refusal::status(Denial::InvalidToken.into())
+        })
+    }
+
+    /// The user of a simple token. The token ends with the index of the entry before the one that
+    /// created it, so a member that has not applied that entry yet waits before it decides.
+    async fn simple_token_user(&self, token: &str) -> Option<String> {
+        let (_, entry) = token.split_once('.')?;
+        let made = Index(entry.parse().ok()?);
+        if self.handle.latest().index <= made {
+            // Applies everything that is committed. A token that does not exist after that is
+            // invalid.
+            self.handle.read().await.ok()?;
+        }
+        self.handle.token_holder(self.info.timing.now(), token)
+    }
+
+    /// Refuses a request without root permission.
+    pub(crate) async fn admit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        if !self.handle.is_auth_enabled() {
+            return Ok(());
+        }
+        self.admit_root_caller(&self.extract_caller(request)).await
+    }
+
+    /// Refuses credentials without root permission.
+    pub(crate) async fn admit_root_caller(&self, shown: &CallerIdentity) -> Result<(), Status> {
+        let identity = self.identify(shown).await?;
+        let auth = self.handle.latest().auth;
+        auth.permit_all(identity.as_ref()).map_err(|why| refusal::status(why.into()))
+    }
+
+    /// Refuses a request without valid credentials.
+    pub(crate) async fn admit_known<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        if !self.handle.is_auth_enabled()
+            || self.identify(&self.extract_caller(request)).await?.is_some()
+        {
+            return Ok(());
+        }
+        Err(refusal::status(Denial::NoUserName.into()))
+    }
+
+    /// Refuses a request whose user may not use the lease in this way.
+    pub(crate) async fn admit_use(&self, shown: &CallerIdentity, what: Use) -> Result<(), Status> {
+        if !self.handle.is_auth_enabled() {
+            return Ok(());
+        }
+        let order = Order::Permit { by: self.identify(shown).await?, what };
+        self.handle.admin(order).await.map(drop).map_err(refusal::status)
+    }
+
+    /// Refuses a watch whose user may not read its keys. The hub checks the permit from then on.
+    pub(super) async fn admit_watch(
+        &self,
+        shown: &CallerIdentity,
+        keys: &Keys,
+    ) -> Result<WatchPermit, Status> {
+        let identity = self.identify(shown).await?;
+        // Taken afterwards: the member may have had to catch up with the token.
+        let view = self.handle.latest();
+        let permitted = view.auth.permit_range(identity.as_ref(), keys);
+        permitted.map_err(|why| refusal::status(why.into()))?;
+        Ok(match identity {
+            Some(Identity { user, .. }) if view.auth.is_enabled() && shown.token.is_some() => {
+                WatchPermit::by_token(user, &view)
+            }
+            Some(Identity { user, .. }) => WatchPermit::by_certificate(user, &view),
+            None => WatchPermit::anonymous(&view),
+        })
+    }
+
+    /// Checks a read's permissions against the state that it reads.
+    pub(crate) async fn authorize_read(
+        &self,
+        shown: &CallerIdentity,
+        view: &View,
+        permitted: impl FnOnce(&keel_core::auth::Auth, Option<&Identity>) -> Result<(), Denial>,
+    ) -> Result<(), Status> {
+        if !view.auth.is_enabled() {
+            return Ok(());
+        }
+        let identity = self.identify(shown).await?;
+        let denied = |why| refusal::status(Refusal::Auth(why));
+        permitted(&view.auth, identity.as_ref()).map_err(denied)?;
+        // As in etcd, a signed token reads only at its own revision: one from a later revision is
+        // refused, too.
+        let is_signed = shown.token.is_some()
+            && matches!(self.info.authentication.tokens, TokenKind::Signed(_));
+        let is_current =
+            |by: Identity| [0, self.handle.latest().auth.revision()].contains(&by.revision);
+        if !is_signed || identity.is_none_or(is_current) {
+            Ok(())
+        } else {
+            Err(denied(Denial::OldRevision))
+        }
+    }
+}

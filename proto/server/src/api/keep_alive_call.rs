@@ -1,0 +1,264 @@
+//! Answers `LeaseKeepAlive` without HTTP's bodies: requests are decoded from the connection's input, and
+//! responses are encoded into its output. The layers between would cost more than the renewals.
+//!
+//! tonic answers the calls with compressed messages or a deadline, and those of the gateway.
+
+use super::Services;
+use super::identity::CallerIdentity;
+use super::keep_alives::KeepAlives;
+use super::unary::{PREFIX, plain_rpc, write_prefix};
+use crate::rpcs::RPCS;
+use crate::telemetry::audit::ClientInfo;
+use crate::telemetry::metrics::StreamingCall;
+use bytes::{Buf, BytesMut};
+use http::Request;
+use keel_wire::messages::wire::etcdserverpb as pb;
+use prost::Message;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio_stream::Stream;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
+
+/// The room for requests that an idle stream does not keep, in bytes.
+const IDLE_BYTES: usize = 1024;
+
+/// The method, as its position in the table of RPCs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeepAliveMethod(usize);
+
+impl KeepAliveMethod {
+    /// The method, if a request calls it.
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<KeepAliveMethod> {
+        let is_it = |rpc: &usize| {
+            (RPCS[*rpc].service, RPCS[*rpc].name) == ("etcdserverpb.Lease", "LeaseKeepAlive")
+        };
+        plain_rpc(request).filter(is_it).map(KeepAliveMethod)
+    }
+}
+
+/// A call in progress.
+pub(crate) struct KeepAliveCall {
+    renewals: KeepAlives<ReceivedRequests>,
+    call: StreamingCall,
+}
+
+/// A response of the stream.
+pub(crate) struct KeepAliveResponse(pb::LeaseKeepAliveResponse);
+
+impl Services {
+    /// Begins a call, whose requests follow.
+    pub(crate) fn begin_keep_alives<B>(
+        &self,
+        KeepAliveMethod(rpc): KeepAliveMethod,
+        request: &Request<B>,
+        client: &Arc<ClientInfo>,
+    ) -> Result<KeepAliveCall, Status> {
+        let context = &self.context;
+        let begun = self.begin(Some(rpc), request, client);
+        context.check_call(request, Some(false)).inspect_err(|status| begun.done.end(status))?;
+        let mut by = CallerIdentity::of(request.headers(), request.extensions());
+        (by.span, by.record) = (begun.span, begun.record);
+        let metadata = MetadataMap::from_headers(request.headers().clone());
+        let stream_end = context.open_streams.register_stream(&metadata);
+        let requests = ReceivedRequests::new(self.framed_max() - PREFIX);
+        let renewals = KeepAlives::new(context, by, stream_end, requests);
+        Ok(KeepAliveCall { renewals, call: begun.done.streaming() })
+    }
+}
+
+impl KeepAliveCall {
+    /// Takes the next bytes of the client. The call has to be polled afterwards.
+    pub(crate) fn receive(&mut self, data: &[u8], ends: bool) {
+        self.renewals.requests.receive(data, ends);
+    }
+
+    /// The next response, or the status with which the call ends.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<KeepAliveResponse, Status>> {
+        let status = match ready!(Pin::new(&mut self.renewals).poll_next(cx)) {
+            Some(Ok(response)) => {
+                self.call.count_sent(1);
+                return Poll::Ready(Ok(KeepAliveResponse(response)));
+            }
+            Some(Err(status)) => status,
+            None => Status::new(Code::Ok, ""),
+        };
+        self.call.finish(&status);
+        Poll::Ready(Err(status))
+    }
+
+    /// How many more bytes the client may send since the last call.
+    pub(crate) fn take_read(&mut self) -> u32 {
+        self.renewals.requests.take_read()
+    }
+
+    /// How many bytes were not yet returned by `take_read`.
+    pub(crate) fn held(&self) -> u32 {
+        self.renewals.requests.held
+    }
+}
+
+impl KeepAliveResponse {
+    /// The length of the message with its prefix.
+    pub(crate) fn framed_len(&self) -> usize {
+        PREFIX + self.0.encoded_len()
+    }
+
+    /// Appends the message with its prefix, which have this length together.
+    pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
+        write_prefix(framed_len, out);
+        self.0.encode_raw(out);
+    }
+}
+
+/// The requests that have arrived. As a stream it wakes nobody, since whoever adds data polls it.
+#[derive(Debug)]
+struct ReceivedRequests {
+    data: BytesMut,
+    has_ended: bool,
+    /// The longest message, in bytes.
+    most: usize,
+    /// Bytes that have arrived, and that the client does not know to be read.
+    held: u32,
+    /// Whether `data` is only the beginning of a message, which may be longer than the stream's window.
+    lacks_data: bool,
+}
+
+impl ReceivedRequests {
+    fn new(most: usize) -> ReceivedRequests {
+        ReceivedRequests {
+            data: BytesMut::new(),
+            has_ended: false,
+            most,
+            held: 0,
+            lacks_data: false,
+        }
+    }
+
+    fn receive(&mut self, data: &[u8], ends: bool) {
+        self.data.extend_from_slice(data);
+        self.held += data.len() as u32;
+        self.has_ended |= ends;
+        self.lacks_data = false;
+    }
+
+    /// Requests that wait for their turn stay in the client's window, which bounds them.
+    fn take_read(&mut self) -> u32 {
+        let waiting = if self.lacks_data { 0 } else { self.data.len() as u32 };
+        let read = self.held.saturating_sub(waiting);
+        self.held -= read;
+        read
+    }
+
+    /// The first request if it is complete. The errors are those of grpc-go.
+    fn decode(&mut self) -> Result<Option<pb::LeaseKeepAliveRequest>, Status> {
+        let Some(([compressed, length @ ..], rest)) = self.data.split_first_chunk::<PREFIX>()
+        else {
+            return Ok(None);
+        };
+        let (length, most) = (u32::from_be_bytes(*length) as usize, self.most);
+        if length > most {
+            let text = format!("grpc: received message larger than max ({length} vs. {most})");
+            return Err(Status::resource_exhausted(text));
+        }
+        let Some(message) = rest.get(..length) else { return Ok(None) };
+        let request = match compressed {
+            0 => pb::LeaseKeepAliveRequest::decode(message).map_err(|error| {
+                format!("grpc: failed to unmarshal the received message: {error}")
+            }),
+            1 => Err(String::from("grpc: compressed flag set with identity or empty encoding")),
+            other => Err(format!("grpc: received unexpected payload format {other}")),
+        };
+        self.data.advance(PREFIX + length);
+        if self.data.is_empty() && self.data.try_reclaim(IDLE_BYTES) {
+            self.data = BytesMut::new();
+        }
+        request.map(Some).map_err(Status::internal)
+    }
+}
+
+impl Stream for ReceivedRequests {
+    type Item = Result<pb::LeaseKeepAliveRequest, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match self.decode().transpose() {
+            None if !self.has_ended => {
+                self.lacks_data = true;
+                Poll::Pending
+            }
+            None if !self.data.is_empty() => {
+                Poll::Ready(Some(Err(Status::internal("unexpected EOF"))))
+            }
+            next => Poll::Ready(next),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Waker;
+
+    const SEVEN: &[u8] = &[0, 0, 0, 0, 2, 8, 7];
+
+    /// The ids of the requests that can be read, and what follows them.
+    fn read(requests: &mut ReceivedRequests) -> String {
+        let mut said = String::new();
+        loop {
+            match Pin::new(&mut *requests).poll_next(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(Some(Ok(request))) => said += &format!("{} ", request.id),
+                Poll::Ready(Some(Err(status))) => return said + status.message(),
+                Poll::Ready(None) => return said + "end",
+                Poll::Pending => return said,
+            }
+        }
+    }
+
+    #[test]
+    fn requests_are_read_however_their_bytes_are_cut() {
+        let table: [(&[u8], &str); 8] = [
+            (&[], "end"),
+            (&[0, 0, 0, 0, 2, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 8, 9], "7 0 9 end"),
+            (&[0, 0, 0, 0, 2, 8, 7, 0, 0], "7 unexpected EOF"),
+            (&[0, 0, 0, 0, 2, 8], "unexpected EOF"),
+            (&[0, 0, 0, 0, 11], "grpc: received message larger than max (11 vs. 10)"),
+            (&[1, 0, 0, 0, 0], "grpc: compressed flag set with identity or empty encoding"),
+            (&[2, 0, 0, 0, 0], "grpc: received unexpected payload format 2"),
+            (&[0, 0, 0, 0, 1, 8], "grpc: failed to unmarshal the received message: "),
+        ];
+        for (bytes, expected) in table {
+            for cut in 0..bytes.len().max(1) {
+                let mut requests = ReceivedRequests::new(10);
+                requests.receive(&bytes[..cut], false);
+                let mut said = read(&mut requests);
+                requests.receive(&bytes[cut..], true);
+                said += &read(&mut requests);
+                assert!(said.starts_with(expected), "{bytes:?} cut at {cut}: {said}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_client_may_send_more_as_its_requests_are_read() {
+        let mut requests = ReceivedRequests::new(10);
+        requests.receive(&SEVEN.repeat(3), false);
+        assert_eq!(requests.take_read(), 0, "they wait");
+        requests.decode().expect("it is valid");
+        assert_eq!(requests.take_read(), 7);
+        requests.receive(&SEVEN[..6], false);
+        assert_eq!(read(&mut requests), "7 7 ");
+        assert_eq!(requests.take_read(), 20, "the beginning of a message is not held back");
+        requests.receive(&SEVEN[6..], false);
+        assert_eq!(read(&mut requests), "7 ");
+        assert_eq!((requests.take_read(), requests.held), (1, 0));
+    }
+
+    #[test]
+    fn an_idle_stream_gives_back_the_room_of_a_burst() {
+        let mut requests = ReceivedRequests::new(10);
+        requests.receive(&SEVEN.repeat(10_000), false);
+        read(&mut requests);
+        assert!(!requests.data.try_reclaim(2 * IDLE_BYTES));
+    }
+}

@@ -1,0 +1,154 @@
+//! The service `Lease`.
+
+use super::ServiceContext;
+use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
+use crate::node::LeaderResponse;
+use http::StatusCode;
+use keel_core::auth::{Denial, Use};
+use keel_core::command::Command;
+use keel_core::{LeaseId, Order, Refusal, Reply};
+use keel_wire::messages::pb::leasepb;
+use keel_wire::messages::refusal;
+use keel_wire::messages::wire::etcdserverpb as pb;
+use prost::Message;
+use tonic::{Request, Response, Status, Streaming};
+
+#[tonic::async_trait]
+impl pb::LeaseService for ServiceContext {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        self.admit_known(&request).await?;
+        let by = self.extract_caller(&request);
+        let mut request = request.into_inner();
+        while request.id == 0 {
+            // An id of etcd's generator, without its top bit.
+            request.id = (self.handle.next_id() & (u64::MAX >> 1)).cast_signed();
+        }
+        let by = by.granting(&request);
+        let command = Command::Grant { lease: LeaseId(request.id), ttl: request.ttl };
+        let operation =
+            pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
+        match self.propose_and_wait(&by, command, operation).await?.reply {
+            Reply::Grant { lease, ttl, revision } => {
+                let header = self.header_now(revision);
+                let error = String::new();
+                Ok(Response::new(pb::LeaseGrantResponse { header, id: lease.0, ttl, error }))
+            }
+            other => unreachable!("a grant is not answered with {other:?}"),
+        }
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        self.admit_known(&request).await?;
+        let by = self.extract_caller(&request).revoking(request.get_ref());
+        let request = request.into_inner();
+        let command = Command::Revoke { lease: LeaseId(request.id) };
+        let operation =
+            pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
+        match self.propose_and_wait(&by, command, operation).await?.reply {
+            Reply::Revoke { revision } => {
+                let header = self.header_now(revision);
+                Ok(Response::new(pb::LeaseRevokeResponse { header }))
+            }
+            other => unreachable!("a revoke is not answered with {other:?}"),
+        }
+    }
+
+    type LeaseKeepAliveStream = KeepAlives<Streaming<pb::LeaseKeepAliveRequest>>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let by = self.extract_caller(&request);
+        let stream_end = self.open_streams.register_stream(request.metadata());
+        Ok(Response::new(KeepAlives::new(self, by, stream_end, request.into_inner())))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        self.admit_known(&request).await?;
+        let by = self.extract_caller(&request);
+        let request = request.into_inner();
+        let judged = self.handle.latest().auth.revision();
+        if request.keys {
+            self.admit_use(&by, Use::Keys(LeaseId(request.id))).await?;
+        }
+        let order = Order::TimeToLive { lease: LeaseId(request.id), keys: request.keys };
+        let life = match self.handle.admin(order).await {
+            Ok(Reply::TimeToLive(life)) => life,
+            Err(Refusal::NotLeader) => match forward_time_to_live(self, request).await? {
+                Some(response) => return Ok(Response::new(response)),
+                None => None,
+            },
+            Ok(other) => unreachable!("a time to live is not answered with {other:?}"),
+            Err(why) => return Err(refusal::status(why)),
+        };
+        if request.keys && self.handle.is_auth_enabled() {
+            let now = self.handle.latest().auth.revision();
+            if now != judged {
+                return Err(refusal::status(Denial::OldRevision.into()));
+            }
+        }
+        let mut response = pb::LeaseTimeToLiveResponse {
+            header: self.header(),
+            id: request.id,
+            ttl: -1,
+            ..Default::default()
+        };
+        if let Some(life) = life {
+            response.ttl = life.remaining;
+            response.granted_ttl = life.granted;
+            response.keys = life.keys;
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        self.admit_use(&self.extract_caller(&request), Use::List).await?;
+        let leases = match self.handle.admin(Order::Leases).await.map_err(refusal::status)? {
+            Reply::Leases(leases) => leases,
+            other => unreachable!("a list of leases is not answered with {other:?}"),
+        };
+        let leases = leases.into_iter().map(|lease| pb::LeaseStatus { id: lease.0 }).collect();
+        Ok(Response::new(pb::LeaseLeasesResponse { header: self.header(), leases }))
+    }
+}
+
+/// Forwards a request for a lease's remaining time to the leader; `None` if there is no such lease.
+async fn forward_time_to_live(
+    context: &ServiceContext,
+    request: pb::LeaseTimeToLiveRequest,
+) -> Result<Option<pb::LeaseTimeToLiveResponse>, Status> {
+    let request = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
+    let body = request.encode_to_vec();
+    match context
+        .info
+        .leader
+        .request_page("/leases/internal", body)
+        .await
+        .map_err(refusal::status)?
+    {
+        // This member has become the leader meanwhile.
+        LeaderResponse::SelfIsLeader | LeaderResponse::Renewed(_) => {
+            Err(refusal::status(Refusal::LeaderChanged))
+        }
+        LeaderResponse::Page(StatusCode::OK, body) => {
+            let said = leasepb::LeaseInternalResponse::decode(body).map_err(undecodable)?;
+            let response = said.lease_time_to_live_response.unwrap_or_default();
+            Ok(Some(pb::LeaseTimeToLiveResponse { header: context.header(), ..response }))
+        }
+        LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Ok(None),
+        LeaderResponse::Page(status, body) => Err(refused_by_leader(status, &body)),
+    }
+}

@@ -1,0 +1,256 @@
+//! etcd's HTTP pages.
+
+use super::{ServiceContext, VERSION, debug_vars, page_response, paths};
+use crate::telemetry::metrics::RequestKind;
+use http::{Method, Request, Response, StatusCode};
+use keel_core::NodeId;
+use keel_core::command::{AlarmKind, Keys, Range};
+use keel_wire::files::bbolt::storage_version;
+use percent_encoding::percent_decode_str;
+use std::fmt::Write;
+use tonic::body::Body;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+/// The content type that expvar sets.
+const JSON_UTF8: &str = "application/json; charset=utf-8";
+
+/// The checks of `/livez` and `/readyz`.
+const LIVE: [&str; 1] = ["serializable_read"];
+const READY: [&str; 4] =
+    ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+
+/// The page at a path.
+enum HttpPage {
+    Metrics,
+    Vars,
+    Health,
+    Version,
+    /// All checks of a kind, except for those that the query excludes.
+    Checks(&'static str, &'static [&'static str]),
+    /// One check of a kind.
+    Check(&'static str, &'static str),
+}
+
+impl HttpPage {
+    fn at(path: &str) -> Option<HttpPage> {
+        Some(match path {
+            "/metrics" => HttpPage::Metrics,
+            debug_vars::PATH => HttpPage::Vars,
+            "/health" => HttpPage::Health,
+            "/version" => HttpPage::Version,
+            "/livez" => HttpPage::Checks("livez", &LIVE),
+            "/readyz" => HttpPage::Checks("readyz", &READY),
+            _ => {
+                let (kind, name) = path.strip_prefix('/')?.split_once('/')?;
+                let (kind, all) = match kind {
+                    "livez" => ("livez", &LIVE[..]),
+                    "readyz" => ("readyz", &READY[..]),
+                    _ => return None,
+                };
+                HttpPage::Check(kind, all.iter().find(|one| **one == name)?)
+            }
+        })
+    }
+}
+
+/// A response of plain text, which browsers must not interpret as anything else.
+pub(super) fn text(status: StatusCode, body: impl Into<String>) -> Response<Body> {
+    let mut response = page_response(status, TEXT, body);
+    let nosniff = http::HeaderValue::from_static("nosniff");
+    response.headers_mut().insert(http::header::X_CONTENT_TYPE_OPTIONS, nosniff);
+    response
+}
+
+impl ServiceContext {
+    /// Answers a request that is not gRPC, if access is allowed.
+    pub(super) async fn page<B>(&self, request: &Request<B>) -> Response<Body> {
+        let access = &self.info.access;
+        if let Some(refusal) = access.reject_unknown_host(request) {
+            return refusal;
+        }
+        let mut response = match *request.method() {
+            // A browser's CORS preflight.
+            Method::OPTIONS => Response::new(Body::empty()),
+            _ => self.page_without_access_check(request).await,
+        };
+        access.set_cors_headers(request.headers(), response.headers_mut());
+        response
+    }
+
+    /// Answers a request without any access check.
+    pub(super) async fn page_without_access_check<B>(
+        &self,
+        request: &Request<B>,
+    ) -> Response<Body> {
+        if let Some(redirect) = paths::redirect(request) {
+            return redirect;
+        }
+        let Some(page) = HttpPage::at(&paths::decoded(request.uri().path())) else {
+            return text(StatusCode::NOT_FOUND, "404 page not found\n");
+        };
+        if request.method() != Method::GET && !matches!(page, HttpPage::Metrics) {
+            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+            let allow = http::HeaderValue::from_static("GET");
+            response.headers_mut().insert(http::header::ALLOW, allow);
+            return response;
+        }
+        let query = Query::of(request.uri().query().unwrap_or(""));
+        match page {
+            HttpPage::Metrics => page_response(
+                StatusCode::OK,
+                crate::telemetry::metrics::CONTENT_TYPE,
+                self.exposition(),
+            ),
+            HttpPage::Vars => {
+                page_response(StatusCode::OK, JSON_UTF8, debug_vars::page(&self.handle.status()))
+            }
+            HttpPage::Health => self.health(&query).await,
+            HttpPage::Version => self.version(),
+            HttpPage::Check(kind, name) => self.checks(kind, &[name], &query).await,
+            HttpPage::Checks(kind, names) => {
+                let names = names.iter().copied().filter(|name| !query.excludes(name));
+                self.checks(kind, &names.collect::<Vec<_>>(), &query).await
+            }
+        }
+    }
+
+    /// The versions of the server, the cluster and the storage.
+    pub(crate) fn version(&self) -> Response<Body> {
+        let view = self.handle.latest();
+        let decided = &view.cluster.version;
+        let cluster = if decided.is_empty() { "not_decided" } else { decided };
+        let storage = if decided.is_empty() { "unknown" } else { storage_version(&view.cluster) };
+        let body = format!(
+            "{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
+        );
+        page_response(StatusCode::OK, JSON, body)
+    }
+
+    /// `/health`: checks for alarms, then for a leader, then a read.
+    async fn health(&self, query: &Query) -> Response<Body> {
+        let reason = self.unhealthy(query).await;
+        self.metrics.health(reason.is_none());
+        match reason {
+            None => page_response(StatusCode::OK, TEXT, "{\"health\":\"true\",\"reason\":\"\"}"),
+            Some(reason) => {
+                let body = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
+                text(StatusCode::SERVICE_UNAVAILABLE, body)
+            }
+        }
+    }
+
+    async fn unhealthy(&self, query: &Query) -> Option<String> {
+        for (_, kind) in self.handle.latest().alarms.iter() {
+            let name = match kind {
+                AlarmKind::NoSpace => "NOSPACE",
+                AlarmKind::Corrupt => "CORRUPT",
+            };
+            if !query.excludes(name) {
+                return Some(format!("ALARM {name}"));
+            }
+        }
+        let serializable = query.first("serializable") == Some("true");
+        if !serializable && self.handle.status().leader == NodeId::NONE {
+            return Some(String::from("RAFT NO LEADER"));
+        }
+        let read = self.read_check(serializable).await;
+        read.err().map(|error| format!("RANGE ERROR:{error}"))
+    }
+
+    /// Reads a key, as etcd's checks do.
+    async fn read_check(&self, serializable: bool) -> Result<(), String> {
+        let timing = &self.info.timing;
+        let begun = timing.now();
+        let view = if serializable { Ok(self.handle.latest()) } else { self.handle.read().await };
+        let range = Range {
+            limit: 1,
+            keys_only: true,
+            ..Range::of(Keys::One(bytes::Bytes::from_static(b"health")))
+        };
+        let read = view.and_then(|view| {
+            let begun = timing.now();
+            let read = view.kv.range(&range);
+            self.metrics.range(read.is_ok(), timing.since(begun));
+            read
+        });
+        self.metrics.request(RequestKind::Range, read.is_ok(), timing.since(begun));
+        read.map(|_| ())
+            .map_err(|refusal| keel_wire::messages::refusal::status(refusal).message().to_owned())
+    }
+
+    /// Runs checks of a kind.
+    async fn checks(&self, kind: &str, names: &[&str], query: &Query) -> Response<Body> {
+        let mut lines = String::new();
+        let mut failed = false;
+        for name in names {
+            let result = self.check(name).await;
+            self.metrics.checked(kind, name, result.is_ok());
+            match &result {
+                Ok(()) => writeln!(lines, "[+]{name} ok"),
+                Err(error) => writeln!(lines, "[-]{name} failed: {error}"),
+            }
+            .expect("writing to a string does not fail");
+            failed |= result.is_err();
+        }
+        if failed {
+            return text(StatusCode::SERVICE_UNAVAILABLE, lines);
+        }
+        let verbose = if query.names("verbose") { lines } else { String::new() };
+        text(StatusCode::OK, verbose + "ok\n")
+    }
+
+    async fn check(&self, name: &str) -> Result<(), String> {
+        match name {
+            "data_corruption" => {
+                let corrupt = |(_, kind): &(NodeId, AlarmKind)| *kind == AlarmKind::Corrupt;
+                if self.handle.latest().alarms.iter().any(corrupt) {
+                    return Err(String::from("alarm activated: CORRUPT"));
+                }
+                Ok(())
+            }
+            "serializable_read" => self.read_check(true).await,
+            "linearizable_read" => self.read_check(false).await,
+            "non_learner" => {
+                let (view, id) = (self.handle.latest(), self.handle.status().id);
+                if view.cluster.members.get(&id).is_some_and(|member| member.learner) {
+                    return Err(String::from("not supported for learner"));
+                }
+                Ok(())
+            }
+            other => unreachable!("{other} is not among the checks"),
+        }
+    }
+
+    fn exposition(&self) -> String {
+        let (view, status) = (self.handle.latest(), self.handle.status());
+        self.metrics.exposition(&view, &status, self.info.quota_bytes)
+    }
+}
+
+/// A page's query.
+struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Parses a query as Go does, which ignores pairs with a semicolon.
+    fn of(text: &str) -> Query {
+        let word = |word: &str| {
+            percent_decode_str(&word.replace('+', " ")).decode_utf8_lossy().into_owned()
+        };
+        let pairs = text.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';'));
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        Query(pairs.map(|(name, value)| (word(name), word(value))).collect())
+    }
+
+    fn names(&self, name: &str) -> bool {
+        self.0.iter().any(|(one, _)| one == name)
+    }
+
+    fn first(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
+    }
+
+    fn excludes(&self, what: &str) -> bool {
+        self.0.iter().any(|(name, value)| name == "exclude" && value == what)
+    }
+}

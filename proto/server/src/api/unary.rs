@@ -1,0 +1,240 @@
+//! Answers the calls of the service `KV` that clients make all the time, without HTTP's types or
+//! streams: the request is whole, and the response is encoded into the connection's output.
+//!
+//! tonic answers every other call, also of these methods: those with compressed messages, and with
+//! invalid ones.
+
+use super::identity::CallerIdentity;
+use super::kv::TimedReply;
+use super::{BegunCall, GRPC_OVERHEAD, Services};
+use crate::rpcs::{self, RPCS};
+use crate::telemetry::audit::{CallRecord, ClientInfo, PutRecord};
+use bytes::{BufMut, Bytes};
+use http::{Method, Request, header};
+use keel_wire::messages::wire::etcdserverpb as pb;
+use prost::{DecodeError, Message};
+use std::pin::Pin;
+use std::sync::Arc;
+use tonic::{Code, Status};
+
+/// A message's length and whether it is compressed precede it.
+pub(super) const PREFIX: usize = 5;
+
+/// Such a method.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KvMethod {
+    /// Its position in the table of RPCs.
+    rpc: usize,
+    decode: fn(Bytes) -> Result<KvRequest, DecodeError>,
+}
+
+/// Its request.
+#[derive(Debug)]
+enum KvRequest {
+    Range(pb::RangeRequest),
+    Put(pb::PutRequest),
+    Txn(pb::TxnRequest),
+    DeleteRange(pb::DeleteRangeRequest),
+}
+
+/// Its response.
+#[derive(Debug)]
+pub(crate) enum KvResponse {
+    Range(pb::RangeResponse),
+    Put(pb::PutResponse),
+    Txn(pb::TxnResponse),
+    DeleteRange(pb::DeleteRangeResponse),
+}
+
+/// A call in progress.
+pub(crate) type KvCall = Pin<Box<dyn Future<Output = Result<KvResponse, Status>>>>;
+
+impl KvMethod {
+    /// The method that a request calls, if it is one of these.
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<KvMethod> {
+        let rpc = plain_rpc(request)?;
+        let decode: fn(Bytes) -> Result<KvRequest, DecodeError> =
+            match (RPCS[rpc].service, RPCS[rpc].name) {
+                ("etcdserverpb.KV", "Range") => |message| decode(message, KvRequest::Range),
+                ("etcdserverpb.KV", "Put") => |message| decode(message, KvRequest::Put),
+                ("etcdserverpb.KV", "Txn") => |message| decode(message, KvRequest::Txn),
+                ("etcdserverpb.KV", "DeleteRange") => {
+                    |message| decode(message, KvRequest::DeleteRange)
+                }
+                _ => return None,
+            };
+        Some(KvMethod { rpc, decode })
+    }
+}
+
+/// The position of a request's method in the table of RPCs, if it is a gRPC call without compression.
+pub(super) fn plain_rpc<B>(request: &Request<B>) -> Option<usize> {
+    let headers = request.headers();
+    let kind = headers.get(header::CONTENT_TYPE)?;
+    let is_plain = request.method() == Method::POST
+        && kind.as_bytes().starts_with(b"application/grpc")
+        && !headers.contains_key(super::ENCODING);
+    rpcs::find_by_path(request.uri().path()).filter(|_| is_plain)
+}
+
+fn decode<M: Message + Default>(
+    message: Bytes,
+    request: fn(M) -> KvRequest,
+) -> Result<KvRequest, DecodeError> {
+    M::decode(message).map(request)
+}
+
+impl KvResponse {
+    /// The length of the message with its prefix.
+    pub(crate) fn framed_len(&self) -> usize {
+        PREFIX
+            + match self {
+                KvResponse::Range(response) => response.encoded_len(),
+                KvResponse::Put(response) => response.encoded_len(),
+                KvResponse::Txn(response) => response.encoded_len(),
+                KvResponse::DeleteRange(response) => response.encoded_len(),
+            }
+    }
+
+    /// Appends the message with its prefix, which have this length together.
+    pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
+        write_prefix(framed_len, out);
+        match self {
+            KvResponse::Range(response) => response.encode_raw(out),
+            KvResponse::Put(response) => response.encode_raw(out),
+            KvResponse::Txn(response) => response.encode_raw(out),
+            KvResponse::DeleteRange(response) => response.encode_raw(out),
+        }
+    }
+}
+
+impl Services {
+    /// The largest request of these methods, with its prefix.
+    pub(crate) fn framed_max(&self) -> usize {
+        PREFIX + self.context.info.request_bytes + GRPC_OVERHEAD
+    }
+
+    /// Begins a call with a whole body. `None` if that is no valid message, which tonic explains to the
+    /// client.
+    pub(crate) fn begin_kv<B>(
+        &self,
+        method: KvMethod,
+        request: &Request<B>,
+        body: &Bytes,
+        client: &Arc<ClientInfo>,
+    ) -> Option<KvCall> {
+        let message = whole_message(body, self.framed_max())?;
+        let message = (method.decode)(message).ok()?;
+        let (begun, mut put) = self.begin_records(method, request, &message, client);
+        let context = Arc::clone(&self.context);
+        let done = begun.done;
+        if let Err(status) = context.check_call(request, Some(true)) {
+            done.end(&status);
+            if let Some(put) = &mut put {
+                put.fail(status.code(), status.message());
+            }
+            return Some(Box::pin(std::future::ready(Err(status))));
+        }
+        let mut by = CallerIdentity::of(request.headers(), request.extensions());
+        (by.span, by.record) = (begun.span, begun.record);
+        macro_rules! call {
+            ($response:path, $served:expr) => {
+                Box::pin(async move {
+                    let result = $served;
+                    match &result {
+                        Ok(_) => done.end_unary(Code::Ok, ""),
+                        Err(status) => done.end_unary(status.code(), status.message()),
+                    }
+                    result.map($response)
+                })
+            };
+        }
+        Some(match message {
+            KvRequest::Range(request) => {
+                call!(KvResponse::Range, context.serve_range(by, request).await)
+            }
+            KvRequest::Put(request) => {
+                let framed = Some(body.clone());
+                call!(
+                    KvResponse::Put,
+                    end_put(&mut put, context.serve_put(by, request, framed).await)
+                )
+            }
+            KvRequest::Txn(request) => {
+                let framed = Some(body.clone());
+                call!(KvResponse::Txn, context.serve_txn(by, request, framed).await)
+            }
+            KvRequest::DeleteRange(request) => {
+                call!(KvResponse::DeleteRange, context.serve_delete(by, request).await)
+            }
+        })
+    }
+
+    /// Begins the records of a call. A put that has no user to record gets the cheaper kind.
+    fn begin_records<B>(
+        &self,
+        method: KvMethod,
+        request: &Request<B>,
+        message: &KvRequest,
+        client: &Arc<ClientInfo>,
+    ) -> (BegunCall, Option<PutRecord>) {
+        let (context, recorder) = (&self.context, &self.recorder);
+        match message {
+            KvRequest::Put(put) if !context.handle.is_auth_enabled() => {
+                let begun = context.info.timing.now();
+                let put = PutRecord::begin(&RPCS[method.rpc], recorder, client, begun, put);
+                (self.begin_with(Some(method.rpc), request, CallRecord::default(), begun), put)
+            }
+            _ => (self.begin(Some(method.rpc), request, client), None),
+        }
+    }
+}
+
+/// Ends the record of a put, if it has one of its own.
+fn end_put(
+    record: &mut Option<PutRecord>,
+    result: Result<TimedReply<pb::PutResponse>, Status>,
+) -> Result<pb::PutResponse, Status> {
+    match (record, &result) {
+        (Some(record), Ok(put)) => record.succeed(&put.reply, put.time),
+        (Some(record), Err(status)) => record.fail(status.code(), status.message()),
+        (None, _) => {}
+    }
+    result.map(|put| put.reply)
+}
+
+/// Appends the prefix of an uncompressed message; both have this length together.
+pub(super) fn write_prefix(framed_len: usize, out: &mut Vec<u8>) {
+    out.put_u8(0);
+    out.put_u32((framed_len - PREFIX) as u32);
+}
+
+/// An uncompressed message within the limit, if the body is that alone.
+fn whole_message(body: &Bytes, most: usize) -> Option<Bytes> {
+    let ([compressed, length @ ..], message) = body.split_first_chunk::<PREFIX>()?;
+    let length = u32::from_be_bytes(*length) as usize;
+    let is_whole = *compressed == 0 && message.len() == length && body.len() <= most;
+    is_whole.then(|| body.slice(PREFIX..))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_uncompressed_message_within_the_limit_is_taken() {
+        let messages: [(&[u8], Option<&[u8]>); 7] = [
+            (&[0, 0, 0, 0, 3, 1, 2, 3], Some(&[1, 2, 3])),
+            (&[0, 0, 0, 0, 0], Some(&[])),
+            (&[1, 0, 0, 0, 3, 1, 2, 3], None),
+            (&[0, 0, 0, 0, 3, 1, 2], None),
+            (&[0, 0, 0, 0, 3, 1, 2, 3, 4], None),
+            (&[0, 0, 0, 0, 4, 1, 2, 3, 4], None),
+            (&[0, 0, 0], None),
+        ];
+        for (body, expected) in messages {
+            let message = whole_message(&Bytes::from_static(body), PREFIX + 3);
+            assert_eq!(message.as_deref(), expected, "{body:?}");
+        }
+    }
+}

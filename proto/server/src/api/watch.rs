@@ -1,0 +1,291 @@
+//! The service `Watch`: each client's stream is a stream of the shard's hub.
+
+use super::ServiceContext;
+use super::identity::CallerIdentity;
+use super::open_streams::StreamEnd;
+use crate::node::hub;
+use crate::telemetry::audit::KeyAction;
+use crate::telemetry::metrics::SentTogether;
+use crate::telemetry::spans::Span;
+use keel_core::watch::{Delivery, Watch, WatchPermit, WatchResponse};
+use keel_core::{Event, Refusal};
+use keel_wire::messages::convert::keys;
+use keel_wire::messages::refusal;
+use keel_wire::messages::wire::{Change, etcdserverpb as pb};
+use pb::watch_request::RequestUnion;
+use prometheus::IntCounter;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio_stream::Stream;
+use tonic::{Request, Response, Status, Streaming};
+
+#[tonic::async_trait]
+impl pb::WatchService for ServiceContext {
+    type WatchStream = WatchStream;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+    ) -> Result<Response<WatchStream>, Status> {
+        let stream = self.hub.open();
+        let stream_end = self.open_streams.register_watch_stream(request.metadata());
+        let by = self.extract_caller(&request);
+        let requests = Some(request.into_inner());
+        let context = self.clone();
+        let (permission_check, encoded, spans) = (None, None, WatchSpans::default());
+        let received = self.metrics.received_messages("etcdserverpb.Watch", "Watch");
+        Ok(Response::new(WatchStream {
+            context,
+            by,
+            requests,
+            received,
+            over: false,
+            permission_check,
+            stream_end,
+            stream,
+            encoded,
+            spans,
+            sent: SentTogether::default(),
+        }))
+    }
+}
+
+/// A client's stream: passes its requests to the hub, and the hub's responses back.
+pub(crate) struct WatchStream {
+    context: ServiceContext,
+    by: CallerIdentity,
+    /// `None` once the client has closed its side: its watches continue.
+    requests: Option<Streaming<pb::WatchRequest>>,
+    /// Counts them.
+    received: IntCounter,
+    /// Whether the stream has ended with an error.
+    over: bool,
+    /// The permission check of a new watch. Later requests wait for it.
+    permission_check: Option<PermissionCheck>,
+    stream_end: StreamEnd,
+    stream: hub::HubStream,
+    /// The newest encoded events: many watches get the same ones.
+    encoded: Option<EncodedResponse>,
+    spans: WatchSpans,
+    /// The responses since the stream last had nothing to send.
+    sent: SentTogether,
+}
+
+/// The trace spans of watches, each from creation to end.
+#[derive(Debug, Default)]
+struct WatchSpans {
+    /// Those without a response from the hub yet, in order.
+    pending: VecDeque<Span>,
+    begun: BTreeMap<i64, Span>,
+}
+
+impl WatchSpans {
+    /// Assigns a span to its watch. The hub answers requests in order.
+    fn record_response(&mut self, id: i64, answer: &WatchResponse) {
+        match answer {
+            WatchResponse::Created => {
+                let span = self.pending.pop_front();
+                self.begun.extend(span.map(|span| (id, span)));
+            }
+            WatchResponse::Refused { .. } => drop(self.pending.pop_front()),
+            WatchResponse::Canceled { .. } => drop(self.begun.remove(&id)),
+            WatchResponse::Events { .. } | WatchResponse::Progress => {}
+        }
+    }
+}
+
+type PermittedRequest = (pb::WatchCreateRequest, WatchPermit);
+type PermissionCheck = Pin<Box<dyn Future<Output = Result<PermittedRequest, Status>> + Send>>;
+
+#[derive(Debug)]
+struct EncodedResponse {
+    events: Arc<[Event]>,
+    prev_kv: bool,
+    changes: Vec<Change>,
+}
+
+impl WatchStream {
+    /// Passes a client's request to the hub.
+    fn handle_request(&mut self, request: pb::WatchRequest) {
+        self.received.inc();
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.begin_creation(create),
+            Some(RequestUnion::CancelRequest(cancel)) => self.stream.cancel(cancel.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => self.stream.progress(),
+            // As in etcd, an empty request is ignored.
+            None => {}
+        }
+    }
+
+    /// Creates a watch, or begins the check of its permission.
+    fn begin_creation(&mut self, create: pb::WatchCreateRequest) {
+        let view = self.context.handle.latest();
+        // The hub refuses a negative start revision without a permission check.
+        if view.auth.is_enabled() && create.start_revision >= 0 {
+            let check = check_permission(self.context.clone(), self.by.clone(), create);
+            self.permission_check = Some(Box::pin(check));
+        } else {
+            self.create(create, self.by.permit_without_auth(&view));
+        }
+    }
+
+    fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
+        self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
+        if self.by.span.is_recorded() {
+            self.spans.pending.push_back(self.by.watch(&create));
+        }
+        self.stream.create_permitted(watch(create), permit);
+    }
+
+    /// Completes a pending permission check: creates the watch, or tells the client why not.
+    fn poll_permission_check(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(judging) = &mut self.permission_check else { return Poll::Ready(()) };
+        let judged = std::task::ready!(judging.as_mut().poll(cx));
+        self.permission_check = None;
+        match judged {
+            Ok((create, permit)) => self.create(create, permit),
+            Err(why) => {
+                if self.by.span.is_recorded() {
+                    self.spans.pending.push_back(Span::default());
+                }
+                // The form in which Go prints a status.
+                let (code, why) = (why.code(), why.message());
+                self.stream.refuse(format!("rpc error: code = {code:?} desc = {why}"));
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn answer(&mut self, delivery: Delivery) -> pb::WatchResponse {
+        if self.by.span.is_recorded() {
+            self.spans.record_response(delivery.id, &delivery.answer);
+        }
+        let mut response = pb::WatchResponse {
+            header: self.context.header_now(delivery.revision),
+            watch_id: delivery.id,
+            ..Default::default()
+        };
+        match delivery.answer {
+            WatchResponse::Created => response.created = true,
+            WatchResponse::Refused { reason } => {
+                response.created = true;
+                response.canceled = true;
+                response.cancel_reason = reason;
+            }
+            WatchResponse::Canceled { compacted, reason } => {
+                response.canceled = true;
+                response.compact_revision = compacted;
+                response.cancel_reason = reason;
+            }
+            WatchResponse::Events { events, prev_kv, fragment } => {
+                let volume = || events.iter().map(|event| event.record.len()).sum();
+                self.by.record.count_messages(1, volume);
+                response.events = self.changes(events, prev_kv);
+                response.fragment = fragment;
+            }
+            WatchResponse::Progress => {}
+        }
+        response
+    }
+
+    /// Encodes events once for all watches that get them together.
+    fn changes(&mut self, events: Arc<[Event]>, prev_kv: bool) -> Vec<Change> {
+        if let Some(encoded) = &self.encoded
+            && Arc::ptr_eq(&encoded.events, &events)
+            && encoded.prev_kv == prev_kv
+        {
+            return encoded.changes.clone();
+        }
+        let changes: Vec<Change> = events.iter().map(|event| Change::of(event, prev_kv)).collect();
+        self.encoded = Some(EncodedResponse { events, prev_kv, changes: changes.clone() });
+        changes
+    }
+}
+
+/// Returns the request for a watch if the user may read its keys.
+async fn check_permission(
+    context: ServiceContext,
+    by: CallerIdentity,
+    create: pb::WatchCreateRequest,
+) -> Result<PermittedRequest, Status> {
+    let keys = keys(first(&create.key), create.range_end.clone());
+    let permit = context.admit_watch(&by, &keys).await?;
+    Ok((create, permit))
+}
+
+fn watch(create: pb::WatchCreateRequest) -> Watch {
+    use pb::watch_create_request::FilterType;
+    let filtered = |wanted: FilterType| create.filters.contains(&i32::from(wanted));
+    Watch {
+        id: create.watch_id,
+        start: create.start_revision,
+        progress: create.progress_notify,
+        no_put: filtered(FilterType::Noput),
+        no_delete: filtered(FilterType::Nodelete),
+        prev_kv: create.prev_kv,
+        fragment: create.fragment,
+        keys: watched_keys(create.key, create.range_end),
+    }
+}
+
+/// The keys of a watch: an empty key is the first possible one, and a range end that is not after
+/// it is refused.
+fn watched_keys(key: bytes::Bytes, range_end: bytes::Bytes) -> Option<keel_core::Keys> {
+    let keys = keys(first(&key), range_end);
+    match &keys {
+        keel_core::Keys::Span { from, to } if to <= from => None,
+        _ => Some(keys),
+    }
+}
+
+fn first(key: &bytes::Bytes) -> bytes::Bytes {
+    if key.is_empty() { bytes::Bytes::from_static(&[0]) } else { key.clone() }
+}
+
+impl Stream for WatchStream {
+    type Item = Result<pb::WatchResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.over {
+            return Poll::Ready(None);
+        }
+        loop {
+            if self.poll_permission_check(cx).is_pending() {
+                break;
+            }
+            let Some(requests) = &mut self.requests else { break };
+            match Pin::new(requests).poll_next(cx) {
+                Poll::Pending => break,
+                Poll::Ready(Some(Ok(request))) => self.handle_request(request),
+                Poll::Ready(None) => self.requests = None,
+                Poll::Ready(Some(Err(status))) => {
+                    self.context.metrics.stream_failed("watch", &status);
+                    self.over = true;
+                    return Poll::Ready(Some(Err(status)));
+                }
+            }
+        }
+        if let Some(status) = self.stream_end.poll(cx) {
+            self.over = true;
+            return Poll::Ready(Some(Err(status)));
+        }
+        let this = &mut *self;
+        match this.stream.poll_delivery(cx) {
+            Poll::Ready(Some(delivery)) => {
+                this.sent.add(&this.context.info.timing, &delivery.answer);
+                Poll::Ready(Some(Ok(this.answer(delivery))))
+            }
+            // The member stops. Without an error the client would take the stream as complete.
+            Poll::Ready(None) => {
+                this.over = true;
+                Poll::Ready(Some(Err(refusal::status(Refusal::Stopped))))
+            }
+            Poll::Pending => {
+                this.sent.finish(&this.context.info.timing, &this.context.metrics);
+                Poll::Pending
+            }
+        }
+    }
+}

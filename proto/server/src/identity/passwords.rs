@@ -1,0 +1,161 @@
+//! Password hashes with bcrypt, as etcd stores them.
+//!
+//! One hash takes as much CPU time as thousands of requests, so none is computed on a thread that
+//! serves clients.
+
+use bcrypt::Version;
+use keel_core::Refusal;
+use keel_wire::messages::refusal;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tonic::Status;
+
+/// etcd's default cost.
+pub const COST: u32 = 10;
+/// The costs that bcrypt supports.
+pub const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
+/// The bytes of a password that bcrypt uses.
+const PASSWORD_BYTES_MAX: usize = 72;
+/// The letters of a simple token's prefix.
+const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+/// The length of that prefix.
+const PREFIX: usize = 16;
+
+/// What the runtime supplies for passwords.
+#[derive(Clone, Copy, Debug)]
+pub struct PasswordThreads {
+    /// Runs a job on a background thread; an error if too many jobs wait there already.
+    pub run: fn(Job) -> std::io::Result<()>,
+    /// Random bytes that cannot be guessed.
+    pub secret: fn() -> std::io::Result<[u8; 16]>,
+    /// The time since 1970.
+    pub date: fn() -> Duration,
+}
+
+/// A job that takes much CPU time.
+pub type Job = Box<dyn FnOnce() + Send>;
+
+/// Computes and verifies hashes.
+#[derive(Clone, Copy, Debug)]
+pub struct Passwords {
+    cost: u32,
+    threads: PasswordThreads,
+}
+
+impl Passwords {
+    /// Hashes with this cost.
+    #[must_use]
+    pub fn new(cost: u32, aside: PasswordThreads) -> Passwords {
+        Passwords { cost, threads: aside }
+    }
+
+    /// Hashes a new password.
+    ///
+    /// # Errors
+    ///
+    /// The password is longer than bcrypt supports, or the system has no free thread or no random
+    /// bytes.
+    pub(crate) async fn hash(&self, password: String) -> Result<String, Status> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));
+        }
+        let (cost, salt) = (self.cost, self.secret()?);
+        let hash = move || bcrypt::hash_with_salt(password, cost, salt);
+        let parts =
+            self.run_on_thread(hash).await?.map_err(|error| Status::unknown(error.to_string()))?;
+        Ok(parts.format_for_version(Version::TwoA))
+    }
+
+    /// Whether a password belongs to a hash.
+    pub(crate) async fn matches_hash(&self, password: String, hash: &[u8]) -> Result<bool, Status> {
+        let Ok(hash) = String::from_utf8(hash.to_vec()) else { return Ok(false) };
+        // An invalid hash belongs to no password.
+        self.run_on_thread(move || bcrypt::verify(password, &hash).unwrap_or(false)).await
+    }
+
+    /// The time since 1970.
+    pub(crate) fn date(&self) -> Duration {
+        (self.threads.date)()
+    }
+
+    /// A random prefix for a simple token.
+    pub(crate) fn prefix(&self) -> Result<String, Status> {
+        let mut letters = String::with_capacity(PREFIX);
+        while letters.len() < PREFIX {
+            // 208 is the largest multiple of 52 in a byte: values above would make some letters
+            // more likely.
+            let fair = self.secret()?.into_iter().filter(|byte| *byte < 208);
+            letters.extend(fair.map(|byte| char::from(LETTERS[usize::from(byte % 52)])));
+        }
+        letters.truncate(PREFIX);
+        Ok(letters)
+    }
+
+    fn secret(&self) -> Result<[u8; 16], Status> {
+        (self.threads.secret)().map_err(|error| Status::unknown(error.to_string()))
+    }
+
+    async fn run_on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let (done, answer) = oneshot::channel();
+        let job = Box::new(move || {
+            // The caller may have gone while the job was queued.
+            if !done.is_closed() {
+                drop(done.send(work()));
+            }
+        });
+        let refused = |_| refusal::status(Refusal::TooManyRequests);
+        (self.threads.run)(job).map_err(refused)?;
+        answer.await.map_err(|_| Status::unknown("a password's thread has ended"))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    /// Runs jobs at once, and returns the same random bytes each time.
+    pub(crate) const INLINE_THREADS: PasswordThreads = PasswordThreads {
+        run: |job| {
+            job();
+            Ok(())
+        },
+        secret: || Ok(std::array::from_fn(|at| at as u8 * 15)),
+        date: || Duration::from_secs(1_000_000),
+    };
+
+    pub(crate) fn now<T>(work: impl Future<Output = T>) -> T {
+        match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(done) => done,
+            Poll::Pending => panic!("it is done at once"),
+        }
+    }
+
+    #[test]
+    fn a_password_fits_its_hash_and_no_other_does() {
+        let passwords = Passwords::new(4, INLINE_THREADS);
+        let hash = now(passwords.hash("open".into())).expect("a hash");
+        assert!(hash.starts_with("$2a$04$"), "{hash}");
+        assert_eq!(now(passwords.matches_hash("open".into(), hash.as_bytes())).ok(), Some(true));
+        assert_eq!(now(passwords.matches_hash("shut".into(), hash.as_bytes())).ok(), Some(false));
+        assert_eq!(now(passwords.matches_hash("open".into(), b"no hash")).ok(), Some(false));
+    }
+
+    #[test]
+    fn a_password_that_would_be_cut_is_refused() {
+        let refused = now(Passwords::new(4, INLINE_THREADS).hash("x".repeat(73)));
+        let status = refused.expect_err("it is too long");
+        assert_eq!(status.message(), "bcrypt: password length exceeds 72 bytes");
+    }
+
+    #[test]
+    fn a_token_begins_with_sixteen_letters() {
+        let prefix = Passwords::new(4, INLINE_THREADS).prefix().expect("letters");
+        assert_eq!(prefix.len(), 16);
+        assert!(prefix.bytes().all(|letter| LETTERS.contains(&letter)), "{prefix}");
+    }
+}

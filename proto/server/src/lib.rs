@@ -1,0 +1,35 @@
+//! etcd's services and the member around the core, for any runtime.
+//!
+//! ```text
+//!   request ──► api ──► messages::convert ──► node::Handle ──► member::driver ──► core::Node
+//!                                                 ▲                                   │
+//!   response ◄─ api ◄─────────────────────────────┴── node::PendingRequests ◄─────────┘
+//! ```
+//!
+//! Each module imports only those before it.
+//!
+//! - [`telemetry`]: metrics, trace spans, slow requests
+//! - [`node`]: the way to the node and back: requests, replies, watch events, calls to the leader
+//! - [`identity`]: passwords and tokens
+//! - [`api`]: etcd's gRPC services, their JSON gateway and the HTTP pages
+//! - [`peer`]: etcd's protocol between members
+//! - `member`, whose items stand at the top: configuration, recovery, the driver, links to peers, listeners
+//!
+//! Nothing here opens a socket or a file, reads the clock or starts a thread: a runtime provides that as a
+//! [`ServerRuntime`] and a [`keel_host::disk::Disk`], and calls [`start`].
+
+pub mod api;
+mod deadline;
+pub mod identity;
+mod member;
+pub mod node;
+pub mod peer;
+mod rpcs;
+pub mod telemetry;
+
+pub use api::{MemberInfo, Services};
+pub use member::*;
+pub use node::{
+    DriverCall, Handle, HubCall, HubHandle, HubRunner, PendingRequests, PublishedState,
+};
+pub use telemetry::{Calls, Metrics, Timing};

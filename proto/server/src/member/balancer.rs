@@ -1,0 +1,371 @@
+//! Assigns each connection to the shard with the fewest, whichever shard has accepted it.
+//!
+//! The kernel spreads connections by a hash of their addresses. Of ten clients eight may get the
+//! same shard, and a single client may get another thread than the driver's, so that each of its
+//! calls wakes two threads. So the first shard, on whose thread the driver runs, assigns all
+//! connections:
+//!
+//! ```text
+//!   shard 0..n  accept ──► shard 0: which has the fewest? ──► shard 0..n  serve
+//! ```
+
+use super::listener::connections;
+use keel_host::yield_now;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
+
+/// The most connections of a listener, whatever the limit of file descriptors.
+const CONNECTIONS_MAX: u32 = 1 << 24;
+
+/// Connections that each listener may hold whatever the others do, besides one for each shard that
+/// waits there for a client. So health pages with a listener of their own still answer when clients
+/// have used up the common limit.
+const OWN_CONNECTIONS: u16 = 8;
+
+/// An accepted connection.
+#[derive(Debug)]
+pub(super) struct AcceptedConnection<S> {
+    /// The socket, which the serving shard turns into a stream.
+    pub(super) socket: S,
+    /// The client's address.
+    pub(super) peer: SocketAddr,
+    /// The connection's permit, valid on every shard.
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
+/// A connection that this shard is to serve.
+#[derive(Debug)]
+pub(super) struct AssignedConnection<S> {
+    /// The socket, which this shard turns into a stream.
+    pub(super) socket: S,
+    /// The client's address.
+    pub(super) peer: SocketAddr,
+    /// Held until the connection has ended.
+    pub(super) slot: ConnectionSlot,
+}
+
+/// Counts a connection for its shard until it is dropped.
+#[derive(Debug)]
+pub(super) struct ConnectionSlot {
+    taken: Arc<[AtomicUsize]>,
+    shard: usize,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        self.taken[self.shard].fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Permits for connections; clones share them.
+#[derive(Clone, Debug)]
+struct Permits {
+    free: Arc<Semaphore>,
+    /// Their number.
+    most: u32,
+}
+
+impl Permits {
+    fn new(most: usize) -> Permits {
+        let most = u32::try_from(most).map_or(CONNECTIONS_MAX, |most| most.min(CONNECTIONS_MAX));
+        Permits { free: Arc::new(Semaphore::new(most as usize)), most }
+    }
+
+    async fn one(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.free).acquire_owned().await.expect("nobody closes it")
+    }
+
+    async fn all(&self) -> SemaphorePermit<'_> {
+        self.free.acquire_many(self.most).await.expect("nobody closes it")
+    }
+}
+
+/// The connection limit of a listener, common to all shards.
+#[derive(Debug)]
+pub(super) struct ConnectionLimit<S> {
+    accepted: mpsc::UnboundedSender<AcceptedConnection<S>>,
+    /// The listener's own permits.
+    own: Permits,
+    /// Those that it shares with the other listeners.
+    common: Permits,
+}
+
+impl<S> Clone for ConnectionLimit<S> {
+    fn clone(&self) -> ConnectionLimit<S> {
+        let ConnectionLimit { accepted, own, common } = self;
+        ConnectionLimit { accepted: accepted.clone(), own: own.clone(), common: common.clone() }
+    }
+}
+
+impl<S> ConnectionLimit<S> {
+    /// Waits until one more connection may be accepted.
+    ///
+    /// # Panics
+    ///
+    /// Never: the semaphores are not closed.
+    pub(super) async fn acquire_permit(&self) -> OwnedSemaphorePermit {
+        tokio::select! {
+            biased;
+            permit = self.own.one() => permit,
+            permit = self.common.one() => permit,
+        }
+    }
+
+    /// Sends a connection to the shard that assigns it.
+    pub(super) fn admit(&self, accepted: AcceptedConnection<S>) {
+        // If that shard has ended, the server is stopping.
+        let _ = self.accepted.send(accepted);
+    }
+
+    /// Waits until every connection has ended, on all shards, and those of listeners with the same
+    /// common permits, too.
+    ///
+    /// # Panics
+    ///
+    /// Never: the semaphores are not closed.
+    pub(super) async fn wait_until_empty(&self) {
+        // In this order nobody who has the common permits waits for others.
+        let _own = self.own.all().await;
+        drop(self.common.all().await);
+    }
+}
+
+/// One shard's part in the connections of a listener.
+#[derive(Debug)]
+pub(super) struct ShardConnections<S> {
+    /// The approximate number of connections that this shard serves at once if all listeners are in
+    /// equal use.
+    pub(super) connections: usize,
+    /// The limit for all shards together.
+    pub(super) limit: ConnectionLimit<S>,
+    /// The connections that this shard is to serve.
+    arrivals: mpsc::UnboundedReceiver<AssignedConnection<S>>,
+    /// Assigns all connections; on the first shard only.
+    queue: Option<ShardQueue<S>>,
+}
+
+#[derive(Debug)]
+struct ShardQueue<S> {
+    accepted: mpsc::UnboundedReceiver<AcceptedConnection<S>>,
+    /// The connections that are assigned next.
+    next: Vec<AcceptedConnection<S>>,
+    /// The number of connections of each shard.
+    taken: Arc<[AtomicUsize]>,
+    shards: Vec<mpsc::UnboundedSender<AssignedConnection<S>>>,
+}
+
+impl<S> ShardQueue<S> {
+    /// Assigns connections for ever; dropping the future loses none.
+    async fn work(&mut self) {
+        while self.accepted.recv_many(&mut self.next, usize::MAX).await > 0 {
+            // A client that reconnects has closed its old connection just before, which should end
+            // first. All waiting connections share this yield, since it takes some milliseconds
+            // when many connect. With a single shard there is no choice, so nothing waits.
+            if self.shards.len() > 1 {
+                yield_now().await;
+            }
+            self.assign_waiting();
+        }
+    }
+
+    /// Sends each waiting connection to the shard with the fewest, the first among equals.
+    fn assign_waiting(&mut self) {
+        for AcceptedConnection { socket, peer, permit: room } in self.next.drain(..) {
+            let count = |shard: &usize| self.taken[*shard].load(Ordering::Relaxed);
+            let shard = (0..self.shards.len()).min_by_key(count).expect("this one is there");
+            self.taken[shard].fetch_add(1, Ordering::Relaxed);
+            let slot = ConnectionSlot { taken: Arc::clone(&self.taken), shard, _room: room };
+            // If that shard has ended, the server is stopping.
+            let _ = self.shards[shard].send(AssignedConnection { socket, peer, slot });
+        }
+    }
+}
+
+impl<S> ShardConnections<S> {
+    /// The next connection that this shard is to serve; dropping the future loses none.
+    pub(super) async fn next(&mut self) -> AssignedConnection<S> {
+        let arrivals = &mut self.arrivals;
+        let arrival = match &mut self.queue {
+            None => arrivals.recv().await,
+            Some(queue) => {
+                queue.assign_waiting();
+                tokio::select! {
+                    biased;
+                    // Polled first, so that a connection for this shard is served in the same turn.
+                    () = queue.work() => None,
+                    arrival = arrivals.recv() => arrival,
+                }
+            }
+        };
+        match arrival {
+            Some(arrival) => arrival,
+            // The first shard has ended and assigns no connections any more.
+            None => pending().await,
+        }
+    }
+}
+
+/// The parts of all shards in one listener, with at most about this many connections each.
+#[must_use]
+pub(super) fn new_shard_connections<S>(
+    shards: usize,
+    connections: usize,
+) -> Vec<ShardConnections<S>> {
+    with_permits(shards, Permits::new(shards.saturating_mul(connections)), &Permits::new(0), 1)
+}
+
+/// The same, for one of `listeners` that share permits.
+fn with_permits<S>(
+    shards: usize,
+    own: Permits,
+    common: &Permits,
+    listeners: usize,
+) -> Vec<ShardConnections<S>> {
+    let (count, part) = (shards, own.most as usize + common.most as usize / listeners);
+    let (shards, arrivals): (Vec<_>, Vec<_>) =
+        (0..shards).map(|_| mpsc::unbounded_channel()).unzip();
+    let (sender, accepted) = mpsc::unbounded_channel();
+    let taken = shards.iter().map(|_| AtomicUsize::new(0)).collect();
+    let mut queue = Some(ShardQueue { accepted, next: Vec::new(), taken, shards });
+    let limit = ConnectionLimit { accepted: sender, own, common: common.clone() };
+    let share = |arrivals| ShardConnections {
+        connections: part.div_ceil(count),
+        limit: limit.clone(),
+        arrivals,
+        queue: queue.take(),
+    };
+    arrivals.into_iter().map(share).collect()
+}
+
+/// The parts of each shard in every listener, in a process with this limit of file descriptors. All
+/// listeners share most of it: clients often use only one of them.
+#[must_use]
+pub(super) fn shares<S>(
+    shards: usize,
+    listeners: usize,
+    descriptors: Option<u64>,
+) -> Vec<Vec<ShardConnections<S>>> {
+    let own = shards + usize::from(OWN_CONNECTIONS);
+    let common = Permits::new(connections(descriptors).saturating_sub(listeners * own));
+    let mut spreads: Vec<_> = (0..listeners)
+        .map(|_| with_permits(shards, Permits::new(own), &common, listeners).into_iter())
+        .collect();
+    (0..shards).map(|_| spreads.iter_mut().filter_map(Iterator::next).collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Poll, Waker};
+
+    fn now<T>(future: impl Future<Output = T>) -> Option<T> {
+        match std::pin::pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(done) => Some(done),
+            Poll::Pending => None,
+        }
+    }
+
+    fn accept(share: &ShardConnections<u16>, number: u16) {
+        let room = now(share.limit.acquire_permit()).expect("there is room");
+        let peer = ([127, 0, 0, 1], number).into();
+        share.limit.admit(AcceptedConnection { socket: number, peer, permit: room });
+    }
+
+    /// Accepts connections on alternating shards, and returns the shards that serve them.
+    fn come(shares: &mut [ShardConnections<u16>], count: u16) -> Vec<(usize, ConnectionSlot)> {
+        let one = |number| {
+            accept(&shares[usize::from(number) % shares.len()], number);
+            // Each time the first shard is polled it gets further, and its future is dropped.
+            let mut all = (0..shares.len()).cycle().take(3 * shares.len());
+            let found = all.find_map(|at| now(shares[at].next()).map(|arrival| (at, arrival)));
+            let (shard, AssignedConnection { socket, peer, slot }) =
+                found.expect("it arrives somewhere");
+            assert_eq!((socket, peer.port()), (number, number));
+            (shard, slot)
+        };
+        (0..count).map(one).collect()
+    }
+
+    fn shards(seats: &[(usize, ConnectionSlot)]) -> Vec<usize> {
+        seats.iter().map(|(shard, _)| *shard).collect()
+    }
+
+    #[test]
+    fn the_first_goes_to_the_driver_and_each_later_one_where_the_fewest_are() {
+        let mut shares = new_shard_connections(3, 10);
+        let mut seats = come(&mut shares, 7);
+        assert_eq!(shards(&seats), [0, 1, 2, 0, 1, 2, 0]);
+        seats.retain(|(shard, _)| *shard != 1);
+        assert_eq!(shards(&come(&mut shares, 2)), [1, 1]);
+    }
+
+    #[test]
+    fn who_comes_again_gets_the_place_that_he_left() {
+        let mut shares = new_shard_connections(2, 10);
+        let old = come(&mut shares, 1);
+        accept(&shares[1], 9);
+        assert!(now(shares[0].next()).is_none(), "the others have their turn first");
+        drop(old);
+        assert_eq!(now(shares[0].next()).expect("it is placed now").socket, 9);
+    }
+
+    #[test]
+    fn who_come_together_wait_for_one_turn_of_the_others() {
+        let mut shares = new_shard_connections(2, 10);
+        (1..=4).for_each(|number| accept(&shares[0], number));
+        assert!(now(shares[0].next()).is_none(), "the others have their turn first");
+        let placed =
+            [0, 1, 0, 1].map(|at| now(shares[at].next()).expect("it is placed now").socket);
+        assert_eq!(placed, [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn where_there_is_one_shard_nobody_waits_for_a_place() {
+        let mut shares = new_shard_connections(1, 10);
+        accept(&shares[0], 1);
+        assert_eq!(now(shares[0].next()).expect("it is placed at once").socket, 1);
+    }
+
+    #[test]
+    fn one_listener_may_use_the_room_of_all_but_for_a_few_places() {
+        let own = OWN_CONNECTIONS + 1;
+        let descriptors = u64::from(150 + 3 * own + 4);
+        let mut listeners: Vec<Vec<ShardConnections<u16>>> = shares(1, 3, Some(descriptors));
+        let shard = &mut listeners[0];
+        let all = come(&mut shard[1..2], own + 4);
+        assert!(now(shard[1].limit.acquire_permit()).is_none(), "no descriptor is left");
+        let others = come(&mut shard[0..1], own);
+        assert!(now(shard[0].limit.acquire_permit()).is_none(), "its own are taken, too");
+        assert!(now(shard[2].limit.wait_until_empty()).is_none(), "the others share its limit");
+        drop(all);
+        drop(now(shard[0].limit.acquire_permit()).expect("they are free again"));
+        now(shard[2].limit.wait_until_empty()).expect("the common ones are free");
+        assert!(now(shard[0].limit.wait_until_empty()).is_none(), "some are still there");
+        drop(others);
+        now(shard[0].limit.wait_until_empty()).expect("nobody is left");
+    }
+
+    #[test]
+    fn a_listener_serves_clients_however_few_descriptors_there_are() {
+        let listeners: Vec<Vec<ShardConnections<u16>>> = shares(2, 3, Some(1));
+        let waiting = listeners.iter().flatten().map(|share| now(share.limit.acquire_permit()));
+        assert!(waiting.collect::<Vec<_>>().iter().all(Option::is_some));
+    }
+
+    #[test]
+    fn all_shards_together_have_room_for_so_many() {
+        let mut shares = new_shard_connections(2, 2);
+        let mut seats = come(&mut shares, 4);
+        assert!(now(shares[1].limit.acquire_permit()).is_none());
+        seats.pop();
+        drop(now(shares[1].limit.acquire_permit()).expect("one has left"));
+        assert!(now(shares[0].limit.wait_until_empty()).is_none(), "three are still there");
+        seats.clear();
+        now(shares[0].limit.wait_until_empty()).expect("nobody is left");
+        now(shares[1].limit.wait_until_empty()).expect("the other shard sees it, too");
+    }
+}

@@ -1,0 +1,524 @@
+//! The driver's loop: passes inputs to the node, carries out every output, submits plans to the
+//! disk, then waits for the next event.
+//!
+//! There is no logic of raft or etcd here: an `if` about either belongs in `core`. The driver
+//! persists in order and reports what is durable, never lets time go back, carries out all outputs
+//! before it waits, and ends the process when a disk operation fails.
+
+use super::archive::ArchiveTurn;
+use super::deferred::DeferredInputs;
+use super::links::{PeerLinks, take_state};
+use super::recovery::log_lost;
+use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
+use super::{Notes, RecordedNode, StatePublisher};
+use crate::peer::{Channel, PeerInput};
+use crate::{DriverCall, PendingRequests};
+use keel_core::disk::{DiskOp, Lane};
+use keel_core::mvcc::Chunk;
+use keel_core::planner::Placed;
+use keel_core::raft::Body;
+use keel_core::wal::GroupCommit;
+use keel_core::{Index, Input, Instant, NodeId, Note, Order, Output, Plan, Planner, Term, Ticket};
+use keel_host::disk::{Completion, Disk};
+use keel_host::{Failure, Host, Stop, Time};
+use std::iter;
+use std::ops::ControlFlow;
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Inputs that are processed before outputs are carried out: one sync of the disk then serves them
+/// all.
+const BATCH_MAX: usize = 1024;
+
+/// How long a removed member keeps its links to peers, which must get its last messages.
+const REMOVED_LINGER: Duration = Duration::from_secs(1);
+
+/// The timeout of the last checkpoint. Without it the next start replays more of the log.
+const FINISH_MAX: Duration = Duration::from_secs(10);
+
+/// Turns after which the loop yields to the thread's other tasks.
+const TURNS_PER_YIELD: usize = 16;
+
+/// The state of the loop.
+pub(super) struct Driver<H, D> {
+    /// Makes all decisions.
+    pub(super) node: RecordedNode,
+    /// Decides the bytes on the disk and their order.
+    pub(super) planner: Planner,
+    /// Executes the planner's plans.
+    pub(super) disk: D,
+    /// The requests that wait for a reply.
+    pub(super) pending: PendingRequests,
+    /// Publishes the state to its readers.
+    pub(super) publisher: StatePublisher,
+    /// Turns the node's notes into log lines and metrics.
+    pub(super) notes: Notes,
+    /// Requests of services.
+    pub(super) inbox: mpsc::Receiver<DriverCall>,
+    /// Requests that need no log entry, and so do not wait behind writes.
+    pub(super) priority_inbox: mpsc::Receiver<DriverCall>,
+    /// Events from peers.
+    pub(super) peer_inputs: mpsc::Receiver<PeerInput>,
+    /// Events that wait until the messages of linearizable reads are sent.
+    pub(super) deferred: DeferredInputs,
+    /// The links to the peers.
+    pub(super) links: PeerLinks<H>,
+    /// Stops the whole server, after the member was removed from the cluster.
+    pub(super) leave: Stop,
+    /// Until when a removed member continues.
+    pub(super) linger_until: Option<Instant>,
+    /// The number of plans in flight.
+    pub(super) plans: usize,
+    /// Decides when the log's next plan is submitted.
+    pub(super) group_commit: GroupCommit,
+    /// When the current plan of the bulk lane was submitted.
+    pub(super) bulk: Instant,
+    /// The ticket of the last checkpoint.
+    pub(super) final_ticket: Ticket,
+    /// Resolves when the driver is told to end.
+    pub(super) finish: Pin<Box<dyn Future<Output = ()>>>,
+    /// The progress of that end.
+    pub(super) shutdown: ShutdownPhase,
+    /// When the driver ends at the latest, whatever is pending.
+    pub(super) shutdown_deadline: Option<Instant>,
+    /// The error with which the member must end.
+    pub(super) failure: Option<Failure>,
+    /// What it shares with the archive, if there is one, and how much of the log that may keep.
+    pub(super) archive: Option<(ArchiveTurn, u64)>,
+}
+
+/// The event with which the loop continues.
+#[derive(Debug)]
+enum WakeReason {
+    /// A request of a service.
+    Call(DriverCall),
+    /// A request that needs no log entry.
+    PriorityCall(DriverCall),
+    /// An event from a peer.
+    PeerInput(PeerInput),
+    /// The messages of linearizable reads are sent: the deferred events are next.
+    Deferred,
+    /// A plan is complete.
+    Disk(Completion),
+    /// A timer is due.
+    Time,
+    /// The driver is told to end.
+    Finish,
+}
+
+/// The progress of the driver's end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ShutdownPhase {
+    /// The driver was not told to end.
+    NotRequested,
+    /// The last checkpoint is requested.
+    CheckpointRequested,
+    /// It is durable, or has timed out: the driver ends as soon as no plan is in flight.
+    Done,
+}
+
+impl<H: Host, D: Disk> Driver<H, D> {
+    /// Runs until the server stops and all plans are durable, or until the disk fails.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed or has lost entries that this member acknowledged, or the log holds an
+    /// entry that cannot be applied.
+    pub(super) async fn run(mut self) -> Result<(), Failure>
+    where
+        H: ServerRuntime,
+    {
+        let mut timer = self.links.host().timer();
+        let mut budget = LoopBudget::new::<H>(TURNS_PER_YIELD);
+        if self.planner.is_disk_full() {
+            self.notes.log_full_disk(self.disk.free_bytes());
+        }
+        while let ControlFlow::Continue(due) = self.settle() {
+            budget.spend().await;
+            timer.set(due);
+            let wake = tokio::select! {
+                biased;
+                wake = self.wake() => wake,
+                () = timer.due() => WakeReason::Time,
+            };
+            self.turn(wake)?;
+        }
+        Ok(())
+    }
+
+    /// Carries out the node's outputs. Returns when the loop must continue at the latest, or
+    /// `Break` at its end.
+    fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
+        self.drain();
+        if self.shutdown == ShutdownPhase::Done {
+            self.planner.seal();
+        }
+        let now = self.now();
+        let seals = self.planner.tick(now);
+        let gathers = self.submit_plans();
+        let over = self.shutdown_deadline.is_some_and(|at| at <= now);
+        let stays = self.linger_until.filter(|until| *until > now);
+        if over || self.shutdown == ShutdownPhase::Done && self.plans == 0 && stays.is_none() {
+            return ControlFlow::Break(());
+        }
+        let at_once = self.failure.is_some().then_some(now);
+        let due = [self.node.deadline(), self.shutdown_deadline, gathers, seals, stays, at_once];
+        ControlFlow::Continue(due.into_iter().flatten().min())
+    }
+
+    /// Waits for the next event other than the time; dropping the future loses nothing.
+    async fn wake(&mut self) -> WakeReason {
+        if self.deferred.waits() {
+            self.deferred.yield_once().await;
+            return WakeReason::Deferred;
+        }
+        tokio::select! {
+            biased;
+            completion = self.disk.done() => WakeReason::Disk(completion),
+            () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
+            // Before clients, so that their load cannot silence a leader.
+            Some(heard) = self.peer_inputs.recv() => WakeReason::PeerInput(heard),
+            Some(call) = self.priority_inbox.recv() => WakeReason::PriorityCall(call),
+            Some(call) = self.inbox.recv() => WakeReason::Call(call),
+        }
+    }
+
+    /// Processes an event. [`settle`](Driver::settle) must follow before any other task of the
+    /// thread runs: until then the published state may be withdrawn.
+    fn turn(&mut self, wake: WakeReason) -> Result<(), Failure> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        self.look_for_space();
+        let begun = self.now();
+        match wake {
+            WakeReason::Disk(completion) => self.completed(completion)?,
+            WakeReason::Call(call) => {
+                self.step_calls(Some(call), |driver| driver.inbox.try_recv().ok())
+            }
+            WakeReason::PriorityCall(call) => {
+                self.step_calls(Some(call), |driver| driver.priority_inbox.try_recv().ok());
+                // Otherwise an endless flow of such requests would keep the writes waiting.
+                if !self.inbox.is_empty() {
+                    self.deferred.set(Vec::new());
+                }
+            }
+            WakeReason::PeerInput(first) => self.step_peer_inputs(first)?,
+            WakeReason::Deferred => {
+                self.deferred
+                    .take()
+                    .into_iter()
+                    .try_for_each(|heard| self.step_peer_input(begun, heard))?;
+                self.step_calls(None, |driver| driver.inbox.try_recv().ok());
+            }
+            WakeReason::Time => self.node.step(self.now(), Input::Tick),
+            // No checkpoint can be written.
+            WakeReason::Finish if self.planner.is_disk_full() => {
+                self.shutdown = ShutdownPhase::Done;
+                self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
+            }
+            WakeReason::Finish => {
+                self.shutdown = ShutdownPhase::CheckpointRequested;
+                self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
+                let input = Input::Admin { ticket: self.final_ticket, order: Order::Checkpoint };
+                self.node.step(self.now(), input);
+            }
+        }
+        self.notes.stepped(self.now().since(begun));
+        Ok(())
+    }
+
+    /// Tells a planner that lacks space how much there is by now.
+    fn look_for_space(&mut self) {
+        if self.planner.is_disk_full() {
+            self.planner.set_free_space(self.disk.free_bytes());
+            if !self.planner.is_disk_full() {
+                self.notes.log_freed_disk();
+            }
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.links.host().time().now()
+    }
+
+    /// Passes a call to the node, and those queued behind it.
+    fn step_calls(
+        &mut self,
+        first: Option<DriverCall>,
+        next: impl Fn(&mut Self) -> Option<DriverCall>,
+    ) {
+        let now = self.now();
+        let mut call = first.or_else(|| next(self));
+        for fed in 1.. {
+            let Some(taken) = call else { return };
+            let input = self.pending.admit(taken);
+            if let Input::Propose { proposal } = &input
+                && let Some(refusal) = self.planner.refusal(&proposal.command)
+            {
+                self.pending.deliver_reply(proposal.ticket, Err(refusal));
+            } else {
+                self.node.step(now, input);
+            }
+            call = if fed < BATCH_MAX { next(self) } else { None };
+        }
+    }
+
+    /// Passes events from peers to the node: this one, and those queued behind it. Events of
+    /// linearizable reads come first, and the remaining ones wait until the resulting messages are
+    /// sent: otherwise a read would wait for many writes at each member that takes part.
+    fn step_peer_inputs(&mut self, first: PeerInput) -> Result<(), Failure> {
+        let behind = iter::from_fn(|| self.peer_inputs.try_recv().ok());
+        let all = iter::once(first).chain(behind).take(BATCH_MAX);
+        let (reads, rest): (Vec<_>, Vec<_>) = all.partition(PeerInput::is_about_reads);
+        let now = self.now();
+        if reads.is_empty() {
+            return rest.into_iter().try_for_each(|heard| self.step_peer_input(now, heard));
+        }
+        if !rest.is_empty() {
+            self.deferred.set(rest);
+        }
+        reads.into_iter().try_for_each(|heard| self.step_peer_input(now, heard))
+    }
+
+    /// Passes one event from a peer to the node.
+    fn step_peer_input(&mut self, now: Instant, heard: PeerInput) -> Result<(), Failure> {
+        self.notes.heard(&heard);
+        self.publisher.prepare();
+        let input = match heard {
+            PeerInput::Message { from, message } => Input::Peer { from, message },
+            PeerInput::Up { peer, version } => Input::LinkUp { peer, version },
+            PeerInput::Down { peer } => Input::LinkDown { peer },
+            PeerInput::ProcessGone { peer } => Input::Gone { peer },
+            PeerInput::StreamOpened { peer, channel, queue, checks_term } => {
+                self.links.attach_stream(peer, channel, queue, checks_term);
+                if channel == Channel::Messages {
+                    let input = Input::PeerChecksTerm { peer, checks: checks_term };
+                    self.node.step(now, input);
+                }
+                // The messages in the previous queue may be lost.
+                Input::Lost { peer }
+            }
+            PeerInput::UnknownPeer { peer, urls } => {
+                self.links.add_unknown_peer(peer, urls);
+                Input::Tick
+            }
+            PeerInput::SnapshotStarted { announced, pieces, answer } => {
+                let (cluster, heard) = (self.links.cluster(), self.links.inputs_and_metrics());
+                let host = self.links.host();
+                let spill = self.disk.spill();
+                let take = take_state(
+                    host.time().clone(),
+                    cluster,
+                    announced,
+                    pieces,
+                    spill,
+                    heard,
+                    answer,
+                );
+                host.spawn(take);
+                Input::Tick
+            }
+            PeerInput::SnapshotReceived { from, term, state, answer } => {
+                // The sender may have given up since.
+                let _ = answer.send(Ok(()));
+                Input::State { from, term, state }
+            }
+            PeerInput::SnapshotSent { peer, arrived } => {
+                self.notes.snapshot_sent(peer, arrived);
+                Input::StateSent { peer, arrived }
+            }
+            PeerInput::RejectedByPeer { peer, why } => {
+                self.notes.refused_by(peer, &why);
+                Input::Tick
+            }
+            PeerInput::TlsFailure { peer, why } => {
+                self.notes.log_tls_failure(peer, &why);
+                Input::Tick
+            }
+            PeerInput::BadMessage { peer, why } => {
+                self.notes.refused(peer, why);
+                Input::Tick
+            }
+            PeerInput::Unreadable { peer, index, term, why } => {
+                return Err(unreadable(peer, index, term, &why));
+            }
+            PeerInput::RemovedFromCluster => {
+                self.notes.log_removal();
+                self.leave.trigger();
+                return Ok(());
+            }
+        };
+        self.node.step(now, input);
+        Ok(())
+    }
+
+    /// Closes the connections of clients at once, so that they continue at another member, and the
+    /// links to peers a little later.
+    fn leave(&mut self) {
+        self.linger_until = Some(self.now().after(REMOVED_LINGER));
+        self.leave.trigger();
+    }
+
+    /// Carries out every output.
+    fn drain(&mut self) {
+        while let Some(output) = self.node.poll() {
+            match output {
+                Output::Send { to, message } => {
+                    if matches!(message.body, Body::Heartbeat { .. }) {
+                        self.notes.heartbeat(to, self.links.host().time().now());
+                    }
+                    if !self.links.send(to, message) {
+                        self.node.step(self.now(), Input::Lost { peer: to });
+                    }
+                }
+                Output::SendState { to, message, state } => {
+                    if !self.links.send_state(to, message, state) {
+                        let input = Input::StateSent { peer: to, arrived: false };
+                        self.node.step(self.now(), input);
+                    }
+                }
+                Output::Members(cluster) => {
+                    // Before a new member can get any message: it may get a vote.
+                    // A member that is left alone says so with the view that follows.
+                    let status = self.node.status();
+                    if !status.alone {
+                        self.publisher.publish_if_changed(status);
+                    }
+                    self.links.follow(&cluster);
+                }
+                Output::Token(news) => self.publisher.forward_token_change(self.now(), news),
+                Output::Leave => self.leave(),
+                Output::Persist { mark, write } => self.planner.persist(mark, write),
+                Output::Store { mark, checkpoint } => {
+                    let begun = self.now();
+                    self.planner.store(mark, checkpoint);
+                    self.notes.checkpoint_encoded(self.now().since(begun));
+                }
+                Output::Defragment => self.planner.defragment(),
+                Output::Applied(batch) => self.publisher.publish(&batch, self.node.status()),
+                Output::Reply { ticket, .. } if ticket == self.final_ticket => {
+                    self.shutdown = ShutdownPhase::Done
+                }
+                Output::Reply { ticket, reply } => self.pending.deliver_reply(ticket, reply),
+                Output::Note(note) => {
+                    match note {
+                        Note::LogLost { leader, committed, last } => {
+                            self.failure = Some(log_lost(leader, committed, last));
+                        }
+                        Note::Published => self.publisher.set_listed(),
+                        _ => {}
+                    }
+                    self.notes.note(self.links.host().time(), &note);
+                }
+            }
+        }
+        self.links.drop_removed_peers();
+        let status = self.node.status();
+        self.notes.update_status(status);
+        if let Some((turn, _)) = &self.archive {
+            turn.decide(status, self.links.peers_of_this_release());
+        }
+        self.publisher.publish_if_changed(status);
+        self.publisher.restore(|| self.node.view());
+    }
+
+    /// Until when the log's next plan waits for more writes.
+    fn group_commit_deadline(&self) -> Option<Instant> {
+        // At the end no more writes are expected.
+        let staged =
+            self.planner.staged().filter(|_| self.shutdown == ShutdownPhase::NotRequested)?;
+        let until = self.group_commit.until(self.now(), staged);
+        until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
+    }
+
+    /// Submits the next plan of each idle lane. Returns until when that of the log waits, if it
+    /// does. A lane has one plan in flight: writes during a sync are collected in the planner, and
+    /// the next sync serves them all.
+    fn submit_plans(&mut self) -> Option<Instant> {
+        let gathers = self.group_commit_deadline();
+        let staged = self.planner.staged().unwrap_or(0);
+        if staged > 0 {
+            let date = self.links.host().time().unix().as_millis();
+            self.planner.set_time(u64::try_from(date).unwrap_or(u64::MAX));
+        }
+        if gathers.is_none()
+            && let Some(plan) = self.planner.poll(Lane::Log)
+        {
+            let left = self.planner.staged().unwrap_or(0);
+            // A follower that has truncated its log may have staged less than it had written.
+            let begun = self.now();
+            self.group_commit.begin(begun, staged.saturating_sub(left));
+            self.notes.logs(plan.ops.iter().map(DiskOp::written).sum());
+            self.submit(plan);
+            if self.disk.writes_on_submit() {
+                self.notes.log_written(self.now().since(begun));
+            }
+        }
+        if let Some(plan) = self.planner.poll(Lane::Bulk) {
+            self.bulk = self.now();
+            self.submit(plan);
+        }
+        gathers
+    }
+
+    fn submit(&mut self, plan: Plan) {
+        self.plans += 1;
+        self.disk.submit(plan);
+    }
+
+    /// Reports to the node what is durable. A failure ends the driver: no message that relies on
+    /// the lost bytes was sent, since the node waits for this report.
+    fn completed(&mut self, end: Completion) -> Result<(), Failure> {
+        end.result?;
+        self.plans -= 1;
+        let now = self.now();
+        match end.lane {
+            Lane::Log => {
+                let staged = self.planner.staged().unwrap_or(0);
+                let took = self.group_commit.end(now, staged, || self.disk.queued());
+                self.notes.synced(took);
+                if !self.disk.writes_on_submit() {
+                    self.notes.log_written(took);
+                }
+            }
+            Lane::Bulk => self.notes.stored(now.since(self.bulk)),
+        }
+        if let Some((turn, log_bytes_max)) = &self.archive {
+            self.planner.hold_log(turn.needed_after(), *log_bytes_max);
+        }
+        let done = self.planner.done(end.plan);
+        if let Some((mark, placed)) = done.stored {
+            self.notes.checkpoint_synced(now.since(self.bulk));
+            let chunks: Result<_, Failure> = placed.into_iter().map(|p| self.chunk(p)).collect();
+            self.node.step(now, Input::Stored { mark, chunks: chunks? });
+        }
+        if let Some(mark) = done.persisted {
+            // The disk writes a large commit while the one before it is applied.
+            if GroupCommit::is_large(self.planner.staged_bytes()) {
+                self.submit_plans();
+            }
+            self.publisher.prepare();
+            self.node.step(now, Input::Persisted { mark });
+        }
+        Ok(())
+    }
+
+    /// A stored chunk as a part of its file: memory that the kernel can drop and read again.
+    fn chunk(&mut self, placed: Placed) -> Result<Chunk, Failure> {
+        let Placed { number, version, file, at, len } = placed;
+        let bytes = self.disk.read(file, at..at + len)?;
+        Ok(Chunk { number, version, bytes })
+    }
+}
+
+/// The error of a member that cannot apply an entry of its leader's log.
+fn unreadable(peer: NodeId, index: Index, term: Term, why: &str) -> Failure {
+    Failure::new(format!(
+        "entry {index} of term {term} in the log of member {peer} cannot be applied here: {why}; start a \
+         version that knows it, or start this one again once the others' log begins behind that entry",
+        index = index.0,
+        term = term.0
+    ))
+}

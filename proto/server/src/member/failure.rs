@@ -1,0 +1,29 @@
+//! Why a step of the server has failed.
+
+pub(super) use keel_host::{Failure, REPAIR_ADVICE};
+use std::io;
+use thiserror::Error;
+use tonic::Status;
+
+/// Why an attempt that needs other members has failed.
+#[derive(Debug, Error)]
+pub(super) enum AttemptError {
+    /// A retry may succeed.
+    #[error("{0}")]
+    Transient(String),
+    /// No retry will succeed.
+    #[error(transparent)]
+    Permanent(#[from] Failure),
+}
+
+impl From<io::Error> for AttemptError {
+    fn from(error: io::Error) -> AttemptError {
+        AttemptError::Transient(error.to_string())
+    }
+}
+
+impl From<Status> for AttemptError {
+    fn from(status: Status) -> AttemptError {
+        AttemptError::Transient(status.message().to_owned())
+    }
+}

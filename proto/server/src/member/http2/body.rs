@@ -1,0 +1,152 @@
+//! The body of a request whose data arrives while the call runs.
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use keel_http2::STREAM_WINDOW;
+use std::mem;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use tonic::Status;
+
+/// Data that is copied: a larger buffer is passed on as it is.
+const COPY_BYTES_MAX: usize = 4096;
+
+/// Bytes read elsewhere after which the connection is woken: a part of the stream's window.
+const REPORT_BYTES: u32 = STREAM_WINDOW / 4;
+
+/// A request's body, for the service that reads it.
+#[derive(Debug)]
+pub(super) struct ReceivedBody(Arc<Mutex<BodyState>>);
+
+/// The connection's end of the body. Dropped before the end, it tells the reader that the client has
+/// gone.
+#[derive(Debug)]
+pub(super) struct BodySender(Arc<Mutex<BodyState>>);
+
+#[derive(Debug)]
+struct BodyState {
+    /// What has arrived and was not read: no more than a stream's window.
+    data: Vec<u8>,
+    /// The announced bytes that were not read.
+    length: Option<u64>,
+    end: Option<Result<(), Status>>,
+    reader: Option<Waker>,
+    /// Bytes that were read, and that the client does not know of.
+    read: u32,
+    /// Bytes that have arrived, and that the client does not know to be read.
+    held: u32,
+    /// Wakes the call on the connection when the client should be told.
+    call: Waker,
+}
+
+/// Both ends of a body. The call that `waker` wakes asks for what was read.
+pub(super) fn request_body(length: Option<u64>, waker: &Waker) -> (BodySender, ReceivedBody) {
+    let call = waker.clone();
+    let data = Vec::new();
+    let state = BodyState { data, length, end: None, reader: None, read: 0, held: 0, call };
+    let state = Arc::new(Mutex::new(state));
+    (BodySender(Arc::clone(&state)), ReceivedBody(state))
+}
+
+fn lock(state: &Mutex<BodyState>) -> MutexGuard<'_, BodyState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl BodySender {
+    /// Adds data, and the end of the body.
+    pub(super) fn send(&self, data: &[u8], ends: bool) {
+        let mut state = lock(&self.0);
+        state.held += data.len() as u32;
+        if Arc::strong_count(&self.0) == 1 {
+            // Nobody will read it.
+            state.read += data.len() as u32;
+        } else {
+            state.data.extend_from_slice(data);
+        }
+        if ends {
+            state.end = Some(Ok(()));
+        }
+        let reader = state.reader.take();
+        drop(state);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+
+    /// How many bytes were read since the last call.
+    pub(super) fn take_read(&self) -> u32 {
+        let mut state = lock(&self.0);
+        let read = mem::take(&mut state.read);
+        state.held -= read;
+        read
+    }
+
+    /// How many bytes were not yet returned by `take_read`.
+    pub(super) fn held(&self) -> u32 {
+        lock(&self.0).held
+    }
+}
+
+impl Drop for BodySender {
+    fn drop(&mut self) {
+        let mut state = lock(&self.0);
+        if state.end.is_some() {
+            return;
+        }
+        state.end = Some(Err(Status::cancelled("the client has cancelled the call")));
+        let reader = state.reader.take();
+        drop(state);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+}
+
+impl Body for ReceivedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut state = lock(&self.0);
+        if !state.data.is_empty() {
+            let data = if state.data.len() <= COPY_BYTES_MAX {
+                let data = Bytes::copy_from_slice(&state.data);
+                state.data.clear();
+                data
+            } else {
+                Bytes::from(mem::take(&mut state.data))
+            };
+            state.read += data.len() as u32;
+            state.length = state.length.map(|length| length.saturating_sub(data.len() as u64));
+            if state.read >= REPORT_BYTES {
+                state.call.wake_by_ref();
+            }
+            return Poll::Ready(Some(Ok(Frame::data(data))));
+        }
+        match &state.end {
+            Some(Ok(())) => Poll::Ready(None),
+            Some(Err(gone)) => {
+                let gone = gone.clone();
+                state.end = Some(Ok(()));
+                Poll::Ready(Some(Err(gone)))
+            }
+            None => {
+                state.reader = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let state = lock(&self.0);
+        state.data.is_empty() && matches!(state.end, Some(Ok(())))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        lock(&self.0).length.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}

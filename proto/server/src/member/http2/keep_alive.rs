@@ -1,0 +1,61 @@
+//! Pings clients that are silent, and finds those that have gone without a word.
+
+use super::ConnectionError;
+use keel_core::Instant;
+use keel_host::Time;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// The pings of a connection.
+pub(in crate::member) struct KeepAlive<T: Time> {
+    time: T,
+    /// The silence after which a client gets a ping.
+    interval: Duration,
+    /// How long it may take to answer.
+    timeout: Duration,
+    last_heard: Instant,
+    is_asked: bool,
+    sleep: Pin<Box<T::Sleep>>,
+}
+
+impl<T: Time> KeepAlive<T> {
+    pub(in crate::member) fn new(
+        time: T,
+        (interval, timeout): (Duration, Duration),
+    ) -> KeepAlive<T> {
+        let last_heard = time.now();
+        let sleep = Box::pin(time.sleep(interval));
+        KeepAlive { time, interval, timeout, last_heard, is_asked: false, sleep }
+    }
+
+    /// Called in each turn of the connection; `has_heard` says whether the last one has read something.
+    /// `Ready` if the client has gone.
+    pub(in crate::member) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        has_heard: bool,
+        ping: impl FnOnce(),
+    ) -> Poll<Result<(), ConnectionError>> {
+        if has_heard {
+            (self.last_heard, self.is_asked) = (self.time.now(), false);
+        }
+        if self.sleep.as_mut().poll(cx).is_pending() {
+            return Poll::Pending;
+        }
+        if self.is_asked {
+            return Poll::Ready(Err(ConnectionError::Silent));
+        }
+        let mut due = self.last_heard.after(self.interval);
+        let now = self.time.now();
+        if due <= now {
+            ping();
+            self.is_asked = true;
+            due = now.after(self.timeout);
+        }
+        self.sleep.set(self.time.sleep_until(due));
+        // The timer wakes the task only if it was polled.
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}

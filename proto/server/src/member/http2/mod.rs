@@ -1,0 +1,75 @@
+//! Serves an HTTP/2 connection: moves its bytes, and runs its calls in one task.
+//!
+//! ```text
+//!   socket ─► io ─► Http2Connection ─► calls ─► services
+//!      ▲                     ▲                             │
+//!      └───── io ◄───────────┴──── respond ◄───────────────┘
+//! ```
+
+mod body;
+mod calls;
+mod io;
+mod keep_alive;
+mod respond;
+mod wakers;
+
+use super::http_server::Answer;
+use super::listener::Transport;
+use crate::telemetry::audit::ClientInfo;
+use calls::Http2Calls;
+use http::Extensions;
+pub(super) use io::InputBuffer;
+use io::{ConnectionError, ConnectionIo};
+use keel_host::{Stop, Time};
+use keep_alive::KeepAlive;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Serves a connection whose preface was read, until one side ends it. After `stop` it completes the
+/// calls that have begun.
+pub(super) async fn serve(
+    transport: &Transport,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    (answer, client): (impl Answer, Arc<ClientInfo>),
+    mark: impl Fn(&mut Extensions) + 'static,
+    time: impl Time,
+    stop: &Stop,
+    mut turned: impl FnMut(&mut Context<'_>),
+) -> Result<(), ConnectionError> {
+    let mut io = ConnectionIo::new(stream, transport.input.clone());
+    let mut keep_alive = transport.keep_alive.map(|spans| KeepAlive::new(time.clone(), spans));
+    let mut calls = Http2Calls::new(answer, client, time, transport, mark);
+    let mut asked = pin!(stop.triggered());
+    let mut is_closing = false;
+    let result = poll_fn(|cx| {
+        if !is_closing && asked.as_mut().poll(cx).is_ready() {
+            is_closing = true;
+            calls.shut_down();
+        }
+        let mut end = match &mut keep_alive {
+            Some(keep_alive) => keep_alive.poll(cx, io.take_heard(), || calls.ping_client()),
+            None => Poll::Pending,
+        };
+        if end.is_pending() {
+            end = calls.poll(cx, &mut io);
+        }
+        turned(cx);
+        end
+    })
+    .await;
+    // Those that the client has left.
+    drop(calls);
+    // A client that has gone reads no farewell.
+    if is_closing || matches!(result, Err(ConnectionError::Protocol(_))) {
+        poll_fn(|cx| {
+            let end = Pin::new(&mut io.stream).poll_shutdown(cx);
+            turned(cx);
+            end
+        })
+        .await?;
+    }
+    result
+}

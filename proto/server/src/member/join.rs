@@ -1,0 +1,218 @@
+//! What a member must learn from the others before its first start.
+
+use super::config::{Config, InitialMembership};
+use super::failure::Failure;
+use super::peer_reports::MEMBERS_PATH;
+use crate::peer::headers;
+use keel_core::NodeId;
+use keel_core::members::{Cluster, Member};
+use keel_host::logger::Logger;
+use keel_host::{Host, Time, advertised_as_listed, check_same_urls, http1};
+use keel_wire::messages::members;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The timeout of a request to one member, as in etcd.
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the other members are queried before this member's list counts as wrong, and the pause
+/// between: the responding member may not know yet that this one was added.
+const TRIES: u32 = 10;
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The largest list of members, in bytes.
+pub(super) const LIST_MAX: usize = 4 * 1024 * 1024;
+
+/// A member's response about its cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterAnswer {
+    pub(crate) cluster: u64,
+    pub(crate) members: BTreeMap<NodeId, Member>,
+}
+
+/// What the flags say about the cluster of a member without data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InitialFlags<'a> {
+    pub(super) initial: InitialMembership,
+    pub(super) cluster: &'a Cluster,
+    /// This member's id in `cluster`. The running cluster may know it by another one.
+    pub(super) me: NodeId,
+    pub(super) advertised: &'a [String],
+}
+
+impl InitialFlags<'_> {
+    pub(super) fn of(config: &Config) -> InitialFlags<'_> {
+        let (initial, me) = (config.initial, config.node.id);
+        InitialFlags {
+            initial,
+            cluster: &config.cluster,
+            me,
+            advertised: &config.advertise_peer_urls,
+        }
+    }
+
+    /// Whether a member has the peer URLs that this one advertises, or has in `--initial-cluster`.
+    pub(super) fn is_me(&self, member: &Member) -> bool {
+        let listed = self.cluster.members.get(&self.me);
+        same_urls(&member.peer_urls, self.advertised)
+            || listed.is_some_and(|me| same_urls(&member.peer_urls, &me.peer_urls))
+    }
+}
+
+/// Whether two lists have the same URLs, in any order.
+pub(super) fn same_urls(one: &[String], other: &[String]) -> bool {
+    BTreeSet::from_iter(one) == BTreeSet::from_iter(other)
+}
+
+/// Queries the other initial members in turn until one responds.
+async fn fetch_members<H: Host>(
+    host: &H,
+    config: &Config,
+    patience: Duration,
+) -> Option<ClusterAnswer> {
+    let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
+    let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
+    let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
+    for url in others {
+        let Ok((headers, body)) = http1::get(host, url, MEMBERS_PATH, LIST_MAX, patience).await
+        else {
+            continue;
+        };
+        if let (Some(cluster), Some(members)) =
+            (headers::cluster(&headers), members::parse_list(&body))
+        {
+            return Some(ClusterAnswer { cluster, members });
+        }
+    }
+    None
+}
+
+/// Checks that this member advertises the peer URLs that `--initial-cluster` has for it.
+pub(crate) async fn check_advertised<H: Host>(host: &H, config: &Config) -> Result<(), Failure> {
+    let Some(listed) = config.cluster.members.get(&config.node.id) else { return Ok(()) };
+    advertised_as_listed(host, &config.node.name, &config.advertise_peer_urls, &listed.peer_urls)
+        .await
+}
+
+/// Checks the start of a new cluster: refuses it if the other members know this one as one that has
+/// run before, since its votes are lost with its disk.
+///
+/// If members of another cluster are there, this one waits for them to be replaced, as when a cluster
+/// is restored on its own hosts. Otherwise the log says what to mend.
+pub(crate) async fn check_new<H: Host>(
+    host: &H,
+    config: &Config,
+    logger: &Logger,
+) -> Result<(), Failure> {
+    let patience = config.node.election + Duration::from_secs(1);
+    let Some(told) = fetch_members(host, config, patience).await else { return Ok(()) };
+    // A member that does not serve yet may be the misconfigured one.
+    let serves = told.members.values().any(|member| !member.client_urls.is_empty());
+    if serves && told.cluster != config.cluster.id {
+        let fields = [
+            ("remote-cluster-id", format!("{:x}", told.cluster).into()),
+            ("cluster-id", format!("{:x}", config.cluster.id).into()),
+        ];
+        let message = "the members at the URLs of --initial-cluster belong to another cluster; \
+                       --initial-cluster and --initial-cluster-token must be the same on all \
+                       members; use --initial-cluster-state=existing for a cluster that was changed \
+                       since";
+        logger.error(message, &fields);
+        return Ok(());
+    }
+    let me = config.node.id;
+    told.members.get(&me).map_or(Ok(()), |member| check_lost(me, member, config))
+}
+
+/// Refuses a member with an empty disk that has run before: its votes and the entries that it
+/// acknowledged are lost. Client URLs prove that, since a member publishes them when it begins to
+/// serve.
+fn check_lost(me: NodeId, member: &Member, config: &Config) -> Result<(), Failure> {
+    if member.client_urls.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "member {me} has already been bootstrapped: its cluster knows it, but the data directory {} is \
+         empty; start it with --self-repair, and it takes its state from the other members, or remove \
+         the member and add it again with --initial-cluster-state=existing",
+        config.data_dir.display()
+    )))
+}
+
+/// Returns this member's id and the members of an existing cluster. This member was added to it
+/// before, so it is found by its peer URLs.
+pub(crate) async fn existing<H: Host>(
+    host: &H,
+    config: &Config,
+) -> Result<(NodeId, Cluster), Failure> {
+    for tried in 1.. {
+        let Some(told) = fetch_members(host, config, MEMBER_LIST_TIMEOUT).await else { break };
+        let found = match_members(host, config, told).await;
+        if found.is_ok() || tried == TRIES {
+            return found;
+        }
+        host.time().sleep(JOIN_RETRY_DELAY).await;
+    }
+    Err(Failure::new(
+        "cannot fetch cluster info from peer urls: no other member of --initial-cluster answers; \
+         start them, or use --initial-cluster-state=new for a new cluster",
+    ))
+}
+
+/// Matches this member, and all others in `--initial-cluster`, with the members in a response.
+async fn match_members<H: Host>(
+    host: &H,
+    config: &Config,
+    told: ClusterAnswer,
+) -> Result<(NodeId, Cluster), Failure> {
+    if told.members.len() != config.cluster.members.len() {
+        return Err(Failure::new(format!(
+            "error validating peerURLs: --initial-cluster names {} members, but the cluster has \
+             {}; add this member with `etcdctl member add` first, and use the list that it prints",
+            config.cluster.members.len(),
+            told.members.len()
+        )));
+    }
+    let mut cluster = Cluster { id: told.cluster, ..Cluster::default() };
+    let mut me = None;
+    for (id, member) in told.members {
+        let Some(meant) = find_configured_member(host, config, &member).await else {
+            return Err(Failure::new(format!(
+                "error validating peerURLs: member {id} of the cluster has the peer URLs {:?}, \
+                 which --initial-cluster does not list",
+                member.peer_urls
+            )));
+        };
+        if meant.name == config.node.name {
+            check_lost(id, &member, config)?;
+            me = Some(id);
+        }
+        cluster.members.insert(id, member);
+    }
+    let Some(me) = me else {
+        return Err(Failure::new(format!(
+            "couldn't find local name {:?} in the initial cluster configuration",
+            config.node.name
+        )));
+    };
+    Ok((me, cluster))
+}
+
+/// The member in `--initial-cluster` that has the peer URLs of one of the cluster, compared as text
+/// first and then by resolved addresses.
+async fn find_configured_member<'a, H: Host>(
+    host: &H,
+    config: &'a Config,
+    told: &Member,
+) -> Option<&'a Member> {
+    let listed = config.cluster.members.values();
+    for member in listed.clone() {
+        if same_urls(&member.peer_urls, &told.peer_urls) {
+            return Some(member);
+        }
+    }
+    for member in listed {
+        if check_same_urls(host, &told.peer_urls, &member.peer_urls).await.is_ok() {
+            return Some(member);
+        }
+    }
+    None
+}

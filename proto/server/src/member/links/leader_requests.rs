@@ -1,0 +1,191 @@
+//! Forwards requests to the leader until there is a response or they time out.
+
+use super::keep_alives::KeepAliveBatch;
+use crate::Handle;
+use crate::node::{LeaderCall, LeaderRequest, LeaderResponse, ReplyTo};
+use crate::peer::headers::PeerIdentity;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Method, StatusCode};
+use keel_core::{NodeId, Refusal};
+use keel_host::http1::{Connection, full, read_response_body};
+use keel_host::{Host, Time};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The pause between two attempts, as in etcd.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The response about leases of a member that does not lead.
+const NOT_PRIMARY: &[u8] = b"not a primary lessor";
+/// The largest response, in bytes.
+const ANSWER_MAX: usize = 16 * 1024 * 1024;
+
+/// Forwards the requests of services, each with this timeout.
+pub async fn serve_leader_calls<H: Host>(
+    host: H,
+    me: PeerIdentity,
+    handle: Handle,
+    mut asks: mpsc::Receiver<LeaderCall>,
+    patience: Duration,
+) {
+    let asker = Rc::new(LeaderRequester {
+        host: host.clone(),
+        me,
+        handle,
+        request_timeout: patience,
+        idle: RefCell::default(),
+        renewals: KeepAliveBatch::default(),
+    });
+    while let Some(LeaderCall { request: what, reply_to: answer }) = asks.recv().await {
+        match what {
+            LeaderRequest::Page { path, body } => {
+                asker.clone().ask_page(PageRequest::new(path, body), answer)
+            }
+            LeaderRequest::Renew(lease) => asker.renew(lease, answer),
+            LeaderRequest::Promote(learner, token) => {
+                asker.clone().ask_page(PageRequest::promotion(learner, token), answer);
+            }
+        }
+    }
+}
+
+/// A POST to one of the leader's pages.
+pub(super) struct PageRequest {
+    path: String,
+    body: Bytes,
+    /// The token of the client on whose behalf it is sent.
+    token: Option<HeaderValue>,
+    /// Whether a response calls for another attempt.
+    is_retried: fn(StatusCode, &[u8]) -> bool,
+}
+
+impl PageRequest {
+    /// A request that is retried while the member asked does not lead, or is not certain of it yet.
+    pub(super) fn new(path: impl Into<String>, body: Bytes) -> PageRequest {
+        let is_retried = |_, body: &[u8]| body.trim_ascii() == NOT_PRIMARY;
+        PageRequest { path: path.into(), body, token: None, is_retried }
+    }
+
+    /// A leader gives no reason for most errors of a promotion, so all those are retried, as in etcd.
+    fn promotion(learner: NodeId, token: Option<HeaderValue>) -> PageRequest {
+        let path = format!("/members/promote/{}", learner.0);
+        let is_retried = |status: StatusCode, _: &[u8]| status.is_server_error();
+        PageRequest { path, body: Bytes::new(), token, is_retried }
+    }
+}
+
+/// What all requests have in common.
+pub(super) struct LeaderRequester<H> {
+    pub(super) host: H,
+    pub(super) me: PeerIdentity,
+    pub(super) handle: Handle,
+    request_timeout: Duration,
+    /// Idle connections, by URL.
+    idle: RefCell<BTreeMap<String, Vec<Connection>>>,
+    pub(super) renewals: KeepAliveBatch,
+}
+
+impl<H: Host> LeaderRequester<H> {
+    /// Posts a request to a page of the leader, in a task of its own.
+    pub(super) fn ask_page(self: Rc<Self>, request: PageRequest, answer: ReplyTo) {
+        let host = self.host.clone();
+        host.spawn(async move {
+            let asked = async {
+                loop {
+                    let said = self.once(&request).await;
+                    if let Some(LeaderResponse::Page(..)) = &said {
+                        return said;
+                    }
+                    // A new leader may not be certain of it yet, not even this member: then the
+                    // service tries its own node next, and comes back if that refuses.
+                    self.host.time().sleep(PAUSE).await;
+                    if said.is_some() {
+                        return said;
+                    }
+                }
+            };
+            let said = self.host.time().within(self.request_timeout, asked).await;
+            let said = said.ok().flatten().ok_or_else(|| match self.handle.status().leader {
+                NodeId::NONE => Refusal::NoLeader,
+                _ => Refusal::Timeout,
+            });
+            // The client may have gone since.
+            let _ = answer.send(said);
+        });
+    }
+
+    /// One attempt at all URLs of the current leader.
+    async fn once(&self, request: &PageRequest) -> Option<LeaderResponse> {
+        let leader = self.handle.status().leader;
+        if leader == NodeId::NONE {
+            return None;
+        }
+        if leader == self.me.member {
+            return Some(LeaderResponse::SelfIsLeader);
+        }
+        let cluster = self.handle.latest().cluster;
+        for url in &cluster.members.get(&leader)?.peer_urls {
+            match self.while_it_leads(leader, self.ask(leader, url, request)).await {
+                Ok((status, body)) if (request.is_retried)(status, &body) => {}
+                Ok((status, body)) => return Some(LeaderResponse::Page(status, body)),
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    /// Waits for a response for as long as this member follows the leader that was asked: one that
+    /// is stalled or cut off never responds, but its successor does.
+    async fn while_it_leads<T>(
+        &self,
+        leader: NodeId,
+        answer: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let deposed = async {
+            while self.handle.status().leader == leader {
+                self.host.time().sleep(PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = deposed => Err(io::ErrorKind::ConnectionAborted.into()),
+        }
+    }
+
+    pub(super) async fn ask(
+        &self,
+        leader: NodeId,
+        url: &str,
+        request: &PageRequest,
+    ) -> io::Result<(StatusCode, Bytes)> {
+        let mut connection = match self.take_idle_connection(url) {
+            Some(connection) => connection,
+            None => Connection::open(&self.host, url).await?,
+        };
+        let PageRequest { path, body, token, .. } = request;
+        let mut headers = self.me.request_headers(leader);
+        headers.extend(token.clone().map(|token| (AUTHORIZATION, token)));
+        let response = connection.send(Method::POST, path, headers, full(body.clone())).await?;
+        let status = response.status();
+        let body = read_response_body(response, ANSWER_MAX).await?;
+        self.idle.borrow_mut().entry(url.to_owned()).or_default().push(connection);
+        Ok((status, body))
+    }
+
+    /// An idle connection that is still open.
+    fn take_idle_connection(&self, url: &str) -> Option<Connection> {
+        let mut idle = self.idle.borrow_mut();
+        let idle = idle.get_mut(url)?;
+        while let Some(connection) = idle.pop() {
+            if connection.is_open() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,345 @@
+//! The links to the peers: they send the node's messages and receive those of the peers.
+//!
+//! ```text
+//!   driver ─► PeerLinks::send ─┬─► queue of appends  ─┐  endless responses to the peer's readers,
+//!                              ├─► queue of messages ─┘  written by this member's peer server
+//!                              └─► pipeline: one POST per message, while the peer has no reader;
+//!                                  the only way to unknown senders
+//!   driver ◄─ PeerInput ◄─ stream_reader ×2: this member's readers of the peer's responses
+//! ```
+//!
+//! Nothing here waits: if a queue is full the message is lost and reported as such, which raft
+//! expects.
+
+mod grpc;
+mod keep_alives;
+mod leader_requests;
+mod pipeline;
+mod probe;
+mod snapshot;
+mod stream_reader;
+
+pub(super) use grpc::GrpcConnection;
+pub use leader_requests::serve_leader_calls;
+pub use snapshot::take as take_state;
+
+use crate::Metrics;
+use crate::peer::headers::PeerIdentity;
+use crate::peer::{Channel, PeerInput, StreamMessage};
+use keel_core::NodeId;
+use keel_core::members::Cluster;
+use keel_core::raft::{Body, Message};
+use keel_core::state::Checkpoint;
+use keel_host::{Host, TaskGuard, Time};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long a peer's connection may be silent, as in etcd.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval of keep-alives while there are no messages.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
+/// Messages that may wait to be posted, as in etcd.
+const POSTS: usize = 64;
+/// The most unknown senders that get responses: any client can pretend to be a member.
+const STRANGERS_MAX: usize = 16;
+
+/// The URLs of a peer. Its tasks share them with the link, which follows the membership.
+type SharedUrls = Rc<RefCell<Vec<String>>>;
+
+/// All links of a member.
+pub struct PeerLinks<H> {
+    host: H,
+    me: PeerIdentity,
+    inputs: mpsc::Sender<PeerInput>,
+    metrics: Metrics,
+    /// The timeout for connecting.
+    dial_timeout: Duration,
+    /// Members that are reached before the log names them.
+    initial_peers: BTreeMap<NodeId, Vec<String>>,
+    links: BTreeMap<NodeId, PeerLink>,
+    /// Senders that this member's log does not name yet: etcd's remotes.
+    unknown_peers: BTreeMap<NodeId, PeerLink>,
+    /// Removed members, to which the messages of the same turn are still sent.
+    removed_peers: BTreeMap<NodeId, PeerLink>,
+}
+
+impl<H: Host> PeerLinks<H> {
+    /// No links, except for the members that are known beforehand.
+    pub fn new(
+        host: H,
+        me: PeerIdentity,
+        heard: mpsc::Sender<PeerInput>,
+        metrics: Metrics,
+        patience: Duration,
+        introduced: BTreeMap<NodeId, Vec<String>>,
+    ) -> PeerLinks<H> {
+        let (links, strangers, parting) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        PeerLinks {
+            host,
+            me,
+            inputs: heard,
+            metrics,
+            dial_timeout: patience,
+            initial_peers: introduced,
+            links,
+            unknown_peers: strangers,
+            removed_peers: parting,
+        }
+    }
+
+    /// Follows the membership: connects to new members, and keeps removed ones until
+    /// [`drop_removed_peers`](PeerLinks::drop_removed_peers).
+    pub fn follow(&mut self, cluster: &Cluster) {
+        let me = self.me.member;
+        let mut wanted: BTreeMap<NodeId, Vec<String>> =
+            cluster.members.iter().map(|(id, member)| (*id, member.peer_urls.clone())).collect();
+        if !wanted.contains_key(&me) && !cluster.removed.contains(&me) {
+            // This member is still joining: those that will send it the log must be reachable
+            // before.
+            let introduced = self.initial_peers.iter().map(|(id, urls)| (*id, urls.clone()));
+            wanted.extend(introduced.filter(|(id, _)| !cluster.removed.contains(id)));
+        }
+        self.unknown_peers
+            .retain(|id, _| !wanted.contains_key(id) && !cluster.removed.contains(id));
+        // As in etcd, a member counts itself.
+        self.metrics.known(me, me, wanted.remove(&me).is_some());
+        for (id, link) in self.links.extract_if(.., |id, _| !wanted.contains_key(id)) {
+            self.metrics.reached(me, id, false);
+            self.metrics.known(me, id, false);
+            self.removed_peers.insert(id, link);
+        }
+        for (id, urls) in wanted {
+            match self.links.get(&id) {
+                Some(link) => *link.urls.borrow_mut() = urls,
+                None => {
+                    let link = self.link(id, urls);
+                    self.metrics.known(me, id, true);
+                    self.links.insert(id, link);
+                }
+            }
+        }
+    }
+
+    fn link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
+        let mut link = self.new_send_only_link(peer, urls);
+        let way = || self.link_context(peer, &link.urls);
+        let tasks = [
+            self.host.spawn_guarded(stream_reader::listen(way(), Channel::Appends)),
+            self.host.spawn_guarded(stream_reader::listen(way(), Channel::Messages)),
+            self.host.spawn_guarded(probe::probe(way())),
+        ];
+        link.tasks.extend(tasks);
+        link
+    }
+
+    /// A link that only sends.
+    fn new_send_only_link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
+        let urls = Rc::new(RefCell::new(urls));
+        let (post, posts) = mpsc::channel(POSTS);
+        let tasks =
+            vec![self.host.spawn_guarded(pipeline::post(self.link_context(peer, &urls), posts))];
+        PeerLink {
+            urls,
+            appends: None,
+            messages: None,
+            checks_term: false,
+            post,
+            state: None,
+            tasks,
+        }
+    }
+
+    /// Sets the URLs of a sender that the log does not name yet.
+    pub fn add_unknown_peer(&mut self, peer: NodeId, urls: Vec<String>) {
+        if self.links.contains_key(&peer) {
+            return;
+        }
+        if let Some(link) = self.unknown_peers.get(&peer) {
+            *link.urls.borrow_mut() = urls;
+        } else if self.unknown_peers.len() < STRANGERS_MAX {
+            let link = self.new_send_only_link(peer, urls);
+            self.unknown_peers.insert(peer, link);
+        }
+    }
+
+    fn link_context(&self, peer: NodeId, urls: &SharedUrls) -> LinkContext<H> {
+        LinkContext {
+            host: self.host.clone(),
+            me: self.me.clone(),
+            peer,
+            urls: Rc::clone(urls),
+            inputs: self.inputs.clone(),
+            metrics: self.metrics.clone(),
+            dial_timeout: self.dial_timeout,
+            url_index: 0,
+        }
+    }
+
+    /// A peer has opened a stream, whose queue replaces an older one.
+    pub fn attach_stream(
+        &mut self,
+        peer: NodeId,
+        channel: Channel,
+        queue: mpsc::Sender<StreamMessage>,
+        checks_term: bool,
+    ) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        self.host.spawn(keep_alive(self.host.time().clone(), queue.downgrade()));
+        match channel {
+            Channel::Appends => link.appends = Some(queue),
+            Channel::Messages => (link.messages, link.checks_term) = (Some(queue), checks_term),
+        }
+    }
+
+    /// The connected peers that run this release or a newer one.
+    pub fn peers_of_this_release(&self) -> impl Iterator<Item = NodeId> {
+        let known = self.links.iter().filter(|(_, link)| {
+            link.checks_term && link.messages.as_ref().is_some_and(|it| !it.is_closed())
+        });
+        known.map(|(id, _)| *id)
+    }
+
+    /// Begins to send a snapshot to a peer, in place of an older one that is still being sent;
+    /// `false` if there is no link to it.
+    pub fn send_state(&mut self, to: NodeId, message: Message, state: Arc<Checkpoint>) -> bool {
+        let Some(urls) = self.links.get(&to).map(|link| Rc::clone(&link.urls)) else {
+            return false;
+        };
+        let sending =
+            self.host.spawn_guarded(snapshot::send(self.link_context(to, &urls), message, state));
+        if let Some(link) = self.links.get_mut(&to) {
+            link.state = Some(sending);
+        }
+        true
+    }
+
+    /// The runtime that the links run on.
+    pub fn host(&self) -> &H {
+        &self.host
+    }
+
+    /// The channel for events from peers, and the metrics.
+    pub fn inputs_and_metrics(&self) -> (mpsc::Sender<PeerInput>, Metrics) {
+        (self.inputs.clone(), self.metrics.clone())
+    }
+
+    /// The id of the links' cluster.
+    pub fn cluster(&self) -> u64 {
+        self.me.cluster
+    }
+
+    /// Drops the links to removed members, after the last messages to them.
+    pub fn drop_removed_peers(&mut self) {
+        self.removed_peers.clear();
+    }
+
+    /// Sends a message if there is room for it; `false` if it is lost.
+    pub fn send(&mut self, to: NodeId, message: Message) -> bool {
+        let others = [&mut self.unknown_peers, &mut self.removed_peers];
+        let link = self.links.get_mut(&to);
+        let link = link.or_else(|| others.into_iter().find_map(|links| links.get_mut(&to)));
+        let sent = link.is_some_and(|link| link.send(message));
+        if !sent {
+            self.metrics.lost(to);
+        }
+        sent
+    }
+}
+
+/// The queues for one peer. Dropping them ends the tasks that read the peer's streams.
+struct PeerLink {
+    urls: SharedUrls,
+    appends: Option<mpsc::Sender<StreamMessage>>,
+    messages: Option<mpsc::Sender<StreamMessage>>,
+    /// Whether the reader of the streams accepts proposals that name a term.
+    checks_term: bool,
+    post: mpsc::Sender<Message>,
+    /// The snapshot that is being sent.
+    state: Option<TaskGuard>,
+    /// The tasks that end with the link.
+    tasks: Vec<TaskGuard>,
+}
+
+impl PeerLink {
+    fn send(&mut self, message: Message) -> bool {
+        if message.is_for_one_term() && self.messages.is_some() && !self.checks_term {
+            // It was meant for the peer's previous process: the current one is of another release.
+            return false;
+        }
+        let append = matches!(message.body, Body::Append { .. });
+        let appends = if append { &mut self.appends } else { &mut None };
+        let mut out = StreamMessage::Message(message);
+        for queue in [appends, &mut self.messages] {
+            let Some(sender) = queue else { continue };
+            match sender.try_send(out) {
+                Ok(()) => return true,
+                Err(mpsc::error::TrySendError::Full(_)) => return false,
+                Err(mpsc::error::TrySendError::Closed(back)) => {
+                    *queue = None;
+                    out = back;
+                }
+            }
+        }
+        let StreamMessage::Message(message) = out else {
+            unreachable!("the frame was created from a message")
+        };
+        self.post.try_send(message).is_ok()
+    }
+}
+
+/// Sends a keep-alive into a queue at each interval, for as long as the queue is in use.
+async fn keep_alive(time: impl Time, queue: mpsc::WeakSender<StreamMessage>) {
+    loop {
+        time.sleep(KEEP_ALIVE_INTERVAL).await;
+        let Some(queue) = queue.upgrade() else { return };
+        // A full queue needs no keep-alive.
+        if let Err(mpsc::error::TrySendError::Closed(_)) = queue.try_send(StreamMessage::KeepAlive)
+        {
+            return;
+        }
+    }
+}
+
+/// What the tasks of a link need to reach the peer.
+struct LinkContext<H> {
+    host: H,
+    me: PeerIdentity,
+    peer: NodeId,
+    urls: SharedUrls,
+    inputs: mpsc::Sender<PeerInput>,
+    metrics: Metrics,
+    dial_timeout: Duration,
+    /// The index of the current URL, modulo their number.
+    url_index: usize,
+}
+
+impl<H: Host> LinkContext<H> {
+    fn time(&self) -> &H::Time {
+        self.host.time()
+    }
+
+    /// The current URL.
+    fn url(&self) -> Option<String> {
+        let urls = self.urls.borrow();
+        urls.get(self.url_index % urls.len().max(1)).cloned()
+    }
+
+    /// The current URL has failed: the next one is used from now on.
+    fn failed(&mut self) {
+        self.url_index += 1;
+    }
+
+    async fn report_input(&self, heard: PeerInput) {
+        match heard {
+            PeerInput::Up { peer, .. } => self.metrics.reached(self.me.member, peer, true),
+            PeerInput::Down { peer } => self.metrics.reached(self.me.member, peer, false),
+            _ => {}
+        }
+        // If the receiver is gone, the server is about to end.
+        let _ = self.inputs.send(heard).await;
+    }
+}

@@ -1,0 +1,51 @@
+//! Posts messages while a peer has no stream: one request for each, on one connection.
+
+use super::{LinkContext, SILENCE_TIMEOUT};
+use crate::peer::PeerInput;
+use http::{HeaderValue, Method, StatusCode, header};
+use keel_core::raft::Message;
+use keel_host::http1::{Connection, full};
+use keel_host::{Host, Time};
+use keel_wire::messages::raft::{bytes, path};
+use std::io;
+use tokio::sync::mpsc;
+
+/// Posts messages in order until the link is dropped.
+pub(super) async fn post<H: Host>(mut way: LinkContext<H>, mut messages: mpsc::Receiver<Message>) {
+    let mut kept = None;
+    while let Some(message) = messages.recv().await {
+        let posted = way.time().within(SILENCE_TIMEOUT, one(&way, &mut kept, &message)).await;
+        if !matches!(posted, Ok(Ok(()))) {
+            kept = None;
+            way.metrics.lost(way.peer);
+            way.failed();
+            way.report_input(PeerInput::Down { peer: way.peer }).await;
+        }
+    }
+}
+
+async fn one<H: Host>(
+    way: &LinkContext<H>,
+    kept: &mut Option<Connection>,
+    message: &Message,
+) -> io::Result<()> {
+    let mut connection = match kept.take().filter(Connection::is_open) {
+        Some(connection) => connection,
+        None => {
+            let url = way.url().ok_or(io::ErrorKind::NotFound)?;
+            way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??
+        }
+    };
+    let mut headers = way.me.request_headers(way.peer);
+    let kind = HeaderValue::from_static("application/protobuf");
+    headers.insert(header::CONTENT_TYPE, kind);
+    let body = bytes(way.me.member, way.peer, message);
+    let response = connection.send(Method::POST, path(message), headers, full(body)).await?;
+    match response.status() {
+        StatusCode::NO_CONTENT => {
+            *kept = Some(connection);
+            Ok(())
+        }
+        other => Err(io::Error::other(other.to_string())),
+    }
+}

@@ -1,0 +1,192 @@
+//! Reads a peer's stream: connects, reads, and connects again.
+
+use super::{LinkContext, SILENCE_TIMEOUT};
+use crate::peer::{Channel, PeerInput, StreamReader, headers};
+use http::{Method, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use keel_core::NodeId;
+use keel_host::http1::{Connection, ConnectionTask, read_response_body};
+use keel_host::tls::handshake_error_text;
+use keel_host::{Host, Time};
+use keel_wire::messages::DecodeError;
+use std::io;
+use std::time::Duration;
+use tonic::body::Body;
+
+/// The pause between two attempts, as in etcd.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a connection that worked: a process that dies closes its sockets one by one, and
+/// its followers should learn of it soon.
+const REDIAL_DELAY: Duration = Duration::from_millis(10);
+/// The largest text of a refusal, in bytes.
+const REASON_MAX: usize = 1024;
+
+/// Reads one channel of a peer until the link is dropped.
+pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
+    // Whether a refusal was reported: only the first one in a row is.
+    let mut complained = false;
+    let mut silence = PeerActivity::default();
+    loop {
+        let mut pause = PAUSE;
+        let opened = way.time().within(way.dial_timeout, open(&way, channel)).await;
+        match opened.unwrap_or_else(|over| Err(over.into())) {
+            Ok((response, life)) if response.status() == StatusCode::OK => {
+                let version = headers::version(response.headers()).unwrap_or_default();
+                complained = false;
+                way.report_input(PeerInput::Up { peer: way.peer, version }).await;
+                read(&way, channel, response.into_body(), life).await;
+                (silence, pause) = (PeerActivity::after_stream(), REDIAL_DELAY);
+            }
+            Ok((response, _)) if response.status() == StatusCode::GONE => {
+                way.report_input(PeerInput::RemovedFromCluster).await;
+                return;
+            }
+            Ok((response, life)) if response.status() == StatusCode::PRECONDITION_FAILED => {
+                way.failed();
+                if !std::mem::replace(&mut complained, true) {
+                    let why = reason(&way, response, life).await;
+                    way.report_input(PeerInput::RejectedByPeer { peer: way.peer, why }).await;
+                }
+            }
+            Ok(_) => way.failed(),
+            Err(error) => {
+                way.failed();
+                if let Some(why) = handshake_error_text(&error)
+                    && !std::mem::replace(&mut complained, true)
+                {
+                    way.report_input(PeerInput::TlsFailure { peer: way.peer, why }).await;
+                }
+                let urls = way.urls.borrow().len();
+                if silence.is_process_gone(error.kind(), urls) {
+                    way.report_input(PeerInput::ProcessGone { peer: way.peer }).await;
+                }
+            }
+        }
+        way.report_input(PeerInput::Down { peer: way.peer }).await;
+        way.time().sleep(pause).await;
+    }
+}
+
+/// What has happened since the last message from a peer.
+///
+/// The end of a connection alone proves little: networks end connections. If the host then refuses
+/// the next one, it is alive and no process listens, so the peer's process has ended. This is
+/// reported once, and not again before another message from the peer: a port that is closed for
+/// other reasons must not raise ten alarms a second.
+#[derive(Debug, Default, PartialEq)]
+struct PeerActivity {
+    /// The number of its URLs that have refused in a row; `None` if refusals prove nothing.
+    refused: Option<usize>,
+}
+
+impl PeerActivity {
+    fn after_stream() -> PeerActivity {
+        PeerActivity { refused: Some(0) }
+    }
+
+    /// Records a failed attempt. Returns whether it proves that the peer's process has ended.
+    fn is_process_gone(&mut self, error: io::ErrorKind, urls: usize) -> bool {
+        let Some(refused) = &mut self.refused else { return false };
+        *refused = if error == io::ErrorKind::ConnectionRefused { *refused + 1 } else { 0 };
+        let all = *refused >= urls.max(1);
+        if all {
+            self.refused = None;
+        }
+        all
+    }
+}
+
+/// The reason why the peer refuses the stream: another cluster's id, another version.
+async fn reason<H: Host>(
+    way: &LinkContext<H>,
+    response: Response<Incoming>,
+    mut life: ConnectionTask,
+) -> String {
+    let said = way
+        .time()
+        .within(SILENCE_TIMEOUT, life.until(read_response_body(response, REASON_MAX)))
+        .await;
+    let said = said.ok().and_then(Result::ok).unwrap_or_default();
+    String::from_utf8_lossy(&said).trim_end().to_owned()
+}
+
+async fn open<H: Host>(
+    way: &LinkContext<H>,
+    channel: Channel,
+) -> io::Result<(Response<Incoming>, ConnectionTask)> {
+    let url = way.url().ok_or(io::ErrorKind::NotFound)?;
+    let (mut connection, mut life) = Connection::open_undriven(&way.host, &url).await?;
+    let path = format!("/raft/stream/{}/{}", channel.name(), way.me.member);
+    let headers = way.me.request_headers(way.peer);
+    let answer = life.until(connection.send(Method::GET, &path, headers, Body::empty())).await?;
+    Ok((answer, life))
+}
+
+/// Reads messages until the connection ends, is silent for too long, or has invalid data.
+async fn read<H: Host>(
+    way: &LinkContext<H>,
+    channel: Channel,
+    mut body: Incoming,
+    mut life: ConnectionTask,
+) {
+    let received = way.metrics.received_from(way.peer);
+    let mut reader = StreamReader::new(channel);
+    while let Ok(Some(Ok(frame))) =
+        way.time().within(SILENCE_TIMEOUT, life.until(body.frame())).await
+    {
+        let Ok(bytes) = frame.into_data() else { continue };
+        received.inc_by(bytes.len() as u64);
+        reader.feed(&bytes);
+        loop {
+            match reader.take() {
+                Ok(Some(message)) => {
+                    way.report_input(PeerInput::Message { from: way.peer, message }).await
+                }
+                Ok(None) => break,
+                Err(why) => {
+                    way.metrics.unreadable(way.peer);
+                    let goes_on =
+                        channel == Channel::Messages && matches!(why, DecodeError::Message(_));
+                    way.report_input(refused(way.peer, why)).await;
+                    if !goes_on {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn refused(peer: NodeId, why: DecodeError) -> PeerInput {
+    match why {
+        DecodeError::Stream(why) | DecodeError::Message(why) => PeerInput::BadMessage { peer, why },
+        DecodeError::Entry { index, term, why } => PeerInput::Unreadable { peer, index, term, why },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, TimedOut};
+
+    #[test]
+    fn a_peer_is_gone_once_all_its_urls_refuse_after_it_was_heard() {
+        let mut never_heard = PeerActivity::default();
+        assert!(!never_heard.is_process_gone(ConnectionRefused, 1));
+        let mut silence = PeerActivity::after_stream();
+        let attempts = [
+            (ConnectionReset, false),
+            (ConnectionRefused, false),
+            (TimedOut, false),
+            (ConnectionRefused, false),
+            (ConnectionRefused, true),
+            // It is reported only once.
+            (ConnectionRefused, false),
+            (ConnectionRefused, false),
+        ];
+        for (nth, (error, death)) in attempts.into_iter().enumerate() {
+            assert_eq!(silence.is_process_gone(error, 2), death, "attempt {nth}");
+        }
+    }
+}

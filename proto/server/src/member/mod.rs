@@ -1,0 +1,62 @@
+//! The server around the node, which is the same on every runtime: configuration, recovery, the
+//! driver's loop, links to the peers, listeners, and log lines for operators.
+//!
+//! ```text
+//!   Config ─► initial_state (recovery | join | repair) ─► engine ─► driver ─► core::Node
+//!                     │                                              │  │
+//!                     ▼                                              │  └─► links ─► Host
+//!                    Disk ◄──────────────────────────────────────────┘
+//! ```
+
+mod acceptor;
+pub mod archive;
+mod balancer;
+mod collector;
+pub mod config;
+mod corruption;
+mod deferred;
+mod divergence;
+mod driver;
+mod empty_start;
+mod engine;
+mod failure;
+mod heartbeats;
+mod http2;
+mod http_server;
+mod hub;
+mod initial_state;
+mod join;
+pub mod lifecycle_log;
+pub mod links;
+mod listener;
+mod notes;
+mod peer_reports;
+pub mod peers;
+mod publisher;
+mod read_batch;
+mod recorder;
+mod recovery;
+pub mod registry;
+mod repair;
+mod runtime;
+mod shard;
+mod shared_stream;
+mod slow_log;
+mod socket_file;
+mod start;
+mod write_batch;
+
+pub use acceptor::serve_alone;
+pub use config::Config;
+use corruption::Corruption;
+pub use http_server::{Answer, BoxedService, HttpServer};
+pub use initial_state::{InitialState, load_initial_state};
+pub use listener::Traffic;
+pub use notes::Notes;
+pub use publisher::StatePublisher;
+pub use recorder::{InputRecorder, OpenRecorder, RecordedNode};
+pub use recovery::recover;
+pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
+pub use shard::{Ready, Shard, ShardResults};
+pub use socket_file::SocketFile;
+pub use start::{RunningServer, ServerParts, start};

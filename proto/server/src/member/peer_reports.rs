@@ -1,0 +1,150 @@
+//! What members tell one that has no log: who belongs to the cluster, and how far they have come.
+//!
+//! The request is etcd's `GET /members`. This server adds a header to the response, and answers also
+//! while it has no log itself, so that the members of a new cluster find each other.
+
+use super::BoxedService;
+use super::config::Config;
+use super::join::{ClusterAnswer, InitialFlags, LIST_MAX};
+use crate::Handle;
+use crate::api::page_response;
+use crate::peer::headers;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use keel_core::members::Member;
+use keel_core::{Index, NodeId, Term};
+use keel_host::http1::{Connection, read_response_body};
+use keel_host::{Host, Time};
+use keel_wire::messages::members;
+use std::time::Duration;
+use tonic::body::Body;
+
+/// The path of the list of members.
+pub(super) const MEMBERS_PATH: &str = "/members";
+/// The header with a [`LogState`].
+const LOG_STATE: &str = "x-keel-log-state";
+
+/// What a member has in its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LogState {
+    /// Its directory is empty, and it does not know yet whether the cluster is new.
+    Empty,
+    /// It takes the state of the other members.
+    Repairing,
+    /// It runs.
+    Running {
+        term: Term,
+        commit: Index,
+        /// Whether it knows a leader, or holds a state that a leader has changed. A restored state
+        /// is such a one, although its commit index is that of a new cluster.
+        was_led: bool,
+    },
+}
+
+impl LogState {
+    /// That of a running member.
+    pub(super) fn of(handle: &Handle) -> LogState {
+        let (status, view) = (handle.status(), handle.latest());
+        let is_changed = !view.cluster.version.is_empty() || view.kv.revision() > 1;
+        let was_led = status.leader != NodeId::NONE || is_changed;
+        LogState::Running { term: status.term, commit: status.commit, was_led }
+    }
+
+    /// Adds it to the headers of a response.
+    pub(super) fn write(self, headers: &mut HeaderMap) {
+        let text = match self {
+            LogState::Empty => String::from("empty"),
+            LogState::Repairing => String::from("repairing"),
+            LogState::Running { term, commit, was_led } => {
+                format!("running {} {} {was_led}", term.0, commit.0)
+            }
+        };
+        headers.insert(LOG_STATE, HeaderValue::try_from(text).expect("letters and digits"));
+    }
+
+    fn read(headers: &HeaderMap) -> Option<LogState> {
+        let words: Vec<&str> = headers.get(LOG_STATE)?.to_str().ok()?.split(' ').collect();
+        match words[..] {
+            ["empty", ..] => Some(LogState::Empty),
+            ["repairing", ..] => Some(LogState::Repairing),
+            ["running", term, commit, was_led, ..] => Some(LogState::Running {
+                term: Term(term.parse().ok()?),
+                commit: Index(commit.parse().ok()?),
+                was_led: was_led.parse().ok()?,
+            }),
+            _ => None,
+        }
+    }
+
+    /// The peer port of a member that does not run yet. etcd takes the status for no answer.
+    pub(super) fn service(self) -> BoxedService {
+        BoxedService::new(move |_| async move {
+            let (status, text) = (StatusCode::SERVICE_UNAVAILABLE, "the member has no log yet\n");
+            let mut response = page_response(status, "text/plain; charset=utf-8", text);
+            self.write(response.headers_mut());
+            response
+        })
+    }
+}
+
+/// A member's response.
+#[derive(Clone, Debug)]
+pub(super) struct PeerReport {
+    /// `None` from etcd and from earlier releases, which answer only while they run.
+    pub(super) log: Option<LogState>,
+    /// Its cluster, if it runs.
+    pub(super) list: Option<ClusterAnswer>,
+}
+
+/// Another member of `--initial-cluster`, and its response if there was one.
+pub(super) type AskedPeer<'a> = (&'a Member, Option<PeerReport>);
+
+/// Asks every other member of `--initial-cluster`.
+pub(super) async fn ask_all<'a, H: Host>(host: &H, config: &'a Config) -> Vec<AskedPeer<'a>> {
+    let (flags, mut reports) = (InitialFlags::of(config), Vec::new());
+    for member in config.cluster.members.values().filter(|member| !flags.is_me(member)) {
+        reports.push((member, ask(host, config, member).await));
+    }
+    reports
+}
+
+/// Asks a member at each of its peer URLs until it responds.
+pub(super) async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> Option<PeerReport> {
+    let timeout = config.node.election + Duration::from_secs(1);
+    for url in &member.peer_urls {
+        if let Ok(Some(report)) = host.time().within(timeout, ask_at(host, url)).await {
+            return Some(report);
+        }
+    }
+    None
+}
+
+async fn ask_at<H: Host>(host: &H, url: &str) -> Option<PeerReport> {
+    let mut connection = Connection::open(host, url).await.ok()?;
+    let request = connection.send(Method::GET, MEMBERS_PATH, HeaderMap::new(), Body::empty());
+    let response = request.await.ok()?;
+    let log = LogState::read(response.headers());
+    if matches!(log, Some(LogState::Empty | LogState::Repairing)) {
+        return Some(PeerReport { log, list: None });
+    }
+    let cluster = headers::cluster(response.headers())?;
+    let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
+    // One that has not replayed its log yet has told nothing.
+    let is_telling = log.is_some() || !members.is_empty();
+    is_telling.then_some(PeerReport { log, list: Some(ClusterAnswer { cluster, members }) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_state_reads_back() {
+        let running = LogState::Running { term: Term(7), commit: Index(u64::MAX), was_led: true };
+        let mut headers = HeaderMap::new();
+        assert_eq!(LogState::read(&headers), None);
+        for state in [LogState::Empty, LogState::Repairing, running] {
+            state.write(&mut headers);
+            assert_eq!(LogState::read(&headers), Some(state));
+        }
+    }
+}

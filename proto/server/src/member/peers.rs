@@ -1,0 +1,147 @@
+//! The listeners for peers, and the task that forwards requests to the leader. They run on shard 0,
+//! beside the driver, and start before the first election.
+
+use super::acceptor::serve_alone;
+use super::config::{LISTEN_PEER, Limits, Listen};
+use super::links::serve_leader_calls;
+use super::peer_reports::{LogState, MEMBERS_PATH};
+use super::runtime::ServerRuntime;
+use super::{BoxedService, Config, HttpServer};
+use crate::node::LeaderCall;
+use crate::peer::headers::PeerIdentity;
+use crate::peer::{self, PeerInput};
+use crate::{Handle, Services};
+use keel_core::NodeId;
+use keel_host::tls::Endpoint;
+use keel_host::{BoxedTask, Failure, Host, Logger, Stop, Time, format_timestamp};
+use prometheus::IntCounter;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The most connections of peers: each has two streams, posts and requests.
+const CONNECTIONS: usize = 4096;
+/// The timeout of a request to the leader, in addition to two election timeouts, as in etcd.
+const LEADER_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What is needed to answer peers and to send them requests.
+#[derive(Debug)]
+pub(super) struct PeerServices {
+    /// What this member tells its peers about itself.
+    pub(super) me: PeerIdentity,
+    /// The handle to the node.
+    pub(super) handle: Handle,
+    /// Members that are known before this member's log names them.
+    pub(super) initial_peers: BTreeSet<NodeId>,
+    /// The channel for events from peers.
+    pub(super) inputs: mpsc::Sender<PeerInput>,
+    /// Requests to the leader.
+    pub(super) leader_calls: mpsc::Receiver<LeaderCall>,
+}
+
+impl PeerServices {
+    /// Starts the listeners and returns. They serve until the server stops.
+    pub(super) async fn listen<R: ServerRuntime>(
+        self,
+        host: &R,
+        config: &Config,
+        services: &Services,
+        logger: &Logger,
+        stop: &Stop,
+    ) -> Result<(), Failure> {
+        let handle = self.handle.clone();
+        let answers = self.answer(host, config, services);
+        let service = BoxedService::new(move |request| {
+            let log = (request.uri().path() == MEMBERS_PATH).then(|| LogState::of(&handle));
+            let answers = answers.clone();
+            async move {
+                let mut response = answers.answer(request).await;
+                if let Some(log) = log {
+                    log.write(response.headers_mut());
+                }
+                response
+            }
+        });
+        for listen in &config.listen_peer {
+            host.spawn_boxed(open_port(host, config, listen, &service, logger, stop).await?);
+            let fields = [("address", listen.addr.to_string().into())];
+            logger.info("serving peer traffic", &fields);
+        }
+        Ok(())
+    }
+
+    /// Starts the task that forwards requests to the leader. Returns the server for peers.
+    fn answer<H: Host>(self, host: &H, config: &Config, services: &Services) -> peer::PeerServer {
+        let PeerServices {
+            me,
+            handle,
+            initial_peers: introduced,
+            inputs: heard,
+            leader_calls: asks,
+        } = self;
+        let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
+        host.spawn(serve_leader_calls(host.clone(), me.clone(), handle, asks, patience));
+        let time = host.time().clone();
+        let date = Box::new(move || format_timestamp(time.unix()));
+        peer::PeerServer::new(me, services, introduced, heard, date)
+    }
+}
+
+/// Does the work of a member that has no log yet, and says so meanwhile at its peer ports. They are
+/// closed when it returns.
+pub(super) async fn while_answering<R: ServerRuntime, T>(
+    host: &R,
+    config: &Config,
+    logger: &Logger,
+    log: LogState,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let (service, never) = (log.service(), Stop::new());
+    let mut ports = Vec::new();
+    for listen in &config.listen_peer {
+        ports.push(open_port(host, config, listen, &service, logger, &never).await?);
+    }
+    let mut work = pin!(work);
+    let both = poll_fn(|cx| {
+        ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
+        work.as_mut().poll(cx)
+    });
+    Ok(both.await)
+}
+
+/// Listens on an address for peers. Returns the task that serves it.
+async fn open_port<R: ServerRuntime>(
+    host: &R,
+    config: &Config,
+    listen: &Listen,
+    service: &BoxedService,
+    logger: &Logger,
+    stop: &Stop,
+) -> Result<BoxedTask, Failure> {
+    let listener = host.listen(&listen.addr).await;
+    let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
+    let server = HttpServer {
+        answer: service.clone().into_handler(),
+        limits: Limits::default(),
+        host: host.clone(),
+        connections: CONNECTIONS,
+        traffic: unread_counters()?,
+        tls: config.acceptor(listen, Endpoint::Peer)?,
+        logger: logger.clone(),
+        stop: stop.clone(),
+    };
+    Ok(Box::pin(serve_alone(server, listener)))
+}
+
+/// Byte counters that are not exported: traffic between members is counted by peer instead.
+///
+/// # Errors
+///
+/// None in practice: the metric's name is valid.
+pub fn unread_counters() -> Result<(IntCounter, IntCounter), Failure> {
+    let counter = || IntCounter::new("peers", "Nobody reads this one.");
+    let fail = |error: prometheus::Error| Failure::new(error.to_string());
+    Ok((counter().map_err(fail)?, counter().map_err(fail)?))
+}

@@ -1,0 +1,124 @@
+//! What a runtime lends to a whole server, besides what every [`Host`] has: listeners, a timer whose
+//! deadline moves, and a say in when tasks run.
+
+use super::config::ListenAddress;
+use keel_core::Instant;
+use keel_host::{BoxedTask, Host, yield_now};
+use std::io;
+use std::net::SocketAddr;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A runtime on which servers run.
+pub trait ServerRuntime: Host {
+    /// Accepts connections.
+    type Listener: Listener;
+    /// Wakes a loop at the deadline of its state machine.
+    type Timer: DeadlineTimer + 'static;
+    /// The timers of HTTP connections.
+    type HttpTimer: hyper::rt::Timer + Clone + Send + Sync + 'static;
+
+    /// Whether the executor interrupts a task that always finds work. On one that does not, the
+    /// server's loops yield by themselves.
+    const INTERRUPTS_LOOPS: bool;
+
+    /// Listens on an address that other shards of this process may listen on, too.
+    ///
+    /// # Errors
+    ///
+    /// The system's error, most often that the address is in use.
+    fn listen(&self, addr: &ListenAddress) -> impl Future<Output = io::Result<Self::Listener>>;
+
+    /// A timer without a deadline.
+    fn timer(&self) -> Self::Timer;
+
+    /// The timers of HTTP connections.
+    fn http_timer(&self) -> Self::HttpTimer;
+
+    /// Whether HTTP responses have a date. It is the machine's, whatever the runtime's clock says.
+    fn sends_dates(&self) -> bool {
+        true
+    }
+
+    /// The runtime for a shard that serves clients, on whose thread this is called.
+    #[must_use]
+    fn on_shard(&self) -> Self {
+        self.clone()
+    }
+
+    /// Spawns the task that accepts a listener's connections.
+    fn spawn_acceptor(&self, task: BoxedTask) {
+        self.spawn_boxed(task);
+    }
+
+    /// Spawns the task of a connection, from the task that accepts them.
+    fn spawn_connection(&self, task: BoxedTask) {
+        self.spawn_boxed(task);
+    }
+}
+
+/// Accepts connections.
+pub trait Listener: 'static {
+    /// An accepted connection, which may still move to another shard.
+    type Socket: 'static;
+
+    /// A connection as the serving shard uses it.
+    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
+
+    /// Waits for the next connection. If the future is dropped, a connection may be lost: drop it
+    /// only together with the listener.
+    ///
+    /// # Errors
+    ///
+    /// If one accept failed. The listener remains usable.
+    fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Socket, SocketAddr)>>;
+
+    /// Prepares an accepted connection for use on the calling shard.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn serve(socket: Self::Socket) -> io::Result<Self::Stream>;
+
+    /// The address it listens on, with the port that the system chose if port 0 was requested.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn addr(&self) -> io::Result<SocketAddr>;
+}
+
+/// An accepted connection that is not yet served.
+pub type Socket<R> = <<R as ServerRuntime>::Listener as Listener>::Socket;
+
+/// A timer whose deadline can be changed.
+pub trait DeadlineTimer {
+    /// Sets or removes the deadline.
+    fn set(&mut self, due: Option<Instant>);
+
+    /// Waits until the deadline, which must be set again afterwards; for ever if there is none.
+    fn due(&mut self) -> impl Future<Output = ()>;
+}
+
+/// Counts the turns of a loop that may always find work, and yields to the thread's other tasks
+/// after some of them, on runtimes where nothing else interrupts it.
+#[derive(Debug)]
+pub(super) struct LoopBudget {
+    pub(super) turns: usize,
+    /// `None` if the executor interrupts the loop.
+    pub(super) turns_per_yield: Option<usize>,
+}
+
+impl LoopBudget {
+    pub(super) fn new<R: ServerRuntime>(turns_per_yield: usize) -> LoopBudget {
+        let turns_per_yield = (!R::INTERRUPTS_LOOPS).then_some(turns_per_yield);
+        LoopBudget { turns: 0, turns_per_yield }
+    }
+
+    /// Called once in each turn.
+    pub(super) async fn spend(&mut self) {
+        self.turns = self.turns.wrapping_add(1);
+        if self.turns_per_yield.is_some_and(|turns| self.turns.is_multiple_of(turns)) {
+            yield_now().await;
+        }
+    }
+}

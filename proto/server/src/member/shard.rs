@@ -1,0 +1,218 @@
+//! A shard: one thread's listeners, connections, services and watches.
+
+use super::acceptor::serve;
+use super::balancer::ShardConnections;
+use super::config::Limits;
+use super::listener::ClientTraffic;
+use super::runtime::{LoopBudget, ServerRuntime, Socket};
+use super::{Config, HttpServer, hub, lifecycle_log};
+use crate::{Handle, HubCall, HubRunner, Services};
+use keel_core::limits::GRPC_OVERHEAD_BYTES;
+use keel_core::{Order, watch};
+use keel_host::{Failure, Logger, Stop, TaskGuard, Time};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The pause before a shard checks again whether the member can serve.
+const READY_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long it may take until pending requests have failed.
+const FINAL_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Calls after which a hub yields to the thread's other tasks.
+const HUB_CALLS_PER_YIELD: usize = 64;
+
+/// Called when the server is ready.
+pub type Ready = Box<dyn FnOnce() + Send>;
+
+/// A shard that is ready to run, on any thread.
+pub struct Shard<R: ServerRuntime> {
+    /// Its number. Shard 0 logs for the whole server.
+    pub number: usize,
+    pub(super) host: R,
+    pub(super) config: Arc<Config>,
+    /// Sends requests to the driver.
+    pub(super) handle: Handle,
+    pub(super) services: Services,
+    /// The calls to its hub.
+    pub(super) hub_calls: mpsc::UnboundedReceiver<HubCall>,
+    /// The seed of the hub's randomness.
+    pub(super) seed: u64,
+    pub(super) logger: Logger,
+    /// Its share of each listener's connections.
+    pub(super) connections: Vec<ShardConnections<Socket<R>>>,
+    /// Called when shard 0 is ready; `None` in the other shards.
+    pub(super) ready: Option<Ready>,
+    pub(super) stop: Stop,
+    /// Ends the wait for clients' requests after a stop.
+    pub(super) cut: Stop,
+    pub(super) results: ShardResults,
+}
+
+/// Receives the result of a shard.
+#[derive(Clone, Debug)]
+pub struct ShardResults(pub(super) mpsc::UnboundedSender<Result<(), Failure>>);
+
+impl ShardResults {
+    /// Reports the result of a shard, which stops the server if it is a failure.
+    pub fn report(&self, result: Result<(), Failure>) {
+        // After another shard's failure the receiver is gone.
+        let _ = self.0.send(result);
+    }
+}
+
+impl<R: ServerRuntime> Shard<R> {
+    /// Where to report that a thread cannot run this shard.
+    #[must_use]
+    pub fn results(&self) -> ShardResults {
+        self.results.clone()
+    }
+
+    /// Runs the shard on this thread, and reports its result.
+    pub async fn run(self) {
+        let results = self.results();
+        results.report(self.serve_clients().await);
+    }
+
+    /// Listens, waits until the member is ready, serves until the server stops, and then waits for
+    /// connections to finish, with the configured timeout.
+    async fn serve_clients(self) -> Result<(), Failure> {
+        let Shard { number, config, handle, services, logger, stop, .. } = self;
+        let mut listeners = Vec::new();
+        for (traffic, listen) in config.listeners() {
+            let listener = match listen.is_accepted_on(number) {
+                true => Some(self.host.listen(&listen.addr).await),
+                false => None,
+            };
+            let listener = listener.transpose();
+            let listener = listener.map_err(|error| listen.refused(traffic.flag(), &error))?;
+            listeners.push((traffic, listen, listener));
+        }
+        let host = self.host.on_shard();
+        let time = host.time().clone();
+        let mut hub = new_hub_runner(&config.limits, self.seed, &handle, &services);
+        host.spawn(hub::run(
+            time.clone(),
+            host.timer(),
+            LoopBudget::new::<R>(HUB_CALLS_PER_YIELD),
+            stop.clone(),
+            self.hub_calls,
+            move |now, call| {
+                hub.turn(now, call);
+                hub.settle()
+            },
+        ));
+        if !is_ready(&handle, &time, &stop).await {
+            return Ok(());
+        }
+        let traffic_counters = services.traffic();
+        let services = services.on_shard(&host, config.shards);
+        let election = config.node.election;
+        host.spawn(supervise_streams(time.clone(), stop.clone(), services.clone(), election));
+        config.tls.log_to(&logger);
+        let mut acceptors = Vec::new();
+        for ((traffic, listen, listener), share) in listeners.into_iter().zip(self.connections) {
+            if number == 0 {
+                lifecycle_log::serving(&logger, &config, traffic, listen);
+            }
+            let services = services.clone();
+            let server = HttpServer {
+                answer: ClientTraffic { services, traffic },
+                limits: config.limits.clone(),
+                host: host.clone(),
+                connections: share.connections,
+                traffic: traffic_counters.clone(),
+                tls: config.acceptor(listen, traffic.endpoint())?,
+                logger: logger.clone(),
+                stop: stop.clone(),
+            };
+            let (guard, acceptor) = TaskGuard::new(Box::pin(serve(server, listener, share)));
+            host.spawn_acceptor(acceptor);
+            acceptors.push(guard);
+        }
+        if let Some(ready) = self.ready {
+            ready();
+        }
+        stop.triggered().await;
+        if number == 0 {
+            hand_over(&config, &logger, &handle, &time).await;
+        }
+        let finished = async {
+            for acceptor in acceptors {
+                acceptor.ended().await;
+            }
+            services.wait_for_cleanups().await;
+        };
+        tokio::select! {
+            biased;
+            () = drain_connections(&config, &logger, &handle, &time, finished) => {}
+            () = self.cut.triggered() => {}
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the member can answer a linearizable read, and until the member list shows it with
+/// its client URLs: who waits for a server to be ready may look for it there. Returns `false` if it
+/// is told to stop before that.
+async fn is_ready(handle: &Handle, clock: &impl Time, stop: &Stop) -> bool {
+    let ready = async {
+        while handle.read().await.is_err() || !handle.is_listed() {
+            clock.sleep(READY_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stop.triggered() => false,
+        () = ready => true,
+    }
+}
+
+/// Checks for a leader every election timeout; streams that require one end after too long without
+/// it. When the member stops, all clients' streams end.
+async fn supervise_streams(clock: impl Time, stop: Stop, services: Services, election: Duration) {
+    while clock.within(election, stop.triggered()).await.is_err() {
+        services.look_for_leader();
+    }
+    services.end_streams();
+}
+
+/// The runner of a shard's watch hub.
+fn new_hub_runner(limits: &Limits, seed: u64, handle: &Handle, services: &Services) -> HubRunner {
+    let config = watch::HubConfig {
+        progress_interval: limits.watch_progress,
+        fragment_bytes: limits.request_bytes + GRPC_OVERHEAD_BYTES,
+        seed,
+        ..watch::HubConfig::default()
+    };
+    HubRunner::new(config, handle.clone()).with_metrics(services.metrics())
+}
+
+/// What the first shard does when the member begins to stop.
+async fn hand_over(config: &Config, logger: &Logger, handle: &Handle, clock: &impl Time) {
+    lifecycle_log::closing(logger, config);
+    // Transferring the leadership to an up-to-date member is faster than an election later. It
+    // fails if another member leads, which is fine.
+    let _ = clock.within(config.node.election, handle.admin(Order::HandOver)).await;
+}
+
+/// Waits until all clients of a stopping shard have their responses, for as long as the
+/// configuration allows. After that, requests that still wait, such as for a leader, fail.
+async fn drain_connections(
+    config: &Config,
+    logger: &Logger,
+    handle: &Handle,
+    clock: &impl Time,
+    finished: impl Future<Output = ()>,
+) {
+    let mut finished = pin!(finished);
+    if clock.within(config.drain, finished.as_mut()).await.is_ok() {
+        return;
+    }
+    handle.fail_pending_requests();
+    if clock.within(FINAL_REPLY_TIMEOUT, finished).await.is_err() {
+        logger.info("closed client connections that did not finish in time", &[]);
+    }
+}

@@ -1,0 +1,187 @@
+//! Starts a server and waits for its end: which task runs where, and in which order.
+//!
+//! ```text
+//!   shard 0   driver, links and listeners for peers ┐
+//!   shard 0…n listeners for clients, watch hub      ├─► the first failure stops all of them
+//! ```
+
+use super::archive::ArchiveEnd;
+use super::balancer::shares;
+use super::collector::Collector;
+use super::config::CorruptionChecks;
+use super::driver::Driver;
+use super::engine::Engine;
+use super::runtime::ServerRuntime;
+use super::shard::{Ready, Shard, ShardResults};
+use super::{Config, Corruption, OpenRecorder};
+use crate::telemetry::audit::AuditLog;
+use crate::{Handle, HubHandle, Metrics, Services};
+use keel_host::disk::Disk;
+use keel_host::{Failure, Logger, Stop};
+use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// What a runtime lends to one server.
+pub struct ServerParts<'a, R, D> {
+    /// The runtime, on the thread of shard 0.
+    pub host: R,
+    /// The disk.
+    pub disk: D,
+    /// The seed of the core's randomness.
+    pub seed: u64,
+    /// The server's log.
+    pub logger: Logger,
+    /// The server's metrics.
+    pub metrics: Metrics,
+    /// Opens the flight recorder.
+    pub recorder: OpenRecorder<'a>,
+    /// How many file descriptors the process may have; `None` for no limit.
+    pub descriptors: Option<u64>,
+    /// Called when the server is ready.
+    pub ready: Ready,
+    /// Stops the server gracefully.
+    pub stop: Stop,
+    /// Closes the connections of clients when the server stops, without waiting for their requests.
+    pub cut: Stop,
+}
+
+/// A server that has started. It works as long as [`run`](RunningServer::run) is polled.
+pub struct RunningServer<R, D> {
+    /// Sends requests to the server without a connection.
+    pub handle: Handle,
+    stop: Stop,
+    driver: Driver<R, D>,
+    /// Tells the driver to write its last checkpoint and end.
+    finish: Stop,
+    /// The results of the shards.
+    results: mpsc::UnboundedReceiver<Result<(), Failure>>,
+    collector: Option<Collector>,
+    archive: Option<ArchiveEnd>,
+    audit: AuditLog,
+    host: R,
+}
+
+/// Starts a server on this thread, which becomes shard 0's; `place` gives every further shard a
+/// thread of its own.
+///
+/// # Errors
+///
+/// The disk's data is unusable, this member does not fit the cluster, or an address for peers
+/// cannot be used.
+pub async fn start<R: ServerRuntime, D: Disk>(
+    config: &Arc<Config>,
+    parts: ServerParts<'_, R, D>,
+    place: impl Fn(Shard<R>) -> Result<(), Failure>,
+) -> Result<RunningServer<R, D>, Failure> {
+    let ServerParts { host, disk, seed, logger, metrics, recorder, descriptors, .. } = parts;
+    let (stop, cut) = (parts.stop, parts.cut);
+    let (hubs, calls): (Vec<_>, Vec<_>) =
+        (0..config.shards.get()).map(|_| HubHandle::new()).unzip();
+    let engine = Engine::make(
+        config,
+        host.clone(),
+        disk,
+        seed,
+        &logger,
+        metrics.clone(),
+        hubs.clone(),
+        stop.clone(),
+        recorder,
+    );
+    let (engine, peers, driver) = engine.await?;
+    let Engine { handle, info, finish, collector, archive } = engine;
+    let services = |hub| Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone());
+    let first = services(hubs[0].clone());
+    let checks = || Corruption { host: host.clone(), me: peers.me.clone(), logger: logger.clone() };
+    host.spawn(checks().check_divergence(first.clone()));
+    let CorruptionChecks { every, compactions, .. } = config.checks;
+    if !every.is_zero() {
+        host.spawn(checks().check_periodically(first.clone(), every));
+    }
+    if !compactions.is_zero() {
+        host.spawn(checks().check_compactions(first.clone(), compactions));
+    }
+    peers.listen(&host, config, &first, &logger, &stop).await?;
+    let shares = shares(hubs.len(), config.listeners().count(), descriptors);
+    let (sender, results) = mpsc::unbounded_channel();
+    let (sender, mut ready) = (ShardResults(sender), Some(parts.ready));
+    for (number, ((hub, hub_calls), connections)) in
+        hubs.into_iter().zip(calls).zip(shares).enumerate()
+    {
+        let shard = Shard {
+            number,
+            host: host.clone(),
+            config: Arc::clone(config),
+            handle: handle.clone(),
+            services: services(hub),
+            hub_calls,
+            seed: seed.wrapping_add(number as u64),
+            logger: logger.clone(),
+            connections,
+            ready: ready.take(),
+            stop: stop.clone(),
+            cut: cut.clone(),
+            results: sender.clone(),
+        };
+        if number == 0 {
+            host.spawn(shard.run());
+        } else {
+            place(shard)?;
+        }
+    }
+    let audit = info.audit.clone();
+    Ok(RunningServer { handle, stop, driver, finish, results, collector, archive, audit, host })
+}
+
+impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
+    /// Runs the driver, waits for the shards, and then lets the driver write its last checkpoint.
+    /// The first failure ends all of them.
+    ///
+    /// # Errors
+    ///
+    /// The failure that has ended the server, unless it was told to stop.
+    pub async fn run(self) -> Result<(), Failure> {
+        let RunningServer {
+            stop, driver, finish, results, collector, archive, audit, host, ..
+        } = self;
+        let result = supervise(driver.run(), &finish, results, &stop).await;
+        if let Some(archive) = archive {
+            archive.finish(host.time()).await;
+        }
+        if let Some(collector) = collector {
+            collector.finish(host.time()).await;
+        }
+        audit.finish(host.time()).await;
+        result
+    }
+}
+
+async fn supervise(
+    driver: impl Future<Output = Result<(), Failure>>,
+    finish: &Stop,
+    mut results: mpsc::UnboundedReceiver<Result<(), Failure>>,
+    stop: &Stop,
+) -> Result<(), Failure> {
+    let mut driver = pin!(driver);
+    let mut result = Ok(());
+    loop {
+        tokio::select! {
+            biased;
+            failed = &mut driver => {
+                stop.trigger();
+                return failed;
+            }
+            end = results.recv() => match end {
+                Some(Ok(())) => {}
+                Some(Err(failure)) => {
+                    stop.trigger();
+                    result = result.and(Err(failure));
+                }
+                None => break,
+            }
+        }
+    }
+    finish.trigger();
+    result.and(driver.await)
+}

@@ -1,0 +1,214 @@
+//! The data directory: its lock, and where its files are.
+
+mod change;
+mod identity;
+mod layout;
+#[cfg(target_os = "linux")]
+mod server;
+mod stand_ins;
+#[cfg(all(test, target_os = "linux"))]
+mod tests;
+
+pub(crate) use layout::{Layout, LayoutError, segments_in};
+#[cfg(target_os = "linux")]
+pub use server::LockWait;
+#[cfg(target_os = "linux")]
+pub(crate) use server::{lock_for_server, log_waiting_once};
+pub use stand_ins::{WAL_STAND_IN, is_stand_in_file};
+
+use crate::portable::{self, create_private_dir};
+use keel_host::Failure;
+use keel_host::disk::DiskFailure;
+#[cfg(unix)]
+use rustix::{fs::FlockOperation, io::Errno};
+use std::fs::{self, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+/// The file that a server locks. This process opens it only once: closing any descriptor of it
+/// would release the lock.
+pub const LOCK_FILE: &str = "keel.lock";
+
+/// The member's directory, and those inside it for the log segments and the state files.
+pub(crate) const MEMBER_DIR: &str = "member";
+pub(crate) const LOG_DIR: &str = "member/log";
+pub(crate) const STATE_DIR: &str = "member/state";
+
+/// Pause between attempts to take a lock, and their number: the process that holds it may be about
+/// to exit.
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
+const LOCK_ATTEMPTS: usize = 100;
+
+/// A data directory that is locked by this process until it is dropped. The log may lie in another
+/// directory.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    log_dir: Option<PathBuf>,
+    /// The descriptors that hold the locks.
+    locks: Vec<fs::File>,
+}
+
+impl DataDir {
+    /// Creates the directory if it is missing, and locks it for a tool.
+    ///
+    /// # Errors
+    ///
+    /// Names the directory that another process has locked, or that cannot be created.
+    pub fn lock(path: &Path) -> Result<DataDir, Failure> {
+        let lock = lock("--data-dir", path)?;
+        Ok(DataDir { path: path.to_path_buf(), log_dir: None, locks: vec![lock] })
+    }
+
+    /// Creates and locks a separate directory for the log.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`DataDir::lock`].
+    pub fn with_logs(mut self, path: &Path) -> Result<DataDir, Failure> {
+        self.locks.push(lock("--wal-dir", path)?);
+        self.log_dir = Some(path.to_path_buf());
+        Ok(self)
+    }
+
+    /// The log's directory, if it is a separate one.
+    pub(crate) fn log_dir(&self) -> Option<&Path> {
+        self.log_dir.as_deref()
+    }
+
+    pub(crate) fn layout(&self) -> Layout<'_> {
+        Layout { dir: &self.path, logs: self.log_dir() }
+    }
+
+    /// The path of the data directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The path of a file or directory, from its name inside the data directory.
+    pub(crate) fn path_of(&self, name: &str) -> PathBuf {
+        self.layout().path_of(name)
+    }
+
+    /// Creates the member's directories that are missing, durably.
+    pub(crate) fn create_member_dirs(&self) -> Result<(), DiskFailure> {
+        if self.log_dir.is_none() {
+            self.create_inside(LOG_DIR)?;
+        }
+        self.create_inside(STATE_DIR)
+    }
+
+    /// Creates a directory inside the data directory and those above it, durably.
+    pub(crate) fn create_inside(&self, inside: impl AsRef<Path>) -> Result<(), DiskFailure> {
+        let mut path = self.path.clone();
+        for part in inside.as_ref() {
+            let parent = path.clone();
+            path.push(part);
+            if !path.is_dir() {
+                create_private_dir(&path).map_err(|source| DiskFailure {
+                    action: "make",
+                    path: path.display().to_string(),
+                    source,
+                })?;
+                sync_dir(&parent)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes changes of a directory's entries durable.
+pub(crate) fn sync_dir(path: &Path) -> Result<(), DiskFailure> {
+    let fail = |source| DiskFailure { action: "sync", path: path.display().to_string(), source };
+    portable::sync_dir(path).map_err(fail)
+}
+
+/// Creates a directory if it is missing, and locks it.
+pub fn lock(flag: &str, path: &Path) -> Result<fs::File, Failure> {
+    let dir = open(flag, path)?;
+    lock_with_retries(|| dir.try_lock()).map_err(|error| lock_failure(flag, path, error))?;
+    Ok(dir)
+}
+
+/// Takes a lock, with [`LOCK_ATTEMPTS`] attempts.
+fn lock_with_retries(lock: impl Fn() -> Result<(), TryLockError>) -> Result<(), TryLockError> {
+    for _ in 0..LOCK_ATTEMPTS {
+        match lock() {
+            Err(TryLockError::WouldBlock) => thread::sleep(LOCK_RETRY_DELAY),
+            taken => return taken,
+        }
+    }
+    Err(TryLockError::WouldBlock)
+}
+
+/// Takes a record lock, which other hosts can see, or returns at once.
+#[cfg(unix)]
+pub(crate) fn lock_record(file: &fs::File, how: FlockOperation) -> Result<(), TryLockError> {
+    tried(rustix::fs::fcntl_lock(file, how))
+}
+
+/// The result of an attempt. Systems have two errors for a lock that another process holds.
+#[cfg(unix)]
+fn tried(taken: rustix::io::Result<()>) -> Result<(), TryLockError> {
+    taken.map_err(|error| match error {
+        Errno::WOULDBLOCK | Errno::ACCESS => TryLockError::WouldBlock,
+        error => TryLockError::Error(error.into()),
+    })
+}
+
+/// Creates a directory if it is missing, and opens it.
+#[cfg(unix)]
+fn open(flag: &str, path: &Path) -> Result<fs::File, Failure> {
+    use rustix::fs::{Access, AtFlags, CWD, accessat};
+    create_private_dir(path).map_err(|error| data_dir_failure(flag, "make", path, &error))?;
+    let dir = fs::File::open(path).map_err(|error| data_dir_failure(flag, "open", path, &error))?;
+    let writable = accessat(CWD, path, Access::WRITE_OK, AtFlags::empty());
+    writable.map_err(|error| data_dir_failure(flag, "write in", path, &error.into()))?;
+    Ok(dir)
+}
+
+/// Creates a directory if it is missing, and opens its lock file: Windows locks no directories.
+#[cfg(windows)]
+fn open(flag: &str, path: &Path) -> Result<fs::File, Failure> {
+    create_private_dir(path).map_err(|error| data_dir_failure(flag, "make", path, &error))?;
+    open_lock_file(flag, path)
+}
+
+/// Opens the file whose lock other hosts can see.
+fn open_lock_file(flag: &str, dir: &Path) -> Result<fs::File, Failure> {
+    let path = dir.join(LOCK_FILE);
+    let mut options = portable::private_file();
+    let file = options.read(true).write(true).create(true).truncate(false).open(&path);
+    file.map_err(|error| data_dir_failure(flag, "open", &path, &error))
+}
+
+fn data_dir_failure(flag: &str, what: &str, path: &Path, error: &io::Error) -> Failure {
+    let denied = error.kind() == io::ErrorKind::PermissionDenied;
+    let advice = if denied { ownership_advice() } else { String::new() };
+    Failure::new(format!("{flag}: cannot {what} {}: {error}{advice}", path.display()))
+}
+
+/// In a container it is often unclear which user the process runs as, and who owns a volume.
+#[cfg(unix)]
+fn ownership_advice() -> String {
+    let user = rustix::process::geteuid();
+    format!("; this is user {user}: give it the directory, as with `chown`")
+}
+
+#[cfg(windows)]
+fn ownership_advice() -> String {
+    String::from("; give this user the right to write there")
+}
+
+fn lock_failure(flag: &str, path: &Path, error: TryLockError) -> Failure {
+    let at = path.display();
+    Failure::new(match error {
+        TryLockError::WouldBlock => format!(
+            "{flag}: another process holds the lock of {at}: stop it, or name another directory"
+        ),
+        TryLockError::Error(error) => format!("{flag}: cannot lock {at}: {error}"),
+    })
+}

@@ -1,0 +1,50 @@
+//! Small changes of a directory. They are planned first, and then made durable one after the other.
+
+use super::sync_dir;
+use crate::portable::{create_private_dir, private_file};
+use keel_host::disk::DiskFailure;
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+/// One step. A kill leaves all but [`DirChange::Write`] either made or not begun.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum DirChange {
+    CreateDir(PathBuf),
+    /// Writes a file that nothing reads under this name.
+    Write(PathBuf, String),
+    Rename {
+        from: PathBuf,
+        to: PathBuf,
+    },
+    Remove(PathBuf),
+}
+
+impl DirChange {
+    /// The steps that create or replace a file as a whole.
+    pub(super) fn replace(path: PathBuf, text: String) -> [DirChange; 2] {
+        let temporary = path.with_added_extension("tmp");
+        [DirChange::Write(temporary.clone(), text), DirChange::Rename { from: temporary, to: path }]
+    }
+
+    pub(super) fn make(&self) -> Result<(), DiskFailure> {
+        let (action, path, made) = match self {
+            DirChange::CreateDir(path) => ("make", path, create_private_dir(path)),
+            DirChange::Write(path, text) => ("write", path, write(path, text)),
+            DirChange::Rename { from, to } => ("rename", to, fs::rename(from, to)),
+            DirChange::Remove(path) => ("remove", path, fs::remove_file(path)),
+        };
+        made.map_err(|source| DiskFailure { action, path: path.display().to_string(), source })?;
+        sync_dir(path.parent().expect("it lies in a directory"))
+    }
+}
+
+pub(super) fn make_all(changes: &[DirChange]) -> Result<(), DiskFailure> {
+    changes.iter().try_for_each(DirChange::make)
+}
+
+fn write(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = private_file().write(true).create(true).truncate(true).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}

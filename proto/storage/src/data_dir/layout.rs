@@ -1,0 +1,319 @@
+//! Whether the files of a data directory belong together, and how it gets to data format 2.
+//!
+//! ```text
+//!   a new member   `new`        ─► stand-ins ─► the log's id ─► the first segment    ─► `used`
+//!   format 1       `upgrading`  ─► stand-ins ─► the log's id ─► segments are renamed ─► `used`
+//!   a tool         `restoring`  ─► stand-ins ─► log and checkpoint ─► the log's id   ─► `used`
+//! ```
+//!
+//! Each step is durable before the next one, and a start goes on from any of them. The stand-ins precede
+//! the segments' new names: they stop released versions, which would see no log and begin a new store.
+
+use super::change::{DirChange, make_all};
+use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
+use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
+use keel_core::disk::File;
+use keel_host::disk::DiskFailure;
+use keel_host::{Failure, REPAIR_ADVICE};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use thiserror::Error;
+
+/// A data directory, and the directory of its log if that is a separate one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Layout<'a> {
+    pub(crate) dir: &'a Path,
+    pub(crate) logs: Option<&'a Path>,
+}
+
+/// Why no member may start on these files.
+#[derive(Debug, Error)]
+pub(crate) enum LayoutError {
+    #[error(
+        "{}: its log is missing in {}, and lies in {}: name that with --wal-dir",
+        .dir.display(), .here.display(), .there.display()
+    )]
+    LogElsewhere { dir: PathBuf, here: PathBuf, there: PathBuf },
+    #[error(
+        "--wal-dir: a log lies in the data directory, in {}: leave the flag out, or move those files \
+         to {} in place of the ones there; remove them only if they are an old copy",
+        .inside.display(), .logs.display()
+    )]
+    LogInside { inside: PathBuf, logs: PathBuf },
+    #[error("{}: data format {format} is that of a newer version: start that one", .path.display())]
+    NewerFormat { path: PathBuf, format: u32 },
+    #[error(transparent)]
+    Unreadable(DiskFailure),
+    #[error("{}: its log is missing: {} holds no segment", .dir.display(), .logs.display())]
+    LogMissing { dir: PathBuf, logs: PathBuf },
+    #[error(
+        "{}: its log is missing: an earlier version was started here, but {} holds no segment: check \
+         --wal-dir; remove the directory if that member has never served, else start it with --self-repair",
+        .dir.display(), .logs.display()
+    )]
+    LogOfFormat1Missing { dir: PathBuf, logs: PathBuf },
+    #[error(
+        "{}: the log there belongs to another data directory than {} (their files keel.id differ, or \
+         one is missing): name the directories that belong together",
+        .logs.display(), .dir.display()
+    )]
+    ForeignLog { dir: PathBuf, logs: PathBuf },
+    #[error("{}: the end of the log is missing", .0.display())]
+    LogEndMissing(PathBuf),
+    #[error("{}: it has held a member, but member/state/keel.id is missing", .0.display())]
+    StateMissing(PathBuf),
+    #[error("{}: a restore was interrupted: remove the directory, and restore again", .0.display())]
+    RestoreInterrupted(PathBuf),
+    #[error("{}: damaged: it does not name a format, an id and a stage", .0.display())]
+    Invalid(PathBuf),
+}
+
+impl LayoutError {
+    /// Whether something is lost. Otherwise the files may be whole, and must not be replaced.
+    pub(crate) fn is_damage(&self) -> bool {
+        use LayoutError::{LogElsewhere, LogInside, NewerFormat, Unreadable};
+        !matches!(self, LogElsewhere { .. } | LogInside { .. } | NewerFormat { .. } | Unreadable(_))
+    }
+}
+
+impl From<LayoutError> for Failure {
+    fn from(error: LayoutError) -> Failure {
+        match error {
+            LayoutError::RestoreInterrupted(_) | LayoutError::LogOfFormat1Missing { .. } => {
+                Failure::damage(error.to_string())
+            }
+            _ if error.is_damage() => Failure::damage(format!("{error}; {REPAIR_ADVICE}")),
+            _ => Failure::new(error.to_string()),
+        }
+    }
+}
+
+impl Layout<'_> {
+    /// Checks that a member may start: the directory is new, or it has its own log.
+    pub(crate) fn check(self) -> Result<(), LayoutError> {
+        let (dir, logs) = (self.dir.to_path_buf(), self.log_home());
+        let state = read_identity(&self.state_home())?;
+        self.check_no_log_inside()?;
+        let log = read_identity(&logs)?;
+        let log_id = log.as_ref().map(|log| log.id);
+        let segments = segments_in(&logs).map_err(LayoutError::Unreadable)?;
+        let of_format_1 = segments.iter().filter(|(file, path)| !is_named(*file, path)).count();
+        let is_all_format_1 = log_id.is_none() && of_format_1 == segments.len();
+        let Some(state) = state else {
+            let was_used = stand_ins::any_in(self.dir) || self.logs.is_none() && log_id.is_some();
+            if was_used {
+                return Err(LayoutError::StateMissing(dir));
+            }
+            let has_guard = stand_ins::has_guard_of_format_1(self.dir);
+            // Every version creates the state's directory before the first segment.
+            let may_have_log = has_guard || self.state_home().is_dir() || logs.starts_with(&dir);
+            return match segments.is_empty() {
+                true if has_guard => Err(LayoutError::LogOfFormat1Missing { dir, logs }),
+                true => Ok(()),
+                false if is_all_format_1 && may_have_log => Ok(()),
+                false => Err(LayoutError::ForeignLog { dir, logs }),
+            };
+        };
+        let is_own = match state.stage {
+            DirStage::Restoring => return Err(LayoutError::RestoreInterrupted(dir)),
+            DirStage::New if segments.is_empty() => return Ok(()),
+            DirStage::Upgrading => log_id == Some(state.id) || is_all_format_1,
+            DirStage::New | DirStage::Used => log_id == Some(state.id) && of_format_1 == 0,
+        };
+        if let Some((newest, _)) = segments.last().filter(|_| is_own) {
+            let reached = log.and_then(|log| log.segment).map(File::Segment);
+            let lost = reached.filter(|reached| reached > newest);
+            return lost
+                .map_or(Ok(()), |it| Err(LayoutError::LogEndMissing(self.path_of(&it.name()))));
+        }
+        let holds_own = |there: &PathBuf| {
+            *there != absolute(&logs)
+                && DirIdentity::read(there).is_ok_and(|log| log.is_some_and(|it| it.id == state.id))
+                && segments_in(there).is_ok_and(|segments| !segments.is_empty())
+        };
+        Err(match state.log_dir.clone().filter(holds_own) {
+            Some(there) => LayoutError::LogElsewhere { dir, here: logs, there },
+            None if segments.is_empty() => LayoutError::LogMissing { dir, logs },
+            None => LayoutError::ForeignLog { dir, logs },
+        })
+    }
+
+    /// A restore without `--wal-dir` leaves its log in the data directory. In format 1 only that tells it
+    /// from the log that the lost member has left.
+    fn check_no_log_inside(self) -> Result<(), LayoutError> {
+        let Some(logs) = self.logs else { return Ok(()) };
+        let inside = self.dir.join(LOG_DIR);
+        let is_same = fs::canonicalize(&inside).ok() == fs::canonicalize(logs).ok();
+        if is_same || segments_in(&inside).map_err(LayoutError::Unreadable)?.is_empty() {
+            return Ok(());
+        }
+        Err(LayoutError::LogInside { inside, logs: logs.to_path_buf() })
+    }
+
+    /// Whether a log that the [`check`](Layout::check) calls foreign may only have lost its id, or a part.
+    pub(crate) fn may_own_log(self) -> bool {
+        let log = DirIdentity::read(&self.log_home()).ok().flatten();
+        let is_alike = |state: DirIdentity| log.is_none_or(|log| log.resembles(&state));
+        !self.has_format_1() && self.identity().is_some_and(is_alike)
+    }
+
+    /// The path from `member` to a separate directory of the log, if renaming `member` takes that along.
+    pub(crate) fn log_dir_in_member(self) -> Option<PathBuf> {
+        let (logs, member) = (self.logs?, fs::canonicalize(self.dir.join(MEMBER_DIR)).ok()?);
+        let below_member = |path: PathBuf| {
+            let is_member = |above: &&Path| fs::canonicalize(above).is_ok_and(|it| it == member);
+            let rest = path.strip_prefix(path.ancestors().find(is_member)?).ok()?;
+            (!rest.starts_with("..")).then(|| rest.to_path_buf())
+        };
+        // A link may lead out of it, or into it.
+        below_member(absolute(logs)).or_else(|| below_member(fs::canonicalize(logs).ok()?))
+    }
+
+    /// Brings a directory that has passed the [`check`](Layout::check) to format 2, unless it is new.
+    /// Returns whether it holds a member.
+    pub(crate) fn upgrade(self) -> Result<bool, DiskFailure> {
+        if segments_in(&self.log_home())?.is_empty() {
+            return Ok(false);
+        }
+        let was_complete = self.identity().is_some_and(|it| it.stage == DirStage::Used);
+        let made = make_all(&self.completion(DirStage::Upgrading)?);
+        // The member can run without a stand-in that was removed, and must on a full disk.
+        if was_complete { Ok(true) } else { made.map(|()| true) }
+    }
+
+    /// Whether a segment has its name of format 1.
+    pub(crate) fn has_format_1(self) -> bool {
+        let segments = segments_in(&self.log_home()).unwrap_or_default();
+        segments.iter().any(|(file, path)| !is_named(*file, path))
+    }
+
+    /// Prepares a new directory for its first segment.
+    pub(crate) fn begin(self) -> Result<(), DiskFailure> {
+        make_all(&self.preparation(DirStage::New).1)
+    }
+
+    /// Prepares a new directory for a tool. No member starts on it before it is
+    /// [`complete`](Layout::complete). A separate directory of the log is not changed yet.
+    pub(crate) fn begin_restore(self) -> Result<(), DiskFailure> {
+        make_all(&DirIdentity::unique(DirStage::Restoring).write(&self.state_home()))?;
+        make_all(&stand_ins::missing_in(self.dir))
+    }
+
+    /// Records that the directory holds a member, after it was begun and got its log.
+    pub(crate) fn complete(self) -> Result<(), DiskFailure> {
+        make_all(&self.completion(DirStage::New)?)
+    }
+
+    /// Records that the log has reached this segment, so that it is missed if it goes with all later ones.
+    pub(crate) fn record_segment(self, number: u64) -> Result<(), DiskFailure> {
+        let Some(log) = DirIdentity::read(&self.log_home()).ok().flatten() else { return Ok(()) };
+        make_all(&DirIdentity { segment: Some(number), ..log }.write(&self.log_home()))
+    }
+
+    /// The paths of both files with the id.
+    pub(crate) fn identity_files(self) -> [PathBuf; 2] {
+        [self.state_home(), self.log_home()].map(|home| home.join(IDENTITY_FILE))
+    }
+
+    /// Whether keel has marked the directory as its own, or begun to.
+    pub(crate) fn is_marked(self) -> bool {
+        self.state_home().join(IDENTITY_FILE).exists() || stand_ins::any_in(self.dir)
+    }
+
+    /// The directory's identity, and what is missing of the changes that precede segments of format 2.
+    /// A directory that has no identity gets one at this stage.
+    fn preparation(self, stage: DirStage) -> (DirIdentity, Vec<DirChange>) {
+        let mut changes = Vec::new();
+        let identity = self.identity().unwrap_or_else(|| {
+            let identity = DirIdentity::unique(stage);
+            changes.extend(identity.write(&self.state_home()));
+            identity
+        });
+        changes.extend(stand_ins::missing_in(self.dir));
+        changes.extend(self.logs.into_iter().flat_map(stand_ins::missing_in_log_dir));
+        let log = DirIdentity::read(&self.log_home()).ok().flatten();
+        if log.is_none_or(|log| log.id != identity.id) {
+            changes.extend(DirIdentity::used(identity.id).write(&self.log_home()));
+        }
+        (identity, changes)
+    }
+
+    /// All changes that a directory with a log still needs.
+    pub(super) fn completion(self, stage: DirStage) -> Result<Vec<DirChange>, DiskFailure> {
+        let (identity, mut changes) = self.preparation(stage);
+        for (file, from) in segments_in(&self.log_home())? {
+            if !is_named(file, &from) {
+                changes.push(DirChange::Rename { to: from.with_file_name(file_name(file)), from });
+            }
+        }
+        let log_dir = self.logs.map(absolute);
+        let used = DirIdentity { log_dir, ..DirIdentity::used(identity.id) };
+        if used != identity {
+            changes.extend(used.write(&self.state_home()));
+        }
+        Ok(changes)
+    }
+
+    fn identity(self) -> Option<DirIdentity> {
+        DirIdentity::read(&self.state_home()).ok().flatten()
+    }
+
+    /// The path of a file or directory, from its name inside the data directory.
+    pub(crate) fn path_of(self, name: &str) -> PathBuf {
+        match (self.logs, name.strip_prefix(LOG_DIR)) {
+            (Some(logs), Some(log)) => logs.join(log.trim_start_matches('/')),
+            _ => self.dir.join(name),
+        }
+    }
+
+    pub(crate) fn state_home(self) -> PathBuf {
+        self.dir.join(STATE_DIR)
+    }
+
+    pub(crate) fn log_home(self) -> PathBuf {
+        self.logs.map_or_else(|| self.dir.join(LOG_DIR), Path::to_path_buf)
+    }
+}
+
+fn read_identity(home: &Path) -> Result<Option<DirIdentity>, LayoutError> {
+    let path = home.join(IDENTITY_FILE);
+    DirIdentity::read(home).map_err(|error| match error {
+        IdentityError::Invalid => LayoutError::Invalid(path),
+        IdentityError::NewerFormat(format) => LayoutError::NewerFormat { path, format },
+        IdentityError::Unreadable(source) => {
+            let path = path.display().to_string();
+            LayoutError::Unreadable(DiskFailure { action: "read", path, source })
+        }
+    })
+}
+
+/// The segments in a directory, of both formats, in ascending order. A missing directory has none.
+pub(crate) fn segments_in(logs: &Path) -> Result<Vec<(File, PathBuf)>, DiskFailure> {
+    let fail = |source| DiskFailure { action: "list", path: logs.display().to_string(), source };
+    let entries = match fs::read_dir(logs) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(fail)?,
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(fail)?;
+        let name = format!("{LOG_DIR}/{}", entry.file_name().to_string_lossy());
+        found.extend(File::parse(&name).map(|file| (file, entry.path())));
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// Whether a file has its name of format 2.
+fn is_named(file: File, path: &Path) -> bool {
+    path.ends_with(file_name(file))
+}
+
+fn file_name(file: File) -> String {
+    file.name().rsplit('/').next().unwrap_or_default().to_owned()
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
+}

@@ -1,0 +1,174 @@
+//! The locks of a server. They are taken before the ports are bound: with SO_REUSEPORT a second server
+//! could bind the same port without an error.
+//!
+//! A server takes two locks: `flock` on the directory itself, which released versions check and
+//! which needs no file, and, as etcd does with its files, a record lock on a file inside it. On NFS
+//! the first one is local to each host, and the second one is visible to all hosts.
+
+use super::{DataDir, lock_failure, lock_record, lock_with_retries, open, open_lock_file, tried};
+use keel_host::{Failure, Logger};
+use rustix::fs::{FlockOperation, fcntl_lock, flock};
+use rustix::io::Errno;
+use std::fs::{self, TryLockError};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// How long a server waits for another one that uses its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockWait {
+    /// Until that ends, as an etcd waits.
+    Unlimited,
+    /// For a moment: it may be about to end.
+    Short,
+}
+
+impl DataDir {
+    /// Creates and locks the directory for a server. As etcd does, it waits while another process
+    /// uses the directory: that process may be stopping, or this one may be its standby.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be created, opened or locked.
+    pub fn wait_for(path: &Path, logger: &Logger) -> Result<DataDir, Failure> {
+        DataDir::for_server(path, LockWait::Unlimited, logger)
+    }
+
+    /// Creates and locks the directory for a server.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be created, opened or locked.
+    pub fn for_server(path: &Path, wait: LockWait, logger: &Logger) -> Result<DataDir, Failure> {
+        let (flag, mut tell) = ("--data-dir", log_waiting_once(path, logger));
+        let dir = open(flag, path)?;
+        warn_of_rights(path, logger);
+        lock_for_server(|how| flock(&dir, how), wait, &mut tell)
+            .map_err(|error| lock_failure(flag, path, error))?;
+        let file = open_lock_file(flag, path)?;
+        match lock_for_server(|how| fcntl_lock(&file, how), wait, &mut tell) {
+            Err(error) if is_lock_unsupported(&error) => {
+                let fields = [("error", error.to_string().into())];
+                logger.warn("no lock keeps other hosts from using the data directory", &fields);
+            }
+            taken => taken.map_err(|error| lock_failure(flag, path, error))?,
+        }
+        Ok(DataDir { path: path.to_path_buf(), log_dir: None, locks: vec![dir, file] })
+    }
+
+    /// Creates and locks a separate directory for the log of a server.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`DataDir::lock`].
+    pub fn with_server_logs(self, path: &Path) -> Result<DataDir, Failure> {
+        let mut dir = self.with_logs(path)?;
+        let file = open_lock_file("--wal-dir", path)?;
+        let how = FlockOperation::NonBlockingLockExclusive;
+        match lock_with_retries(|| lock_record(&file, how)) {
+            Err(error) if is_lock_unsupported(&error) => {}
+            taken => taken.map_err(|error| lock_failure("--wal-dir", path, error))?,
+        }
+        dir.locks.push(file);
+        Ok(dir)
+    }
+
+    /// Refuses files that may be whole, but not as they were named. Damage is left to the recovery, where
+    /// `--self-repair` can take over.
+    ///
+    /// # Errors
+    ///
+    /// Names the flag that is missing or wrong.
+    pub fn check_layout(&self, logger: &Logger) -> Result<(), Failure> {
+        match self.layout().check() {
+            Err(error) if !error.is_damage() => return Err(error.into()),
+            Ok(()) if self.layout().has_format_1() => logger.warn(
+                "converting the data directory to format 2, which earlier versions cannot open",
+                &[("data-dir", self.path().display().to_string().into())],
+            ),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Warns if other users of this machine may enter the data directory.
+fn warn_of_rights(path: &Path, logger: &Logger) {
+    let mode = fs::metadata(path).map(|dir| dir.permissions().mode());
+    if let Some(error) = mode.ok().and_then(|mode| wide_rights(path, mode)) {
+        logger.warn("check file permission", &[("error", error.into())]);
+    }
+}
+
+/// What is wrong with a directory's rights, in etcd's words.
+fn wide_rights(path: &Path, mode: u32) -> Option<String> {
+    if mode & 0o077 == 0 {
+        return None;
+    }
+    let rights = ["---", "--x", "-w-", "-wx", "r--", "r-x", "rw-", "rwx"];
+    let rights = [6, 3, 0].map(|shift| rights[(mode >> shift & 7) as usize]).concat();
+    Some(format!(
+        "directory {path:?} exist, but the permission is \"d{rights}\". The recommended permission is \
+         \"-rwx------\" to prevent possible unprivileged access to the data"
+    ))
+}
+
+/// Returns a function that logs once that the data directory is in use.
+pub(crate) fn log_waiting_once(path: &Path, logger: &Logger) -> impl FnMut() {
+    let mut line = Some((logger.clone(), path.display().to_string()));
+    move || {
+        if let Some((logger, path)) = line.take() {
+            logger.warn(
+                "another process uses the data directory; waiting until it ends: stop it, or name \
+                 another directory",
+                &[("data-dir", path.into())],
+            );
+        }
+    }
+}
+
+/// Waits for a lock. Calls `tell` if that may take long, since another process holds it.
+pub(crate) fn lock_for_server(
+    lock: impl Fn(FlockOperation) -> rustix::io::Result<()>,
+    wait: LockWait,
+    tell: &mut impl FnMut(),
+) -> Result<(), TryLockError> {
+    let try_lock = || tried(lock(FlockOperation::NonBlockingLockExclusive));
+    if wait == LockWait::Short {
+        return lock_with_retries(try_lock);
+    }
+    match try_lock() {
+        Err(TryLockError::WouldBlock) => tell(),
+        taken => return taken,
+    }
+    loop {
+        match lock(FlockOperation::LockExclusive) {
+            Err(Errno::INTR) => {}
+            taken => return tried(taken),
+        }
+    }
+}
+
+/// Whether the error means that the file system does not support such locks.
+fn is_lock_unsupported(error: &TryLockError) -> bool {
+    let TryLockError::Error(error) = error else { return false };
+    let error = Errno::from_io_error(error);
+    matches!(error, Some(Errno::NOLCK | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_others_may_enter_is_told_of_in_etcds_words() {
+        let told = |mode| wide_rights(Path::new("/data"), mode);
+        assert_eq!(told(0o40700), None);
+        assert_eq!(
+            told(0o40755).as_deref(),
+            Some(
+                "directory \"/data\" exist, but the permission is \"drwxr-xr-x\". The recommended \
+                 permission is \"-rwx------\" to prevent possible unprivileged access to the data"
+            )
+        );
+    }
+}

@@ -1,0 +1,285 @@
+//! The disk: carries out the planner's plans and reports when each is done.
+//!
+//! ```text
+//!   driver ──submit(plan)──► Log:  copy into the mapped tail ─► helper thread: fdatasync ─┐
+//!                            Bulk: helper thread: paced pieces, rename, unlink, sync ─────┤
+//!   driver ◄──────────────────────────── done() ◄─────────────────────────────────────────┘
+//! ```
+//!
+//! A commit's bytes are copied on the driver's thread, which is safe since a batch never touches a
+//! page that a running sync covers; only the sync runs on another thread. Everything that no commit
+//! waits for is written in small, paced pieces, since a bulk flush delays commits by a factor of
+//! 20. A failed operation is never retried.
+
+mod bulk;
+mod cores;
+mod fault;
+mod files;
+mod map;
+mod pace;
+mod presence;
+mod recycled;
+mod removed;
+mod worker;
+
+use crate::data_dir::{DataDir, MEMBER_DIR};
+use crate::mapped::{create_spill, too_short};
+use bulk::BulkLane;
+use bytes::Bytes;
+pub(crate) use fault::NamedMapping;
+pub use fault::name_unreadable_files;
+use files::Files;
+use keel_core::Plan;
+use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::wal::GroupCommit;
+use keel_host::Failure;
+use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
+pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
+use keel_wire::files::Spill;
+use map::{MappedFile, MappedTail};
+use presence::PresenceCheck;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::thread;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use worker::Worker;
+
+/// The production disk: a directory, helper threads, and the log's tail mapped into memory. It does
+/// not depend on an executor: another runtime may supply the lane that makes commits durable.
+#[derive(Debug)]
+pub struct MapDisk {
+    files: Arc<Files>,
+    backend: CommitMethod,
+    tail: Option<MappedTail>,
+    /// Mappings of state files. The key history refers to slices of them.
+    mapped: BTreeMap<File, MappedFile>,
+    log: Box<dyn LogLane>,
+    bulk: BulkLane,
+    _presence: PresenceCheck,
+    completions: mpsc::UnboundedReceiver<Completion>,
+    /// Plans of the log lane that are not completed.
+    log_plans_in_flight: usize,
+    /// A plan that was completed during `submit`, until [`Disk::done`] returns it.
+    immediate_completion: Option<Completion>,
+    /// Whether the threads of the lanes share their core with the driver.
+    has_one_core: bool,
+    /// Whether the log's thread syncs a large commit, on the driver's core.
+    syncs_on_this_core: bool,
+}
+
+impl MapDisk {
+    /// Opens the disk on a directory that this process has locked.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be created or opened.
+    pub fn open(dir: DataDir, backend: CommitMethod) -> Result<MapDisk, DiskFailure> {
+        MapDisk::with_lane(dir, backend, |files, report| {
+            Ok(Box::new(Worker::start("keel-log", Lane::Log, 0, files, report)?))
+        })
+    }
+
+    /// Opens the disk with a log lane that `lane` creates.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`MapDisk::open`], and the errors of `lane`.
+    pub fn with_lane(
+        dir: DataDir,
+        backend: CommitMethod,
+        lane: MakeLane,
+    ) -> Result<MapDisk, DiskFailure> {
+        let files = Arc::new(Files::open(dir, backend)?);
+        let (report, ends) = mpsc::unbounded_channel();
+        let shared: Arc<dyn LogFiles> = Arc::clone(&files) as _;
+        let log = lane(Arc::clone(&shared), report.clone())?;
+        let bulk = BulkLane::start(&shared, &report)?;
+        let presence = PresenceCheck::start(Arc::downgrade(files.expected()), report)?;
+        let mapped = BTreeMap::new();
+        Ok(MapDisk {
+            files,
+            backend,
+            tail: None,
+            mapped,
+            log,
+            bulk,
+            _presence: presence,
+            completions: ends,
+            log_plans_in_flight: 0,
+            immediate_completion: None,
+            has_one_core: thread::available_parallelism().is_ok_and(|cores| cores.get() == 1),
+            syncs_on_this_core: false,
+        })
+    }
+
+    /// Carries out the writes at the head of a log plan on this thread, unless the lane does its
+    /// own writes. Returns how many operations were carried out.
+    fn write_batches_inline(&mut self, ops: &[DiskOp]) -> Result<usize, DiskFailure> {
+        if self.log.writes() {
+            return Ok(0);
+        }
+        for (at, op) in ops.iter().enumerate() {
+            let DiskOp::Write { file, at: offset, bytes } = op else { return Ok(at) };
+            match self.backend {
+                CommitMethod::Map => self.tail(*file)?.write(*offset, bytes),
+                CommitMethod::Pwrite => self.files.write(*file, *offset, bytes)?,
+            }
+        }
+        Ok(ops.len())
+    }
+
+    /// Lets the log's thread go on with a large commit. A sync needs the core to begin, and after each of
+    /// its requests to the device. It would get it only when this thread has read all further requests,
+    /// and the device would be idle meanwhile.
+    fn yield_to_sync(&self) {
+        if self.syncs_on_this_core {
+            thread::yield_now();
+        }
+    }
+
+    /// The mapped tail of the log. Only one segment is mapped for writing: naming another one
+    /// replaces it.
+    fn tail(&mut self, file: File) -> Result<&mut MappedTail, DiskFailure> {
+        let stale = self.tail.as_ref().is_none_or(|tail| tail.file() != file);
+        if stale {
+            let handle = self.files.handle(file)?;
+            let tail =
+                MappedTail::map(file, &handle).map_err(|e| self.files.failure("map", file, e))?;
+            self.tail = Some(tail);
+        }
+        Ok(self.tail.as_mut().expect("the segment was mapped above"))
+    }
+}
+
+impl Disk for MapDisk {
+    fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
+        self.files.list()
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        self.files.check()
+    }
+
+    fn path_of(&self, file: File) -> Option<PathBuf> {
+        Some(self.files.dir().path_of(&file.name()))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.files.free_bytes()
+    }
+
+    fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
+        if let Some(bytes) = self.mapped.get(&file).and_then(|source| source.slice_of(&part)) {
+            return Ok(bytes);
+        }
+        let fail = |error| self.files.failure("read", file, error);
+        let handle = self.files.handle(file)?;
+        if part.is_empty() || file == File::Manifest {
+            return map::read_part(&handle, part).map_err(fail);
+        }
+        let source = self.files.map(file)?;
+        let bytes = source.slice_of(&part).ok_or_else(|| fail(too_short()))?;
+        if part.start == 0 {
+            // Recovery reads the whole file.
+            source.populate_page_cache(&handle).map_err(fail)?;
+        }
+        if let File::State(_) = file {
+            self.mapped.insert(file, source);
+        }
+        Ok(bytes)
+    }
+
+    fn submit(&mut self, mut plan: Plan) {
+        for op in &plan.ops {
+            if let DiskOp::Remove { file } = op {
+                // Slices that are still in use keep the mapping, and so the bytes, alive.
+                self.mapped.remove(file);
+            }
+        }
+        if plan.lane == Lane::Bulk {
+            return self.bulk.submit(plan.id, plan.ops, self.files.mean_commit_bytes());
+        }
+        let bytes = plan.ops.iter().map(DiskOp::written).sum();
+        self.files.count_logged(bytes);
+        // Behind another plan nothing may be copied yet: that plan may have to publish files first.
+        let first = self.log_plans_in_flight == 0;
+        self.log_plans_in_flight += 1;
+        let copied = if first { self.write_batches_inline(&plan.ops) } else { Ok(0) };
+        match copied.map(|copied| plan.ops.split_off(copied)) {
+            // Nothing is left that blocks, so no other thread is needed.
+            Ok(rest) if first && rest.is_empty() => {
+                self.immediate_completion =
+                    Some(Completion { plan: plan.id, lane: Lane::Log, result: Ok(()) });
+            }
+            rest => self.log.submit(plan.id, rest),
+        }
+        self.syncs_on_this_core =
+            self.has_one_core && !self.log.writes() && GroupCommit::is_large(bytes as u64);
+        self.yield_to_sync();
+    }
+
+    fn writes_on_submit(&self) -> bool {
+        !self.log.writes()
+    }
+
+    fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
+        // A repair may begin in a directory that was refused, where nothing was created.
+        self.files.dir().create_inside(MEMBER_DIR).map_err(|failure| failure.source)?;
+        create_spill(&self.files.dir().path().join(MEMBER_DIR))
+    }
+
+    fn set_aside(&mut self) -> Result<String, DiskFailure> {
+        assert_eq!(self.log_plans_in_flight, 0, "a disk at work is not set aside");
+        self.tail = None;
+        self.mapped.clear();
+        self.files.set_aside()
+    }
+
+    fn is_unsettled(&self) -> bool {
+        self.files.is_unsettled()
+    }
+
+    fn settled(&mut self) -> Result<(), DiskFailure> {
+        self.files.settled()
+    }
+
+    fn queued(&self) -> Duration {
+        cores::core_wait_time()
+    }
+
+    async fn done(&mut self) -> Completion {
+        poll_fn(|cx| self.poll_done(cx)).await
+    }
+}
+
+impl PolledDisk for MapDisk {
+    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion> {
+        let end = match self.immediate_completion.take() {
+            Some(end) => end,
+            None => {
+                if self.completions.is_empty() {
+                    self.yield_to_sync();
+                }
+                let end = ready!(self.completions.poll_recv(cx));
+                end.expect("a disk's threads live as long as it")
+            }
+        };
+        // A failed plan stays counted. So no later plan is copied here, and the helper thread fails
+        // every one of them.
+        match (end.lane, &end.result) {
+            (Lane::Log, Ok(())) => {
+                self.log_plans_in_flight -= 1;
+                self.syncs_on_this_core = false;
+            }
+            (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),
+            (_, Err(_)) => {}
+        }
+        Poll::Ready(end)
+    }
+}

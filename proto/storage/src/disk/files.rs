@@ -1,0 +1,529 @@
+//! The disk's five operations on the files of one data directory. Any thread may carry them out.
+
+use super::map::{MappedFile, Readers};
+use super::pace::{PIECE_BYTES, Pace, WriteTotals};
+use super::presence::ExpectedFiles;
+use super::recycled::RecycledSegments;
+use super::removed::UnlinkedFiles;
+use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, segments_in, sync_dir};
+use crate::offline::StoppedDataDir;
+use crate::portable::private_file;
+use bytes::Bytes;
+use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::limits::PAGE;
+use keel_host::Failure;
+use keel_host::disk::{CommitMethod, DiskFailure, LogFiles};
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::retry_on_intr;
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Zeros that new files are filled with.
+static ZEROS: [u8; PIECE_BYTES / 2] = [0; PIECE_BYTES / 2];
+
+/// The mean size of commits from which on the blocks of a new segment are only reserved.
+const RESERVE_FROM_BYTES: u64 = 128 * 1024;
+
+/// The most slices that one `pwritev` takes.
+const SLICES_MAX: usize = 1024;
+
+/// A marker file: it exists while a repair is unfinished, so that the member has no state to
+/// restart from.
+const REPAIR_MARKER: &str = "repair-unfinished";
+
+/// An open file and the mappings through which it is read.
+#[derive(Debug)]
+struct OpenFile {
+    handle: Arc<fs::File>,
+    readers: Readers,
+}
+
+impl OpenFile {
+    fn new(handle: fs::File) -> OpenFile {
+        OpenFile { handle: Arc::new(handle), readers: Readers::default() }
+    }
+}
+
+/// The data directory and its open files.
+#[derive(Debug)]
+pub(super) struct Files {
+    /// Before the directory, whose lock has to outlive these files.
+    recycled: RecycledSegments,
+    dir: DataDir,
+    backend: CommitMethod,
+    open: Mutex<BTreeMap<File, OpenFile>>,
+    unlinked: UnlinkedFiles,
+    write_totals: WriteTotals,
+    expected: Arc<ExpectedFiles>,
+    /// Whether the directory says that it holds a member.
+    is_used: AtomicBool,
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        // The next start names what is still missing.
+        let _ = self.expected.put_back();
+    }
+}
+
+impl Files {
+    /// Creates the directories that are missing, and brings a member's files to the current format. Files
+    /// that do not belong together stay as they are.
+    pub(super) fn open(dir: DataDir, backend: CommitMethod) -> Result<Files, DiskFailure> {
+        let (recycled, open, unlinked, write_totals, expected) = Default::default();
+        let files = Files {
+            recycled,
+            dir,
+            backend,
+            open,
+            unlinked,
+            write_totals,
+            expected,
+            is_used: AtomicBool::new(false),
+        };
+        if files.check().is_ok() {
+            files.dir.create_member_dirs()?;
+            if files.dir.layout().upgrade()? {
+                files.begin_use()?;
+            }
+        }
+        Ok(files)
+    }
+
+    /// Checks that the files belong together. In format 1 only their contents tell that, so they are
+    /// recovered once before the conversion gives state and log the same id.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let layout = self.dir.layout();
+        layout.check()?;
+        if layout.has_format_1() {
+            StoppedDataDir::list(layout, Vec::new())?.recover_from_any_checkpoint()?;
+        }
+        Ok(())
+    }
+
+    /// From now on the directories and their identity have to stay.
+    fn begin_use(&self) -> Result<(), DiskFailure> {
+        let layout = self.dir.layout();
+        let homes = [layout.state_home(), layout.log_home()];
+        homes
+            .into_iter()
+            .chain(layout.identity_files())
+            .try_for_each(|it| self.expected.open(it))?;
+        self.is_used.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// The files that have to stay while the member runs.
+    pub(super) fn expected(&self) -> &Arc<ExpectedFiles> {
+        &self.expected
+    }
+
+    /// The bytes that this user may still write, on the fuller of the log's and the state's file systems.
+    pub(super) fn free_bytes(&self) -> u64 {
+        let is_root = rustix::process::geteuid().is_root();
+        let free = |home: PathBuf| {
+            // Some file systems do not count their blocks.
+            let about = rustix::fs::statvfs(home).ok().filter(|about| about.f_blocks > 0)?;
+            let blocks = if is_root { about.f_bfree } else { about.f_bavail };
+            Some(blocks.saturating_mul(about.f_frsize))
+        };
+        let layout = self.dir.layout();
+        let homes = [layout.state_home(), layout.log_home()];
+        homes.into_iter().filter_map(free).min().unwrap_or(u64::MAX)
+    }
+
+    /// The data directory.
+    pub(super) fn dir(&self) -> &DataDir {
+        &self.dir
+    }
+
+    /// Renames the member's directory and creates an empty one. Returns the new name of the old
+    /// one.
+    pub(super) fn set_aside(&self) -> Result<String, DiskFailure> {
+        let root = self.dir.path();
+        let fail = |path: &Path| {
+            let path = path.display().to_string();
+            move |source| DiskFailure { action: "set aside", path, source }
+        };
+        let mark = root.join(REPAIR_MARKER);
+        fs::File::create(&mark).and_then(|mark| mark.sync_all()).map_err(fail(&mark))?;
+        sync_dir(root)?;
+        self.dir.create_inside(MEMBER_DIR)?;
+        let logs_in_member = self.dir.layout().log_dir_in_member();
+        let logs_apart = self.dir.log_dir().filter(|_| logs_in_member.is_none());
+        let places = |number: u32| {
+            let logs = logs_apart.map(|logs| logs.join(format!("damaged-{number}")));
+            (root.join(format!("{MEMBER_DIR}.damaged-{number}")), logs)
+        };
+        let is_free = |(member, logs): &(PathBuf, Option<PathBuf>)| {
+            !member.exists() && !logs.as_ref().is_some_and(|logs| logs.exists())
+        };
+        let (aside, logs_aside) = (1..).map(places).find(is_free).expect("a number is free");
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.expected.forget_all();
+        self.is_used.store(false, Relaxed);
+        fs::rename(root.join(MEMBER_DIR), &aside).map_err(fail(&aside))?;
+        sync_dir(root)?;
+        if let Some(logs) = logs_in_member {
+            self.dir.create_inside(Path::new(MEMBER_DIR).join(logs))?;
+        }
+        if let Some((logs, aside)) = logs_apart.zip(logs_aside) {
+            // The log's directory may be on another file system, so its files are moved into a
+            // directory beside them.
+            fs::create_dir(&aside).map_err(fail(&aside))?;
+            let [_, identity] = self.dir.layout().identity_files();
+            let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
+            for from in segments.chain(identity.exists().then_some(identity)) {
+                let name = from.file_name().expect("a file has a name");
+                fs::rename(&from, aside.join(name)).map_err(fail(&from))?;
+            }
+            sync_dir(&aside)?;
+            sync_dir(logs)?;
+        }
+        self.dir.create_member_dirs()?;
+        Ok(aside.display().to_string())
+    }
+
+    /// Whether [`Files::set_aside`] was called and [`Files::settled`] was not.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.dir.path().join(REPAIR_MARKER).exists()
+    }
+
+    /// Marks the repair as finished.
+    pub(super) fn settled(&self) -> Result<(), DiskFailure> {
+        let mark = self.dir.path().join(REPAIR_MARKER);
+        let fail =
+            |source| DiskFailure { action: "remove", path: mark.display().to_string(), source };
+        fs::remove_file(&mark).map_err(fail)?;
+        sync_dir(self.dir.path())
+    }
+
+    /// Counts bytes written to the log: the background may write proportionally faster.
+    pub(super) fn count_logged(&self, bytes: usize) {
+        self.write_totals.logged(bytes);
+    }
+
+    /// The size of the recent commits.
+    pub(super) fn mean_commit_bytes(&self) -> u64 {
+        self.write_totals.mean_commit_bytes()
+    }
+
+    /// An error on one of the files.
+    pub(super) fn failure(
+        &self,
+        action: &'static str,
+        file: File,
+        source: io::Error,
+    ) -> DiskFailure {
+        DiskFailure { action, path: self.path(file).display().to_string(), source }
+    }
+
+    fn path(&self, file: File) -> PathBuf {
+        self.dir.path_of(&file.name())
+    }
+
+    /// Lists the published files and their lengths, in ascending order. Removes temporary files,
+    /// and syncs the directories, since a rename that is visible may not be durable. Later reads of
+    /// the log and the manifest come from the disk, not from the page cache.
+    pub(super) fn list(&self) -> Result<Vec<(File, u64)>, DiskFailure> {
+        let mut found = Vec::new();
+        for home in [LOG_DIR, STATE_DIR] {
+            let at = self.dir.path_of(home);
+            if !at.exists() {
+                continue;
+            }
+            let fail =
+                |source| DiskFailure { action: "list", path: at.display().to_string(), source };
+            for entry in fs::read_dir(&at).map_err(fail)? {
+                let entry = entry.map_err(fail)?;
+                let name = format!("{home}/{}", entry.file_name().to_string_lossy());
+                if let Some(file) = File::parse(&name) {
+                    found.push((file, entry.metadata().map_err(fail)?.len()));
+                    // A state file is used only up to the length that was synced before the manifest
+                    // named it.
+                    if !matches!(file, File::State(_)) {
+                        drop_cached_pages(&entry.path())?;
+                    }
+                } else if File::is_temporary(&name) {
+                    fs::remove_file(entry.path()).map_err(fail)?;
+                }
+            }
+            sync_dir(&at)?;
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    /// An open file. Callers compare the `Arc`'s address to detect that the file was replaced.
+    pub(super) fn handle(&self, file: File) -> Result<Arc<fs::File>, DiskFailure> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = open.get(&file) {
+            return Ok(Arc::clone(&known.handle));
+        }
+        let handle = OpenOptions::new().read(true).write(true).open(self.path(file));
+        let handle = handle.map_err(|e| self.failure("open", file, e))?;
+        // Pages that sequential read-ahead leaves in the page cache make later commits expensive.
+        rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::Random)
+            .map_err(|e| self.failure("advise on", file, e.into()))?;
+        let opened = open.entry(file).insert_entry(OpenFile::new(handle));
+        self.expected.add(self.path(file), Arc::clone(&opened.get().handle));
+        Ok(Arc::clone(&opened.get().handle))
+    }
+
+    /// Maps a file for reading slices of it. While a slice is in use, the file is not truncated.
+    pub(super) fn map(&self, file: File) -> Result<MappedFile, DiskFailure> {
+        let handle = self.handle(file)?;
+        let source = MappedFile::map(&handle).map_err(|e| self.failure("map", file, e))?;
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = open.get_mut(&file).expect("a file that is read is not removed");
+        known.readers.add(&source);
+        Ok(source)
+    }
+
+    /// Carries out one operation in the way of its lane.
+    pub(super) fn carry_out(&self, lane: Lane, op: &DiskOp) -> Result<(), DiskFailure> {
+        match (op, lane) {
+            (DiskOp::Allocate { file, len }, Lane::Log) => self.allocate(*file, *len),
+            (DiskOp::Allocate { file, len }, Lane::Bulk) => {
+                self.free_unlinked(*file)?;
+                self.allocate(*file, *len)
+            }
+            (DiskOp::Write { file, at, bytes }, Lane::Log) => self.write(*file, *at, bytes),
+            (DiskOp::Write { file, at, bytes }, Lane::Bulk) => self.write_paced(*file, *at, bytes),
+            (DiskOp::Sync { file }, _) => {
+                self.sync(*file)?;
+                if lane == Lane::Log {
+                    self.write_totals.committed();
+                }
+                Ok(())
+            }
+            (DiskOp::Publish { file: file @ File::Segment(spare @ 2..) }, Lane::Bulk) => {
+                self.publish(*file)?;
+                self.record_segment(spare - 1)
+            }
+            (DiskOp::Publish { file }, _) => self.publish(*file),
+            (DiskOp::Remove { file }, _) => self.remove(*file),
+        }
+    }
+
+    /// Writes pieces one after the other, at full speed. A commit has two pieces for each of its
+    /// records, so they go to the kernel in one call.
+    pub(super) fn write(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
+        let filled = pieces.iter().filter(|piece| !piece.is_empty());
+        let mut slices: Vec<IoSlice<'_>> = filled.map(|piece| IoSlice::new(piece)).collect();
+        write_slices(&*self.handle(file)?, at, &mut slices)
+            .map_err(|e| self.failure("write", file, e))
+    }
+
+    /// Writes pieces one after the other, paced so that commits are not delayed.
+    fn write_paced(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
+        let handle = self.handle(file)?;
+        let fail = |e| self.failure("write", file, e);
+        let mut pace = Pace::new(&self.write_totals, &handle, at);
+        let most = pace.piece_bytes;
+        let mut parts = pieces.iter().flat_map(|piece| piece.chunks(most)).peekable();
+        while parts.peek().is_some() {
+            let (mut slices, mut len) = (Vec::new(), 0);
+            while let Some(part) = parts.next_if(|part| len + part.len() <= most) {
+                slices.push(IoSlice::new(part));
+                len += part.len();
+            }
+            write_slices(&handle, pace.offset, &mut slices).map_err(fail)?;
+            pace.count_written(len).map_err(fail)?;
+        }
+        pace.flush().map_err(fail)
+    }
+
+    /// Creates a file under its temporary name.
+    fn allocate(&self, file: File, len: u64) -> Result<(), DiskFailure> {
+        let path = self.dir.path_of(&file.temporary());
+        let fail =
+            |source| DiskFailure { action: "allocate", path: path.display().to_string(), source };
+        let writes_zeros = self.needs_written_zeros(file);
+        let recycled = match self.recycles(file) {
+            true => self.recycled.take(&path, len).map_err(fail)?,
+            false => None,
+        };
+        let handle = match recycled {
+            Some(handle) => handle,
+            None => self.create_zeros(file, &path, len, writes_zeros).map_err(fail)?,
+        };
+        handle.sync_all().map_err(fail)?;
+        self.open
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(file, OpenFile::new(handle));
+        Ok(())
+    }
+
+    /// Whether files of this kind are used again. A commit through a mapping would dirty the large
+    /// folios that earlier writes have left.
+    fn recycles(&self, file: File) -> bool {
+        matches!(file, File::Segment(_)) && self.backend == CommitMethod::Pwrite
+    }
+
+    /// Creates a file whose zeros are written, or only reserved.
+    fn create_zeros(
+        &self,
+        file: File,
+        path: &Path,
+        len: u64,
+        written: bool,
+    ) -> io::Result<fs::File> {
+        let handle =
+            private_file().read(true).write(true).create(true).truncate(true).open(path)?;
+        // Where a file system cannot reserve blocks, writing them works or names the cause.
+        if written || reserve(&handle, len).is_err() {
+            self.write_zeros(file, &handle, len)?;
+        }
+        Ok(handle)
+    }
+
+    /// Whether a new file's zeros are worth writing. The first write to a block that is only reserved
+    /// changes the file's metadata, so its sync also waits for the file system's journal. That
+    /// slows a small commit, but spares large ones the wait for the zeros of the next segment.
+    fn needs_written_zeros(&self, file: File) -> bool {
+        match file {
+            File::State(_) => false,
+            File::Manifest => true,
+            File::Segment(_) => {
+                self.backend == CommitMethod::Map || self.mean_commit_bytes() < RESERVE_FROM_BYTES
+            }
+        }
+    }
+
+    /// Writes of many pages need a third of the CPU, but create large folios in the page cache, and a
+    /// commit through the mapping would then dirty a whole folio. So a segment for mapped writes is
+    /// filled page by page.
+    fn write_zeros(&self, file: File, handle: &fs::File, len: u64) -> io::Result<()> {
+        let tail = self.backend == CommitMethod::Map && matches!(file, File::Segment(_));
+        let zeros = if tail { &ZEROS[..PAGE] } else { &ZEROS };
+        let mut pace = Pace::new(&self.write_totals, handle, 0);
+        while pace.offset < len {
+            let part = usize::try_from(len - pace.offset)
+                .map_or(zeros.len(), |rest| rest.min(zeros.len()));
+            handle.write_all_at(&zeros[..part], pace.offset)?;
+            pace.count_written(part)?;
+        }
+        pace.flush()
+    }
+
+    fn sync(&self, file: File) -> Result<(), DiskFailure> {
+        let handle = self.handle(file)?;
+        // Some file systems, such as NFS and FUSE, interrupt the call at a signal, which is no
+        // failure.
+        retry_on_intr(|| rustix::fs::fdatasync(&*handle))
+            .map_err(|e| self.failure("fdatasync", file, e.into()))
+    }
+
+    /// Gives a file its name. The first segment makes the directory a member's.
+    fn publish(&self, file: File) -> Result<(), DiskFailure> {
+        let is_first = matches!(file, File::Segment(_)) && !self.is_used.load(Relaxed);
+        if is_first {
+            self.dir.layout().begin()?;
+        }
+        let (from, to) = (self.dir.path_of(&file.temporary()), self.path(file));
+        self.expected.forget(&to);
+        fs::rename(from, &to).map_err(|e| self.failure("publish", file, e))?;
+        self.sync_parent_dir(file)?;
+        self.expected.add(to, self.handle(file)?);
+        if is_first {
+            self.dir.layout().complete()?;
+            self.begin_use()?;
+        }
+        Ok(())
+    }
+
+    /// Records the segment that is being written, once the one after it exists: no commit waits for that.
+    fn record_segment(&self, number: u64) -> Result<(), DiskFailure> {
+        let [_, identity] = self.dir.layout().identity_files();
+        self.expected.replace(identity, || self.dir.layout().record_segment(number))
+    }
+
+    /// Removes a file. Its blocks may be freed later, or become those of a later segment.
+    fn remove(&self, file: File) -> Result<(), DiskFailure> {
+        let fail = |error| self.failure("remove", file, error);
+        let about = self.handle(file)?.metadata().map_err(fail)?;
+        self.expected.forget(&self.path(file));
+        let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&file);
+        let OpenFile { handle, readers } = closed.expect("it was opened above");
+        if self.recycles(file) && readers.is_unused() && self.recycled.has_use_for(about.len()) {
+            let aside = self.dir.path_of(&file.temporary());
+            fs::rename(self.path(file), &aside).map_err(fail)?;
+            self.sync_parent_dir(file)?;
+            self.recycled.add(aside);
+        } else {
+            fs::remove_file(self.path(file)).map_err(fail)?;
+            self.sync_parent_dir(file)?;
+            self.unlinked.add(handle, readers);
+        }
+        self.free_unlinked(file)
+    }
+
+    /// Frees the blocks of removed files. An error is reported for `file`.
+    fn free_unlinked(&self, file: File) -> Result<(), DiskFailure> {
+        let end = self.unlinked.free_unused(|len| self.write_totals.pause_for_commits(len));
+        end.map_err(|e| self.failure("free what was removed before", file, e))
+    }
+
+    /// Syncs the directory that contains a file.
+    fn sync_parent_dir(&self, file: File) -> Result<(), DiskFailure> {
+        let path = self.path(file);
+        let home = path.parent().expect("a file's name has a directory in it");
+        sync_dir(home)
+    }
+}
+
+/// After a failed sync the kernel may treat pages as clean that never reached the disk, and no later
+/// sync writes them. A recovery that read those pages would rely on data that the next power failure
+/// loses.
+fn drop_cached_pages(path: &Path) -> Result<(), DiskFailure> {
+    let fail =
+        |action| move |source| DiskFailure { action, path: path.display().to_string(), source };
+    let handle = fs::File::open(path).map_err(fail("open"))?;
+    handle.sync_data().map_err(fail("fdatasync"))?;
+    rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::DontNeed)
+        .map_err(|error| fail("advise on")(error.into()))
+}
+
+/// Writes slices one after the other, with as few calls as the kernel allows.
+fn write_slices(handle: &fs::File, mut at: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    while !slices.is_empty() {
+        let many = &slices[..slices.len().min(SLICES_MAX)];
+        let wrote = retry_on_intr(|| rustix::io::pwritev(handle, many, at))?;
+        if wrote == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        at += wrote as u64;
+        IoSlice::advance_slices(&mut slices, wrote);
+    }
+    Ok(())
+}
+
+/// Gives an empty file a length, and blocks that read as zeros.
+fn reserve(handle: &fs::File, len: u64) -> rustix::io::Result<()> {
+    retry_on_intr(|| fallocate(handle, FallocateFlags::empty(), 0, len))
+}
+
+impl LogFiles for Files {
+    fn carry_out(&self, lane: Lane, op: &DiskOp) -> Result<(), DiskFailure> {
+        Files::carry_out(self, lane, op)
+    }
+
+    fn handle(&self, file: File) -> Result<Arc<fs::File>, DiskFailure> {
+        Files::handle(self, file)
+    }
+
+    fn failure(&self, action: &'static str, file: File, source: io::Error) -> DiskFailure {
+        Files::failure(self, action, file, source)
+    }
+
+    fn committed(&self) {
+        self.write_totals.committed();
+    }
+}

@@ -1,0 +1,136 @@
+//! The data directory of an etcd member that is stopped.
+
+use crate::data_dir::{LOCK_FILE, Layout, is_stand_in_file};
+use crate::mapped::map_locked;
+use crate::offline::lock;
+use bytes::Bytes;
+use keel_host::Failure;
+use keel_wire::files::Spill;
+use keel_wire::files::bbolt::Backend;
+use keel_wire::files::import::{Imported, import, newer_database};
+use keel_wire::files::wal::{Wal, parse_name};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long to wait for the locks of an etcd that is stopping.
+const ETCD_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The files of an etcd member that is stopped.
+#[derive(Debug)]
+pub struct EtcdDir {
+    dir: PathBuf,
+    snap: PathBuf,
+    wal: PathBuf,
+}
+
+impl EtcdDir {
+    /// The files in a data directory. `logs` is the log's directory if it is a separate one.
+    #[must_use]
+    pub fn of(dir: &Path, logs: Option<&Path>) -> EtcdDir {
+        let wal = logs.map_or_else(|| dir.join("member/wal"), Path::to_path_buf);
+        EtcdDir { dir: dir.to_path_buf(), snap: dir.join("member/snap"), wal }
+    }
+
+    /// Whether there is etcd data. A separate log directory alone does not count, nor do stand-ins.
+    #[must_use]
+    pub fn is_there(&self) -> bool {
+        let (database, wal) = (self.database_path(), self.snap.with_file_name("wal"));
+        // With `--wal-dir` at etcd's default, that directory is locked before anything is marked.
+        if !(Layout { dir: &self.dir, logs: None }).is_marked() && !wal.join(LOCK_FILE).exists() {
+            return database.exists() || wal.exists();
+        }
+        let is_segment = |path: &PathBuf| {
+            path.file_name().is_some_and(|name| parse_name(&name.to_string_lossy()).is_some())
+        };
+        database.exists() && !is_stand_in_file(&database)
+            || list_dir(&wal).is_ok_and(|paths| paths.iter().any(is_segment))
+    }
+
+    /// The path of the database.
+    #[must_use]
+    pub fn database_path(&self) -> PathBuf {
+        self.snap.join("db")
+    }
+
+    /// Reads the log.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be read, or the position of the damage.
+    pub fn wal(&self, patience: Duration) -> Result<Wal, Failure> {
+        let mut files = Vec::new();
+        for path in list_dir(&self.wal)? {
+            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            if parse_name(&name).is_some() {
+                files.push((name, map_etcd_file(&path, patience)?));
+            }
+        }
+        let at = self.wal.display();
+        if files.is_empty() {
+            return Err(Failure::new(format!("{at} holds no log of etcd's")));
+        }
+        Wal::read(files).map_err(|damage| Failure::new(format!("{at}/{damage}")))
+    }
+
+    /// The database that etcd would start from: that of the newest snapshot received from a leader
+    /// may still be a separate file.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be read, or the position of the damage.
+    pub fn database(&self, wal: &Wal, patience: Duration) -> Result<Bytes, Failure> {
+        let path = self.database_path();
+        let bytes = map_etcd_file(&path, patience)?;
+        let index = Backend::open(&bytes).and_then(|backend| backend.index());
+        let index =
+            index.map_err(|damage| Failure::new(format!("{}: {damage}", path.display())))?;
+        if let Some(newer) = newer_database(wal, index) {
+            let beside = self.snap.join(format!("{:016x}.snap.db", newer.0));
+            if beside.exists() {
+                return map_etcd_file(&beside, patience);
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Reads the log and the database, and converts them.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be read, or the position of the damage.
+    pub async fn read(&self, spill: &mut dyn Spill) -> Result<Imported, Failure> {
+        let wal = self.wal(ETCD_LOCK_TIMEOUT)?;
+        let database = self.database(&wal, ETCD_LOCK_TIMEOUT)?;
+        let imported = import(&wal, &database, spill).await;
+        imported.map_err(|why| Failure::new(format!("{}: {why}", self.snap.display())))
+    }
+}
+
+fn map_etcd_file(path: &Path, patience: Duration) -> Result<Bytes, Failure> {
+    let file = fs::File::open(path).map_err(|error| import_failure("open", path, &error))?;
+    lock(&file, false, patience).map_err(|error| import_failure("lock", path, &error))?;
+    map_locked(file).map_err(|error| import_failure("read", path, &error))
+}
+
+/// Lists a directory; one that is missing is empty.
+pub(crate) fn list_dir(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = match fs::read_dir(dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(import_failure("list", dir, &error)),
+    };
+    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
+    paths.collect::<Result<_, _>>().map_err(|error| import_failure("list", dir, &error))
+}
+
+pub(crate) fn import_failure(verb: &str, path: &Path, error: &io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::TimedOut => Failure::new(format!(
+            "{}: another process holds its lock: stop the etcd that runs on it",
+            path.display()
+        )),
+        _ => Failure::new(format!("cannot {verb} {}: {error}", path.display())),
+    }
+}

@@ -1,0 +1,38 @@
+//! A member's files on a real disk, and object stores. Nothing here needs a particular executor, except the
+//! connections to object stores, which run on tokio.
+//!
+//! - [`DataDir`]: the data directory, its lock and its layout
+//! - [`disk`]: carries out the planner's plans for a server, on Linux
+//! - [`offline`]: reads and writes the files of members that are stopped
+//! - [`EtcdDir`]: a directory that etcd wrote, which a server imports before anything else
+//! - [`object_storage`], [`ArchiveStore`]: where snapshots and archives go
+
+// What only the server calls is unused elsewhere.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
+mod archive_store;
+mod data_dir;
+mod entropy;
+mod etcd_dir;
+mod mapped;
+mod new_data_dir;
+pub mod object_storage;
+pub mod offline;
+pub mod portable;
+
+// Imported only to enable a feature of the crate, which `keel-core` must not ask for itself.
+use crc32fast as _;
+
+pub use archive_store::ArchiveStore;
+pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, lock};
+pub use etcd_dir::EtcdDir;
+
+cfg_if::cfg_if! {
+    if #[cfg(target_os = "linux")] {
+        pub mod disk;
+        mod import;
+
+        pub use data_dir::LockWait;
+        pub use import::import_etcd_files;
+    }
+}

@@ -1,0 +1,185 @@
+//! The production disk: the common suite, and tests that need real files.
+
+use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
+use keel_core::limits::SEGMENT_BYTES;
+use keel_host::disk::CommitMethod;
+use keel_runtime_testing::{disk_suite as suite, skipped};
+use keel_storage::DataDir;
+use keel_storage::disk::{Disk, MapDisk};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+
+fn open(path: &Path, backend: CommitMethod) -> MapDisk {
+    MapDisk::open(suite::lock(|| DataDir::lock(path)), backend)
+        .expect("the test's directory can be used")
+}
+
+fn block_on<F: Future>(future: F) -> F::Output {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    runtime.expect("a test may have a runtime").block_on(future)
+}
+
+fn passes_the_suite(backend: CommitMethod) {
+    block_on(suite::in_directories(|path| open(path, backend)));
+}
+
+#[test]
+fn the_map_passes_the_suite() {
+    passes_the_suite(CommitMethod::Map);
+}
+
+#[test]
+fn pwrite_passes_the_suite() {
+    passes_the_suite(CommitMethod::Pwrite);
+}
+
+#[test]
+fn a_failed_sync_is_told_and_ends_the_lane() {
+    block_on(suite::a_failed_sync_ends_the_lane(|path| open(path, CommitMethod::Map)));
+}
+
+#[test]
+fn a_full_disk_is_found_by_allocating() {
+    let home = tempfile::tempdir().expect("there is room");
+    let mount = ["-t", "tmpfs", "-o", "size=1m", "keel-test"];
+    let mounted = Command::new("mount").args(mount).arg(home.path()).status();
+    if !mounted.is_ok_and(|status| status.success()) {
+        return skipped("this user may not mount a small file system");
+    }
+    let mut disk = open(home.path(), CommitMethod::Map);
+    let file = File::Segment(1);
+    let allocate = DiskOp::Allocate { file, len: 2 << 20 };
+    let line = block_on(suite::fails(&mut disk, Lane::Bulk, allocate));
+    drop(disk);
+    let unmounted = Command::new("umount").arg(home.path()).status();
+    assert!(
+        unmounted.is_ok_and(|status| status.success()),
+        "the test's file system is left mounted"
+    );
+    assert!(line.contains("No space left on device"), "{line}");
+    assert!(line.contains("free space on that disk"), "{line}");
+}
+
+/// A process can have about 65,000 mappings, while a store may have millions of chunks.
+#[test]
+fn a_state_file_is_mapped_once_for_all_its_chunks() {
+    let home = tempfile::tempdir().expect("there is room");
+    let mut disk = open(home.path(), CommitMethod::Map);
+    let (file, len) = (File::State(1), 64 * 4096);
+    let make = vec![DiskOp::Allocate { file, len }, DiskOp::Publish { file }];
+    block_on(suite::must(&mut disk, Lane::Bulk, make));
+    let chunks: Vec<_> = (0..64).map(|at| disk.read(file, at * 4096..(at + 1) * 4096)).collect();
+    assert!(chunks.iter().all(|chunk| chunk.as_ref().is_ok_and(|bytes| bytes.len() == 4096)));
+    let maps = std::fs::read_to_string("/proc/self/maps").expect("Linux tells");
+    let here = home.path().display().to_string();
+    assert_eq!(maps.lines().filter(|line| line.contains(&here)).count(), 1);
+}
+
+/// Size of all unlinked files below a directory that this process still has open.
+fn held_without_names(home: &Path) -> u64 {
+    let open = std::fs::read_dir("/proc/self/fd").expect("Linux tells");
+    let lens = open.flatten().filter_map(|entry| {
+        let name = std::fs::read_link(entry.path()).ok()?;
+        let is_removed = name.starts_with(home) && name.to_string_lossy().ends_with("(deleted)");
+        is_removed.then(|| std::fs::metadata(entry.path()).ok()).flatten()
+    });
+    lens.map(|about| about.len()).sum()
+}
+
+#[test]
+fn a_removed_file_is_given_back_once_nobody_reads_it() {
+    let home = tempfile::tempdir().expect("there is room");
+    let mut disk = open(home.path(), CommitMethod::Map);
+    let len = 10 << 20;
+    for file in [File::Segment(1), File::State(1)] {
+        let make = vec![
+            DiskOp::Allocate { file, len },
+            DiskOp::Publish { file },
+            DiskOp::Write { file, at: len - 4, bytes: vec![b"last".as_slice().into()] },
+        ];
+        block_on(suite::must(&mut disk, Lane::Bulk, make));
+        let slice = disk.read(file, 0..len).expect("it is there").slice(len as usize - 4..);
+        block_on(suite::must(&mut disk, Lane::Bulk, vec![DiskOp::Remove { file }]));
+        assert_eq!(slice, b"last".as_slice(), "{file:?} is shortened under its reader");
+        assert_eq!(held_without_names(home.path()), len);
+        drop(slice);
+        let next = DiskOp::Allocate { file: File::State(2), len: 4096 };
+        block_on(suite::must(&mut disk, Lane::Bulk, vec![next]));
+        assert_eq!(held_without_names(home.path()), 0, "{file:?} keeps its room");
+    }
+}
+
+#[test]
+fn a_file_with_another_name_keeps_what_it_holds() {
+    let home = tempfile::tempdir().expect("there is room");
+    let mut disk = open(home.path(), CommitMethod::Map);
+    let file = File::Segment(1);
+    let make = vec![DiskOp::Allocate { file, len: 4096 }, DiskOp::Publish { file }];
+    block_on(suite::must(&mut disk, Lane::Bulk, make));
+    let backup = home.path().join("backup");
+    std::fs::hard_link(home.path().join(file.name()), &backup).expect("it can be linked");
+    block_on(suite::must(&mut disk, Lane::Bulk, vec![DiskOp::Remove { file }]));
+    assert_eq!(std::fs::metadata(&backup).expect("it is there").len(), 4096);
+}
+
+#[test]
+fn a_directory_has_one_server() {
+    let home = tempfile::tempdir().expect("there is room");
+    let first = DataDir::lock(home.path()).expect("nobody else uses it");
+    let line = DataDir::lock(home.path()).expect_err("the first one holds it").to_string();
+    assert!(line.contains(&home.path().display().to_string()), "{line}");
+    drop(first);
+    drop(suite::lock(|| DataDir::lock(home.path())));
+}
+
+/// Makes a segment of full length, writes over its beginning, and puts its number behind that.
+/// Returns the number that was there.
+fn make_segment(disk: &mut MapDisk, home: &Path, number: u64) -> u64 {
+    let file = File::Segment(number);
+    let make = vec![DiskOp::Allocate { file, len: SEGMENT_BYTES }, DiskOp::Publish { file }];
+    block_on(suite::must(disk, Lane::Bulk, make));
+    let path = home.join(file.name());
+    let mut front = [1; SEGMENT_ZEROS];
+    let opened = std::fs::File::open(&path).expect("it is published");
+    opened.read_exact_at(&mut front, 0).expect("it is that long");
+    assert!(front == [0; SEGMENT_ZEROS], "segment {number} does not begin with zeros");
+    let write = DiskOp::Write { file, at: 0, bytes: vec![vec![b'x'; 2 * SEGMENT_ZEROS].into()] };
+    block_on(suite::must(disk, Lane::Log, vec![write, DiskOp::Sync { file }]));
+    let mut last = [0];
+    opened.read_exact_at(&mut last, 3 * SEGMENT_ZEROS as u64).expect("it is that long");
+    let mark = vec![vec![number as u8].into()];
+    let write = DiskOp::Write { file, at: 3 * SEGMENT_ZEROS as u64, bytes: mark };
+    block_on(suite::must(disk, Lane::Log, vec![write]));
+    last[0].into()
+}
+
+#[test]
+fn a_removed_segment_becomes_a_later_one_unless_somebody_needs_what_it_holds() {
+    let home = tempfile::tempdir().expect("there is room");
+    let (home, mut disk) = (home.path(), open(home.path(), CommitMethod::Pwrite));
+    let remove = |disk: &mut MapDisk, number| {
+        let file = File::Segment(number);
+        block_on(suite::must(disk, Lane::Bulk, vec![DiskOp::Remove { file }]));
+    };
+    assert_eq!(make_segment(&mut disk, home, 1), 0);
+    remove(&mut disk, 1);
+    assert_eq!(make_segment(&mut disk, home, 2), 1);
+
+    let read = disk.read(File::Segment(2), 0..1).expect("it is there");
+    remove(&mut disk, 2);
+    assert_eq!(make_segment(&mut disk, home, 3), 0, "it has a reader");
+    assert_eq!(read, "x");
+
+    let backup = home.join("backup");
+    std::fs::hard_link(home.join(File::Segment(3).name()), &backup).expect("it can be linked");
+    remove(&mut disk, 3);
+    assert_eq!(make_segment(&mut disk, home, 4), 0, "it has another name");
+
+    remove(&mut disk, 4);
+    let short = DiskOp::Allocate { file: File::Segment(5), len: 4096 };
+    block_on(suite::must(&mut disk, Lane::Bulk, vec![short]));
+    let files = std::fs::read_dir(home.join("member/log")).expect("it is there");
+    let files = files.flatten().filter(|file| file.file_name() != "keel.id");
+    assert_eq!(files.count(), 1, "a small log keeps no long segment");
+}

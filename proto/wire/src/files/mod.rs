@@ -1,0 +1,11 @@
+//! etcd's database and write-ahead log, and how they become a member's state.
+
+pub mod bbolt;
+mod error;
+pub mod import;
+pub mod restore;
+mod spill;
+pub mod wal;
+
+pub use error::FileError;
+pub use spill::{MemorySpill, Spill};
