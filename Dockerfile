@@ -4,7 +4,7 @@
 #   docker build --target dev     -t keel:dev .    etcd, etcdctl, etcdutl, a shell, a package manager
 #
 # The base images are arguments, for companies with registries of their own:
-#   BUILD_BASE  has cargo, rustc, a C compiler, make, CA certificates, and glibc 2.36 or newer
+#   BUILD_BASE  has cargo, rustc, a C compiler, make, git, CA certificates, and glibc 2.36 or newer
 #   DEV_BASE    has a shell, a package manager, and a C library no older than BUILD_BASE's
 # The runtime image has no base: only the files that etcd needs are copied into it.
 #

@@ -4,12 +4,11 @@ use keel_host::Failure;
 use rustix::io::Errno;
 use rustix::io_uring::IoringRegisterOp::RegisterProbe;
 use rustix::io_uring::{
-    IoringEnterFlags, IoringSetupFlags, io_uring_enter, io_uring_params, io_uring_register,
+    IoringEnterFlags, io_uring_enter, io_uring_params, io_uring_register,
     io_uring_setup,
 };
 use rustix::process::{Resource, getrlimit};
 use std::fs;
-use std::os::fd::OwnedFd;
 
 /// Bytes of locked memory that glommio requires.
 const MEMLOCK_MIN: u64 = 512 * 1024;
@@ -74,7 +73,10 @@ fn check_ring() -> Result<(), Failure> {
 /// Creates the smallest ring and makes the first system calls that glommio makes: a seccomp profile
 /// may allow one of them and forbid another.
 fn try_ring() -> rustix::io::Result<()> {
-    let ring = create_smallest_ring(IoringSetupFlags::empty())?;
+    let mut params = io_uring_params::default();
+    // SAFETY: the parameters are zero, so they refer to no memory of this process and to no other
+    // descriptor. They live through the call, which writes only to them.
+    let ring = unsafe { io_uring_setup(1, &mut params)? };
     let mut known = [0_u64; 2];
     // SAFETY: the kernel is told that there is room for zero operations, so it writes only the
     // header of its response, which has 16 bytes. `known` is that long and lives through the call.
@@ -82,19 +84,6 @@ fn try_ring() -> rustix::io::Result<()> {
     // SAFETY: the call submits no operation and waits for none.
     unsafe { io_uring_enter(&ring, 0, 0, IoringEnterFlags::empty())? };
     Ok(())
-}
-
-/// Whether the kernel supports the cooperative rings that `liburing/src/syscall.c` creates.
-pub(crate) fn has_cooperative_rings() -> bool {
-    create_smallest_ring(IoringSetupFlags::COOP_TASKRUN).is_ok()
-}
-
-fn create_smallest_ring(flags: IoringSetupFlags) -> rustix::io::Result<OwnedFd> {
-    let mut params = io_uring_params::default();
-    params.flags = flags;
-    // SAFETY: the parameters are zero but for the flags, which refer to no memory of this process
-    // and to no other descriptor. They live through the call, which writes only to them.
-    unsafe { io_uring_setup(1, &mut params) }
 }
 
 fn io_uring_failure(why: &str) -> Failure {

@@ -4,13 +4,22 @@
 compile_error!("the server needs Linux; build the tools with `--bin etcdctl --bin etcdutl`");
 
 use std::process::ExitCode;
+use tikv_jemalloc_ctl::{Access, AsName};
 
 /// Calls make many small allocations, which take noticeably less CPU with jemalloc than with
 /// glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// Milliseconds after which jemalloc's thread returns unused memory to the kernel. With the default of ten
+/// seconds, the peaks of several checkpoints would add up.
+const DECAY_MS: isize = 1000;
+
 fn main() -> ExitCode {
+    // For the arena of this thread, and for those to come.
+    for key in ["arena.0.dirty_decay_ms\0", "arenas.dirty_decay_ms\0"] {
+        key.name().write(DECAY_MS).expect("jemalloc has this setting");
+    }
     // The kernel backs a fragmented heap with huge pages again and again, so a server with many
     // clients would grow to nearly twice its size. A kernel that does not know the call makes none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// What a build needs from Debian, in addition to the minimal system.
-const INCLUDED: &str = "--include=ca-certificates,gcc,libc6-dev,binutils,make";
+const INCLUDED: &str = "--include=ca-certificates,gcc,libc6-dev,binutils,make,git";
 const RUST: &str = "usr/local/rust";
 const CARGO: &str = "usr/local/cargo";
 

@@ -10,15 +10,10 @@
 //! that had no core for a second is awake again after a few seconds at the latest. A single timer
 //! is not enough: on a busy machine some starts never finished.
 //!
-//! On kernels with cooperative task running (5.19) `liburing/src/queue.c` ends such a sleep at
-//! once. There the timers are only a safety net: they are slow, so that an idle thread stays idle,
-//! and few, since the executor checks every timer in each of its turns.
-//!
 //! In the executor's first turn there is no timer yet. Until it has run, another thread interrupts
 //! its sleep with a signal that has no other effect.
 
 use super::thread_start::{TIMER_INTERVAL, interrupt_until_awake};
-use crate::probe::has_cooperative_rings;
 use glommio::LocalExecutor;
 use glommio::timer::Timer;
 use keel_host::Failure;
@@ -27,10 +22,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// The same on kernels where such a sleep ends by itself.
-const SLOW_TIMER_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The longest timer is `BEAT * 2^LAST`: eleven minutes.
+/// The longest timer is the shortest times two to this power: eleven minutes.
 const LONGEST_TIMER_EXPONENT: u32 = 16;
 
 /// Runs `life` to its end on an executor that is kept awake.
@@ -43,11 +35,7 @@ pub(crate) fn run<T>(
     life: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let watch = interrupt_until_awake()?;
-    let waits = if has_cooperative_rings() {
-        new_timers(SLOW_TIMER_INTERVAL, 4)
-    } else {
-        new_timers(TIMER_INTERVAL, 1)
-    };
+    let waits = new_timers();
     executor.run(async {
         // The timers start here: glommio polls a spawned task at once.
         glommio::spawn_local(renew_timers(waits)).detach();
@@ -56,9 +44,9 @@ pub(crate) fn run<T>(
     })
 }
 
-/// Timers of which each is `2^apart` times as long as the previous one.
-fn new_timers(every: Duration, apart: usize) -> Vec<BoundedSleep> {
-    let spans = (0..=LONGEST_TIMER_EXPONENT).step_by(apart).map(|nth| every * 2_u32.pow(nth));
+/// Timers of which each is twice as long as the previous one.
+fn new_timers() -> Vec<BoundedSleep> {
+    let spans = (0..=LONGEST_TIMER_EXPONENT).map(|nth| TIMER_INTERVAL * 2_u32.pow(nth));
     spans.map(|span| BoundedSleep { span, started: None }).collect()
 }
 
@@ -106,7 +94,7 @@ mod tests {
     #[test]
     fn after_any_time_without_a_core_a_wait_is_left_that_comes_soon() {
         let begun = Instant::now();
-        let mut waits = new_timers(TIMER_INTERVAL, 1);
+        let mut waits = new_timers();
         for beats in 0..2000 {
             let now = begun + TIMER_INTERVAL * beats;
             for wait in &mut waits {

@@ -2,5 +2,4 @@
 //! is fixed.
 
 pub(crate) mod heartbeat;
-mod log1p;
 mod thread_start;

@@ -1,1 +1,0 @@
-#include "theirs/register.c"

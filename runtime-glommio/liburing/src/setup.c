@@ -1,1 +1,0 @@
-#include "theirs/setup.c"
