@@ -6,7 +6,7 @@ use keel_load::process::Server as Process;
 use keel_testing::collector::Collector;
 use keel_testing::disks::{ChecksummedDisk, SmallDisk};
 use keel_testing::server::{Server, free_addr, http_get};
-use keel_testing::{block_on, ours, skipped};
+use keel_testing::{block_on, commit_methods, ours, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use rustix::thread::{CapabilitySet, capabilities};
@@ -78,15 +78,22 @@ fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
 
 #[test]
 fn no_acknowledged_write_is_lost_to_kill_9() {
-    keel_testing::kill::no_acknowledged_write_is_lost(&[]);
+    // glommio has a suite of its own.
+    for flag in commit_methods().into_iter().filter(|flag| *flag != "--runtime=glommio") {
+        keel_testing::kill::no_acknowledged_write_is_lost(&[flag]);
+    }
 }
 
 #[test]
 fn a_full_disk_ends_the_server_and_costs_no_acknowledged_write() {
+    commit_methods().into_iter().for_each(fill_the_disk);
+}
+
+fn fill_the_disk(flag: &str) {
     let Some(small) = SmallDisk::mount("data", "200m") else { return };
     block_on(async {
         let binary = Path::new(env!("CARGO_BIN_EXE_etcd"));
-        let mut server = Process::start("keel", binary, small.path(), None, &[])
+        let mut server = Process::start("keel", binary, small.path(), None, &[flag.into()])
             .await
             .expect("the server starts");
         let acknowledged = put_until_it_dies(&server.addr).await;
@@ -389,4 +396,21 @@ fn the_log_tells_who_was_not_let_in() {
     assert!(log.contains(r#""msg":"invalid password","user-name":"root""#), "{log}");
     assert!(log.contains(r#""msg":"invalid auth token""#), "{log}");
     assert!(!log.contains("strange"), "it may still be good elsewhere: {log}");
+}
+
+#[test]
+fn the_log_names_how_commits_reach_the_disk() {
+    for method in ["map", "write"] {
+        let flag = format!("--wal-commit={}", method.to_uppercase());
+        let log = Server::start_with(&ours(), &["--runtime=auto", &flag]).log();
+        assert!(
+            log.contains(&format!(r#""wal-commit":"{method}","reason":"--wal-commit""#)),
+            "{log}"
+        );
+    }
+    let (dir, free) = (tempfile::tempdir().expect("a temporary directory"), "127.0.0.1:0");
+    let line = refused(dir.path(), free, free, &["--wal-commit=mmap"]);
+    assert!(line.contains("supported values map, write, auto"), "{line}");
+    let line = refused(dir.path(), free, free, &["--wal-commit=map", "--runtime=glommio"]);
+    assert!(line.contains("--wal-commit is for --runtime=tokio"), "{line}");
 }

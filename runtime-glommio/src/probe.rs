@@ -4,8 +4,7 @@ use keel_host::Failure;
 use rustix::io::Errno;
 use rustix::io_uring::IoringRegisterOp::RegisterProbe;
 use rustix::io_uring::{
-    IoringEnterFlags, io_uring_enter, io_uring_params, io_uring_register,
-    io_uring_setup,
+    IoringEnterFlags, io_uring_enter, io_uring_params, io_uring_register, io_uring_setup,
 };
 use rustix::process::{Resource, getrlimit};
 use std::fs;

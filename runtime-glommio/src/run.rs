@@ -5,7 +5,7 @@ use crate::net::{self, Ring};
 use crate::probe::probe;
 use crate::workarounds::heartbeat;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
-use keel_host::disk::{DiskFailure, MakeLane, PolledDisk};
+use keel_host::disk::{CommitMethod, DiskFailure, MakeLane, PolledDisk};
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::{Recorder, ServerSetup};
 use keel_server::telemetry::metrics::Process;
@@ -39,7 +39,7 @@ pub fn serve(config: Config) -> Result<(), Failure> {
     let config = Arc::new(config);
     let parts = ProcessParts {
         logger: logger.clone(),
-        disk: Box::new(|lane| Ok(Box::new(MapDisk::with_lane(dir, config.backend, lane)?))),
+        disk: Box::new(|lane| Ok(Box::new(MapDisk::with_lane(dir, CommitMethod::Pwrite, lane)?))),
         recorder: &|run, epoch| Recorder::recorder(&config, run, epoch, &logger),
         seed,
         ready: Box::new(move || init.notify()),

@@ -2,6 +2,7 @@
 
 use crate::clock::Clock;
 use crate::net::{Net, TcpNet, TokioHost};
+use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::executor;
 use keel_process::{InitDaemon, Recorder, ServerSetup};
@@ -97,12 +98,26 @@ pub fn run(config: Config) -> Result<(), Failure> {
     signals::exit_on_signals()?;
     let ServerSetup { logger, dir, seed, init } = ServerSetup::prepare(&config)?;
     let disk = MapDisk::open(dir, config.backend)?;
+    log_commit_method(&logger, config.backend, disk.method());
     let world =
         World { net: TcpNet, disk, clock: Clock::machine(), seed, journal: logger.clone(), init };
     let runtime = executor()?;
     let result = LocalSet::new().block_on(&runtime, serve(Arc::new(config), world));
     logger.flush();
     result
+}
+
+fn log_commit_method(logger: &Logger, asked: CommitMethod, chosen: CommitMethod) {
+    let (method, reason) = match (asked, chosen) {
+        (_, CommitMethod::Auto) => ("map", "large commits, and pages not in memory, are written"),
+        (CommitMethod::Auto, _) => ("write", "this file system may not overwrite in place"),
+        (_, CommitMethod::Map) => ("map", "--wal-commit"),
+        (_, CommitMethod::Pwrite) => ("write", "--wal-commit"),
+    };
+    logger.info(
+        "opened the write-ahead log",
+        &[("wal-commit", method.into()), ("reason", reason.into())],
+    );
 }
 
 /// Runs a production server on the thread of shard 0.

@@ -105,11 +105,22 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         defragment_from: settings
             .parsed::<u64>("bootstrap-defrag-threshold-megabytes")?
             .saturating_mul(1024 * 1024),
-        backend: CommitMethod::default(),
+        backend: commit_method(settings)?,
         tracing: tracing(settings)?,
         recording: recording(settings)?,
     };
     tls::secured(settings, config)
+}
+
+fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {
+    match settings.text("wal-commit").to_ascii_lowercase().as_str() {
+        "auto" | "" => Ok(CommitMethod::Auto),
+        "map" => Ok(CommitMethod::Map),
+        "write" => Ok(CommitMethod::Pwrite),
+        other => Err(ExitError::new(format!(
+            "unknown --wal-commit {other:?}, supported values map, write, auto"
+        ))),
+    }
 }
 
 /// Settings that etcd's first log line shows, too.

@@ -2,6 +2,7 @@
 
 use super::settings::Settings;
 use keel_host::Failure;
+use keel_host::disk::CommitMethod;
 use keel_server::Config;
 use keel_tools::exit::ExitError;
 use serde_json::Value;
@@ -22,7 +23,15 @@ impl Runtime {
     pub(super) fn of(settings: &Settings, config: &mut Config) -> Result<Runtime, ExitError> {
         let (runtime, why) = match settings.text("runtime") {
             "tokio" => (Runtime::Tokio, None),
+            "glommio" if config.backend != CommitMethod::Auto => {
+                return Err(ExitError::new(
+                    "--wal-commit is for --runtime=tokio: glommio commits through io_uring",
+                ));
+            }
             "glommio" => (glommio()?, None),
+            "auto" if config.backend != CommitMethod::Auto => {
+                (Runtime::Tokio, Some(String::from("--wal-commit is set")))
+            }
             "auto" => best(),
             other => {
                 return Err(ExitError::new(format!(

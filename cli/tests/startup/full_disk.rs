@@ -3,12 +3,12 @@
 use crate::{etcdctl, has_the_key, launch, with_a_key};
 use keel_load::process::Server;
 use keel_testing::disks::SmallDisk;
-use keel_testing::{block_on, runtimes};
+use keel_testing::{block_on, commit_methods};
 use std::{fs, io};
 
 #[test]
 fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_space() {
-    for runtime in runtimes() {
+    for runtime in commit_methods() {
         let Some(disk) = SmallDisk::mount("data", "48m") else { return };
         block_on(async {
             let mut server = with_a_key(launch(disk.path(), runtime)).await;

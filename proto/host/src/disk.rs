@@ -214,16 +214,18 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
     }
 }
 
-/// How log records reach the disk, unless io_uring writes them past the page cache. Both methods
-/// are durable; the tokio runtime's benches/wal.rs compares them.
+/// How log records reach the page cache before `fdatasync`, unless io_uring writes them past it. Each is
+/// durable; `proto/storage/benches/wal.rs` compares them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommitMethod {
-    /// Copied into the memory-mapped tail segment, then `fdatasync`.
+    /// Copied into the memory-mapped tail segment. A disk that fails may raise SIGBUS.
     Map,
-    /// `pwrite` on the driver's thread, then `fdatasync`. The default: as fast as the map for small
-    /// commits and faster for large ones, on any file system.
+    /// `pwrite`. The default for servers inside a program, whose signals are not theirs.
     #[default]
     Pwrite,
+    /// The mapping where it needs nothing of the file system: for a small commit into pages that are in
+    /// memory and are overwritten in place. Otherwise `pwrite`.
+    Auto,
 }
 
 /// Executes the log's plans on a real disk: each runtime may wait for a device in its own way.

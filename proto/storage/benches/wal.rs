@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::limits::{SECTOR, SEGMENT_BYTES};
+use keel_core::limits::{PAGE, SEGMENT_BYTES};
 use keel_host::disk::CommitMethod;
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};
@@ -20,11 +20,11 @@ const HEAD: usize = 24;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(1000);
 const SEGMENT: File = File::Segment(1);
-const BACKENDS: [CommitMethod; 2] = [CommitMethod::Map, CommitMethod::Pwrite];
+const METHODS: [CommitMethod; 3] = [CommitMethod::Map, CommitMethod::Pwrite, CommitMethod::Auto];
 
 /// The disk of one commit method, and its measurements: the microseconds of each commit, by round.
 struct Bench {
-    backend: CommitMethod,
+    method: CommitMethod,
     disk: MapDisk,
     _home: tempfile::TempDir,
     rounds: Vec<Vec<u64>>,
@@ -37,12 +37,11 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     println!(
         "{:<8} {:>7} {:<5} {:>8} {:>8} {:>8} {:>12}",
-        "backend", "records", "bulk", "p50 us", "p99 us", "p99.9", "records/s"
+        "method", "records", "bulk", "p50 us", "p99 us", "p99.9", "records/s"
     );
     for bulk in [false, true] {
         for records in [1, 64, 512] {
-            let mut benches: Vec<_> =
-                BACKENDS.map(|backend| start(&place, backend, &runtime)).into();
+            let mut benches: Vec<_> = METHODS.map(|method| start(&place, method, &runtime)).into();
             for _ in 0..ROUNDS {
                 for bench in &mut benches {
                     let round = runtime.block_on(round(&mut bench.disk, records, bulk));
@@ -57,16 +56,16 @@ fn main() {
 }
 
 /// Opens a disk with one segment of zeros.
-fn start(place: &PathBuf, backend: CommitMethod, runtime: &tokio::runtime::Runtime) -> Bench {
+fn start(place: &PathBuf, method: CommitMethod, runtime: &tokio::runtime::Runtime) -> Bench {
     let home = tempfile::tempdir_in(place).expect("the directory can be written");
     let dir = DataDir::lock(home.path()).expect("nobody else uses it");
-    let mut disk = MapDisk::open(dir, backend).expect("the disk opens");
+    let mut disk = MapDisk::open(dir, method).expect("the disk opens");
     let ops = vec![
         DiskOp::Allocate { file: SEGMENT, len: SEGMENT_BYTES },
         DiskOp::Publish { file: SEGMENT },
     ];
     runtime.block_on(finish(&mut disk, Lane::Bulk, ops));
-    Bench { backend, disk, _home: home, rounds: Vec::new() }
+    Bench { method, disk, _home: home, rounds: Vec::new() }
 }
 
 async fn finish(disk: &mut MapDisk, lane: Lane, ops: Vec<DiskOp>) {
@@ -74,13 +73,13 @@ async fn finish(disk: &mut MapDisk, lane: Lane, ops: Vec<DiskOp>) {
     disk.done().await.result.expect("the disk works");
 }
 
-/// A batch as the planner creates it: a header and the bytes of each record, padded to a sector.
+/// A batch as the planner creates it: a header and the bytes of each record, padded to a page.
 fn pieces(records: usize) -> Vec<Bytes> {
     let (head, body) = (Bytes::from(vec![0x5a; HEAD]), Bytes::from(vec![0xa5; RECORD - HEAD]));
     let record = || [head.clone(), body.clone()];
     let mut pieces: Vec<Bytes> = (0..records).flat_map(|_| record()).collect();
     let len = records * RECORD;
-    pieces.push(Bytes::from(vec![0; len.next_multiple_of(SECTOR) - len]));
+    pieces.push(Bytes::from(vec![0; len.next_multiple_of(PAGE) - len]));
     pieces
 }
 
@@ -137,9 +136,9 @@ fn report(bench: &Bench, records: usize, bulk: bool) {
         median(&|round: &Vec<u64>| round[((round.len() - 1) as f64 * share) as usize] as f64)
     };
     let rate = median(&|round: &Vec<u64>| (round.len() * records) as f64 / ROUND.as_secs_f64());
-    let (backend, bulk) = (format!("{:?}", bench.backend), if bulk { "yes" } else { "no" });
+    let (method, bulk) = (format!("{:?}", bench.method), if bulk { "yes" } else { "no" });
     println!(
-        "{backend:<8} {records:>7} {bulk:<5} {:>8.0} {:>8.0} {:>8.0} {rate:>12.0}",
+        "{method:<8} {records:>7} {bulk:<5} {:>8.0} {:>8.0} {:>8.0} {rate:>12.0}",
         at(0.5),
         at(0.99),
         at(0.999)

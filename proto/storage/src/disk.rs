@@ -1,7 +1,7 @@
 //! The disk: carries out the planner's plans and reports when each is done.
 //!
 //! ```text
-//!   driver ──submit(plan)──► Log:  copy into the mapped tail ─► helper thread: fdatasync ─┐
+//!   driver ──submit(plan)──► Log:  mapped tail, or pwrite ────► helper thread: fdatasync ─┐
 //!                            Bulk: helper thread: paced pieces, rename, unlink, sync ─────┤
 //!   driver ◄──────────────────────────── done() ◄─────────────────────────────────────────┘
 //! ```
@@ -16,6 +16,7 @@ mod cores;
 mod fault;
 mod files;
 mod map;
+mod mappable;
 mod pace;
 mod presence;
 mod recycled;
@@ -45,7 +46,6 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use worker::Worker;
@@ -55,7 +55,6 @@ use worker::Worker;
 #[derive(Debug)]
 pub struct MapDisk {
     files: Arc<Files>,
-    backend: CommitMethod,
     tail: Option<MappedTail>,
     /// Mappings of state files. The key history refers to slices of them.
     mapped: BTreeMap<File, MappedFile>,
@@ -67,10 +66,6 @@ pub struct MapDisk {
     log_plans_in_flight: usize,
     /// A plan that was completed during `submit`, until [`Disk::done`] returns it.
     immediate_completion: Option<Completion>,
-    /// Whether the threads of the lanes share their core with the driver.
-    has_one_core: bool,
-    /// Whether the log's thread syncs a large commit, on the driver's core.
-    syncs_on_this_core: bool,
 }
 
 impl MapDisk {
@@ -79,8 +74,8 @@ impl MapDisk {
     /// # Errors
     ///
     /// Names what cannot be created or opened.
-    pub fn open(dir: DataDir, backend: CommitMethod) -> Result<MapDisk, DiskFailure> {
-        MapDisk::with_lane(dir, backend, |files, report| {
+    pub fn open(dir: DataDir, method: CommitMethod) -> Result<MapDisk, DiskFailure> {
+        MapDisk::with_lane(dir, method, |files, report| {
             Ok(Box::new(Worker::start("keel-log", Lane::Log, 0, files, report)?))
         })
     }
@@ -92,10 +87,10 @@ impl MapDisk {
     /// The same as [`MapDisk::open`], and the errors of `lane`.
     pub fn with_lane(
         dir: DataDir,
-        backend: CommitMethod,
+        method: CommitMethod,
         lane: MakeLane,
     ) -> Result<MapDisk, DiskFailure> {
-        let files = Arc::new(Files::open(dir, backend)?);
+        let files = Arc::new(Files::open(dir, method)?);
         let (report, ends) = mpsc::unbounded_channel();
         let shared: Arc<dyn LogFiles> = Arc::clone(&files) as _;
         let log = lane(Arc::clone(&shared), report.clone())?;
@@ -104,7 +99,6 @@ impl MapDisk {
         let mapped = BTreeMap::new();
         Ok(MapDisk {
             files,
-            backend,
             tail: None,
             mapped,
             log,
@@ -113,9 +107,13 @@ impl MapDisk {
             completions: ends,
             log_plans_in_flight: 0,
             immediate_completion: None,
-            has_one_core: thread::available_parallelism().is_ok_and(|cores| cores.get() == 1),
-            syncs_on_this_core: false,
         })
+    }
+
+    /// The method for commits. On some file systems [`CommitMethod::Auto`] has become another.
+    #[must_use]
+    pub fn method(&self) -> CommitMethod {
+        self.files.method()
     }
 
     /// Carries out the writes at the head of a log plan on this thread, unless the lane does its
@@ -126,21 +124,30 @@ impl MapDisk {
         }
         for (at, op) in ops.iter().enumerate() {
             let DiskOp::Write { file, at: offset, bytes } = op else { return Ok(at) };
-            match self.backend {
-                CommitMethod::Map => self.tail(*file)?.write(*offset, bytes),
-                CommitMethod::Pwrite => self.files.write(*file, *offset, bytes)?,
+            match self.maps(*file, *offset, bytes)? {
+                true => self.tail(*file)?.write(*offset, bytes),
+                false => self.files.write(*file, *offset, bytes)?,
             }
         }
         Ok(ops.len())
     }
 
-    /// Lets the log's thread go on with a large commit. A sync needs the core to begin, and after each of
-    /// its requests to the device. It would get it only when this thread has read all further requests,
-    /// and the device would be idle meanwhile.
-    fn yield_to_sync(&self) {
-        if self.syncs_on_this_core {
-            thread::yield_now();
-        }
+    /// Whether a batch goes through the mapping. A large one would take a fault for each of its pages.
+    fn maps(&mut self, file: File, at: u64, pieces: &[Bytes]) -> Result<bool, DiskFailure> {
+        self.tail.take_if(|tail| tail.file() != file);
+        let len = pieces.iter().map(Bytes::len).sum();
+        Ok(match self.method() {
+            CommitMethod::Map => true,
+            CommitMethod::Pwrite => false,
+            CommitMethod::Auto if !self.files.is_mappable(file) => false,
+            CommitMethod::Auto if self.tail(file)?.is_in_memory(at, len) => {
+                !GroupCommit::is_large(len as u64)
+            }
+            CommitMethod::Auto => {
+                self.files.mark_unmappable(file);
+                false
+            }
+        })
     }
 
     /// The mapped tail of the log. Only one segment is mapped for writing: naming another one
@@ -219,9 +226,6 @@ impl Disk for MapDisk {
             }
             rest => self.log.submit(plan.id, rest),
         }
-        self.syncs_on_this_core =
-            self.has_one_core && !self.log.writes() && GroupCommit::is_large(bytes as u64);
-        self.yield_to_sync();
     }
 
     fn writes_on_submit(&self) -> bool {
@@ -263,9 +267,6 @@ impl PolledDisk for MapDisk {
         let end = match self.immediate_completion.take() {
             Some(end) => end,
             None => {
-                if self.completions.is_empty() {
-                    self.yield_to_sync();
-                }
                 let end = ready!(self.completions.poll_recv(cx));
                 end.expect("a disk's threads live as long as it")
             }
@@ -273,10 +274,7 @@ impl PolledDisk for MapDisk {
         // A failed plan stays counted. So no later plan is copied here, and the helper thread fails
         // every one of them.
         match (end.lane, &end.result) {
-            (Lane::Log, Ok(())) => {
-                self.log_plans_in_flight -= 1;
-                self.syncs_on_this_core = false;
-            }
+            (Lane::Log, Ok(())) => self.log_plans_in_flight -= 1,
             (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),
             (_, Err(_)) => {}
         }

@@ -1,5 +1,6 @@
 //! The production disk: the common suite, and tests that need real files.
 
+use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::limits::SEGMENT_BYTES;
 use keel_host::disk::CommitMethod;
@@ -32,6 +33,50 @@ fn the_map_passes_the_suite() {
 #[test]
 fn pwrite_passes_the_suite() {
     passes_the_suite(CommitMethod::Pwrite);
+}
+
+#[test]
+fn their_mixture_passes_the_suite() {
+    passes_the_suite(CommitMethod::Auto);
+}
+
+/// The calls of this thread that write, such as `pwritev`.
+fn write_calls() -> u64 {
+    let counts = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
+    let count = counts.lines().find_map(|line| line.strip_prefix("syscw: "));
+    count.expect("it counts writes").parse().expect("a number")
+}
+
+#[test]
+fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
+    // Other file systems keep their pages in memory, or copy on write.
+    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
+    let mut disk = open(home.path(), CommitMethod::Auto);
+    let is_tmpfs = rustix::fs::statfs(home.path()).expect("it exists").f_type == 0x0102_1994;
+    if disk.method() != CommitMethod::Auto || is_tmpfs {
+        return skipped("the build's directory is neither on ext4 nor on XFS");
+    }
+    let is_mapped = |disk: &mut MapDisk, number, page: u64, len| {
+        let (file, before) = (File::Segment(number), write_calls());
+        let write = DiskOp::Write { file, at: page * 4096, bytes: vec![vec![7; len].into()] };
+        disk.submit(Plan { id: 0, lane: Lane::Log, ops: vec![write] });
+        let is_mapped = write_calls() == before;
+        block_on(disk.done()).result.expect("the disk works");
+        block_on(suite::must(disk, Lane::Log, vec![DiskOp::Sync { file }]));
+        is_mapped
+    };
+    make_segment(&mut disk, home.path(), 1);
+    assert!(is_mapped(&mut disk, 1, 100, 4096));
+    assert!(!is_mapped(&mut disk, 1, 200, 128 << 10), "it is large");
+    assert!(is_mapped(&mut disk, 1, 300, 4096));
+    let segment = std::fs::File::open(home.path().join(File::Segment(1).name()));
+    rustix::fs::fadvise(segment.expect("it is there"), 0, None, rustix::fs::Advice::DontNeed)
+        .expect("its pages can be dropped");
+    assert!(!is_mapped(&mut disk, 1, 1000, 4096), "its page would have to be read");
+
+    block_on(suite::must(&mut disk, Lane::Bulk, vec![DiskOp::Remove { file: File::Segment(1) }]));
+    assert_eq!(make_segment(&mut disk, home.path(), 2), 1, "the file is used again");
+    assert!(is_mapped(&mut disk, 2, 2000, 4096), "and was read anew");
 }
 
 #[test]

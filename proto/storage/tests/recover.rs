@@ -86,7 +86,7 @@ fn check(recovered: &Recovered, last: u64) {
 
 #[test]
 fn a_log_is_read_back_whole_on_every_backend() {
-    for backend in [CommitMethod::Map, CommitMethod::Pwrite] {
+    for backend in [CommitMethod::Map, CommitMethod::Pwrite, CommitMethod::Auto] {
         let home = tempfile::tempdir().expect("there is room");
         let dir = home.path();
         let first = life(dir, backend, async |mut disk, mut planner, recovered| {

@@ -470,4 +470,9 @@ const OWN: &[Flag] = &[
     text("recorder-dir", "", "Directory in which the flight recorder keeps this member's inputs."),
     count("recorder-size", "1073741824", "Most bytes that the recording takes."),
     text("runtime", "tokio", "Runtime of the server: tokio, glommio (io_uring) or auto."),
+    text(
+        "wal-commit",
+        "auto",
+        "How tokio's commits reach the write-ahead log: map, write or auto.",
+    ),
 ];

@@ -53,16 +53,22 @@ pub fn ours() -> PathBuf {
     program("etcd")
 }
 
-/// The flag of each runtime that is available in this build and on this machine; prints the reason
-/// if there is only one.
+/// The flag of each runtime that is available in this build and on this machine; a missing one is a skip.
 pub fn runtimes() -> Vec<&'static str> {
     match keel_cli::server::why_not_glommio() {
         None => vec!["--runtime=tokio", "--runtime=glommio"],
         Some(why) => {
-            eprintln!("SKIPPED: {why}");
+            skipped(why);
             vec!["--runtime=tokio"]
         }
     }
+}
+
+/// The flag of each runtime, and of each method that tokio's commits can be forced to.
+pub fn commit_methods() -> Vec<&'static str> {
+    let is_tokio = std::env::var("ETCD_RUNTIME").ok().is_none_or(|name| name != "glommio");
+    let forced = ["--wal-commit=map", "--wal-commit=write"].into_iter().filter(|_| is_tokio);
+    runtimes().into_iter().chain(forced).collect()
 }
 
 /// Runs a test on a runtime of its own, where it can spawn local tasks.

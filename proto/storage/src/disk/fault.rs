@@ -1,9 +1,9 @@
-//! Read errors of the device in memory-mapped files.
+//! Errors of the device in memory-mapped files.
 //!
 //! A system call that reads a bad block returns an error. In a mapped file the kernel sends SIGBUS
 //! to the thread that touches the block, and by default the process ends without a message. The
 //! handler here first prints a line that names the file. Recovery reads files in before it touches
-//! them ([`Source::load`](super::map::Source::load)), so there a bad block is an ordinary error,
+//! them (`populate_page_cache`), so there a bad block is an ordinary error,
 //! and damage that can be repaired.
 
 use keel_host::REPAIR_ADVICE;
@@ -13,7 +13,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Once;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicU8, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 
 /// Mappings that can be registered. A read error in a further one ends the process without a
 /// message.
@@ -32,6 +32,7 @@ static MAPPINGS: [Mapping; MAPPINGS_MAX] = [const { Mapping::new() }; MAPPINGS_M
 struct Mapping {
     start: AtomicUsize,
     end: AtomicUsize,
+    is_written: AtomicBool,
     name_len: AtomicUsize,
     name: [AtomicU8; NAME_MAX],
 }
@@ -41,6 +42,7 @@ impl Mapping {
         Mapping {
             start: AtomicUsize::new(FREE),
             end: AtomicUsize::new(0),
+            is_written: AtomicBool::new(false),
             name_len: AtomicUsize::new(0),
             name: [const { AtomicU8::new(0) }; NAME_MAX],
         }
@@ -58,6 +60,15 @@ pub(crate) struct NamedMapping(Option<usize>);
 
 impl NamedMapping {
     pub(crate) fn new(file: &fs::File, start: *const u8, len: usize) -> NamedMapping {
+        NamedMapping::register(file, start, len, false)
+    }
+
+    /// A fault in such a mapping is no damage: nothing that was acknowledged is lost.
+    pub(super) fn for_writing(file: &fs::File, start: *const u8, len: usize) -> NamedMapping {
+        NamedMapping::register(file, start, len, true)
+    }
+
+    fn register(file: &fs::File, start: *const u8, len: usize, is_written: bool) -> NamedMapping {
         let take =
             |entry: &Mapping| entry.start.compare_exchange(FREE, FILLING, Acquire, Relaxed).is_ok();
         let Some(at) = MAPPINGS.iter().position(take) else { return NamedMapping(None) };
@@ -68,6 +79,7 @@ impl NamedMapping {
         let entry = &MAPPINGS[at];
         name.iter().zip(&entry.name).for_each(|(byte, to)| to.store(*byte, Relaxed));
         entry.name_len.store(name.len(), Relaxed);
+        entry.is_written.store(is_written, Relaxed);
         entry.end.store(start.addr() + len, Relaxed);
         entry.start.store(start.addr(), Release);
         NamedMapping(Some(at))
@@ -128,7 +140,13 @@ fn describe(mapping: &Mapping, address: usize, line: &mut [u8]) -> usize {
     // Formatting a number does not allocate.
     let _ = rest.write_all(b"etcd: ");
     let _ = rest.write_all(&name[..len]);
-    let _ = writeln!(rest, ": cannot be read at offset {offset}; {REPAIR_ADVICE}");
+    let _ = match mapping.is_written.load(Relaxed) {
+        true => writeln!(
+            rest,
+            ": cannot be written at offset {offset}; check its disk for errors and free space"
+        ),
+        false => writeln!(rest, ": cannot be read at offset {offset}; {REPAIR_ADVICE}"),
+    };
     usize::try_from(rest.position()).unwrap_or(0)
 }
 

@@ -1,6 +1,7 @@
 //! The disk's five operations on the files of one data directory. Any thread may carry them out.
 
 use super::map::{MappedFile, Readers};
+use super::mappable::{overwrites_in_place, reload_in_pages};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
@@ -11,6 +12,7 @@ use crate::portable::private_file;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::limits::PAGE;
+use keel_core::wal::GroupCommit;
 use keel_host::Failure;
 use keel_host::disk::{CommitMethod, DiskFailure, LogFiles};
 use rustix::fs::{FallocateFlags, fallocate};
@@ -26,9 +28,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Zeros that new files are filled with.
 static ZEROS: [u8; PIECE_BYTES / 2] = [0; PIECE_BYTES / 2];
 
-/// The mean size of commits from which on the blocks of a new segment are only reserved.
-const RESERVE_FROM_BYTES: u64 = 128 * 1024;
-
 /// The most slices that one `pwritev` takes.
 const SLICES_MAX: usize = 1024;
 
@@ -41,11 +40,13 @@ const REPAIR_MARKER: &str = "repair-unfinished";
 struct OpenFile {
     handle: Arc<fs::File>,
     readers: Readers,
+    /// Whether it is a segment whose pages are [fit for a mapping](super::mappable).
+    is_mappable: bool,
 }
 
 impl OpenFile {
     fn new(handle: fs::File) -> OpenFile {
-        OpenFile { handle: Arc::new(handle), readers: Readers::default() }
+        OpenFile { handle: Arc::new(handle), readers: Readers::default(), is_mappable: false }
     }
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Files {
     /// Before the directory, whose lock has to outlive these files.
     recycled: RecycledSegments,
     dir: DataDir,
-    backend: CommitMethod,
+    method: CommitMethod,
     open: Mutex<BTreeMap<File, OpenFile>>,
     unlinked: UnlinkedFiles,
     write_totals: WriteTotals,
@@ -74,12 +75,19 @@ impl Drop for Files {
 impl Files {
     /// Creates the directories that are missing, and brings a member's files to the current format. Files
     /// that do not belong together stay as they are.
-    pub(super) fn open(dir: DataDir, backend: CommitMethod) -> Result<Files, DiskFailure> {
+    pub(super) fn open(dir: DataDir, asked: CommitMethod) -> Result<Files, DiskFailure> {
+        let logs = Some(dir.layout().log_home()).filter(|logs| logs.exists());
+        let method = match asked {
+            CommitMethod::Auto if !overwrites_in_place(logs.as_deref().unwrap_or(dir.path())) => {
+                CommitMethod::Pwrite
+            }
+            asked => asked,
+        };
         let (recycled, open, unlinked, write_totals, expected) = Default::default();
         let files = Files {
             recycled,
             dir,
-            backend,
+            method,
             open,
             unlinked,
             write_totals,
@@ -135,6 +143,23 @@ impl Files {
         let layout = self.dir.layout();
         let homes = [layout.state_home(), layout.log_home()];
         homes.into_iter().filter_map(free).min().unwrap_or(u64::MAX)
+    }
+
+    /// The method for commits, on this file system.
+    pub(super) fn method(&self) -> CommitMethod {
+        self.method
+    }
+
+    /// Whether a segment was prepared for commits through a mapping.
+    pub(super) fn is_mappable(&self, file: File) -> bool {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.get(&file).is_some_and(|known| known.is_mappable)
+    }
+
+    /// The kernel has dropped pages of a segment, and writes may replace them by large folios.
+    pub(super) fn mark_unmappable(&self, file: File) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.entry(file).and_modify(|known| known.is_mappable = false);
     }
 
     /// The data directory.
@@ -344,27 +369,29 @@ impl Files {
         let path = self.dir.path_of(&file.temporary());
         let fail =
             |source| DiskFailure { action: "allocate", path: path.display().to_string(), source };
-        let writes_zeros = self.needs_written_zeros(file);
-        let recycled = match self.recycles(file) {
-            true => self.recycled.take(&path, len).map_err(fail)?,
-            false => None,
-        };
-        let handle = match recycled {
-            Some(handle) => handle,
-            None => self.create_zeros(file, &path, len, writes_zeros).map_err(fail)?,
+        let is_segment = matches!(file, File::Segment(_));
+        let is_mapped = is_segment && self.expects_mapped_commits();
+        let recycled =
+            if is_segment { self.recycled.take(&path, len).map_err(fail)? } else { None };
+        let (handle, is_mappable) = match recycled {
+            Some(recycled) => recycled,
+            None => (self.create_zeros(file, &path, len, is_mapped).map_err(fail)?, is_mapped),
         };
         handle.sync_all().map_err(fail)?;
-        self.open
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(file, OpenFile::new(handle));
+        if is_mapped && !is_mappable {
+            reload_in_pages(&handle, len).map_err(fail)?;
+        }
+        let opened = OpenFile { is_mappable: is_mapped || is_mappable, ..OpenFile::new(handle) };
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).insert(file, opened);
         Ok(())
     }
 
-    /// Whether files of this kind are used again. A commit through a mapping would dirty the large
-    /// folios that earlier writes have left.
-    fn recycles(&self, file: File) -> bool {
-        matches!(file, File::Segment(_)) && self.backend == CommitMethod::Pwrite
+    fn expects_mapped_commits(&self) -> bool {
+        match self.method {
+            CommitMethod::Map => true,
+            CommitMethod::Pwrite => false,
+            CommitMethod::Auto => !GroupCommit::is_large(self.mean_commit_bytes()),
+        }
     }
 
     /// Creates a file whose zeros are written, or only reserved.
@@ -373,13 +400,14 @@ impl Files {
         file: File,
         path: &Path,
         len: u64,
-        written: bool,
+        is_mapped: bool,
     ) -> io::Result<fs::File> {
         let handle =
             private_file().read(true).write(true).create(true).truncate(true).open(path)?;
         // Where a file system cannot reserve blocks, writing them works or names the cause.
-        if written || reserve(&handle, len).is_err() {
-            self.write_zeros(file, &handle, len)?;
+        if is_mapped || self.needs_written_zeros(file) || reserve(&handle, len).is_err() {
+            // Writes of many pages need a third of the CPU, but create large folios.
+            self.write_zeros(&handle, len, if is_mapped { &ZEROS[..PAGE] } else { &ZEROS })?;
         }
         Ok(handle)
     }
@@ -391,18 +419,11 @@ impl Files {
         match file {
             File::State(_) => false,
             File::Manifest => true,
-            File::Segment(_) => {
-                self.backend == CommitMethod::Map || self.mean_commit_bytes() < RESERVE_FROM_BYTES
-            }
+            File::Segment(_) => !GroupCommit::is_large(self.mean_commit_bytes()),
         }
     }
 
-    /// Writes of many pages need a third of the CPU, but create large folios in the page cache, and a
-    /// commit through the mapping would then dirty a whole folio. So a segment for mapped writes is
-    /// filled page by page.
-    fn write_zeros(&self, file: File, handle: &fs::File, len: u64) -> io::Result<()> {
-        let tail = self.backend == CommitMethod::Map && matches!(file, File::Segment(_));
-        let zeros = if tail { &ZEROS[..PAGE] } else { &ZEROS };
+    fn write_zeros(&self, handle: &fs::File, len: u64, zeros: &[u8]) -> io::Result<()> {
         let mut pace = Pace::new(&self.write_totals, handle, 0);
         while pace.offset < len {
             let part = usize::try_from(len - pace.offset)
@@ -451,12 +472,13 @@ impl Files {
         let about = self.handle(file)?.metadata().map_err(fail)?;
         self.expected.forget(&self.path(file));
         let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&file);
-        let OpenFile { handle, readers } = closed.expect("it was opened above");
-        if self.recycles(file) && readers.is_unused() && self.recycled.has_use_for(about.len()) {
+        let OpenFile { handle, readers, is_mappable } = closed.expect("it was opened above");
+        let is_segment = matches!(file, File::Segment(_));
+        if is_segment && readers.is_unused() && self.recycled.has_use_for(about.len()) {
             let aside = self.dir.path_of(&file.temporary());
             fs::rename(self.path(file), &aside).map_err(fail)?;
             self.sync_parent_dir(file)?;
-            self.recycled.add(aside);
+            self.recycled.add(aside, is_mappable);
         } else {
             fs::remove_file(self.path(file)).map_err(fail)?;
             self.sync_parent_dir(file)?;

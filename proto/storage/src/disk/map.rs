@@ -10,6 +10,7 @@ use crate::mapped::too_short;
 use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
+use rustix::param::page_size;
 use std::fs;
 use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
@@ -40,7 +41,24 @@ pub(super) struct MappedTail {
 impl MappedTail {
     /// Maps a file at its whole length. Its blocks are allocated already: it was filled with zeros.
     pub(super) fn map(file: File, handle: &fs::File) -> io::Result<MappedTail> {
-        Ok(MappedTail { file, mapping: NamedMap::new(handle, MmapOptions::new().map_raw(handle)?) })
+        let map = MmapOptions::new().map_raw(handle)?;
+        // Read-ahead at a fault would create large folios.
+        map.advise(Advice::Random)?;
+        let named = NamedMapping::for_writing(handle, map.as_ptr(), map.len());
+        Ok(MappedTail { file, mapping: NamedMap { _named: named, map } })
+    }
+
+    /// Whether all pages of a batch are in memory, so that a copy would not wait for the device.
+    pub(super) fn is_in_memory(&self, at: u64, len: usize) -> bool {
+        let (at, page) = (usize::try_from(at).expect("a segment fits in memory"), page_size());
+        let (start, end) = (at - at % page, at + len);
+        assert!(end <= self.mapping.map.len(), "a write past the end of {}", self.file.name());
+        let mut pages = vec![0_u8; (end - start).div_ceil(page)];
+        let address = self.mapping.map.as_mut_ptr().wrapping_add(start);
+        // SAFETY: the call touches no memory of the mapping. It writes one byte for each page of the
+        // range, and `pages` has as many.
+        let result = unsafe { libc::mincore(address.cast(), end - start, pages.as_mut_ptr()) };
+        result == 0 && pages.iter().all(|page| page & 1 == 1)
     }
 
     pub(super) fn file(&self) -> File {
@@ -132,7 +150,7 @@ struct MappedPart {
 
 impl AsRef<[u8]> for MappedPart {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the part lies within the mapping (checked in `Source::part`), which lives as long
+        // SAFETY: the part lies within the mapping (checked in `slice_of`), which lives as long
         // as `self`. Meanwhile `Readers` keeps this process from truncating the file, and the
         // directory's lock keeps other processes from it. These bytes never change: callers of
         // `Disk::read` ask only for sealed parts, and a file's writer only appends behind them. No

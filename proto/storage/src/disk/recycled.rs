@@ -20,7 +20,8 @@ pub(super) struct RecycledSegments(Mutex<RecycledFiles>);
 
 #[derive(Debug, Default)]
 struct RecycledFiles {
-    paths: Vec<PathBuf>,
+    /// Each with whether it is [mappable](super::mappable).
+    paths: Vec<(PathBuf, bool)>,
     /// Whether the newest segment has the full length. Otherwise the store is small, and so is its log.
     are_wanted: bool,
 }
@@ -33,20 +34,20 @@ impl RecycledSegments {
     }
 
     /// Adds a file whose former name is durably gone, and that nobody reads.
-    pub(super) fn add(&self, path: PathBuf) {
-        self.lock().paths.push(path);
+    pub(super) fn add(&self, path: PathBuf, is_mappable: bool) {
+        self.lock().paths.push((path, is_mappable));
     }
 
-    /// Moves a file to `path`, as a new segment of this length, which the caller syncs. `None` if there
-    /// is none.
-    pub(super) fn take(&self, path: &Path, len: u64) -> io::Result<Option<fs::File>> {
+    /// Moves a file to `path`, as a new segment of this length, which the caller syncs. Returns it and
+    /// whether it is mappable; `None` if there is none.
+    pub(super) fn take(&self, path: &Path, len: u64) -> io::Result<Option<(fs::File, bool)>> {
         let mut files = self.lock();
         files.are_wanted = len == SEGMENT_BYTES;
         if !files.are_wanted {
             files.remove_all();
             return Ok(None);
         }
-        let Some(old) = files.paths.pop() else { return Ok(None) };
+        let Some((old, is_mappable)) = files.paths.pop() else { return Ok(None) };
         drop(files);
         let handle = match fs::OpenOptions::new().read(true).write(true).open(&old) {
             // An operator may take it for garbage.
@@ -59,7 +60,7 @@ impl RecycledSegments {
         }
         fs::rename(old, path)?;
         handle.write_all_at(&[0; SEGMENT_ZEROS], 0)?;
-        Ok(Some(handle))
+        Ok(Some((handle, is_mappable)))
     }
 
     fn lock(&self) -> MutexGuard<'_, RecycledFiles> {
@@ -69,7 +70,7 @@ impl RecycledSegments {
 
 impl RecycledFiles {
     fn remove_all(&mut self) {
-        for path in self.paths.drain(..) {
+        for (path, _) in self.paths.drain(..) {
             // The next start removes what is left.
             let _ = fs::remove_file(path);
         }
