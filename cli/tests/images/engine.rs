@@ -38,7 +38,7 @@ pub(crate) struct Engine {
 }
 
 /// Whether the images are built without the optimisation that ships: `KEEL_IMAGES=1`.
-pub(crate) fn is_quick() -> bool {
+fn is_quick() -> bool {
     std::env::var("KEEL_IMAGES").is_ok_and(|value| value == "1")
 }
 

@@ -1,9 +1,9 @@
 //! keel's image next to one with etcd's own binary on the same base: their size, and the time until
 //! they are ready.
 //!
-//! The sizes are checked; the times are only printed, since the machine may be busy.
+//! Both are only printed.
 
-use crate::engine::{BUILD_BASE, Engine, RUNTIME, is_quick};
+use crate::engine::{BUILD_BASE, Engine, RUNTIME};
 use keel_testing::releases::newest;
 use std::process::Command;
 

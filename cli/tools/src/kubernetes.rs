@@ -108,13 +108,8 @@ mod tests {
     /// A field with a length, and the lengths around it.
     fn nested(depth: usize, tag: &[u8], mut inner: Vec<u8>) -> Vec<u8> {
         for _ in 0..depth {
-            let mut length = inner.len();
             let mut outer = tag.to_vec();
-            while length > 0x7f {
-                outer.push((length & 0x7f) as u8 | 0x80);
-                length >>= 7;
-            }
-            outer.push(length as u8);
+            prost::encoding::encode_varint(inner.len() as u64, &mut outer);
             outer.extend(inner);
             inner = outer;
         }

@@ -49,14 +49,8 @@ impl<'a> WireFields<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, ObjectError> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1)?[0];
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(ObjectError::Malformed)
+        let has_end = self.0.iter().any(|byte| *byte < 0x80);
+        let error = if has_end { ObjectError::Malformed } else { ObjectError::Truncated };
+        prost::encoding::decode_varint(&mut self.0).map_err(|_| error)
     }
 }

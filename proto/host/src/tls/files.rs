@@ -65,14 +65,17 @@ impl CertificateSource {
     /// The trusted certificates in its text. Invalid ones are skipped if they are this machine's,
     /// since no operator chose them.
     pub(super) fn roots(&self, text: &[u8]) -> Result<Roots, String> {
-        let path = match self {
-            CertificateSource::File(path) => path,
-            CertificateSource::System => Path::new("the system's"),
-        };
         let mut roots = Roots::default();
-        for root in certificates(path, text)? {
-            if let (Err(why), CertificateSource::File(_)) = (roots.add(root), self) {
-                return Err(format!("{}: {why}", path.display()));
+        match self {
+            CertificateSource::File(path) => {
+                for root in certificates(path, text)? {
+                    roots.add(root).map_err(|why| format!("{}: {why}", path.display()))?;
+                }
+            }
+            CertificateSource::System => {
+                for root in system::certificates()? {
+                    let _ = roots.add(root.clone());
+                }
             }
         }
         Ok(roots)
@@ -81,7 +84,8 @@ impl CertificateSource {
     pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         match self {
             CertificateSource::File(path) => read(path),
-            CertificateSource::System => system::read(),
+            // They never change.
+            CertificateSource::System => Ok(Vec::new()),
         }
     }
 }

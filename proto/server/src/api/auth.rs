@@ -216,7 +216,7 @@ impl ServiceContext {
         let operation = entry(asked.into_inner());
         let request = request(operation.clone()).ok().flatten();
         let request = request.expect("the request was created here, with a hashed password");
-        match self.propose_and_wait(&by, Command::Auth(Box::new(request)), operation).await?.reply {
+        match self.propose_and_wait(&by, Command::Auth(Box::new(request)), operation).await? {
             Reply::Auth { answer, revision } => Ok((self.header_now(revision), answer)),
             other => unreachable!("a request about users is not answered with {other:?}"),
         }

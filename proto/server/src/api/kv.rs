@@ -62,7 +62,7 @@ impl pb::KvService for ServiceContext {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         let by = self.extract_caller(&request);
-        self.serve_put(by, request.into_inner(), None).await.map(|put| Response::new(put.reply))
+        self.serve_put(by, request.into_inner()).await.map(Response::new)
     }
 
     async fn delete_range(
@@ -78,7 +78,7 @@ impl pb::KvService for ServiceContext {
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let by = self.extract_caller(&request);
-        self.serve_txn(by, request.into_inner(), None).await.map(Response::new)
+        self.serve_txn(by, request.into_inner()).await.map(Response::new)
     }
 
     async fn compact(
@@ -109,13 +109,11 @@ impl ServiceContext {
         answer
     }
 
-    /// `framed` is the buffer from which the request was decoded, if that is known.
     pub(super) async fn serve_put(
         &self,
         by: CallerIdentity,
         request: pb::PutRequest,
-        framed: Option<Bytes>,
-    ) -> Result<TimedReply<pb::PutResponse>, Status> {
+    ) -> Result<pb::PutResponse, Status> {
         let by = by.putting(&request);
         by.record.add_put(&request.key, LeaseId(request.lease), request.value.len());
         let command = match request::put(request.clone()) {
@@ -125,12 +123,11 @@ impl ServiceContext {
                 return Err(self.reject_bad_request(cost, bad).await);
             }
         };
-        let operation = Operation::put(request, framed);
-        let TimedReply { reply, time } = self.propose_and_wait(&by, command, operation).await?;
-        match reply {
+        let operation = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
+        match self.propose_and_wait(&by, command, operation).await? {
             Reply::Put(reply) => {
                 let header = self.header_now(reply.revision);
-                Ok(TimedReply { reply: put_response(header, reply), time })
+                Ok(put_response(header, reply))
             }
             other => unreachable!("a put is not answered with {other:?}"),
         }
@@ -145,7 +142,7 @@ impl ServiceContext {
         let command = Command::Delete(request::delete(request.clone())?);
         let operation =
             pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await?.reply {
+        match self.propose_and_wait(&by, command, operation).await? {
             Reply::Delete(reply) => {
                 let header = self.header_now(reply.revision);
                 Ok(delete_response(header, reply))
@@ -154,12 +151,10 @@ impl ServiceContext {
         }
     }
 
-    /// `framed` is the same as for a put.
     pub(super) async fn serve_txn(
         &self,
         by: CallerIdentity,
         request: pb::TxnRequest,
-        framed: Option<Bytes>,
     ) -> Result<pb::TxnResponse, Status> {
         let by = by.transacting(&request);
         let read_only = request::is_read_only(&request);
@@ -177,8 +172,8 @@ impl ServiceContext {
             self.record_read_txn(&request, begun, &answer);
             return answer;
         }
-        let operation = Operation::txn(request, framed);
-        match self.propose_and_wait(&by, Command::Txn(txn), operation).await?.reply {
+        let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
+        match self.propose_and_wait(&by, Command::Txn(txn), operation).await? {
             Reply::Txn(reply) => {
                 let header = self.header_now(reply.revision);
                 Ok(txn_response(header, reply))
@@ -250,7 +245,7 @@ impl ServiceContext {
         by: &CallerIdentity,
         command: Command,
         operation: impl Into<Operation>,
-    ) -> Result<TimedReply<Reply>, Status> {
+    ) -> Result<Reply, Status> {
         let operation = operation.into();
         let CallerIdentity { span, record, .. } = by;
         // A request for a token is not authenticated yet.
@@ -271,20 +266,13 @@ impl ServiceContext {
         record.answered(&reply);
         // As in etcd, an error of the state machine is a result like any other.
         let answered = !reply.as_ref().is_err_and(|refusal| is_lost(*refusal));
-        let time = self.info.timing.now();
-        self.record_change(kind, &entry, time.since(begun), answered);
+        self.record_change(kind, &entry, self.info.timing.since(begun), answered);
         match &reply {
             Err(refusal) if is_lost(*refusal) => self.metrics.proposal_failed(),
             _ => span.event("Receive raft result"),
         }
-        reply.map(|reply| TimedReply { reply, time }).map_err(refusal::status)
+        reply.map_err(refusal::status)
     }
-}
-
-/// The reply to a proposal, and when it came: reading the clock again would cost a put half a percent.
-pub(crate) struct TimedReply<T> {
-    pub(super) reply: T,
-    pub(super) time: keel_core::Instant,
 }
 
 /// The bytes that a transaction may add to the database, even if it is invalid: those of its more

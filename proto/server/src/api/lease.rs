@@ -30,7 +30,7 @@ impl pb::LeaseService for ServiceContext {
         let command = Command::Grant { lease: LeaseId(request.id), ttl: request.ttl };
         let operation =
             pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await?.reply {
+        match self.propose_and_wait(&by, command, operation).await? {
             Reply::Grant { lease, ttl, revision } => {
                 let header = self.header_now(revision);
                 let error = String::new();
@@ -50,7 +50,7 @@ impl pb::LeaseService for ServiceContext {
         let command = Command::Revoke { lease: LeaseId(request.id) };
         let operation =
             pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await?.reply {
+        match self.propose_and_wait(&by, command, operation).await? {
             Reply::Revoke { revision } => {
                 let header = self.header_now(revision);
                 Ok(Response::new(pb::LeaseRevokeResponse { header }))

@@ -48,7 +48,7 @@ impl pb::MaintenanceService for ServiceContext {
         request.set_alarm(request.alarm());
         let command = request::alarm(&request);
         let operation = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-        let alarms = match self.propose_and_wait(&by, command, operation).await?.reply {
+        let alarms = match self.propose_and_wait(&by, command, operation).await? {
             Reply::Alarms(alarms) => alarms,
             other => unreachable!("an alarm is not answered with {other:?}"),
         };

@@ -270,17 +270,6 @@ impl Services {
     ) -> BegunCall {
         let begun = self.context.info.timing.now();
         let record = CallRecord::begin(rpc, &self.recorder, client, begun);
-        self.begin_with(rpc, request, record, begun)
-    }
-
-    /// Begins the counters and the trace span of a call that has this record.
-    fn begin_with<B>(
-        &self,
-        rpc: Option<usize>,
-        request: &Request<B>,
-        record: CallRecord,
-        begun: Instant,
-    ) -> BegunCall {
         let ServiceContext { info, metrics, .. } = &*self.context;
         let timing = &info.timing;
         let span = info.spans.call(request);

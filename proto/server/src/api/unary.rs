@@ -5,10 +5,9 @@
 //! invalid ones.
 
 use super::identity::CallerIdentity;
-use super::kv::TimedReply;
-use super::{BegunCall, GRPC_OVERHEAD, Services};
+use super::{GRPC_OVERHEAD, Services};
 use crate::rpcs::{self, RPCS};
-use crate::telemetry::audit::{CallRecord, ClientInfo, PutRecord};
+use crate::telemetry::audit::ClientInfo;
 use bytes::{BufMut, Bytes};
 use http::{Method, Request, header};
 use keel_wire::messages::wire::etcdserverpb as pb;
@@ -125,14 +124,11 @@ impl Services {
     ) -> Option<KvCall> {
         let message = whole_message(body, self.framed_max())?;
         let message = (method.decode)(message).ok()?;
-        let (begun, mut put) = self.begin_records(method, request, &message, client);
+        let begun = self.begin(Some(method.rpc), request, client);
         let context = Arc::clone(&self.context);
         let done = begun.done;
         if let Err(status) = context.check_call(request, Some(true)) {
             done.end(&status);
-            if let Some(put) = &mut put {
-                put.fail(status.code(), status.message());
-            }
             return Some(Box::pin(std::future::ready(Err(status))));
         }
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
@@ -154,53 +150,16 @@ impl Services {
                 call!(KvResponse::Range, context.serve_range(by, request).await)
             }
             KvRequest::Put(request) => {
-                let framed = Some(body.clone());
-                call!(
-                    KvResponse::Put,
-                    end_put(&mut put, context.serve_put(by, request, framed).await)
-                )
+                call!(KvResponse::Put, context.serve_put(by, request).await)
             }
             KvRequest::Txn(request) => {
-                let framed = Some(body.clone());
-                call!(KvResponse::Txn, context.serve_txn(by, request, framed).await)
+                call!(KvResponse::Txn, context.serve_txn(by, request).await)
             }
             KvRequest::DeleteRange(request) => {
                 call!(KvResponse::DeleteRange, context.serve_delete(by, request).await)
             }
         })
     }
-
-    /// Begins the records of a call. A put that has no user to record gets the cheaper kind.
-    fn begin_records<B>(
-        &self,
-        method: KvMethod,
-        request: &Request<B>,
-        message: &KvRequest,
-        client: &Arc<ClientInfo>,
-    ) -> (BegunCall, Option<PutRecord>) {
-        let (context, recorder) = (&self.context, &self.recorder);
-        match message {
-            KvRequest::Put(put) if !context.handle.is_auth_enabled() => {
-                let begun = context.info.timing.now();
-                let put = PutRecord::begin(&RPCS[method.rpc], recorder, client, begun, put);
-                (self.begin_with(Some(method.rpc), request, CallRecord::default(), begun), put)
-            }
-            _ => (self.begin(Some(method.rpc), request, client), None),
-        }
-    }
-}
-
-/// Ends the record of a put, if it has one of its own.
-fn end_put(
-    record: &mut Option<PutRecord>,
-    result: Result<TimedReply<pb::PutResponse>, Status>,
-) -> Result<pb::PutResponse, Status> {
-    match (record, &result) {
-        (Some(record), Ok(put)) => record.succeed(&put.reply, put.time),
-        (Some(record), Err(status)) => record.fail(status.code(), status.message()),
-        (None, _) => {}
-    }
-    result.map(|put| put.reply)
 }
 
 /// Appends the prefix of an uncompressed message; both have this length together.

@@ -18,7 +18,6 @@ use http::{Extensions, Method, Request, header};
 use http_body_util::Full;
 use keel_host::Time;
 use keel_http2::{Event, Http2Connection, StreamKey};
-use keel_wire::messages::convert::ENTRY_HEADER_ROOM;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -332,13 +331,12 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 }
 
 /// Makes room for the next data of a message, and for the rest that it announces. A client may announce
-/// more than it sends, so that counts only up to a multiple of what has arrived. The buffer may become a
-/// log entry, so it gets room for that one's header, and no more.
+/// more than it sends, so that counts only up to a multiple of what has arrived.
 fn reserve_for(body: &mut Vec<u8>, data: &[u8]) {
     let arrived = body.len() + data.len();
     let announced = framed_len(if body.is_empty() { data } else { body });
     if arrived > body.capacity() && arrived <= announced {
-        let room = announced.min(RESERVE_FACTOR * arrived) + ENTRY_HEADER_ROOM;
+        let room = announced.min(RESERVE_FACTOR * arrived);
         body.reserve_exact(room - body.len());
     }
 }

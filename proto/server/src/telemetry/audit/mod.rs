@@ -1,8 +1,8 @@
 //! The audit log: one line of JSON for each call, without values and passwords.
 //!
 //! ```text
-//!   call ─► CallRecord ─► AuditEntry ─┬─► AuditLine ─► PackedLines ─► AuditWriter ─► outputs
-//!   put ──► PutRecord ────────────────┘                               (a thread of the runtime)
+//!   call ─► CallRecord ─► AuditEntry ─► AuditLine ─► PackedLines ─► AuditWriter ─► outputs
+//!                                                                   (a thread of the process)
 //! ```
 //!
 //! The threads that serve clients queue lines, and neither format them nor wait for an output. What finds
@@ -12,7 +12,6 @@ mod batch;
 mod entry;
 mod keys;
 mod line;
-mod put;
 mod record;
 mod text;
 mod writer;
@@ -20,7 +19,6 @@ mod writer;
 pub use writer::AuditWriter;
 
 pub(crate) use keys::KeyAction;
-pub(crate) use put::PutRecord;
 pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
 
 use crate::telemetry::Metrics;

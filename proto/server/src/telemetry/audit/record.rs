@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
-pub(super) const GONE: &str =
+const GONE: &str =
     "the client has gone, or its deadline has passed; a change may have been made";
 /// What a second line says of such a call, if it has changed more since.
 const AFTERWARDS: &str = "done after the client had gone";
@@ -227,7 +227,7 @@ impl CallRecorder {
     }
 
     /// Whether such a call has a line or is counted.
-    pub(super) fn wants(&self, writes: bool) -> bool {
+    fn wants(&self, writes: bool) -> bool {
         self.log_for(writes).is_some() || self.counts.are_wanted()
     }
 
@@ -240,16 +240,11 @@ impl CallRecorder {
         let rare = RareFields { user, more: keys.more, details, message: message.into() }.boxed();
         let time = self.timing.now();
         let line = AuditLine { time, call: Some(call), code, revision, succeeded, rare };
-        self.record(line, keys.list(), keys.volume, writes);
-    }
-
-    /// Counts a call that has read or written `volume` bytes, and queues its line.
-    pub(super) fn record(&self, line: AuditLine, keys: KeyList<'_>, volume: u32, writes: bool) {
         if self.counts.are_wanted() {
-            count(&self.counts, &line, keys, volume);
+            count(&self.counts, &line, keys.list(), keys.volume);
         }
         if let Some(log) = self.log_for(writes) {
-            log.queue.push(line, keys);
+            log.queue.push(line, keys.list());
         }
     }
 }

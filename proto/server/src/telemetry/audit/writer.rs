@@ -281,14 +281,13 @@ impl AuditWriter {
 mod tests {
     use super::super::keys::{KeyDetail, NamedKeys};
     use super::super::line::RareFields;
-    use super::super::{AuditLevel, AuditLog, CallRecorder, ClientInfo, PutRecord};
+    use super::super::{AuditLevel, AuditLog, CallRecord, CallRecorder, ClientInfo, RecordGuard};
     use super::*;
-    use crate::rpcs::{self, RPCS};
+    use crate::rpcs;
     use crate::telemetry::timing::Timing;
     use crate::telemetry::top::CallCounts;
     use keel_core::LeaseId;
     use keel_host::fixed::{FixedHost, now};
-    use keel_wire::messages::wire::etcdserverpb as pb;
     use std::io::{self, Write};
 
     /// An output that a test reads.
@@ -322,13 +321,14 @@ mod tests {
             AuditLog::new(AuditLevel::Writes, time, &Logger::silent(), &Metrics::new());
         let (counts, timing) = (CallCounts::default(), Timing::still());
         let recorder = Arc::new(CallRecorder { audit: log.clone(), counts, timing });
-        let rpc = &RPCS[rpcs::find_by_path("/etcdserverpb.KV/Put").expect("a method")];
+        let rpc = rpcs::find_by_path("/etcdserverpb.KV/Put");
         let client = Arc::new(ClientInfo::new("10.0.0.7:51234", None));
         let begin = |key: &'static str| {
-            let request = pb::PutRequest { key: key.into(), ..Default::default() };
-            PutRecord::begin(rpc, &recorder, &client, Instant(0), &request).expect("it is logged")
+            let record = CallRecord::begin(rpc, &recorder, &client, Instant(0));
+            record.add_put(key.as_bytes(), LeaseId(0), 0);
+            RecordGuard(record)
         };
-        begin("ended").succeed(&pb::PutResponse::default(), Instant(0));
+        begin("ended").0.finish(tonic::Code::Ok, "");
         drop(begin("dropped"));
         let text = written(&log, writer);
         let [ended, dropped] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };

@@ -62,7 +62,7 @@ pub(crate) fn key_value(key: &[u8], put: Option<(i64, &[u8])>) -> Bytes {
     if let Some((main, value)) = put {
         for tag in [0x10, 0x18] {
             out.put_u8(tag);
-            varint(&mut out, main as u64);
+            prost::encoding::encode_varint(main as u64, &mut out);
         }
         out.put_slice(&[0x20, 1]);
         field(&mut out, 0x2a, value);
@@ -73,15 +73,7 @@ pub(crate) fn key_value(key: &[u8], put: Option<(i64, &[u8])>) -> Bytes {
 fn field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.put_u8(tag);
-        varint(out, bytes.len() as u64);
+        prost::encoding::encode_varint(bytes.len() as u64, out);
         out.put_slice(bytes);
     }
-}
-
-fn varint(out: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.put_u8(number as u8);
 }
