@@ -41,11 +41,13 @@ pub enum Way {
     Repair,
     /// Into an archive's snapshot and runs.
     Archive,
+    /// Into files that a start refuses, and back by `snapshot salvage`.
+    Salvage,
 }
 
 impl Way {
     /// All ways.
-    pub const ALL: [Way; 7] = [
+    pub const ALL: [Way; 8] = [
         Way::Files,
         Way::Snapshot,
         Way::MendedSnapshot,
@@ -53,6 +55,7 @@ impl Way {
         Way::Restore,
         Way::Repair,
         Way::Archive,
+        Way::Salvage,
     ];
 
     /// The way that a random number chooses.

@@ -6,10 +6,10 @@ use crate::device::Device;
 use bytes::{Bytes, BytesMut};
 use hyper::body::Body as _;
 use keel_core::archive::{decode_run, encode_run};
-use keel_core::disk::Lane;
+use keel_core::disk::{File, Lane};
 use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, Restored, reborn, repaired};
-use keel_core::planner::{FileOptions, Recovery};
+use keel_core::planner::{FileOptions, Recovery, Salvaged, salvage};
 use keel_core::raft::{Body, Configuration, Message};
 use keel_core::state::Checkpoint;
 use keel_core::wal::LoggedEntry;
@@ -48,6 +48,7 @@ pub(super) fn send(way: Way, sample: Sample<'_>) -> Result<Boot, String> {
             Ok(Boot { hard: hard(sample), entries: sample.following.to_vec(), ..boot })
         }
         Way::Archive => through_archive(sample),
+        Way::Salvage => through_salvage(sample),
     }
 }
 
@@ -62,8 +63,8 @@ fn log(sample: Sample<'_>) -> Write {
     Write { hard: Some(hard(sample)), cut_from: None, entries: sample.following.to_vec() }
 }
 
-/// Writes a new data directory, and recovers it.
-fn through_files(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> Result<Boot, String> {
+/// Writes a new data directory.
+fn written(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> (FileOptions, Device) {
     let (cluster, node) = (state.cluster.id, sample.member());
     let options = FileOptions { cluster, node, segment_bytes: 16 << 10, ..FileOptions::default() };
     let (mut planner, mut device) = (Planner::create(options.clone()), Device::default());
@@ -75,11 +76,28 @@ fn through_files(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> Resu
         }
         planner.done(plan.id);
     }
+    (options, device)
+}
+
+/// Writes a new data directory, and recovers it.
+fn through_files(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> Result<Boot, String> {
+    let (options, mut device) = written(sample, log, state);
     let mut recovery = Recovery::new(options, device.list());
     while let Some(file) = recovery.wants() {
         recovery.feed(file, device.read_whole(file)).map_err(text)?;
     }
     let (_, recovered) = recovery.finish().map_err(text)?;
+    let entries = decoded(recovered.entries.clone())?;
+    Ok(Boot::recovered(recovered, entries)?)
+}
+
+/// Salvages a data directory in which a segment of garbage follows the log.
+fn through_salvage(sample: Sample<'_>) -> Result<Boot, String> {
+    let (_, mut device) = written(sample, log(sample), Arc::clone(sample.state));
+    let whole = device.list().into_iter().map(|(file, _)| (file, device.read_whole(file)));
+    let garbage = (File::Segment(u32::MAX.into()), Bytes::from(vec![0xa5; 16 << 10]));
+    let Salvaged { recovered, damage, .. } = salvage(&whole.chain([garbage]).collect());
+    same("the damaged files", 1, damage.len())?;
     let entries = decoded(recovered.entries.clone())?;
     Ok(Boot::recovered(recovered, entries)?)
 }
