@@ -418,7 +418,7 @@ pub enum AlarmKind {
     Corrupt,
 }
 
-crate::recording::code!(enum AlarmKind { 1 NoSpace, 2 Corrupt });
+crate::code::code!(enum AlarmKind { 1 NoSpace, 2 Corrupt });
 
 /// A stored version of a key: an encoded `mvccpb.KeyValue`, the same bytes in the history and on
 /// the wire. A tombstone's record holds only the key.

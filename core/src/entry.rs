@@ -17,7 +17,7 @@ pub struct Entry {
     pub payload: Payload,
 }
 
-crate::recording::code!(struct Entry { term, index, payload });
+crate::code::code!(struct Entry { term, index, payload });
 
 /// The content of an entry: the bytes as etcd encodes them, and their parsed form.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ pub struct HardState {
     pub commit: Index,
 }
 
-crate::recording::code!(struct HardState { term, vote, commit });
+crate::code::code!(struct HardState { term, vote, commit });
 
 /// One write to the log, in the order of its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -119,4 +119,4 @@ pub struct Write {
     pub entries: alloc::vec::Vec<Entry>,
 }
 
-crate::recording::code!(struct Write { hard, cut_from, entries });
+crate::code::code!(struct Write { hard, cut_from, entries });

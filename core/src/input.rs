@@ -146,7 +146,7 @@ pub enum Input {
     },
 }
 
-crate::recording::code!(enum Input {
+crate::code::code!(enum Input {
     1 Tick,
     2 Peer { from, message },
     3 LinkUp { peer, version },
@@ -207,7 +207,7 @@ pub enum Order {
     },
 }
 
-crate::recording::code!(enum Order {
+crate::code::code!(enum Order {
     1 TimeToLive { lease, keys },
     2 Leases,
     3 Export,

@@ -32,6 +32,7 @@ pub mod mutant;
 
 pub mod archive;
 pub mod auth;
+mod code;
 pub mod command;
 pub mod disk;
 pub mod entry;

@@ -22,7 +22,7 @@ pub struct Cluster {
     pub downgrade: Option<String>,
 }
 
-crate::recording::code!(struct Cluster { id, members, removed, version, downgrade });
+crate::code::code!(struct Cluster { id, members, removed, version, downgrade });
 
 impl Cluster {
     /// The target version of the downgrade in progress.
@@ -77,7 +77,7 @@ pub struct Member {
     pub learner: bool,
 }
 
-crate::recording::code!(struct Member { name, peer_urls, client_urls, learner });
+crate::code::code!(struct Member { name, peer_urls, client_urls, learner });
 
 impl Member {
     /// Whether the member has ever started: its name is known, because it published the name or was

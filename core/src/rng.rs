@@ -6,7 +6,7 @@ pub struct Rng {
     state: u64,
 }
 
-crate::recording::code!(struct Rng { state });
+crate::code::code!(struct Rng { state });
 
 impl Rng {
     const MULTIPLIER: u64 = 6_364_136_223_846_793_005;

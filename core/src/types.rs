@@ -6,7 +6,7 @@
 use core::fmt;
 use core::time::Duration;
 
-crate::recording::code!(newtype Instant, NodeId, Term, Index, LeaseId, Ticket, Mark);
+crate::code::code!(newtype Instant, NodeId, Term, Index, LeaseId, Ticket, Mark);
 
 /// Nanoseconds since the driver's epoch, from a monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

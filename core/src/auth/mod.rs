@@ -24,7 +24,7 @@ pub use permit::{Identity, Use};
 pub use request::{Access, AuthReply, Denial, Permission, Request};
 pub use tokens::{Token, Tokens};
 
-use crate::recording::{Code, Reader, Writer};
+use crate::code::{Code, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,7 +51,7 @@ pub struct User {
     pub roles: Vec<String>,
 }
 
-crate::recording::code!(struct User { hash, no_password, roles });
+crate::code::code!(struct User { hash, no_password, roles });
 
 /// The permissions of a role, ordered by key.
 pub type Role = Vec<Permission>;

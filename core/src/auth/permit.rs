@@ -17,7 +17,7 @@ pub struct Identity {
     pub revision: u64,
 }
 
-crate::recording::code!(struct Identity { user, revision });
+crate::code::code!(struct Identity { user, revision });
 
 /// A client's use of leases that is not replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Use {
     List,
 }
 
-crate::recording::code!(enum Use { 1 Renew(lease), 2 Keys(lease), 3 List });
+crate::code::code!(enum Use { 1 Renew(lease), 2 Keys(lease), 3 List });
 
 /// The identity of requests without authentication. An identity with revision zero is treated like
 /// this one.

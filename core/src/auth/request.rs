@@ -136,7 +136,7 @@ pub struct Permission {
     pub range_end: Bytes,
 }
 
-crate::recording::code!(struct Permission { access, key, range_end });
+crate::code::code!(struct Permission { access, key, range_end });
 
 /// The types of access to keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ pub enum Access {
     Unknown(i32),
 }
 
-crate::recording::code!(enum Access { 0 Read, 1 Write, 2 ReadWrite, 3 Unknown(number) });
+crate::code::code!(enum Access { 0 Read, 1 Write, 2 ReadWrite, 3 Unknown(number) });
 
 impl Access {
     /// Converts etcd's value.

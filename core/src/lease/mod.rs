@@ -51,7 +51,7 @@ struct Lease {
     keys: BTreeSet<Bytes>,
 }
 
-crate::recording::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, keys });
+crate::code::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, keys });
 
 impl Lease {
     /// The time to live in seconds when a new primary starts its timers.
@@ -72,7 +72,7 @@ pub struct Lessor {
     clock: Option<LeaseTimers>,
 }
 
-crate::recording::code!(struct Lessor { min_ttl, checkpoints, leases, clock });
+crate::code::code!(struct Lessor { min_ttl, checkpoints, leases, clock });
 
 impl Lessor {
     /// An empty lessor. `min_ttl` is the minimum time to live in seconds, which depends on the

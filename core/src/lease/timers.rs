@@ -1,11 +1,11 @@
 //! The timers of the primary lessor.
 
 use super::{Lease, Lessor, Renewal};
+use crate::code::{Code, Reader, Writer};
 use crate::limits::{
     LEASE_CHECKPOINT_BATCH_MAX, LEASE_CHECKPOINT_INTERVAL, LEASE_EXPIRY_INTERVAL,
     LEASE_REVOKE_RATE, REQUEST_TIMEOUT_BASE,
 };
-use crate::recording::{Code, Reader, Writer};
 use crate::types::{Instant, LeaseId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -50,7 +50,7 @@ struct Timer {
     stands: Instant,
 }
 
-crate::recording::code!(struct Timer { at, stands });
+crate::code::code!(struct Timer { at, stands });
 
 impl Code for TimerQueue {
     fn encode(&self, out: &mut Writer) {
@@ -141,7 +141,7 @@ pub(super) struct LeaseTimers {
     retry: Duration,
 }
 
-crate::recording::code!(struct LeaseTimers { expiries, checkpoints, next_scan, retry });
+crate::code::code!(struct LeaseTimers { expiries, checkpoints, next_scan, retry });
 
 impl LeaseTimers {
     /// Starts the timer of a lease with `ttl` seconds and returns its expiry.

@@ -18,8 +18,8 @@ use super::state::State;
 use super::store::Store;
 use super::tree::Tree;
 use super::view::KvView;
+use crate::code::{Code, Reader, Writer};
 use crate::command::Refusal;
-use crate::recording::{Code, Reader, Writer};
 use alloc::collections::VecDeque;
 
 /// The number of compaction hashes to keep, as in etcd.
@@ -75,7 +75,7 @@ pub(super) struct CompactionQueue {
     queue: VecDeque<CompactionJob>,
 }
 
-crate::recording::code!(struct CompactionQueue { queue });
+crate::code::code!(struct CompactionQueue { queue });
 
 #[derive(Clone, Debug)]
 struct CompactionJob {
@@ -84,7 +84,7 @@ struct CompactionJob {
     step: CompactionStep,
 }
 
-crate::recording::code!(struct CompactionJob { previous, revision, step });
+crate::code::code!(struct CompactionJob { previous, revision, step });
 
 #[derive(Clone, Debug)]
 enum CompactionStep {

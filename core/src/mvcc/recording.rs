@@ -5,15 +5,21 @@ use super::history::History;
 use super::state::State;
 use super::store::Store;
 use super::{Chunk, Hash};
-use crate::recording::{Code, Reader, Writer};
+use crate::code::{Code, Deferred, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-crate::recording::code!(struct Hash { hash, revision, compacted });
+crate::code::code!(struct Hash { hash, revision, compacted });
+
+impl Deferred for super::KvView {
+    fn pieces(&self, mut each: &mut dyn FnMut(&[u8]) -> Result<(), ()>) -> Result<(), ()> {
+        self.state().pieces(&mut each)
+    }
+}
 
 impl State {
     /// Encodes the state and passes the bytes to `each` in pieces.
-    pub(crate) fn pieces<E>(&self, each: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    fn pieces<E>(&self, each: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let State { tree: _, history, revision, compacted, hashes, unfinished: _ } = self;
         let mut out = Writer::new();
         revision.encode(&mut out);
@@ -33,7 +39,7 @@ impl Code for Store {
             0_i64.encode(out);
             self.compactions.encode(out);
         }
-        out.store(self.view());
+        out.defer(self.view());
     }
 
     fn decode(from: &mut Reader) -> Option<Store> {

@@ -21,7 +21,7 @@ pub(super) enum LinearizableRequest {
     TimeToLive { lease: LeaseId, keys: bool },
 }
 
-crate::recording::code!(enum LinearizableRequest { 1 Renew(lease), 2 TimeToLive { lease, keys } });
+crate::code::code!(enum LinearizableRequest { 1 Renew(lease), 2 TimeToLive { lease, keys } });
 
 impl Node {
     pub(super) fn process_input(&mut self, input: Input) {

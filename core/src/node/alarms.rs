@@ -14,7 +14,7 @@ pub(super) struct Alarms {
     raised: Arc<Vec<(NodeId, AlarmKind)>>,
 }
 
-crate::recording::code!(struct Alarms { raised });
+crate::code::code!(struct Alarms { raised });
 
 impl Alarms {
     /// The alarms of a restored state. etcd's database has them in the order of their encodings,

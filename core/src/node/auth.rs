@@ -22,7 +22,7 @@ pub(super) struct Backlog {
     committed: Option<Index>,
 }
 
-crate::recording::code!(struct Backlog { logged, committed });
+crate::code::code!(struct Backlog { logged, committed });
 
 impl Backlog {
     pub(super) fn new(logged: Index) -> Backlog {

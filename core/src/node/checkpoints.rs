@@ -28,7 +28,7 @@ pub(super) struct CheckpointSchedule {
     required: Index,
 }
 
-crate::recording::code!(struct CheckpointSchedule { durable, logged, next, under_way, forced, required });
+crate::code::code!(struct CheckpointSchedule { durable, logged, next, under_way, forced, required });
 
 impl CheckpointSchedule {
     pub(super) fn new(durable: Index) -> CheckpointSchedule {

@@ -19,7 +19,7 @@ pub(super) struct CompactionPace {
     resume: Instant,
 }
 
-crate::recording::code!(struct CompactionPace { versions, pause, left, resume });
+crate::code::code!(struct CompactionPace { versions, pause, left, resume });
 
 impl Default for CompactionPace {
     fn default() -> CompactionPace {

@@ -27,7 +27,7 @@ pub(super) struct Compactor {
     started: bool,
 }
 
-crate::recording::code!(struct Compactor { mode, window, next, succeeded, compacted, started });
+crate::code::code!(struct Compactor { mode, window, next, succeeded, compacted, started });
 
 impl Compactor {
     /// Starts sampling.

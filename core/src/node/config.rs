@@ -53,7 +53,7 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
 }
 
-crate::recording::code!(struct Config {
+crate::code::code!(struct Config {
     id,
     cluster_id,
     name,
@@ -84,7 +84,7 @@ pub enum AutoCompaction {
     Revision(i64),
 }
 
-crate::recording::code!(enum AutoCompaction { 1 Off, 2 Periodic(kept), 3 Revision(kept) });
+crate::code::code!(enum AutoCompaction { 1 Off, 2 Periodic(kept), 3 Revision(kept) });
 
 /// The state that a node starts from. A clone is cheap: the clones share their data.
 #[derive(Clone, Debug, Default)]
@@ -100,7 +100,7 @@ pub struct Boot {
     pub unwritten: Option<Write>,
 }
 
-crate::recording::code!(struct Boot { hard, checkpoint, entries, unwritten });
+crate::code::code!(struct Boot { hard, checkpoint, entries, unwritten });
 
 /// State restored from a checkpoint or a snapshot.
 #[derive(Clone, Debug)]
@@ -123,7 +123,7 @@ pub struct Restored {
     pub config: raft::Configuration,
 }
 
-crate::recording::code!(struct Restored {
+crate::code::code!(struct Restored {
     index,
     term,
     store,

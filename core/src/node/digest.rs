@@ -12,7 +12,7 @@ use crate::raft::{Body, Message};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DecisionDigest(u64);
 
-crate::recording::code!(newtype DecisionDigest);
+crate::code::code!(newtype DecisionDigest);
 
 impl DecisionDigest {
     pub(super) fn mix(&mut self, number: u64) {

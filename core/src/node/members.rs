@@ -37,13 +37,13 @@ pub(super) struct PeerLink {
     version: String,
 }
 
-crate::recording::code!(struct PeerLink { up_since, version });
+crate::code::code!(struct PeerLink { up_since, version });
 
 /// The links to all peers, except those that were never up.
 #[derive(Debug, Default)]
 pub(super) struct PeerLinks(BTreeMap<NodeId, PeerLink>);
 
-crate::recording::code!(newtype PeerLinks);
+crate::code::code!(newtype PeerLinks);
 
 impl PeerLinks {
     fn up(&mut self, now: Instant, peer: NodeId, version: String) {

@@ -25,7 +25,7 @@ pub(super) enum InternalProposal {
     Disarm { member: NodeId, kind: AlarmKind },
 }
 
-crate::recording::code!(enum InternalProposal {
+crate::code::code!(enum InternalProposal {
     1 Revoke,
     2 LeaseCheckpoint { renewals },
     3 NoSpace { askers },

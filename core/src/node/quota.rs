@@ -56,7 +56,7 @@ pub(super) struct Shortage {
     compacted: Option<i64>,
 }
 
-crate::recording::code!(struct Shortage { index, compacted });
+crate::code::code!(struct Shortage { index, compacted });
 
 impl Node {
     /// Whether `cost` more bytes would exceed the quota, and no pending work changes that.

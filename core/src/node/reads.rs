@@ -20,7 +20,7 @@ pub(super) enum Purpose {
     Renew(LeaseId),
 }
 
-crate::recording::code!(enum Purpose { 1 Point, 2 Renew(lease) });
+crate::code::code!(enum Purpose { 1 Point, 2 Renew(lease) });
 
 /// A request that waits for a read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) struct ReadWaiter {
     pub(super) purpose: Purpose,
 }
 
-crate::recording::code!(struct ReadWaiter { ticket, purpose });
+crate::code::code!(struct ReadWaiter { ticket, purpose });
 
 /// The round in progress, and the requests that wait for the next one.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) struct PendingReads {
     round: Option<ReadRound>,
 }
 
-crate::recording::code!(struct PendingReads { waiting, round });
+crate::code::code!(struct PendingReads { waiting, round });
 
 #[derive(Debug)]
 struct ReadRound {
@@ -49,7 +49,7 @@ struct ReadRound {
     confirmed: Option<Index>,
 }
 
-crate::recording::code!(struct ReadRound { contexts, askers, retry, confirmed });
+crate::code::code!(struct ReadRound { contexts, askers, retry, confirmed });
 
 impl PendingReads {
     /// Adds a request to the next round.

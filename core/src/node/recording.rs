@@ -4,7 +4,7 @@ use super::Node;
 use crate::input::Input;
 use crate::types::Instant;
 
-crate::recording::code!(struct Node {
+crate::code::code!(struct Node {
     config,
     now,
     rng,

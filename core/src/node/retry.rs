@@ -56,7 +56,7 @@ pub(super) struct Retry {
     held: Vec<(NodeId, Message)>,
 }
 
-crate::recording::code!(struct Retry { checking, in_flight, held });
+crate::code::code!(struct Retry { checking, in_flight, held });
 
 /// A proposal that raft accepted.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ struct Attempt {
     payload: Payload,
 }
 
-crate::recording::code!(struct Attempt { term, payload });
+crate::code::code!(struct Attempt { term, payload });
 
 impl Retry {
     /// Records whether a peer checks the term of forwarded proposals.

@@ -31,7 +31,7 @@ pub(super) struct Lineage {
     owed: Option<Index>,
 }
 
-crate::recording::code!(struct Lineage { number, since, owed });
+crate::code::code!(struct Lineage { number, since, owed });
 
 impl Lineage {
     /// Whether a checkpoint belongs to the current state.

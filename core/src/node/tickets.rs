@@ -15,7 +15,7 @@ pub(super) struct PendingTickets {
     queue: VecDeque<(Instant, Ticket)>,
 }
 
-crate::recording::code!(struct PendingTickets { timeout, open, queue });
+crate::code::code!(struct PendingTickets { timeout, open, queue });
 
 /// A pending request.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct PendingTicket {
     pub(super) at: Instant,
 }
 
-crate::recording::code!(struct PendingTicket { at });
+crate::code::code!(struct PendingTicket { at });
 
 impl PendingTickets {
     /// Creates an empty set whose tickets expire after `timeout`.

@@ -18,7 +18,7 @@ pub(super) struct Candidate {
     answers: BTreeMap<NodeId, bool>,
 }
 
-crate::recording::code!(struct Candidate { pre, due, answers });
+crate::code::code!(struct Candidate { pre, due, answers });
 
 impl Raft {
     /// Starts a campaign after an election timeout.

@@ -23,7 +23,7 @@ pub struct Change {
     pub member: Option<Member>,
 }
 
-crate::recording::code!(struct Change {
+crate::code::code!(struct Change {
     v2,
     explicit,
     auto_leave,
@@ -46,7 +46,7 @@ pub enum ChangeStep {
     Update(NodeId),
 }
 
-crate::recording::code!(enum ChangeStep {
+crate::code::code!(enum ChangeStep {
     1 AddVoter(id),
     2 AddLearner(id),
     3 Remove(id),

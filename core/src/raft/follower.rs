@@ -18,7 +18,7 @@ pub(super) struct Follower {
     pub(super) due: Instant,
 }
 
-crate::recording::code!(struct Follower { heard, due });
+crate::code::code!(struct Follower { heard, due });
 
 /// A randomized election timeout: one to two times the configured one, in whole heartbeats.
 pub(super) fn election_deadline(options: &RaftOptions, rng: &mut Rng, now: Instant) -> Instant {

@@ -40,7 +40,7 @@ pub(super) struct Leader {
     asks: bool,
 }
 
-crate::recording::code!(struct Leader {
+crate::code::code!(struct Leader {
     peers,
     heartbeat_due,
     quorum_due,
@@ -63,7 +63,7 @@ struct PendingRead {
     confirmed: BTreeSet<NodeId>,
 }
 
-crate::recording::code!(struct PendingRead { from, context, index, confirmed });
+crate::code::code!(struct PendingRead { from, context, index, confirmed });
 
 impl Leader {
     pub(super) fn deadline(&self) -> (Instant, Reason) {

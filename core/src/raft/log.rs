@@ -30,7 +30,7 @@ pub(super) struct RaftLog {
     pub(super) weight_max: usize,
 }
 
-crate::recording::code!(struct RaftLog {
+crate::code::code!(struct RaftLog {
     base,
     entries,
     commit,

@@ -20,7 +20,7 @@ pub struct Configuration {
     pub auto_leave: bool,
 }
 
-crate::recording::code!(struct Configuration { voters, outgoing, learners, learners_next, auto_leave });
+crate::code::code!(struct Configuration { voters, outgoing, learners, learners_next, auto_leave });
 
 /// The result of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

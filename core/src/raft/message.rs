@@ -18,7 +18,7 @@ pub struct Message {
     pub body: Body,
 }
 
-crate::recording::code!(struct Message { term, body });
+crate::code::code!(struct Message { term, body });
 
 impl Message {
     /// Whether it holds proposals that may be appended only in the message's term. It may be sent
@@ -127,7 +127,7 @@ pub enum Body {
     TimeoutNow,
 }
 
-crate::recording::code!(enum Body {
+crate::code::code!(enum Body {
     1 Append { prev, prev_term, entries, commit },
     2 AppendAck { index, reject },
     3 Vote { pre, last, last_term, transfer },
@@ -151,4 +151,4 @@ pub struct Hint {
     pub term: Term,
 }
 
-crate::recording::code!(struct Hint { index, term });
+crate::code::code!(struct Hint { index, term });

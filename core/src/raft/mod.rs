@@ -66,7 +66,7 @@ pub struct RaftOptions {
     pub append_bytes: usize,
 }
 
-crate::recording::code!(struct RaftOptions {
+crate::code::code!(struct RaftOptions {
     id,
     heartbeat,
     election,
@@ -137,7 +137,7 @@ enum RaftRole {
     Leader(Leader),
 }
 
-crate::recording::code!(enum RaftRole { 1 Follower(role), 2 Candidate(role), 3 Leader(role) });
+crate::code::code!(enum RaftRole { 1 Follower(role), 2 Candidate(role), 3 Leader(role) });
 
 /// The timers of raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +182,7 @@ pub struct Raft {
     out: ReadyQueue,
 }
 
-crate::recording::code!(struct Raft {
+crate::code::code!(struct Raft {
     options,
     rng,
     now,

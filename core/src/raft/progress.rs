@@ -15,7 +15,7 @@ pub enum Feed {
     Snapshot(Index),
 }
 
-crate::recording::code!(enum Feed { 1 Probe, 2 Stream, 3 Snapshot(to) });
+crate::code::code!(enum Feed { 1 Probe, 2 Stream, 3 Snapshot(to) });
 
 /// The progress of one peer.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct Progress {
     window: usize,
 }
 
-crate::recording::code!(struct Progress {
+crate::code::code!(struct Progress {
     matched,
     next,
     feed,

@@ -7,7 +7,8 @@
 //!   payload       first frame: "keel.rec", FORMAT, RecordingHeader; others: a part of the data
 //! ```
 
-use super::code::{Code, Parse, Reader, Writer, code};
+use super::Parse;
+use crate::code::{Code, Reader, Writer, code};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;

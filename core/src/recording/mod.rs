@@ -13,13 +13,13 @@
 //!
 //! A runtime writes the files on a separate thread, and decides where and how long to keep them.
 
-mod code;
+mod entries;
 mod frame;
 mod replay;
 mod writer;
 
-pub(crate) use code::code;
-pub use code::{Code, Parse, Reader, Writer};
+pub use crate::code::{Code, Reader, Writer};
+pub use entries::Parse;
 pub use frame::{FRAME_MAX, FrameWriter, RecordingHeader, RecordingKind, RecordingStream, read};
 pub use replay::{Diverged, Replay};
 pub use writer::{RecordedEvent, RecordingWriter};

@@ -1,7 +1,8 @@
 //! Replays a recording: repeats the polls and steps, and compares the digests.
 
-use super::code::{Parse, Reader};
+use super::Parse;
 use super::writer::{self, RecordedEvent};
+use crate::code::Reader;
 use crate::input::Input;
 use crate::node::Node;
 use crate::output::Output;

@@ -1,6 +1,6 @@
 //! Records the inputs of a node.
 
-use super::code::{Code, Reader, Writer};
+use crate::code::{Code, Reader, Writer};
 use crate::input::Input;
 use crate::node::{Boot, Config, Node};
 use crate::types::Instant;

@@ -78,7 +78,7 @@ pub struct LeaseRecord {
     pub remaining: i64,
 }
 
-crate::recording::code!(struct LeaseRecord { lease, ttl, remaining });
+crate::code::code!(struct LeaseRecord { lease, ttl, remaining });
 
 /// A checkpoint as read from the disk. Its bytes are slices of the files' contents.
 #[derive(Clone, Debug, PartialEq, Eq)]

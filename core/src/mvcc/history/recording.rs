@@ -4,7 +4,7 @@
 use super::super::chunk::{ChunkRecords, RecordLink, set_bits};
 use super::super::record;
 use super::{CHUNK_POSITIONS, History, HistoryTail, chunk_record_bytes, group_and_index};
-use crate::recording::{Code, Reader, Writer};
+use crate::code::{Code, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -5,12 +5,8 @@
 //! not compile, so a recording is always complete. The encoding has no versions: a recording can be
 //! replayed only by the code that made it, which its header names.
 //!
-//! Log entries are stored only as etcd's bytes. The reader needs a function to parse them, since
-//! the core has no protobuf library.
+//! This module knows none of those types, so that they need not know each other.
 
-use crate::entry::{Entry, EntryKind, Payload, Proposal, RawEntry};
-use crate::mvcc::KvView;
-use crate::types::{Index, Term};
 use crate::varint;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,13 +14,12 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
+use core::any::Any;
+use core::fmt::Debug;
 use core::time::Duration;
 
 /// Buffers from this size on are shared with the writer instead of copied.
 const SHARED_MIN: usize = 1024;
-
-/// Parses the bytes of a log entry; `None` if they are invalid.
-pub type Parse = fn(RawEntry) -> Option<Entry>;
 
 /// A type that can be recorded.
 pub trait Code: Sized {
@@ -48,7 +43,13 @@ pub struct Writer {
 #[derive(Debug)]
 enum Shared {
     Bytes(Bytes),
-    Store(KvView),
+    Deferred(Box<dyn Deferred>),
+}
+
+/// A large value that never changes, and is encoded only when its bytes are requested.
+pub(crate) trait Deferred: Debug + Send + Sync {
+    /// Passes the bytes to `each` in pieces, until that fails.
+    fn pieces(&self, each: &mut dyn FnMut(&[u8]) -> Result<(), ()>) -> Result<(), ()>;
 }
 
 impl Writer {
@@ -96,8 +97,8 @@ impl Writer {
         self.shared.push((self.bytes.len(), Shared::Bytes(bytes.clone())));
     }
 
-    pub(crate) fn store(&mut self, view: KvView) {
-        self.shared.push((self.bytes.len(), Shared::Store(view)));
+    pub(crate) fn defer(&mut self, value: impl Deferred + 'static) {
+        self.shared.push((self.bytes.len(), Shared::Deferred(Box::new(value))));
     }
 
     /// Passes the bytes to `each` in pieces.
@@ -112,7 +113,11 @@ impl Writer {
             from = *at;
             match shared {
                 Shared::Bytes(bytes) => each(bytes)?,
-                Shared::Store(view) => view.state().pieces(each)?,
+                Shared::Deferred(value) => {
+                    let mut error = None;
+                    let _ = value.pieces(&mut |piece| each(piece).map_err(|it| error = Some(it)));
+                    error.map_or(Ok(()), Err)?;
+                }
             }
         }
         each(&self.bytes[from..])
@@ -136,14 +141,17 @@ impl Writer {
 #[derive(Clone, Debug)]
 pub struct Reader {
     rest: Bytes,
-    parse: Parse,
+    /// What the decoder of some type needs from outside the core.
+    context: Arc<dyn Any + Send + Sync>,
 }
 
 impl Reader {
-    /// A reader of these bytes.
-    #[must_use]
-    pub fn new(bytes: Bytes, parse: Parse) -> Reader {
-        Reader { rest: bytes, parse }
+    pub(crate) fn with_context(bytes: Bytes, context: impl Any + Send + Sync) -> Reader {
+        Reader { rest: bytes, context: Arc::new(context) }
+    }
+
+    pub(crate) fn context<T: Any>(&self) -> &T {
+        self.context.downcast_ref().expect("a reader has the context that its types need")
     }
 
     /// Whether all bytes were read.
@@ -196,26 +204,26 @@ macro_rules! code {
         struct $name:ident { $($field:ident),* $(,)? }
         $(with nothing in $($void:ident),*)?
     ) => {
-        impl $crate::recording::Code for $name {
-            fn encode(&self, out: &mut $crate::recording::Writer) {
+        impl $crate::code::Code for $name {
+            fn encode(&self, out: &mut $crate::code::Writer) {
                 let $name { $($field,)* $($($void: _),*)? } = self;
-                $($crate::recording::Code::encode($field, out);)*
+                $($crate::code::Code::encode($field, out);)*
             }
 
-            fn decode(from: &mut $crate::recording::Reader) -> Option<Self> {
-                $(let $field = $crate::recording::Code::decode(from)?;)*
+            fn decode(from: &mut $crate::code::Reader) -> Option<Self> {
+                $(let $field = $crate::code::Code::decode(from)?;)*
                 Some($name { $($field,)* $($($void: Default::default()),*)? })
             }
         }
     };
     (newtype $($name:ident),* $(,)?) => {
-        $(impl $crate::recording::Code for $name {
-            fn encode(&self, out: &mut $crate::recording::Writer) {
-                $crate::recording::Code::encode(&self.0, out);
+        $(impl $crate::code::Code for $name {
+            fn encode(&self, out: &mut $crate::code::Writer) {
+                $crate::code::Code::encode(&self.0, out);
             }
 
-            fn decode(from: &mut $crate::recording::Reader) -> Option<Self> {
-                $crate::recording::Code::decode(from).map($name)
+            fn decode(from: &mut $crate::code::Reader) -> Option<Self> {
+                $crate::code::Code::decode(from).map($name)
             }
         })*
     };
@@ -223,22 +231,22 @@ macro_rules! code {
         $($tag:literal $variant:ident $({ $($field:ident),* $(,)? })? $(( $($place:ident),* ))?),*
         $(,)?
     }) => {
-        impl $crate::recording::Code for $name {
-            fn encode(&self, out: &mut $crate::recording::Writer) {
+        impl $crate::code::Code for $name {
+            fn encode(&self, out: &mut $crate::code::Writer) {
                 match self {
                     $($name::$variant $({ $($field),* })? $(( $($place),* ))? => {
                         out.u8($tag);
-                        $($($crate::recording::Code::encode($field, out);)*)?
-                        $($($crate::recording::Code::encode($place, out);)*)?
+                        $($($crate::code::Code::encode($field, out);)*)?
+                        $($($crate::code::Code::encode($place, out);)*)?
                     })*
                 }
             }
 
-            fn decode(from: &mut $crate::recording::Reader) -> Option<Self> {
+            fn decode(from: &mut $crate::code::Reader) -> Option<Self> {
                 Some(match from.u8()? {
                     $($tag => {
-                        $($(let $field = $crate::recording::Code::decode(from)?;)*)?
-                        $($(let $place = $crate::recording::Code::decode(from)?;)*)?
+                        $($(let $field = $crate::code::Code::decode(from)?;)*)?
+                        $($(let $place = $crate::code::Code::decode(from)?;)*)?
                         $name::$variant $({ $($field),* })? $(( $($place),* ))?
                     })*
                     _ => return None,
@@ -449,48 +457,5 @@ impl<K: Code + Ord, V: Code> Code for BTreeMap<K, V> {
     fn decode(from: &mut Reader) -> Option<Self> {
         let count = from.count()?;
         (0..count).map(|_| <(K, V)>::decode(from)).collect()
-    }
-}
-
-impl Code for Payload {
-    fn encode(&self, out: &mut Writer) {
-        out.u8(match self.kind() {
-            EntryKind::Normal => 0,
-            EntryKind::Change => 1,
-            EntryKind::ChangeV2 => 2,
-        });
-        match self {
-            Payload::Empty => Bytes::new().encode(out),
-            Payload::Command(Proposal { bytes, .. }) | Payload::Change { bytes, .. } => {
-                bytes.encode(out);
-            }
-        }
-    }
-
-    fn decode(from: &mut Reader) -> Option<Payload> {
-        let kind = match from.u8()? {
-            0 => EntryKind::Normal,
-            1 => EntryKind::Change,
-            2 => EntryKind::ChangeV2,
-            _ => return None,
-        };
-        let bytes = Bytes::decode(from)?;
-        let raw = RawEntry { term: Term(0), index: Index(0), kind, bytes };
-        (from.parse)(raw).map(|entry| entry.payload)
-    }
-}
-
-impl Code for Proposal {
-    fn encode(&self, out: &mut Writer) {
-        self.bytes.encode(out);
-    }
-
-    fn decode(from: &mut Reader) -> Option<Proposal> {
-        let bytes = Bytes::decode(from)?;
-        let raw = RawEntry { term: Term(0), index: Index(0), kind: EntryKind::Normal, bytes };
-        match (from.parse)(raw)?.payload {
-            Payload::Command(proposal) => Some(proposal),
-            Payload::Empty | Payload::Change { .. } => None,
-        }
     }
 }
