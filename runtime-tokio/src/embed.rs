@@ -36,7 +36,7 @@ use crate::net::{TcpNet, TokioHost};
 use crate::run::{Running, spawn_shard};
 use config::{ChosenConfig, with_initial_cluster};
 pub use config::{Config, log_to};
-use keel_host::{Failure, Logger, Stop};
+use keel_host::{Failure, FailureKind, Logger, Stop};
 use keel_process::executor;
 use keel_server::telemetry::metrics::Process;
 use keel_server::{self, Handle, Metrics, Ready, ServerParts, lifecycle_log};
@@ -68,7 +68,7 @@ impl Server {
     /// # Errors
     ///
     /// A value of the configuration is invalid, an address or the directory is in use, the data is
-    /// damaged, or too few members of the cluster run.
+    /// damaged, or too few members of the cluster run. [`Failure::kind`] tells which.
     pub fn start(config: Config) -> Result<Server, Failure> {
         StartingServer::begin(ChosenConfig::new(config)?)?.wait()
     }
@@ -229,7 +229,8 @@ impl StartingServer {
                 return Err(Failure::new(format!(
                     "the server does not serve after {patience:?}: most members of its cluster \
                      must run"
-                )));
+                ))
+                .with_kind(FailureKind::TimedOut));
             }
         }
         let handle = self.handle.recv();

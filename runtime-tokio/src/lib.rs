@@ -33,7 +33,7 @@ pub mod offline;
 
 pub use connect::{ClientHost, connect};
 pub use keel_host::logger::{Level, LogFormat};
-pub use keel_host::{Failure, Logger};
+pub use keel_host::{Failure, FailureKind, Logger};
 pub use keel_storage::{
     DataDir, EtcdDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, object_storage, portable,
 };

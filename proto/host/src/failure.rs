@@ -16,8 +16,27 @@ pub const REPAIR_ADVICE: &str = "start it with --self-repair, and it takes its s
 #[error("{line}")]
 pub struct Failure {
     line: String,
-    code: u8,
-    is_damage: bool,
+    kind: FailureKind,
+}
+
+/// What a program can tell a [`Failure`] by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// A value of the configuration is invalid.
+    InvalidConfig,
+    /// Another server has the address or the directory.
+    InUse,
+    /// The member's files do not hold what was written.
+    Damage,
+    /// This machine does not support what was configured.
+    Unavailable,
+    /// The server did not serve in time, as when too few members run.
+    TimedOut,
+    /// The server was told to stop before it had started.
+    Stopped,
+    /// Anything else, such as an error of the disk.
+    Other,
 }
 
 impl Failure {
@@ -26,36 +45,52 @@ impl Failure {
     pub fn new(line: impl Into<String>) -> Failure {
         let line = line.into();
         debug_assert!(!line.contains('\n'), "an operator's error is one line");
-        Failure { line, code: 1, is_damage: false }
+        Failure { line, kind: FailureKind::Other }
+    }
+
+    /// The same line, of this kind.
+    #[must_use]
+    pub fn with_kind(self, kind: FailureKind) -> Failure {
+        Failure { kind, ..self }
+    }
+
+    /// Its kind.
+    #[must_use]
+    pub fn kind(&self) -> FailureKind {
+        self.kind
     }
 
     /// The member's files do not hold what was written: other members may have the data.
     #[must_use]
     pub fn damage(line: impl Into<String>) -> Failure {
-        Failure { is_damage: true, ..Failure::new(line) }
+        Failure::new(line).with_kind(FailureKind::Damage)
     }
 
     /// This machine does not support what was configured.
     #[must_use]
     pub fn unavailable(line: impl Into<String>) -> Failure {
-        Failure { code: UNAVAILABLE, ..Failure::new(line) }
+        Failure::new(line).with_kind(FailureKind::Unavailable)
     }
 
     /// The server was told to stop before it had started.
     #[must_use]
     pub fn stopped(line: impl Into<String>) -> Failure {
-        Failure { code: 0, ..Failure::new(line) }
+        Failure::new(line).with_kind(FailureKind::Stopped)
     }
 
     /// The exit code of the process.
     #[must_use]
     pub fn code(&self) -> u8 {
-        self.code
+        match self.kind {
+            FailureKind::Stopped => 0,
+            FailureKind::Unavailable => UNAVAILABLE,
+            _ => 1,
+        }
     }
 
     /// Whether `--self-repair` can help.
     #[must_use]
     pub fn is_damage(&self) -> bool {
-        self.is_damage
+        self.kind == FailureKind::Damage
     }
 }

@@ -21,7 +21,7 @@ mod yielding;
 
 pub use date::http_date;
 pub use date::{format_timestamp, timestamp};
-pub use failure::{Failure, REPAIR_ADVICE, UNAVAILABLE};
+pub use failure::{Failure, FailureKind, REPAIR_ADVICE, UNAVAILABLE};
 pub use host::{AnyTime, BoxedTask, Host, Spawner, TaskGuard, Time, TimedOut};
 pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};
 pub use peer_urls::advertised_as_listed;

@@ -17,8 +17,8 @@ pub(crate) use server::{lock_for_server, log_waiting_once};
 pub use stand_ins::{WAL_STAND_IN, is_stand_in_file};
 
 use crate::portable::{self, create_private_dir};
-use keel_host::Failure;
 use keel_host::disk::DiskFailure;
+use keel_host::{Failure, FailureKind};
 #[cfg(unix)]
 use rustix::{fs::FlockOperation, io::Errno};
 use std::fs::{self, TryLockError};
@@ -205,10 +205,11 @@ fn ownership_advice() -> String {
 
 fn lock_failure(flag: &str, path: &Path, error: TryLockError) -> Failure {
     let at = path.display();
-    Failure::new(match error {
-        TryLockError::WouldBlock => format!(
+    match error {
+        TryLockError::WouldBlock => Failure::new(format!(
             "{flag}: another process holds the lock of {at}: stop it, or name another directory"
-        ),
-        TryLockError::Error(error) => format!("{flag}: cannot lock {at}: {error}"),
-    })
+        ))
+        .with_kind(FailureKind::InUse),
+        TryLockError::Error(error) => Failure::new(format!("{flag}: cannot lock {at}: {error}")),
+    }
 }

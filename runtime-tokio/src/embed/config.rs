@@ -4,7 +4,7 @@ use crate::clock::Clock;
 use crate::health::local_url;
 use keel_core::node::AutoCompaction;
 use keel_host::tls::Credentials;
-use keel_host::{Failure, Logger};
+use keel_host::{Failure, FailureKind, Logger};
 use keel_process::ports::{self, bind_socket};
 use keel_process::{aside, listen_address};
 use keel_server::config::{
@@ -151,12 +151,12 @@ impl ChosenConfig {
     /// The configuration of the server.
     pub(super) fn server_config(&self) -> Result<keel_server::Config, Failure> {
         let Config { name, initial_cluster_token: token, heartbeat, election, .. } = &self.config;
-        config::check_intervals(*heartbeat, *election).map_err(Failure::new)?;
+        config::check_intervals(*heartbeat, *election).map_err(invalid)?;
         let members = match self.config.initial_cluster.as_str() {
             "" => self.as_initial_member(),
             members => members.to_owned(),
         };
-        let refused = |why| Failure::new(format!("--initial-cluster: {why}"));
+        let refused = |why| invalid(format!("--initial-cluster: {why}"));
         let initial = InitialCluster::parse(&members).map_err(refused)?;
         let id = member_id(initial.urls_of(name).map_err(refused)?, token);
         let cluster = initial.cluster(token).map_err(refused)?;
@@ -220,20 +220,20 @@ fn choose_urls(
     let listens = urls.iter().map(|url| choose_port(flags[0], url, ports));
     let listens = listens.collect::<Result<Vec<_>, _>>()?;
     if listens.is_empty() {
-        return Err(Failure::new(format!("{}: there is no URL", flags[0])));
+        return Err(invalid(format!("{}: there is no URL", flags[0])));
     }
     *urls = listens.iter().map(|listen| listen.url.clone()).collect();
     if advertised.is_empty() {
         *advertised = listens.iter().map(local_url).collect();
     }
-    *advertised = urls::list(&advertised.join(","))
-        .map_err(|why| Failure::new(format!("{}: {why}", flags[1])))?;
+    *advertised =
+        urls::list(&advertised.join(",")).map_err(|why| invalid(format!("{}: {why}", flags[1])))?;
     Ok(listens)
 }
 
 /// The address of a URL. A port is kept for the server, and chosen if it is 0.
 fn choose_port(flag: &str, url: &str, ports: &mut Vec<socket2::Socket>) -> Result<Listen, Failure> {
-    let refused = |why: String| Failure::new(format!("{flag}: {why}"));
+    let refused = |why: String| invalid(format!("{flag}: {why}"));
     let mut url = urls::normalize_url(url).map_err(refused)?;
     let addr = listen_address(&url).map_err(refused)?;
     let mut listen = Listen { url: url.clone(), addr };
@@ -251,6 +251,10 @@ fn choose_port(flag: &str, url: &str, ports: &mut Vec<socket2::Socket>) -> Resul
     }
     ports.push(socket);
     Ok(listen)
+}
+
+fn invalid(line: String) -> Failure {
+    Failure::new(line).with_kind(FailureKind::InvalidConfig)
 }
 
 fn temporary_dir() -> Result<TempDir, Failure> {

@@ -2,7 +2,7 @@
 
 use keel_host::logger::Level;
 use keel_host::tls::{Admission, ClientCredentials, Connector, Credentials, ServerCredentials};
-use keel_host::{Host, http1};
+use keel_host::{FailureKind, Host, http1};
 use keel_runtime_tokio::TokioHost;
 use keel_runtime_tokio::embed::{Config, Server, log_to};
 use keel_server::config::InitialMembership;
@@ -68,8 +68,9 @@ async fn a_member_starts_again_with_the_configuration_that_it_had() {
     let urls = server.client_urls().to_vec();
 
     let elsewhere = Config { data_dir: config.data_dir.clone(), ..Config::default() };
-    let error = Server::start(elsewhere).expect_err("the directory is in use").to_string();
-    assert!(error.contains("another process holds the lock of"), "{error}");
+    let error = Server::start(elsewhere).expect_err("the directory is in use");
+    assert!(error.to_string().contains("another process holds the lock of"), "{error}");
+    assert_eq!(error.kind(), FailureKind::InUse);
 
     drop(server);
     let server = Server::start(config).expect("the first one has ended");
@@ -108,8 +109,11 @@ fn what_cannot_start_is_said_at_once() {
         (Config { initial: InitialMembership::Alone, ..default() }, "--force-new-cluster"),
     ];
     for (config, why) in table {
-        let error = Server::start(config).expect_err(why).to_string();
-        assert!(error.contains(why), "{error}");
+        let error = Server::start(config).expect_err(why);
+        assert!(error.to_string().contains(why), "{error}");
+        let kind =
+            if why.contains("in use") { FailureKind::InUse } else { FailureKind::InvalidConfig };
+        assert_eq!(error.kind(), kind, "{error}");
     }
 }
 
@@ -122,8 +126,9 @@ fn a_member_that_finds_no_majority_is_given_up() {
         start_timeout: Duration::from_millis(100),
         ..Config::default()
     };
-    let error = Server::start(config).expect_err("one of two is no majority").to_string();
-    assert!(error.contains("most members of its cluster must run"), "{error}");
+    let error = Server::start(config).expect_err("one of two is no majority");
+    assert!(error.to_string().contains("most members of its cluster must run"), "{error}");
+    assert_eq!(error.kind(), FailureKind::TimedOut);
 }
 
 #[test]

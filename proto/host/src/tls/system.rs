@@ -26,7 +26,9 @@ pub(super) fn certificates() -> Result<&'static [CertificateDer<'static>], Strin
     found.sort_unstable_by(|one, other| one[..].cmp(other));
     found.dedup();
     if found.is_empty() {
-        return Err(String::from("this machine has no CA certificates: name a file in SSL_CERT_FILE"));
+        return Err(String::from(
+            "this machine has no CA certificates: name a file in SSL_CERT_FILE",
+        ));
     }
     Ok(FOUND.get_or_init(|| found))
 }

@@ -11,10 +11,10 @@ use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
-use keel_host::Failure;
 pub use keel_host::disk::CommitMethod;
 pub use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::{Acceptor, Credentials, Endpoint};
+use keel_host::{Failure, FailureKind};
 use keel_wire::messages::urls;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -233,7 +233,8 @@ impl Config {
             return Err(Failure::new(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 listen.addr
-            )));
+            ))
+            .with_kind(FailureKind::InvalidConfig));
         };
         let optional = self.is_tls_optional(listen, endpoint);
         Ok(Some(Acceptor::new(credentials, endpoint).optional(optional)))

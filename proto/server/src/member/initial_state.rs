@@ -16,9 +16,9 @@ use keel_core::members::Cluster;
 use keel_core::node::Restored;
 use keel_core::planner::FileOptions;
 use keel_core::{Boot, HardState, NodeId, Planner, Term};
-use keel_host::Host;
 use keel_host::disk::Disk;
 use keel_host::logger::Logger;
+use keel_host::{FailureKind, Host};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::messages::convert::{force_new_cluster, is_removed};
 use std::collections::BTreeSet;
@@ -130,7 +130,8 @@ async fn read<H: Host, D: Disk>(
                 "--force-new-cluster: {} holds no member: name the directory of one, or leave the \
                  flag out",
                 config.data_dir.display()
-            )));
+            ))
+            .with_kind(FailureKind::InvalidConfig));
         }
         InitialMembership::Alone => {}
         InitialMembership::New | InitialMembership::Existing => introduced = config.cluster.clone(),

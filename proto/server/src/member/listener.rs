@@ -8,8 +8,8 @@ use crate::api::RequestBody;
 use crate::telemetry::audit::ClientInfo;
 use http::{Request, Response, StatusCode};
 use hyper::server::conn::http1;
-use keel_host::Failure;
 use keel_host::tls::Endpoint;
+use keel_host::{Failure, FailureKind};
 use keel_wire::messages::grpc_call::is_grpc;
 use std::io;
 use std::sync::Arc;
@@ -175,7 +175,12 @@ impl Listen {
             _ => error.to_string(),
         };
         let network = if matches!(self.addr, ListenAddress::Unix(_)) { "unix" } else { "tcp" };
-        Failure::new(format!("{flag}: {}: listen {network} {}: bind: {why}", self.url, self.addr))
+        let line = format!("{flag}: {}: listen {network} {}: bind: {why}", self.url, self.addr);
+        Failure::new(line).with_kind(match error.kind() {
+            io::ErrorKind::AddrInUse => FailureKind::InUse,
+            io::ErrorKind::AddrNotAvailable => FailureKind::InvalidConfig,
+            _ => FailureKind::Other,
+        })
     }
 }
 
