@@ -5,12 +5,17 @@ use core::time::Duration;
 /// Entries applied in one step. If more are committed, `deadline()` is due at once.
 pub const APPLY_MAX: usize = 4096;
 
-/// The size from which on the cost of an entry lies in its bytes.
+/// The size from which on the cost of an entry lies in its bytes. Its command then shares the entry's memory,
+/// and its checksum for the checkpoint is computed while it is in the CPU's cache.
 pub const LARGE_ENTRY_BYTES: usize = 16 * 1024;
 
 /// Bytes of large entries after which a step applies no more. So their first clients are answered
 /// while the others are applied.
 pub const APPLY_LARGE_BYTES: usize = 64 * 1024;
+
+/// The size from which on the cost of a commit lies in its bytes. It then waits for no further writes, is
+/// not copied through a mapping, and the segments for it are not filled with zeros.
+pub const LARGE_COMMIT_BYTES: u64 = 128 * 1024;
 
 /// History records visited by one step of a compaction.
 pub const COMPACT_MAX: usize = 256;

@@ -14,17 +14,19 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Checks the flags of the archive; `None` if there is none.
 pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWriter>>, ExitError> {
-    let url = settings.text("archive-url");
+    let url = settings.text(flag!("archive-url"));
     if url.is_empty() {
-        for flag in ["archive-interval", "archive-retention"] {
+        for flag in [flag!("archive-interval"), flag!("archive-retention")] {
             if settings.is_set(flag) {
                 return Err(ExitError::new(format!("--{flag} requires --archive-url")));
             }
         }
         return Ok(None);
     }
-    let (interval, retention) =
-        (settings.duration("archive-interval")?, settings.duration("archive-retention")?);
+    let (interval, retention) = (
+        settings.duration(flag!("archive-interval"))?,
+        settings.duration(flag!("archive-retention"))?,
+    );
     if interval < INTERVAL_MIN {
         return Err(ExitError::new(format!(
             "--archive-interval[{interval:?}] is too short, and should be at least {INTERVAL_MIN:?}"

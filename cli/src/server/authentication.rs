@@ -14,15 +14,15 @@ use std::time::Duration;
 pub(super) fn authentication(settings: &Settings) -> Result<Authentication, ExitError> {
     let aside = keel_process::aside();
     let defaults = Authentication::new(aside);
-    let cost: u32 = settings.parsed("bcrypt-cost")?;
+    let cost: u32 = settings.parsed(flag!("bcrypt-cost"))?;
     // As in etcd, an invalid cost does not keep the server from starting.
     let cost = if passwords::COSTS.contains(&cost) { cost } else { passwords::COST };
-    let ttl = match settings.parsed("auth-token-ttl")? {
+    let ttl = match settings.parsed(flag!("auth-token-ttl"))? {
         0 => defaults.ttl,
         seconds => Duration::from_secs(seconds),
     };
-    let text = settings.text("auth-token");
-    let tokens = tokens(text).map_err(|why| settings.invalid("auth-token", &why))?;
+    let text = settings.text(flag!("auth-token"));
+    let tokens = tokens(text).map_err(|why| settings.invalid(flag!("auth-token"), &why))?;
     Ok(Authentication { tokens, ttl, passwords: Passwords::new(cost, aside) })
 }
 

@@ -37,49 +37,53 @@ const INBOX: usize = 16_384;
 
 /// Checks all settings.
 pub fn config(settings: &Settings) -> Result<Config, ExitError> {
-    if settings.is_explicit("listen-client-urls") && !settings.is_decided("advertise-client-urls") {
+    if settings.is_explicit(flag!("listen-client-urls"))
+        && !settings.is_decided(flag!("advertise-client-urls"))
+    {
         return Err(ExitError::new(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
         ));
     }
     discovery::check(settings)?;
-    let name = settings.text("name").to_owned();
-    let client_urls = advertised(settings, "advertise-client-urls")?;
-    let peer_urls = advertised(settings, "initial-advertise-peer-urls")?;
-    let listen_peer = listened(settings, "listen-peer-urls")?;
+    let name = settings.text(flag!("name")).to_owned();
+    let client_urls = advertised(settings, flag!("advertise-client-urls"))?;
+    let peer_urls = advertised(settings, flag!("initial-advertise-peer-urls"))?;
+    let listen_peer = listened(settings, flag!("listen-peer-urls"))?;
     let initial = initial(settings)?;
     let gates = FeatureGates::of(settings)?;
     let (cluster, id) = cluster(settings, &name, &peer_urls)?;
     let (log, audit) = logs(settings)?;
     let data_dir = settings.data_dir();
     let limits = Limits {
-        request_bytes: settings.parsed("max-request-bytes")?,
-        txn_ops: settings.parsed("max-txn-ops")?,
-        concurrent_streams: settings.parsed("max-concurrent-streams")?,
-        keepalive_interval: settings.duration("grpc-keepalive-interval")?,
-        keepalive_timeout: settings.duration("grpc-keepalive-timeout")?,
+        request_bytes: settings.parsed(flag!("max-request-bytes"))?,
+        txn_ops: settings.parsed(flag!("max-txn-ops"))?,
+        concurrent_streams: settings.parsed(flag!("max-concurrent-streams"))?,
+        keepalive_interval: settings.duration(flag!("grpc-keepalive-interval"))?,
+        keepalive_timeout: settings.duration(flag!("grpc-keepalive-timeout"))?,
         inbox: INBOX,
         slow: SlowThresholds {
-            unary: settings.duration("warning-unary-request-duration")?,
-            apply: settings.duration("warning-apply-duration")?,
+            unary: settings.duration(flag!("warning-unary-request-duration"))?,
+            apply: settings.duration(flag!("warning-apply-duration"))?,
         },
-        extensive: settings.text("metrics") == "extensive",
+        extensive: settings.text(flag!("metrics")) == "extensive",
         access: access(settings)?,
         watch_progress: watch_progress(settings)?,
     };
     let config = Config {
         data_dir,
-        wal_dir: Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
-        listen_client: listened(settings, "listen-client-urls")?,
-        listen_client_http: listened(settings, "listen-client-http-urls")?,
-        listen_metrics: listened(settings, "listen-metrics-urls")?,
+        wal_dir: Some(settings.text(flag!("wal-dir")))
+            .filter(|dir| !dir.is_empty())
+            .map(PathBuf::from),
+        listen_client: listened(settings, flag!("listen-client-urls"))?,
+        listen_client_http: listened(settings, flag!("listen-client-http-urls"))?,
+        listen_metrics: listened(settings, flag!("listen-metrics-urls"))?,
         listen_peer,
         initial,
-        self_repair: settings.parsed("self-repair")?,
-        stay_resident: settings.parsed("memory-mlock")?,
+        self_repair: settings.parsed(flag!("self-repair"))?,
+        stay_resident: settings.parsed(flag!("memory-mlock"))?,
         checks: CorruptionChecks {
             at_start: gates.on("InitialCorruptCheck"),
-            every: settings.duration("corrupt-check-time")?,
+            every: settings.duration(flag!("corrupt-check-time"))?,
             compactions: between_compaction_checks(settings, &gates)?,
         },
         compaction_pace: compaction_pace(settings)?,
@@ -87,8 +91,8 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         node: node(settings, &gates, id, cluster.id, name, client_urls)?,
         cluster,
         files: FileOptions {
-            segments_kept: settings.parsed("max-wals")?,
-            checkpoints_kept: settings.parsed("max-snapshots")?,
+            segments_kept: settings.parsed(flag!("max-wals"))?,
+            checkpoints_kept: settings.parsed(flag!("max-snapshots"))?,
             ..FileOptions::default()
         },
         shards: NonZeroUsize::MIN,
@@ -103,7 +107,7 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         gates: gates.all,
         drain: DRAIN,
         defragment_from: settings
-            .parsed::<u64>("bootstrap-defrag-threshold-megabytes")?
+            .parsed::<u64>(flag!("bootstrap-defrag-threshold-megabytes"))?
             .saturating_mul(1024 * 1024),
         backend: commit_method(settings)?,
         tracing: tracing(settings)?,
@@ -113,7 +117,7 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
 }
 
 fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {
-    match settings.text("wal-commit").to_ascii_lowercase().as_str() {
+    match settings.text(flag!("wal-commit")).to_ascii_lowercase().as_str() {
         "auto" | "" => Ok(CommitMethod::Auto),
         "map" => Ok(CommitMethod::Map),
         "write" => Ok(CommitMethod::Pwrite),
@@ -125,7 +129,11 @@ fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {
 
 /// Settings that etcd's first log line shows, too.
 fn shown(settings: &Settings) -> Vec<(String, serde_json::Value)> {
-    let flags = ["initial-cluster-state", "initial-cluster-token", "auto-compaction-mode"];
+    let flags = [
+        flag!("initial-cluster-state"),
+        flag!("initial-cluster-token"),
+        flag!("auto-compaction-mode"),
+    ];
     let mut shown = flags.map(|flag| (flag.to_owned(), settings.text(flag).into())).to_vec();
     // As in etcd, another value has no effect.
     shown.push((String::from("v2-deprecation"), "write-only".into()));
@@ -135,7 +143,7 @@ fn shown(settings: &Settings) -> Vec<(String, serde_json::Value)> {
 /// The interval of progress notifications. As in etcd, zero means the default, and there is a
 /// shortest one: clients would be busy with nothing else.
 fn watch_progress(settings: &Settings) -> Result<Duration, ExitError> {
-    Ok(match settings.duration("watch-progress-notify-interval")? {
+    Ok(match settings.duration(flag!("watch-progress-notify-interval"))? {
         Duration::ZERO => keel_core::limits::WATCH_PROGRESS_INTERVAL,
         every => every.max(WATCH_PROGRESS_MIN),
     })
@@ -143,21 +151,21 @@ fn watch_progress(settings: &Settings) -> Result<Duration, ExitError> {
 
 /// Where to send traces; `None` if tracing is off.
 fn tracing(settings: &Settings) -> Result<Option<Tracing>, ExitError> {
-    if !settings.parsed::<bool>("enable-distributed-tracing")? {
+    if !settings.parsed::<bool>(flag!("enable-distributed-tracing"))? {
         return Ok(None);
     }
     let refused = |why: &str| {
         ExitError::new(format!("distributed tracing configurition is not valid: ({why})"))
     };
-    let rate = match settings.parsed::<i64>("distributed-tracing-sampling-rate")? {
+    let rate = match settings.parsed::<i64>(flag!("distributed-tracing-sampling-rate"))? {
         ..0 => return Err(refused("tracing sampling rate must be positive")),
         rate => u32::try_from(rate).ok().filter(|rate| *rate <= RATE_MAX),
     };
     let bound = || refused(&format!("tracing sampling rate must be less than {RATE_MAX}"));
     Ok(Some(Tracing {
-        address: settings.text("distributed-tracing-address").to_owned(),
-        service: settings.text("distributed-tracing-service-name").to_owned(),
-        instance: settings.text("distributed-tracing-instance-id").to_owned(),
+        address: settings.text(flag!("distributed-tracing-address")).to_owned(),
+        service: settings.text(flag!("distributed-tracing-service-name")).to_owned(),
+        instance: settings.text(flag!("distributed-tracing-instance-id")).to_owned(),
         rate: rate.ok_or_else(bound)?,
     }))
 }
@@ -167,7 +175,7 @@ fn between_compaction_checks(
     settings: &Settings,
     gates: &FeatureGates,
 ) -> Result<Duration, ExitError> {
-    let every = settings.duration("compact-hash-check-time")?;
+    let every = settings.duration(flag!("compact-hash-check-time"))?;
     if every.is_zero() {
         return Err(ExitError::new("--compact-hash-check-time must be >0 (set to 0s)"));
     }
@@ -176,8 +184,8 @@ fn between_compaction_checks(
 
 /// The pauses of compactions, if there are any.
 fn compaction_pace(settings: &Settings) -> Result<Option<CompactionPace>, ExitError> {
-    let pause = settings.duration("compaction-sleep-interval")?;
-    let versions: i64 = settings.parsed("compaction-batch-limit")?;
+    let pause = settings.duration(flag!("compaction-sleep-interval"))?;
+    let versions: i64 = settings.parsed(flag!("compaction-batch-limit"))?;
     // As in etcd, zero means the default.
     let versions = u64::try_from(versions).ok().filter(|versions| *versions > 0).unwrap_or(1000);
     Ok((!pause.is_zero()).then_some(CompactionPace { versions, pause }))
@@ -185,25 +193,25 @@ fn compaction_pace(settings: &Settings) -> Result<Option<CompactionPace>, ExitEr
 
 /// The access rules for HTTP requests.
 fn access(settings: &Settings) -> Result<Access, ExitError> {
-    let origins = match settings.text("cors") {
+    let origins = match settings.text(flag!("cors")) {
         "*" => Ok(vec![String::from("*")]),
         origins => origins.split(',').map(keel_wire::messages::urls::normalize_url).collect(),
     };
-    let hosts = settings.text("host-whitelist").split(',').map(String::from).collect();
-    let origins = origins.map_err(|why: String| settings.invalid("cors", &why))?;
-    Ok(Access { hosts, origins, gateway: settings.parsed("enable-grpc-gateway")? })
+    let hosts = settings.text(flag!("host-whitelist")).split(',').map(String::from).collect();
+    let origins = origins.map_err(|why: String| settings.invalid(flag!("cors"), &why))?;
+    Ok(Access { hosts, origins, gateway: settings.parsed(flag!("enable-grpc-gateway"))? })
 }
 
 /// The flight recorder's directory and size.
 fn recording(settings: &Settings) -> Result<Option<RecorderConfig>, ExitError> {
-    let dir = settings.text("recorder-dir");
+    let dir = settings.text(flag!("recorder-dir"));
     if dir.is_empty() {
-        if settings.is_set("recorder-size") {
+        if settings.is_set(flag!("recorder-size")) {
             return Err(ExitError::new("--recorder-size requires --recorder-dir"));
         }
         return Ok(None);
     }
-    let bytes: u64 = settings.parsed("recorder-size")?;
+    let bytes: u64 = settings.parsed(flag!("recorder-size"))?;
     if bytes < RECORDER_MIN {
         return Err(ExitError::new(format!(
             "--recorder-size[{bytes}] is too small, and should be at least {RECORDER_MIN} bytes"
@@ -220,10 +228,10 @@ fn node(
     name: String,
     client_urls: Vec<String>,
 ) -> Result<keel_core::Config, ExitError> {
-    let heartbeat = Duration::from_millis(settings.parsed("heartbeat-interval")?);
-    let election = Duration::from_millis(settings.parsed("election-timeout")?);
+    let heartbeat = Duration::from_millis(settings.parsed(flag!("heartbeat-interval"))?);
+    let election = Duration::from_millis(settings.parsed(flag!("election-timeout"))?);
     check_intervals(heartbeat, election)?;
-    let quota: i64 = settings.parsed("quota-backend-bytes")?;
+    let quota: i64 = settings.parsed(flag!("quota-backend-bytes"))?;
     Ok(keel_core::Config {
         id,
         cluster_id,
@@ -232,22 +240,22 @@ fn node(
         version: CLUSTER_VERSION.to_owned(),
         heartbeat,
         election,
-        pre_vote: settings.parsed("pre-vote")?,
-        snapshot_count: settings.parsed("snapshot-count")?,
-        catch_up_entries: settings.parsed("snapshot-catchup-entries")?,
+        pre_vote: settings.parsed(flag!("pre-vote"))?,
+        snapshot_count: settings.parsed(flag!("snapshot-count"))?,
+        catch_up_entries: settings.parsed(flag!("snapshot-catchup-entries"))?,
         append_bytes: keel_core::limits::APPEND_BYTES_MAX,
         lease_checkpoint: gates.on("LeaseCheckpoint"),
         quota_bytes: if quota == 0 { QUOTA_DEFAULT } else { quota },
-        strict_reconfig: settings.parsed("strict-reconfig-check")?,
-        learners_max: settings.parsed("max-learners")?,
+        strict_reconfig: settings.parsed(flag!("strict-reconfig-check"))?,
+        learners_max: settings.parsed(flag!("max-learners"))?,
         auto_compaction: auto_compaction(settings)?,
     })
 }
 
 fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, ExitError> {
-    let retention = settings.text("auto-compaction-retention");
+    let retention = settings.text(flag!("auto-compaction-retention"));
     let bad = |why: &str| ExitError::new(format!("error parsing CompactionRetention: {why}"));
-    match settings.text("auto-compaction-mode") {
+    match settings.text(flag!("auto-compaction-mode")) {
         "revision" => match retention.parse::<i64>() {
             Ok(0) => Ok(AutoCompaction::Off),
             Ok(kept) if kept > 0 => Ok(AutoCompaction::Revision(kept)),
@@ -287,11 +295,11 @@ fn cluster(
     name: &str,
     peer_urls: &[String],
 ) -> Result<(Cluster, NodeId), ExitError> {
-    let written = match settings.text("initial-cluster") {
+    let written = match settings.text(flag!("initial-cluster")) {
         "" => peer_urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(","),
         written => written.to_owned(),
     };
-    let token = settings.text("initial-cluster-token");
+    let token = settings.text(flag!("initial-cluster-token"));
     let initial = InitialCluster::parse(&written);
     let begins = |initial: &InitialCluster| {
         let mine = initial.urls_of(name)?;
@@ -309,10 +317,10 @@ fn cluster(
 /// Whether a member with an empty disk starts a new cluster or joins one.
 fn initial(settings: &Settings) -> Result<InitialMembership, ExitError> {
     // As in etcd, a member without data has no others to forget, and starts as without the flag.
-    if settings.parsed("force-new-cluster")? && has_begun(settings) {
+    if settings.parsed(flag!("force-new-cluster"))? && has_begun(settings) {
         return Ok(InitialMembership::Alone);
     }
-    match settings.text("initial-cluster-state") {
+    match settings.text(flag!("initial-cluster-state")) {
         "new" => Ok(InitialMembership::New),
         "existing" => Ok(InitialMembership::Existing),
         other => Err(ExitError::syntax(format!(

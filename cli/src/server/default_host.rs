@@ -38,10 +38,10 @@ const THIS_END: u16 = 2;
 /// default, where the server listens on all addresses.
 pub(super) fn advertised(settings: Settings) -> Settings {
     let mut settings = settings;
-    let mut ways = vec![("advertise-client-urls", "listen-client-urls")];
-    if settings.text("initial-cluster").is_empty() {
+    let mut ways = vec![(flag!("advertise-client-urls"), flag!("listen-client-urls"))];
+    if settings.text(flag!("initial-cluster")).is_empty() {
         // Otherwise the list names this member's URL, too, and they have to agree.
-        ways.push(("initial-advertise-peer-urls", "listen-peer-urls"));
+        ways.push((flag!("initial-advertise-peer-urls"), flag!("listen-peer-urls")));
     }
     for (advertises, listens) in ways {
         let listened = settings.text(listens).split(',').map(|url| split_host_port(url.trim()));

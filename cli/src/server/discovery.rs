@@ -17,15 +17,18 @@ use std::path::PathBuf;
 /// Refuses flags that contradict each other.
 pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
     let said = |flag| !settings.text(flag).is_empty();
-    let ways =
-        [settings.is_set("initial-cluster"), said("discovery-srv"), said("discovery-endpoints")];
+    let ways = [
+        settings.is_set(flag!("initial-cluster")),
+        said(flag!("discovery-srv")),
+        said(flag!("discovery-endpoints")),
+    ];
     if ways.into_iter().filter(|way| *way).count() > 1 {
         return Err(ExitError::new(
             "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
              \"discovery-endpoints\" or \"discovery-srv\"",
         ));
     }
-    if said("discovery-endpoints") != said("discovery-token") {
+    if said(flag!("discovery-endpoints")) != said(flag!("discovery-token")) {
         return Err(ExitError::new("both --discovery-token and --discovery-endpoints must be set"));
     }
     Ok(())
@@ -38,14 +41,16 @@ pub(super) fn discovered(settings: Settings) -> Result<Settings, ExitError> {
     if has_begun(&settings) {
         return Ok(settings);
     }
-    if said("discovery-srv") {
-        let members = domain::members(&settings, settings.text("discovery-srv"))?;
-        return Ok(settings.with("initial-cluster", members));
+    if said(flag!("discovery-srv")) {
+        let members = domain::members(&settings, settings.text(flag!("discovery-srv")))?;
+        return Ok(settings.with(flag!("initial-cluster"), members));
     }
-    if said("discovery-token") {
+    if said(flag!("discovery-token")) {
         let members = registry::members(&settings)?;
-        let token = settings.text("discovery-token").to_owned();
-        return Ok(settings.with("initial-cluster", members).with("initial-cluster-token", token));
+        let token = settings.text(flag!("discovery-token")).to_owned();
+        return Ok(settings
+            .with(flag!("initial-cluster"), members)
+            .with(flag!("initial-cluster-token"), token));
     }
     Ok(settings)
 }
@@ -54,7 +59,7 @@ pub(super) fn discovered(settings: Settings) -> Result<Settings, ExitError> {
 /// directories.
 pub(super) fn has_begun(settings: &Settings) -> bool {
     let member = settings.data_dir().join("member");
-    let dirs = match settings.text("wal-dir") {
+    let dirs = match settings.text(flag!("wal-dir")) {
         "" => vec![member.join("log"), member.join("wal")],
         dir => vec![PathBuf::from(dir)],
     };

@@ -123,6 +123,39 @@ pub fn flags() -> impl Iterator<Item = &'static Flag> {
     GROUPS.iter().flat_map(|group| group.flags)
 }
 
+/// A flag's name, of which the compiler checks that it is in the table.
+macro_rules! flag {
+    ($name:literal) => {
+        const {
+            assert!($crate::server::flags::exists($name), concat!("there is no flag ", $name));
+            $name
+        }
+    };
+}
+
+pub(super) const fn exists(name: &str) -> bool {
+    let mut groups = GROUPS;
+    while let [group, other_groups @ ..] = groups {
+        let mut flags = group.flags;
+        while let [flag, other_flags @ ..] = flags {
+            if is_same(flag.name.as_bytes(), name.as_bytes()) {
+                return true;
+            }
+            flags = other_flags;
+        }
+        groups = other_groups;
+    }
+    false
+}
+
+/// `==`, which a constant cannot use.
+const fn is_same(one: &[u8], other: &[u8]) -> bool {
+    match (one, other) {
+        ([first, one @ ..], [second, other @ ..]) => *first == *second && is_same(one, other),
+        _ => one.is_empty() && other.is_empty(),
+    }
+}
+
 /// A flag by its name.
 #[must_use]
 pub fn flag(name: &str) -> Option<&'static Flag> {

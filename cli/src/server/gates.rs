@@ -62,7 +62,7 @@ pub(super) struct FeatureGates {
 impl FeatureGates {
     /// Parses the flag.
     pub(super) fn of(settings: &Settings) -> Result<FeatureGates, ExitError> {
-        FeatureGates::parse(settings.text("feature-gates"))
+        FeatureGates::parse(settings.text(flag!("feature-gates")))
     }
 
     fn parse(text: &str) -> Result<FeatureGates, ExitError> {

@@ -15,8 +15,10 @@ use std::time::Duration;
 pub(super) fn logs(settings: &Settings) -> Result<(LogConfig, Option<AuditConfig>), ExitError> {
     let mut audit = audit(settings)?;
     let log = log(settings, audit.as_ref().map_or(&[], |audit| &audit.outputs))?;
-    if let Some(audit) = audit.as_mut().filter(|_| settings.text("enable-log-rotation") == "true") {
-        let rotation = rotation(settings.text("log-rotation-config-json"))?;
+    if let Some(audit) =
+        audit.as_mut().filter(|_| settings.text(flag!("enable-log-rotation")) == "true")
+    {
+        let rotation = rotation(settings.text(flag!("log-rotation-config-json")))?;
         let outputs = std::mem::take(&mut audit.outputs).into_iter();
         audit.outputs = outputs.map(|output| rotating(output, rotation)).collect();
     }
@@ -25,7 +27,7 @@ pub(super) fn logs(settings: &Settings) -> Result<(LogConfig, Option<AuditConfig
 
 /// Checks the flags of the server's log; `audited` are the outputs of the audit log.
 fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitError> {
-    let level = match settings.text("log-level").to_ascii_lowercase().as_str() {
+    let level = match settings.text(flag!("log-level")).to_ascii_lowercase().as_str() {
         "debug" => Level::Debug,
         "info" => Level::Info,
         "warn" | "warning" => Level::Warn,
@@ -36,7 +38,7 @@ fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitErro
             return Err(ExitError::syntax(format!("unrecognized level: {other:?}")));
         }
     };
-    let format = match settings.text("log-format") {
+    let format = match settings.text(flag!("log-format")) {
         "json" => LogFormat::Json,
         "console" => LogFormat::Console,
         other => {
@@ -45,7 +47,8 @@ fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitErro
             )));
         }
     };
-    let outputs: Vec<&str> = settings.text("log-outputs").split(',').map(str::trim).collect();
+    let outputs: Vec<&str> =
+        settings.text(flag!("log-outputs")).split(',').map(str::trim).collect();
     if outputs.len() > 1 && outputs.contains(&"default") {
         return Err(ExitError::new("multi logoutput for \"default\" is not supported yet"));
     }
@@ -62,8 +65,8 @@ fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitErro
             "--audit-log-outputs: {path} is the server's own log (--log-outputs): name another file"
         )));
     }
-    if settings.parsed("enable-log-rotation")? {
-        let config = settings.text("log-rotation-config-json");
+    if settings.parsed(flag!("enable-log-rotation"))? {
+        let config = settings.text(flag!("log-rotation-config-json"));
         outputs = rotated(outputs, config, audited.iter().any(|output| path(output).is_some()))?;
     }
     Ok(LogConfig { level, format, outputs })
@@ -71,7 +74,7 @@ fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitErro
 
 /// Checks the flags of the audit log; `None` if it is off.
 fn audit(settings: &Settings) -> Result<Option<AuditConfig>, ExitError> {
-    let level = match settings.text("audit-log-level").to_ascii_lowercase().as_str() {
+    let level = match settings.text(flag!("audit-log-level")).to_ascii_lowercase().as_str() {
         "none" => None,
         "writes" => Some(AuditLevel::Writes),
         "all" => Some(AuditLevel::All),
@@ -81,12 +84,12 @@ fn audit(settings: &Settings) -> Result<Option<AuditConfig>, ExitError> {
             )));
         }
     };
-    if settings.is_set("audit-log-outputs") && !settings.is_set("audit-log-level") {
+    if settings.is_set(flag!("audit-log-outputs")) && !settings.is_set(flag!("audit-log-level")) {
         return Err(ExitError::new(
             "--audit-log-outputs requires --audit-log-level: writes or all",
         ));
     }
-    let outputs = settings.text("audit-log-outputs").split(',').map(str::trim).map(output);
+    let outputs = settings.text(flag!("audit-log-outputs")).split(',').map(str::trim).map(output);
     let outputs = outputs.collect::<Result<Vec<_>, _>>()?;
     if outputs.contains(&LogOutput::Journal) {
         return Err(ExitError::new(

@@ -4,6 +4,9 @@
 //!   arguments, ETCD_* or a file ─► Settings (flag by flag) ─► Config (checked) ─► a runtime
 //! ```
 
+#[macro_use]
+pub mod flags;
+
 mod archive;
 mod authentication;
 mod config;
@@ -11,7 +14,6 @@ mod container;
 mod default_host;
 mod discovery;
 mod file;
-pub mod flags;
 pub mod gates;
 mod log;
 mod remarks;

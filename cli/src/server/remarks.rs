@@ -35,11 +35,11 @@ fn without_effect((flag, why): (&'static str, &'static str)) -> StartupLine {
 fn deprecated(settings: &Settings) -> impl Iterator<Item = StartupLine> {
     let lines = [
         (
-            "max-snapshots",
+            flag!("max-snapshots"),
             "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
         ),
         (
-            "v2-deprecation",
+            flag!("v2-deprecation"),
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
              enforced, ignoring user input.",
         ),
@@ -50,9 +50,9 @@ fn deprecated(settings: &Settings) -> impl Iterator<Item = StartupLine> {
 
 /// The lines for members that were discovered through DNS.
 fn discovered(settings: &Settings) -> impl Iterator<Item = StartupLine> {
-    let members = match settings.text("discovery-srv") {
+    let members = match settings.text(flag!("discovery-srv")) {
         "" => "",
-        _ => settings.text("initial-cluster"),
+        _ => settings.text(flag!("initial-cluster")),
     };
     let members = members.split(',').filter(|member| !member.is_empty());
     members.map(|member| StartupLine {
@@ -65,24 +65,26 @@ fn discovered(settings: &Settings) -> impl Iterator<Item = StartupLine> {
 /// Warnings about values that are taken, as in etcd, and that hardly anybody wants.
 fn harmful(settings: &Settings) -> Result<Vec<StartupLine>, ExitError> {
     let mut lines = Vec::new();
-    if settings.parsed::<u64>("max-request-bytes")? == 0 {
-        let fields = vec![("flag", "max-request-bytes".into())];
+    if settings.parsed::<u64>(flag!("max-request-bytes"))? == 0 {
+        let fields = vec![("flag", flag!("max-request-bytes").into())];
         let text = "--max-request-bytes is 0; all writes will be refused";
         lines.push(StartupLine { warns: true, text, fields });
     }
-    if !matches!(settings.text("metrics"), "basic" | "extensive") {
-        let fields = vec![("metrics", settings.text("metrics").into())];
+    if !matches!(settings.text(flag!("metrics")), "basic" | "extensive") {
+        let fields = vec![("metrics", settings.text(flag!("metrics")).into())];
         let text = "--metrics is neither basic nor extensive; using basic";
         lines.push(StartupLine { warns: true, text, fields });
     }
-    let retention = settings.text("auto-compaction-retention");
-    if settings.text("auto-compaction-mode") == "revision" && retention.parse::<i64>().is_err() {
+    let retention = settings.text(flag!("auto-compaction-retention"));
+    if settings.text(flag!("auto-compaction-mode")) == "revision"
+        && retention.parse::<i64>().is_err()
+    {
         let fields = vec![("auto-compaction-retention", retention.into())];
         let text = "the retention is a duration, not a number of revisions; hardly anything will \
                     be compacted";
         lines.push(StartupLine { warns: true, text, fields });
     }
-    let progress = settings.duration("watch-progress-notify-interval")?;
+    let progress = settings.duration(flag!("watch-progress-notify-interval"))?;
     if !progress.is_zero() && progress < WATCH_PROGRESS_MIN {
         let least = go_duration(WATCH_PROGRESS_MIN).into();
         let fields = vec![("min-watch-progress-notify-interval", least)];

@@ -21,7 +21,7 @@ impl Runtime {
     /// The runtime that the flag selects; `auto` means glommio if this machine supports it. The log
     /// line `starting an etcd server` contains the choice and its reason.
     pub(super) fn of(settings: &Settings, config: &mut Config) -> Result<Runtime, ExitError> {
-        let (runtime, why) = match settings.text("runtime") {
+        let (runtime, why) = match settings.text(flag!("runtime")) {
             "tokio" => (Runtime::Tokio, None),
             "glommio" if config.backend != CommitMethod::Auto => {
                 return Err(ExitError::new(

@@ -87,7 +87,7 @@ impl Settings {
         }
         let environment: Vec<(String, String)> = environment.into_iter().collect();
         let named = environment.iter().find(|(name, _)| name == CONFIG_FILE_VARIABLE);
-        let named = matches.get_one("config-file").or(named.map(|(_, value)| value));
+        let named = matches.get_one(flag!("config-file")).or(named.map(|(_, value)| value));
         if let Some(path) = named.filter(|path: &&String| !path.is_empty()) {
             for (flag, value) in super::file::read(path)? {
                 settings.set(flag, value, SettingSource::File)?;
@@ -213,8 +213,8 @@ impl Settings {
 
     /// The data directory.
     pub(super) fn data_dir(&self) -> PathBuf {
-        match self.text("data-dir") {
-            "" => PathBuf::from(format!("{}.etcd", self.text("name"))),
+        match self.text(flag!("data-dir")) {
+            "" => PathBuf::from(format!("{}.etcd", self.text(flag!("name")))),
             dir => PathBuf::from(dir),
         }
     }

@@ -18,8 +18,11 @@ use std::sync::Arc;
 
 fn suites(settings: &Settings) -> Result<Suites, ExitError> {
     let text = |name| settings.text(name);
-    let suites =
-        Suites::of(text("cipher-suites"), text("tls-min-version"), text("tls-max-version"));
+    let suites = Suites::of(
+        text(flag!("cipher-suites")),
+        text(flag!("tls-min-version")),
+        text(flag!("tls-max-version")),
+    );
     suites.map_err(ExitError::new)
 }
 
@@ -30,7 +33,7 @@ pub(super) fn secured(settings: &Settings, config: Config) -> Result<Config, Exi
     let peers = TlsFiles::of(settings, &PEERS, &config.data_dir)?;
     refuse_what_has_no_certificate(&config, &clients, &peers)?;
     refuse_both_at_one_address(&config)?;
-    let skips: bool = settings.parsed("peer-skip-client-san-verification")?;
+    let skips: bool = settings.parsed(flag!("peer-skip-client-san-verification"))?;
     let of_clients = CertificateRules { from_its_host: false, names_users: true };
     // In etcd, too, a client that reads metrics has to connect from a host in its certificate.
     let of_metrics = CertificateRules { from_its_host: true, names_users: false };
@@ -49,9 +52,9 @@ pub(super) fn secured(settings: &Settings, config: Config) -> Result<Config, Exi
 /// CA file for peers.
 fn to_peers(settings: &Settings, peers: &TlsFiles, suites: &Suites) -> Connector {
     let connector = peers.client(suites);
-    let domain = settings.text("discovery-srv");
-    let named = !domain.is_empty() && settings.text("initial-cluster").contains("https://");
-    if named && settings.text("peer-trusted-ca-file").is_empty() {
+    let domain = settings.text(flag!("discovery-srv"));
+    let named = !domain.is_empty() && settings.text(flag!("initial-cluster")).contains("https://");
+    if named && settings.text(flag!("peer-trusted-ca-file")).is_empty() {
         return connector.expecting(domain.trim_end_matches('.'));
     }
     connector

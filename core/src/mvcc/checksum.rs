@@ -3,11 +3,9 @@
 //! When a checkpoint writes them, they have long left it, and the same sum would hold up the event loop
 //! several times as long.
 
+use crate::limits::LARGE_ENTRY_BYTES;
 use bytes::Bytes;
 use crc32fast::Hasher;
-
-/// The size from which on a record is worth it. Chunks of small records are packed.
-const LARGE_BYTES: usize = 8 * 1024;
 
 /// The CRC-32 of the first records of a chunk. The default covers none, so it suits any chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +17,7 @@ pub(crate) struct PrefixChecksum {
 impl PrefixChecksum {
     /// Covers all these records if the last one, which is new, is large.
     pub(super) fn appended(&mut self, records: &[Bytes]) {
-        if records.last().is_some_and(|last| last.len() >= LARGE_BYTES) {
+        if records.last().is_some_and(|last| last.len() >= LARGE_ENTRY_BYTES) {
             let mut hasher = Hasher::new_with_initial(self.crc);
             records[self.records..].iter().for_each(|record| hasher.update(record));
             *self = PrefixChecksum { records: records.len(), crc: hasher.finalize() };
@@ -45,7 +43,7 @@ mod tests {
 
     #[test]
     fn it_covers_the_records_up_to_the_last_large_one() {
-        const LARGE: usize = LARGE_BYTES;
+        const LARGE: usize = LARGE_ENTRY_BYTES;
         // The sizes of records, and how many are left to read.
         let table: [(&[usize], usize); 5] = [
             (&[], 0),

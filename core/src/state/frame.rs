@@ -22,63 +22,48 @@ pub(super) const FRAME_BYTES: usize = 32;
 /// The version of the format. Version 2 added [`FrameKind::Dead`], version 3 [`FrameKind::Auth`].
 pub(super) const VERSION: u64 = 3;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FrameKind {
-    /// The first frame of each file: the file's number, the format's version and the owner's ids.
-    Head,
-    /// A chunk of the history, with its number and version.
-    Chunk,
-    /// The numbers of removed chunks.
-    RemovedChunks,
-    /// The open tail of the history.
-    Tail,
-    /// The leases.
-    Leases,
-    /// The alarms.
-    Alarms,
-    /// The membership.
-    Cluster,
-    /// Raft's configuration.
-    Config,
-    /// The list of the files before this one, if the manifest has no room for it.
-    Listing,
-    /// The removed versions in the chunks and the tail.
-    Dead,
-    /// Users and roles.
-    Auth,
+macro_rules! frame_kinds {
+    ($($(#[$doc:meta])* $name:ident = $code:literal,)+) => {
+        /// A frame's kind, with its code in the file. Zero is unused: it marks padding.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(super) enum FrameKind {
+            $($(#[$doc])* $name = $code,)+
+        }
+
+        impl FrameKind {
+            fn of_code(code: u32) -> Option<FrameKind> {
+                match code {
+                    $($code => Some(FrameKind::$name),)+
+                    _ => None,
+                }
+            }
+        }
+    };
 }
 
-impl FrameKind {
-    const ALL: [FrameKind; 11] = [
-        FrameKind::Head,
-        FrameKind::Chunk,
-        FrameKind::RemovedChunks,
-        FrameKind::Tail,
-        FrameKind::Leases,
-        FrameKind::Alarms,
-        FrameKind::Cluster,
-        FrameKind::Config,
-        FrameKind::Listing,
-        FrameKind::Dead,
-        FrameKind::Auth,
-    ];
-
-    /// The code in the file. Zero is unused: it marks the padding of a sector.
-    fn code(self) -> u32 {
-        match self {
-            FrameKind::Head => 1,
-            FrameKind::Chunk => 2,
-            FrameKind::RemovedChunks => 3,
-            FrameKind::Tail => 4,
-            FrameKind::Leases => 5,
-            FrameKind::Alarms => 6,
-            FrameKind::Cluster => 7,
-            FrameKind::Config => 8,
-            FrameKind::Listing => 9,
-            FrameKind::Dead => 10,
-            FrameKind::Auth => 11,
-        }
-    }
+frame_kinds! {
+    /// The first frame of each file: the file's number, the format's version and the owner's ids.
+    Head = 1,
+    /// A chunk of the history, with its number and version.
+    Chunk = 2,
+    /// The numbers of removed chunks.
+    RemovedChunks = 3,
+    /// The open tail of the history.
+    Tail = 4,
+    /// The leases.
+    Leases = 5,
+    /// The alarms.
+    Alarms = 6,
+    /// The membership.
+    Cluster = 7,
+    /// Raft's configuration.
+    Config = 8,
+    /// The list of the files before this one, if the manifest has no room for it.
+    Listing = 9,
+    /// The removed versions in the chunks and the tail.
+    Dead = 10,
+    /// Users and roles.
+    Auth = 11,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +116,7 @@ impl Frame {
     pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes>, u32) {
         let len = self.body_bytes();
         let mut front = [0; FRAME_BYTES];
-        front[4..8].copy_from_slice(&self.kind.code().to_le_bytes());
+        front[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
         front[8..16].copy_from_slice(&self.number.to_le_bytes());
         front[16..24].copy_from_slice(&self.version.to_le_bytes());
         front[24..32].copy_from_slice(&(len as u64).to_le_bytes());
@@ -189,7 +174,7 @@ impl<'a> Frames<'a> {
     }
 
     fn frame(&self, crc: u32, code: u32, mut reader: FieldReader<'_>) -> Option<FrameRef> {
-        let kind = FrameKind::ALL.into_iter().find(|kind| kind.code() == code)?;
+        let kind = FrameKind::of_code(code)?;
         let number = reader.u64()?;
         let version = reader.u64()?;
         let len = usize::try_from(reader.u64()?).ok()?;

@@ -48,10 +48,6 @@ const WAIT_FACTOR: u32 = 8;
 /// The upper limit of that time, for slow disks.
 const WAIT_MAX: Duration = Duration::from_millis(15);
 
-/// The bytes from which on a commit never waits. Its cost then lies in its bytes, which no wait saves,
-/// and the disk can write them while the next ones arrive.
-const LARGE_BYTES: u64 = 128 * 1024;
-
 /// Decides when the next commit starts, based on the previous ones.
 #[derive(Debug, Default)]
 pub struct GroupCommit {
@@ -73,7 +69,7 @@ impl GroupCommit {
     /// Whether a commit of this size starts at once, whatever [`until`](GroupCommit::until) says.
     #[must_use]
     pub fn is_large(bytes: u64) -> bool {
-        bytes >= LARGE_BYTES
+        bytes >= crate::limits::LARGE_COMMIT_BYTES
     }
 
     /// A commit with this many entries starts.

@@ -53,7 +53,8 @@ pub(crate) fn find_by_route(path: &str) -> Option<&'static Rpc> {
     RPCS.iter().find(|rpc| rpc.routes.contains(&path))
 }
 
-const fn rpc(
+/// A method that changes nothing.
+const fn read(
     service: &'static str,
     name: &'static str,
     kind: Kind,
@@ -62,13 +63,19 @@ const fn rpc(
     Rpc { service, name, kind, routes, by_learners: false, writes: false }
 }
 
+/// A method that [writes](Rpc::writes).
+const fn write(
+    service: &'static str,
+    name: &'static str,
+    kind: Kind,
+    routes: &'static [&'static str],
+) -> Rpc {
+    Rpc { writes: true, ..read(service, name, kind, routes) }
+}
+
 impl Rpc {
     const fn by_learners(self) -> Rpc {
         Rpc { by_learners: true, ..self }
-    }
-
-    const fn writes(self) -> Rpc {
-        Rpc { writes: true, ..self }
     }
 }
 
@@ -85,59 +92,59 @@ pub(crate) const LOCK: &str = "v3lockpb.Lock";
 
 /// All of them, ordered by service and name.
 pub(crate) static RPCS: [Rpc; 53] = [
-    rpc(AUTH, "AuthDisable", Kind::Unary, &["auth/disable"]).writes(),
-    rpc(AUTH, "AuthEnable", Kind::Unary, &["auth/enable"]).writes(),
-    rpc(AUTH, "AuthStatus", Kind::Unary, &["auth/status"]),
-    rpc(AUTH, "Authenticate", Kind::Unary, &["auth/authenticate"]),
-    rpc(AUTH, "RoleAdd", Kind::Unary, &["auth/role/add"]).writes(),
-    rpc(AUTH, "RoleDelete", Kind::Unary, &["auth/role/delete"]).writes(),
-    rpc(AUTH, "RoleGet", Kind::Unary, &["auth/role/get"]),
-    rpc(AUTH, "RoleGrantPermission", Kind::Unary, &["auth/role/grant"]).writes(),
-    rpc(AUTH, "RoleList", Kind::Unary, &["auth/role/list"]),
-    rpc(AUTH, "RoleRevokePermission", Kind::Unary, &["auth/role/revoke"]).writes(),
-    rpc(AUTH, "UserAdd", Kind::Unary, &["auth/user/add"]).writes(),
-    rpc(AUTH, "UserChangePassword", Kind::Unary, &["auth/user/changepw"]).writes(),
-    rpc(AUTH, "UserDelete", Kind::Unary, &["auth/user/delete"]).writes(),
-    rpc(AUTH, "UserGet", Kind::Unary, &["auth/user/get"]),
-    rpc(AUTH, "UserGrantRole", Kind::Unary, &["auth/user/grant"]).writes(),
-    rpc(AUTH, "UserList", Kind::Unary, &["auth/user/list"]),
-    rpc(AUTH, "UserRevokeRole", Kind::Unary, &["auth/user/revoke"]).writes(),
-    rpc(CLUSTER, "MemberAdd", Kind::Unary, &["cluster/member/add"]).writes(),
-    rpc(CLUSTER, "MemberList", Kind::Unary, &["cluster/member/list"]),
-    rpc(CLUSTER, "MemberPromote", Kind::Unary, &["cluster/member/promote"]).writes(),
-    rpc(CLUSTER, "MemberRemove", Kind::Unary, &["cluster/member/remove"]).writes(),
-    rpc(CLUSTER, "MemberUpdate", Kind::Unary, &["cluster/member/update"]).writes(),
-    rpc(KV, "Compact", Kind::Unary, &["kv/compaction"]).writes(),
-    rpc(KV, "DeleteRange", Kind::Unary, &["kv/deleterange"]).writes(),
-    rpc(KV, "Put", Kind::Unary, &["kv/put"]).writes(),
-    rpc(KV, "Range", Kind::Unary, &["kv/range"]).by_learners(),
-    rpc(KV, "RangeStream", Kind::ServerStream, &[]),
-    rpc(KV, "Txn", Kind::Unary, &["kv/txn"]).writes(),
-    rpc(LEASE, "LeaseGrant", Kind::Unary, &["lease/grant"]).writes(),
-    rpc(LEASE, "LeaseKeepAlive", Kind::BidiStream, &["lease/keepalive"]),
-    rpc(LEASE, "LeaseLeases", Kind::Unary, &["lease/leases", "kv/lease/leases"]),
-    rpc(LEASE, "LeaseRevoke", Kind::Unary, &["lease/revoke", "kv/lease/revoke"]).writes(),
-    rpc(LEASE, "LeaseTimeToLive", Kind::Unary, &["lease/timetolive", "kv/lease/timetolive"]),
-    rpc(MAINTENANCE, "Alarm", Kind::Unary, &["maintenance/alarm"]).writes(),
-    rpc(MAINTENANCE, "Defragment", Kind::Unary, &["maintenance/defragment"]).writes(),
-    rpc(MAINTENANCE, "Downgrade", Kind::Unary, &["maintenance/downgrade"]).writes(),
-    rpc(MAINTENANCE, "Hash", Kind::Unary, &["maintenance/hash"]),
-    rpc(MAINTENANCE, "HashKV", Kind::Unary, &["maintenance/hashkv"]),
-    rpc(MAINTENANCE, "MoveLeader", Kind::Unary, &["maintenance/transfer-leadership"]).writes(),
-    rpc(MAINTENANCE, "Snapshot", Kind::ServerStream, &["maintenance/snapshot"]).by_learners(),
-    rpc(MAINTENANCE, "Status", Kind::Unary, &["maintenance/status"]).by_learners(),
-    rpc(WATCH, "Watch", Kind::BidiStream, &["watch"]),
-    rpc(HEALTH, "Check", Kind::Unary, &[]),
-    rpc(HEALTH, "List", Kind::Unary, &[]),
-    rpc(HEALTH, "Watch", Kind::ServerStream, &[]),
-    rpc(LOAD, "Top", Kind::Unary, &[]).by_learners(),
-    rpc(ELECTION, "Campaign", Kind::Unary, &["election/campaign"]).writes(),
-    rpc(ELECTION, "Leader", Kind::Unary, &["election/leader"]),
-    rpc(ELECTION, "Observe", Kind::ServerStream, &["election/observe"]),
-    rpc(ELECTION, "Proclaim", Kind::Unary, &["election/proclaim"]).writes(),
-    rpc(ELECTION, "Resign", Kind::Unary, &["election/resign"]).writes(),
-    rpc(LOCK, "Lock", Kind::Unary, &["lock/lock"]).writes(),
-    rpc(LOCK, "Unlock", Kind::Unary, &["lock/unlock"]).writes(),
+    write(AUTH, "AuthDisable", Kind::Unary, &["auth/disable"]),
+    write(AUTH, "AuthEnable", Kind::Unary, &["auth/enable"]),
+    read(AUTH, "AuthStatus", Kind::Unary, &["auth/status"]),
+    read(AUTH, "Authenticate", Kind::Unary, &["auth/authenticate"]),
+    write(AUTH, "RoleAdd", Kind::Unary, &["auth/role/add"]),
+    write(AUTH, "RoleDelete", Kind::Unary, &["auth/role/delete"]),
+    read(AUTH, "RoleGet", Kind::Unary, &["auth/role/get"]),
+    write(AUTH, "RoleGrantPermission", Kind::Unary, &["auth/role/grant"]),
+    read(AUTH, "RoleList", Kind::Unary, &["auth/role/list"]),
+    write(AUTH, "RoleRevokePermission", Kind::Unary, &["auth/role/revoke"]),
+    write(AUTH, "UserAdd", Kind::Unary, &["auth/user/add"]),
+    write(AUTH, "UserChangePassword", Kind::Unary, &["auth/user/changepw"]),
+    write(AUTH, "UserDelete", Kind::Unary, &["auth/user/delete"]),
+    read(AUTH, "UserGet", Kind::Unary, &["auth/user/get"]),
+    write(AUTH, "UserGrantRole", Kind::Unary, &["auth/user/grant"]),
+    read(AUTH, "UserList", Kind::Unary, &["auth/user/list"]),
+    write(AUTH, "UserRevokeRole", Kind::Unary, &["auth/user/revoke"]),
+    write(CLUSTER, "MemberAdd", Kind::Unary, &["cluster/member/add"]),
+    read(CLUSTER, "MemberList", Kind::Unary, &["cluster/member/list"]),
+    write(CLUSTER, "MemberPromote", Kind::Unary, &["cluster/member/promote"]),
+    write(CLUSTER, "MemberRemove", Kind::Unary, &["cluster/member/remove"]),
+    write(CLUSTER, "MemberUpdate", Kind::Unary, &["cluster/member/update"]),
+    write(KV, "Compact", Kind::Unary, &["kv/compaction"]),
+    write(KV, "DeleteRange", Kind::Unary, &["kv/deleterange"]),
+    write(KV, "Put", Kind::Unary, &["kv/put"]),
+    read(KV, "Range", Kind::Unary, &["kv/range"]).by_learners(),
+    read(KV, "RangeStream", Kind::ServerStream, &[]),
+    write(KV, "Txn", Kind::Unary, &["kv/txn"]),
+    write(LEASE, "LeaseGrant", Kind::Unary, &["lease/grant"]),
+    read(LEASE, "LeaseKeepAlive", Kind::BidiStream, &["lease/keepalive"]),
+    read(LEASE, "LeaseLeases", Kind::Unary, &["lease/leases", "kv/lease/leases"]),
+    write(LEASE, "LeaseRevoke", Kind::Unary, &["lease/revoke", "kv/lease/revoke"]),
+    read(LEASE, "LeaseTimeToLive", Kind::Unary, &["lease/timetolive", "kv/lease/timetolive"]),
+    write(MAINTENANCE, "Alarm", Kind::Unary, &["maintenance/alarm"]),
+    write(MAINTENANCE, "Defragment", Kind::Unary, &["maintenance/defragment"]),
+    write(MAINTENANCE, "Downgrade", Kind::Unary, &["maintenance/downgrade"]),
+    read(MAINTENANCE, "Hash", Kind::Unary, &["maintenance/hash"]),
+    read(MAINTENANCE, "HashKV", Kind::Unary, &["maintenance/hashkv"]),
+    write(MAINTENANCE, "MoveLeader", Kind::Unary, &["maintenance/transfer-leadership"]),
+    read(MAINTENANCE, "Snapshot", Kind::ServerStream, &["maintenance/snapshot"]).by_learners(),
+    read(MAINTENANCE, "Status", Kind::Unary, &["maintenance/status"]).by_learners(),
+    read(WATCH, "Watch", Kind::BidiStream, &["watch"]),
+    read(HEALTH, "Check", Kind::Unary, &[]),
+    read(HEALTH, "List", Kind::Unary, &[]),
+    read(HEALTH, "Watch", Kind::ServerStream, &[]),
+    read(LOAD, "Top", Kind::Unary, &[]).by_learners(),
+    write(ELECTION, "Campaign", Kind::Unary, &["election/campaign"]),
+    read(ELECTION, "Leader", Kind::Unary, &["election/leader"]),
+    read(ELECTION, "Observe", Kind::ServerStream, &["election/observe"]),
+    write(ELECTION, "Proclaim", Kind::Unary, &["election/proclaim"]),
+    write(ELECTION, "Resign", Kind::Unary, &["election/resign"]),
+    write(LOCK, "Lock", Kind::Unary, &["lock/lock"]),
+    write(LOCK, "Unlock", Kind::Unary, &["lock/unlock"]),
 ];
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use std::net::{SocketAddr, ToSocketAddrs};
 /// The members, in the format of `--initial-cluster`.
 pub(super) fn members(settings: &Settings, domain: &str) -> Result<String, ExitError> {
     let fail = |why: String| ExitError::new(format!("error setting up initial cluster: {why}"));
-    let name = settings.text("name");
-    let mine = settings.text("initial-advertise-peer-urls").split(',').map(OwnUrl::find);
+    let name = settings.text(flag!("name"));
+    let mine = settings.text(flag!("initial-advertise-peer-urls")).split(',').map(OwnUrl::find);
     let mine: Vec<OwnUrl> = mine.collect::<Result<_, _>>().map_err(fail)?;
-    let suffix = match settings.text("discovery-srv-name") {
+    let suffix = match settings.text(flag!("discovery-srv-name")) {
         "" => String::new(),
         suffix => format!("-{suffix}"),
     };

@@ -10,25 +10,26 @@ use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 
 /// The members, in the format of `--initial-cluster`, once all have registered.
 pub(super) fn members(settings: &Settings) -> Result<String, ExitError> {
-    if settings.text("initial-cluster-state") == "existing" {
+    if settings.text(flag!("initial-cluster-state")) == "existing" {
         return Err(ExitError::new(
             "discovery URL should not be set when joining existing initial cluster",
         ));
     }
-    let (name, token) = (settings.text("name"), settings.text("discovery-token"));
-    let urls = settings.text("initial-advertise-peer-urls").split(',');
+    let (name, token) = (settings.text(flag!("name")), settings.text(flag!("discovery-token")));
+    let urls = settings.text(flag!("initial-advertise-peer-urls")).split(',');
     let urls: Vec<String> = urls.map(|url| format!("{name}={}", url.trim())).collect();
     let me = InitialCluster::parse(&urls.join(","))?;
     let id = member_id(me.urls_of(name)?, token);
 
     let (endpoints, tls) = reached(settings)?;
-    let user = settings.text("discovery-user").to_owned();
+    let user = settings.text(flag!("discovery-user")).to_owned();
     let registry = Registry {
         endpoints,
         token: token.to_owned(),
-        user: (!user.is_empty()).then(|| (user, settings.text("discovery-password").to_owned())),
-        dial: settings.duration("discovery-dial-timeout")?,
-        request_timeout: settings.duration("discovery-request-timeout")?,
+        user: (!user.is_empty())
+            .then(|| (user, settings.text(flag!("discovery-password")).to_owned())),
+        dial: settings.duration(flag!("discovery-dial-timeout"))?,
+        request_timeout: settings.duration(flag!("discovery-request-timeout"))?,
     };
     Ok(keel_runtime_tokio::meet(&registry, tls, &logs(settings)?.0, id, &me.to_string())?)
 }
@@ -38,15 +39,15 @@ pub(super) fn members(settings: &Settings) -> Result<String, ExitError> {
 fn reached(settings: &Settings) -> Result<(Vec<String>, Option<Connector>), ExitError> {
     let file = |flag| Some(settings.text(flag)).filter(|file| !file.is_empty());
     let secure = TlsSettings::of(TlsFlags {
-        cert: file("discovery-cert"),
-        key: file("discovery-key"),
-        cacert: file("discovery-cacert"),
-        plain: settings.parsed("discovery-insecure-transport")?,
-        blind: settings.parsed("discovery-insecure-skip-tls-verify")?,
+        cert: file(flag!("discovery-cert")),
+        key: file(flag!("discovery-key")),
+        cacert: file(flag!("discovery-cacert")),
+        plain: settings.parsed(flag!("discovery-insecure-transport"))?,
+        blind: settings.parsed(flag!("discovery-insecure-skip-tls-verify"))?,
         domain: None,
     })?;
     let (mut urls, mut tls) = (Vec::new(), None);
-    for endpoint in settings.text("discovery-endpoints").split(',').map(str::trim) {
+    for endpoint in settings.text(flag!("discovery-endpoints")).split(',').map(str::trim) {
         if endpoint.is_empty() {
             return Err(ExitError::new("--discovery-endpoints must not contain empty endpoints"));
         }

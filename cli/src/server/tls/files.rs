@@ -45,28 +45,32 @@ pub(super) struct TlsFlagNames {
 
 pub(super) const CLIENTS: TlsFlagNames = TlsFlagNames {
     own: "client",
-    listens: &["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"],
-    auto: "auto-tls",
-    pair: ["cert-file", "key-file"],
-    shown: ["client-cert-file", "client-key-file"],
-    authorities: "trusted-ca-file",
-    revoked: "client-crl-file",
-    demanding: "client-cert-auth",
+    listens: &[
+        flag!("listen-client-urls"),
+        flag!("listen-client-http-urls"),
+        flag!("listen-metrics-urls"),
+    ],
+    auto: flag!("auto-tls"),
+    pair: [flag!("cert-file"), flag!("key-file")],
+    shown: [flag!("client-cert-file"), flag!("client-key-file")],
+    authorities: flag!("trusted-ca-file"),
+    revoked: flag!("client-crl-file"),
+    demanding: flag!("client-cert-auth"),
     common_names: None,
-    hosts: "client-cert-allowed-hostname",
+    hosts: flag!("client-cert-allowed-hostname"),
 };
 
 pub(super) const PEERS: TlsFlagNames = TlsFlagNames {
     own: "peer",
     listens: &[],
-    auto: "peer-auto-tls",
-    pair: ["peer-cert-file", "peer-key-file"],
-    shown: ["peer-client-cert-file", "peer-client-key-file"],
-    authorities: "peer-trusted-ca-file",
-    revoked: "peer-crl-file",
-    demanding: "peer-client-cert-auth",
-    common_names: Some("peer-cert-allowed-cn"),
-    hosts: "peer-cert-allowed-hostname",
+    auto: flag!("peer-auto-tls"),
+    pair: [flag!("peer-cert-file"), flag!("peer-key-file")],
+    shown: [flag!("peer-client-cert-file"), flag!("peer-client-key-file")],
+    authorities: flag!("peer-trusted-ca-file"),
+    revoked: flag!("peer-crl-file"),
+    demanding: flag!("peer-client-cert-auth"),
+    common_names: Some(flag!("peer-cert-allowed-cn")),
+    hosts: flag!("peer-cert-allowed-hostname"),
 };
 
 impl TlsFiles {

@@ -37,7 +37,8 @@ pub(in crate::server) fn prepare(
                 "peer" => "starting with peer TLS",
                 _ => "starting with client TLS",
             };
-            let suites = settings.text("cipher-suites").split(',').filter(|one| !one.is_empty());
+            let suites =
+                settings.text(flag!("cipher-suites")).split(',').filter(|one| !one.is_empty());
             let suites: Vec<&str> = suites.collect();
             let fields = vec![("tls-info", files.told().into()), ("cipher-suites", suites.into())];
             remarks.push(StartupLine { warns: false, text, fields });
@@ -70,7 +71,7 @@ fn own(
         return Ok(ignored.then(|| warns(text)).into_iter().collect());
     };
     let mut remarks = Vec::new();
-    let years: u32 = settings.parsed("self-signed-cert-validity")?;
+    let years: u32 = settings.parsed(flag!("self-signed-cert-validity"))?;
     if years == 0 {
         let why = "selfSignedCertValidity is invalid,it should be greater than 0";
         return Err(ExitError::new(why));

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Bytes of a background write that are sent to the device at once.
-pub(super) const PIECE_BYTES: usize = 128 * 1024;
+pub(super) const PIECE_BYTES: usize = keel_core::limits::PIECE_BYTES as usize;
 
 /// The same beside large commits, which such a piece delays little. Each piece waits for the device and
 /// then for a core, so with smaller ones the state files would fall behind the log.

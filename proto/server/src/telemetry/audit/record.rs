@@ -15,8 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
-const GONE: &str =
-    "the client has gone, or its deadline has passed; a change may have been made";
+const GONE: &str = "the client has gone, or its deadline has passed; a change may have been made";
 /// What a second line says of such a call, if it has changed more since.
 const AFTERWARDS: &str = "done after the client had gone";
 

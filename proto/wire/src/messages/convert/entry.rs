@@ -9,9 +9,9 @@ use bytes::Bytes;
 use keel_core::auth::Identity;
 use keel_core::command::{Command, Range};
 use keel_core::entry::{Entry, EntryKind, Payload, RawEntry};
+use keel_core::limits::LARGE_ENTRY_BYTES;
 use keel_core::{LeaseId, NodeId, Proposal, Ticket};
 use prost::Message;
-use keel_core::limits::LARGE_ENTRY_BYTES;
 use std::sync::Arc;
 
 /// Bytes behind a request that its entry's header takes, unless a user's name is very long.
