@@ -25,12 +25,22 @@ RUN set -e; .ci/dist $DIST; \
     cp target/dist/etcd target/dist/etcdctl target/dist/etcdutl /out/bin/; \
     cargo metadata --locked --format-version 1 \
       | target/dist/keel-sbom keel-cli > /out/share/etcd.cdx.json
+# Licences: ours, those of the crates and of Rust's standard library, and those of the files that the runtime
+# image takes from a Debian base. Another base may keep the last two elsewhere.
+RUN set -e; to=/out/share/licenses/keel; mkdir -p $to; \
+    cp LICENSE docs/licences.md $to/; \
+    cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" \
+      | target/dist/keel-sbom --licenses keel-cli > $to/crates.txt; \
+    keep() { if [ -e "$1" ]; then cp -L "$1" "$to/$2"; fi; }; \
+    keep "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" rust.html; \
+    for name in libc6 libgcc-s1 ca-certificates; do keep /usr/share/doc/$name/copyright $name.txt; done; \
+    for name in LGPL-2.1 GPL-3 MPL-2.0; do keep /usr/share/common-licenses/$name $name.txt; done
 # The runtime image's file system: etcd, its loader and shared libraries, CA certificates, users, and
 # directories for data and temporary files.
 RUN set -e; root=/out/root; \
     mkdir -p $root/usr/local/bin $root/usr/local/share $root/etc/ssl/certs $root/tmp /out/data; \
     chmod 1777 $root/tmp; chmod 0700 /out/data; \
-    cp /out/bin/etcd $root/usr/local/bin/; cp /out/share/* $root/usr/local/share/; \
+    cp /out/bin/etcd $root/usr/local/bin/; cp -R /out/share/* $root/usr/local/share/; \
     ldd /out/bin/etcd | grep -o '/[^ ]*' | while read -r lib; do \
       mkdir -p "$root$(dirname "$lib")"; cp -L "$lib" "$root$lib"; \
     done; \
