@@ -39,12 +39,12 @@ impl Store {
     }
 
     pub(super) fn from_history(history: History, revision: i64, compacted: i64) -> Store {
-        let told = history.end();
+        let next_event = history.end();
         let (hashes, unfinished) = (Vec::new(), None);
         let state = State { tree: Tree::new(), history, revision, compacted, hashes, unfinished };
         let operations = OperationCounter::default();
         let compactions = CompactionQueue::default();
-        Store { state, compactions, next_event: told, txn_changes: 0, operations }
+        Store { state, compactions, next_event, txn_changes: 0, operations }
     }
 
     /// Whether there is no transaction in progress, no pending event and no hash in progress.

@@ -231,8 +231,8 @@ impl Node {
 
     /// The checks at apply time, which give the same result on every member.
     fn validate_change(&self, change: &Change, learners_max: usize) -> Result<(), Refusal> {
-        let told = change.member.as_ref();
-        let urls = || told.map(|member| member.peer_urls.as_slice()).unwrap_or_default();
+        let requested = change.member.as_ref();
+        let urls = || requested.map(|member| member.peer_urls.as_slice()).unwrap_or_default();
         for step in &change.steps {
             let (ChangeStep::AddVoter(id)
             | ChangeStep::AddLearner(id)
@@ -283,13 +283,13 @@ impl Node {
     fn change_members(&mut self, change: &Change) {
         let cluster = Arc::make_mut(&mut self.cluster);
         for step in &change.steps {
-            let told = || change.member.clone().unwrap_or_default();
+            let requested = || change.member.clone().unwrap_or_default();
             match *step {
                 ChangeStep::AddVoter(id) => {
-                    cluster.members.entry(id).or_insert_with(told).learner = false;
+                    cluster.members.entry(id).or_insert_with(requested).learner = false;
                 }
                 ChangeStep::AddLearner(id) => {
-                    cluster.members.entry(id).or_insert_with(told).learner = true;
+                    cluster.members.entry(id).or_insert_with(requested).learner = true;
                 }
                 ChangeStep::Remove(id) => {
                     cluster.members.remove(&id);
@@ -297,7 +297,7 @@ impl Node {
                 }
                 ChangeStep::Update(id) => {
                     if let Some(member) = cluster.members.get_mut(&id) {
-                        member.peer_urls = told().peer_urls;
+                        member.peer_urls = requested().peer_urls;
                     }
                 }
             }

@@ -13,12 +13,12 @@ use core::time::Duration;
 #[derive(Debug)]
 pub(super) struct Follower {
     /// When it last heard from a leader or granted its vote.
-    pub(super) heard: Instant,
+    pub(super) last_contact: Instant,
     /// When it campaigns.
     pub(super) due: Instant,
 }
 
-crate::code::code!(struct Follower { heard, due });
+crate::code::code!(struct Follower { last_contact, due });
 
 /// A randomized election timeout: one to two times the configured one, in whole heartbeats.
 pub(super) fn election_deadline(options: &RaftOptions, rng: &mut Rng, now: Instant) -> Instant {
@@ -45,7 +45,7 @@ impl Raft {
         let harmless = self.options.pre_vote && self.options.check_quorum;
         if peer == self.leader && self.is_follower() && harmless {
             self.note(Note::LeaderGone { leader: peer });
-            self.haste = Some(0);
+            self.fast_campaigns = Some(0);
             self.become_follower(self.term, NodeId::NONE);
         }
     }
@@ -58,11 +58,11 @@ impl Raft {
     /// until the delay reaches the election timeout. After that, elections proceed as usual.
     pub(super) fn campaign_due(&mut self) -> Instant {
         let heartbeat = self.options.heartbeat;
-        if let Some(tries) = self.haste.take()
+        if let Some(tries) = self.fast_campaigns.take()
             && self.leader == NodeId::NONE
             && heartbeat * (tries + 1) < self.options.election
         {
-            self.haste = Some(tries + 1);
+            self.fast_campaigns = Some(tries + 1);
             let part = Duration::from_nanos(self.rng.below(nanos(heartbeat)));
             return self.now.after(heartbeat * tries + part);
         }
@@ -72,7 +72,8 @@ impl Raft {
     /// Restarts a follower's election timeout after it heard from a leader or granted its vote.
     pub(super) fn reset_election_timer(&mut self) {
         if self.is_follower() {
-            self.role = RaftRole::Follower(Follower { heard: self.now, due: self.campaign_due() });
+            self.role =
+                RaftRole::Follower(Follower { last_contact: self.now, due: self.campaign_due() });
         }
     }
 

@@ -444,7 +444,7 @@ impl Raft {
         if !self.options.check_quorum {
             return;
         }
-        let heard = self.hears_quorum();
+        let quorum_active = self.hears_quorum();
         let heir = self.is_disk_stalled().then(|| self.best_transferee()).flatten();
         let leader = self.leader_mut();
         for (id, peer) in &mut leader.peers {
@@ -455,7 +455,7 @@ impl Raft {
             peer.active = *id == me;
         }
         match heir {
-            _ if !heard && !mutant!(LeaderWithoutQuorum) => {
+            _ if !quorum_active && !mutant!(LeaderWithoutQuorum) => {
                 self.become_follower(self.term, NodeId::NONE)
             }
             // The transfer failed, and the disk is still stalled.

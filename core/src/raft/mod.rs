@@ -166,7 +166,7 @@ pub struct Raft {
     announced: Option<Index>,
     role: RaftRole,
     /// The number of fast campaigns since the last leader's process ended; otherwise `None`.
-    haste: Option<u32>,
+    fast_campaigns: Option<u32>,
     /// The hard state of the last write.
     saved: HardState,
     /// The write that contains the current term.
@@ -194,7 +194,7 @@ crate::code::code!(struct Raft {
     applied,
     announced,
     role,
-    haste,
+    fast_campaigns,
     saved,
     term_mark,
     next_mark,
@@ -212,7 +212,7 @@ impl Raft {
         let log = RaftLog::new(snapshot, entries, hard.commit, applied);
         let mut rng = Rng::new(seed);
         let role = RaftRole::Follower(Follower {
-            heard: now,
+            last_contact: now,
             due: election_deadline(&options, &mut rng, now),
         });
         Raft {
@@ -227,7 +227,7 @@ impl Raft {
             applied,
             announced: None,
             role,
-            haste: None,
+            fast_campaigns: None,
             saved: hard,
             term_mark: Mark(0),
             next_mark: 1,
@@ -347,7 +347,8 @@ impl Raft {
             self.vote = if mutant!(VoteOutlivesTerm) { self.vote } else { NodeId::NONE };
         }
         self.leader = leader;
-        self.role = RaftRole::Follower(Follower { heard: self.now, due: self.campaign_due() });
+        self.role =
+            RaftRole::Follower(Follower { last_contact: self.now, due: self.campaign_due() });
         if changed {
             self.note(Note::BecameFollower { term, leader });
         }

@@ -131,12 +131,12 @@ impl Raft {
     fn is_last_ack_superseded(&self, mark: Mark, to: NodeId, term: Term, body: &Body) -> bool {
         let Body::AppendAck { index, reject: None } = *body else { return false };
         self.held.back().is_some_and(|(held, peer, message)| {
-            let says = |body: &Body| match *body {
+            let claimed_index = |body: &Body| match *body {
                 Body::AppendAck { index, reject: None } => Some(index),
                 _ => None,
             };
             (*held, *peer, message.term) == (mark, to, term)
-                && says(&message.body).is_some_and(|said| said <= index)
+                && claimed_index(&message.body).is_some_and(|claimed| claimed <= index)
         })
     }
 

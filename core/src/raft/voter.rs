@@ -36,7 +36,9 @@ impl Raft {
             return false;
         }
         match &self.role {
-            RaftRole::Follower(follower) => self.now.since(follower.heard) < self.options.election,
+            RaftRole::Follower(follower) => {
+                self.now.since(follower.last_contact) < self.options.election
+            }
             RaftRole::Leader(_) => true,
             RaftRole::Candidate(_) => false,
         }

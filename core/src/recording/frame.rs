@@ -109,12 +109,12 @@ pub fn read(bytes: &[u8], parse: Parse) -> Result<RecordingStream, &'static str>
     let mut rest = bytes;
     let mut chain = 0;
     let first = next(&mut rest, &mut chain).ok_or("its first frame is incomplete")?;
-    let said = first.strip_prefix(MAGIC).ok_or("it is not a recording")?;
-    let (format, said) = said.split_first_chunk().ok_or("its header is too short")?;
+    let header = first.strip_prefix(MAGIC).ok_or("it is not a recording")?;
+    let (format, header) = header.split_first_chunk().ok_or("its header is too short")?;
     if u32::from_le_bytes(*format) != FORMAT {
         return Err("it is a recording of another format");
     }
-    let mut reader = Reader::new(Bytes::copy_from_slice(said), parse);
+    let mut reader = Reader::new(Bytes::copy_from_slice(header), parse);
     let header = RecordingHeader::decode(&mut reader).ok_or("its header is invalid")?;
     let mut body = Vec::with_capacity(rest.len());
     while let Some(payload) = next(&mut rest, &mut chain) {

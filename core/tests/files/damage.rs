@@ -73,7 +73,7 @@ fn a_write_may_be_cut_at_every_byte() {
                 world.runner.disk.carry_out(op);
             }
             let done = world.runner.planner.done(plan.id);
-            world.heard(&done);
+            world.on_done(&done);
         }
         while world.step(Lane::Bulk) {}
     }

@@ -174,7 +174,7 @@ impl State {
             out += &shown(op);
         }
         if count == ops.len() {
-            out += &told(&self.planner.done(id));
+            out += &format_done(&self.planner.done(id));
         }
         out
     }
@@ -242,7 +242,7 @@ fn shown(op: &DiskOp) -> String {
     }
 }
 
-fn told(done: &Done) -> String {
+fn format_done(done: &Done) -> String {
     let mut out = String::new();
     if let Some(mark) = done.persisted {
         let _ = writeln!(out, "persisted {}", mark.0);

@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    pub(crate) fn heard(&mut self, done: &Done) {
+    pub(crate) fn on_done(&mut self, done: &Done) {
         if let Some(mark) = done.persisted {
             let acked = (mark.0 - self.first_mark + 1) as usize;
             assert!(acked > self.acked && acked < self.logs.len(), "marks rise");
@@ -231,7 +231,7 @@ impl World {
         let Some(done) = self.runner.step(lane) else {
             return false;
         };
-        self.heard(&done);
+        self.on_done(&done);
         true
     }
 

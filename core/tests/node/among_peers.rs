@@ -92,7 +92,7 @@ impl World {
     }
 
     /// The link to a peer comes up, and the peer reports its version.
-    fn hear(&mut self, peer: u64, version: &str) {
+    fn receive_version(&mut self, peer: u64, version: &str) {
         self.step(Input::LinkUp { peer: NodeId(peer), version: version.into() });
     }
 
@@ -173,7 +173,7 @@ fn a_leader_that_hands_over_leaves_its_leases_to_the_next() {
 fn a_voter_that_is_reached_goes_only_where_enough_others_are() {
     let mut world = World::new(3, true);
     for peer in [2, 3] {
-        world.hear(peer, "3.7.0");
+        world.receive_version(peer, "3.7.0");
     }
     world.lead();
     assert_eq!(
@@ -199,7 +199,7 @@ fn a_voter_that_is_reached_goes_only_where_enough_others_are() {
 #[test]
 fn a_member_that_is_gone_is_not_found_however_few_are_left() {
     let mut world = World::new(2, true);
-    world.hear(2, "3.7.0");
+    world.receive_version(2, "3.7.0");
     world.lead();
     world.pass(Duration::from_secs(5));
     let removal = ChangeStep::Remove(OTHER);
@@ -222,7 +222,7 @@ fn a_member_that_is_removed_is_told_that_it_is() {
 #[test]
 fn a_member_comes_in_only_where_the_others_are_a_majority_without_it() {
     let mut world = World::new(2, true);
-    world.hear(2, "3.7.0");
+    world.receive_version(2, "3.7.0");
     world.lead();
     let (third, fourth) = (NodeId(3), NodeId(4));
     for step in [ChangeStep::AddVoter(third), ChangeStep::AddLearner(third)] {
@@ -243,16 +243,16 @@ fn the_clusters_version_is_the_lowest_that_a_member_speaks() {
     let mut world = World::new(3, true);
     world.lead();
     assert_eq!(world.version(), "3.0.0", "nobody has said anything yet");
-    world.hear(2, "3.6.4");
+    world.receive_version(2, "3.6.4");
     assert_eq!(world.version(), "3.0.0", "one has not");
-    world.hear(3, "3.7.4");
+    world.receive_version(3, "3.7.4");
     assert_eq!(world.version(), "3.6.0");
     world.step(Input::LinkDown { peer: NodeId(3) });
-    world.hear(2, "3.7.4");
+    world.receive_version(2, "3.7.4");
     assert_eq!(world.version(), "3.6.0", "one that is down may come back with an older version");
-    world.hear(3, "3.7.4");
+    world.receive_version(3, "3.7.4");
     assert_eq!(world.version(), "3.7.0", "the last one was renewed");
-    world.hear(3, "3.6.4");
+    world.receive_version(3, "3.6.4");
     assert_eq!(world.version(), "3.7.0", "it goes back only where the operator says so");
 }
 
@@ -261,23 +261,23 @@ fn the_clusters_version_is_the_lowest_that_a_member_speaks() {
 #[test]
 fn a_downgrade_lasts_until_the_last_member_has_gone_back() {
     let mut world = World::new(3, true);
-    world.hear(2, "3.7.4");
-    world.hear(3, "3.7.4");
+    world.receive_version(2, "3.7.4");
+    world.receive_version(3, "3.7.4");
     world.lead();
     assert_eq!(world.version(), "3.7.0");
     world.go_back("3.6.0");
     assert_eq!(world.version(), "3.6.0");
-    world.hear(2, "3.6.4");
-    world.hear(3, "3.6.4");
+    world.receive_version(2, "3.6.4");
+    world.receive_version(3, "3.6.4");
     assert_eq!(world.node.view().cluster.target(), Some("3.6.0"), "the leader has not gone back");
 
     let mut world = World::speaking("3.6.0", 3, true);
-    world.hear(2, "3.6.4");
-    world.hear(3, "3.7.4");
+    world.receive_version(2, "3.6.4");
+    world.receive_version(3, "3.7.4");
     world.lead();
     world.go_back("3.6.0");
     assert_eq!(world.node.view().cluster.target(), Some("3.6.0"), "the third has not gone back");
-    world.hear(3, "3.6.4");
+    world.receive_version(3, "3.6.4");
     assert_eq!((world.node.view().cluster.target(), &*world.version()), (None, "3.6.0"));
 }
 
@@ -325,8 +325,8 @@ fn a_member_whose_log_has_lost_what_it_acknowledged_says_so() {
         let message = Message { term: Term(2), body };
         node.step(now, Input::Peer { from: OTHER, message });
         let outputs: Vec<Output> = std::iter::from_fn(|| node.poll()).collect();
-        let said = |output: &Output| matches!(output, Output::Note(Note::LogLost { .. }));
-        assert_eq!(outputs.iter().any(said), lost, "up to {commit}");
+        let is_log_lost = |output: &Output| matches!(output, Output::Note(Note::LogLost { .. }));
+        assert_eq!(outputs.iter().any(is_log_lost), lost, "up to {commit}");
     }
 }
 
@@ -457,7 +457,7 @@ fn the_only_voter_stays_whichever_removals_overlap() {
     for is_appended in [false, true] {
         let mut world = World::new(2, true);
         world.step(Input::PeerChecksTerm { peer: OTHER, checks: true });
-        world.hear(2, "3.7.4");
+        world.receive_version(2, "3.7.4");
         world.now = world.now.after(Duration::from_secs(6));
         let last = world.node.status().commit;
         world.step(append(2, 2, last.0 + 1..=last.0 + 1, last.0 + 1));

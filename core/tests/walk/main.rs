@@ -477,11 +477,11 @@ impl World {
         if self.changing || self.losing.is_some() {
             return; // During membership changes, it is not clear which quorum to check.
         }
-        for (index, told) in &self.safety.committed {
+        for (index, committed) in &self.safety.committed {
             let at = usize::try_from(index.0 - 1).expect("small");
-            let holders = members
-                .iter()
-                .filter(|member| member.log.get(at).is_some_and(|entry| entry.term == told.term));
+            let holders = members.iter().filter(|member| {
+                member.log.get(at).is_some_and(|entry| entry.term == committed.term)
+            });
             assert!(holders.count() > members.len() / 2, "{index:?} is committed and lost");
         }
     }
@@ -510,7 +510,7 @@ fn walk(size: u64, seeds: std::ops::Range<u64>, steps: u64) {
         reads += world.read_answers;
         taken += world.steps;
     }
-    pace.tell(taken);
+    pace.report(taken);
     assert!(committed > 100 && reads > 20, "the walk saw {committed} entries and {reads} reads");
 }
 
@@ -554,7 +554,7 @@ fn members_that_come_and_go_are_safe() {
             changes += world.changes;
             taken += world.steps;
         }
-        pace.tell(taken);
+        pace.report(taken);
         assert!(committed > 300 && changes > 80, "it saw {committed} entries, {changes} changes");
     }
 }

@@ -14,7 +14,7 @@ impl Pace {
     }
 
     /// Prints the number of steps and the speed. No test depends on it.
-    pub(crate) fn tell(&self, steps: u64) {
+    pub(crate) fn report(&self, steps: u64) {
         let nanos = cpu_nanos().saturating_sub(self.begun).max(1);
         let minutely = u128::from(steps) * 60_000_000_000 / u128::from(nanos);
         eprintln!("{steps} steps, {minutely} a minute of one core");
@@ -23,6 +23,6 @@ impl Pace {
 
 /// The CPU time of this thread so far; zero if the system does not report it.
 fn cpu_nanos() -> u64 {
-    let told = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    told.split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or_default()
+    let schedstat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    schedstat.split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or_default()
 }

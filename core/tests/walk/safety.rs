@@ -23,12 +23,12 @@ pub(crate) struct Safety {
     only: Option<Sentence>,
     leaders: BTreeMap<Term, NodeId>,
     /// The committed entries, each with the latest term by which it was committed.
-    pub(crate) committed: BTreeMap<Index, Told>,
+    pub(crate) committed: BTreeMap<Index, CommittedEntry>,
     looks: BTreeMap<Sentence, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct CommittedEntry {
     pub(crate) term: Term,
     bytes: Bytes,
     by: Term,
@@ -54,9 +54,11 @@ impl Safety {
         // An entry committed in a term is in the logs of the leaders of all later terms.
         if self.looks_at(Sentence::LeaderCompleteness) {
             let log = log();
-            for (index, told) in self.committed.iter().filter(|(_, told)| told.by < term) {
+            for (index, committed) in
+                self.committed.iter().filter(|(_, committed)| committed.by < term)
+            {
                 let at = usize::try_from(index.0 - 1).expect("small");
-                let held = log.get(at).is_some_and(|entry| entry.term == told.term);
+                let held = log.get(at).is_some_and(|entry| entry.term == committed.term);
                 assert!(held, "{id:?} in {term:?} leads without {index:?}");
             }
         }
@@ -82,12 +84,16 @@ impl Safety {
     /// A member in term `by` applies an entry.
     pub(crate) fn applies(&mut self, by: Term, entry: &Entry) {
         let bytes = Bytes::copy_from_slice(entry.payload.bytes());
-        let told = Told { term: entry.term, bytes, by };
-        let before = self.committed.entry(entry.index).or_insert_with(|| told.clone()).clone();
+        let committed = CommittedEntry { term: entry.term, bytes, by };
+        let before = self.committed.entry(entry.index).or_insert_with(|| committed.clone()).clone();
         // All members apply the same entry at an index.
         if self.looks_at(Sentence::StateMachineSafety) {
-            let equal = (before.term, &before.bytes) == (told.term, &told.bytes);
-            assert!(equal, "two entries are applied at {:?}: {before:?}, {told:?}", entry.index);
+            let equal = (before.term, &before.bytes) == (committed.term, &committed.bytes);
+            assert!(
+                equal,
+                "two entries are applied at {:?}: {before:?}, {committed:?}",
+                entry.index
+            );
         }
     }
 }
@@ -103,8 +109,8 @@ fn walk(sentence: Sentence, lie: Lie) -> u64 {
         world.safety.only = Some(sentence);
         for _ in 0..4_000 {
             world.step(true);
-            let told = world.flying.iter().find_map(|(from, to, m)| lie(*from, *to, m));
-            world.flying.extend(told);
+            let forged = world.flying.iter().find_map(|(from, to, m)| lie(*from, *to, m));
+            world.flying.extend(forged);
             world.match_logs();
         }
         looks += world.safety.looks.get(&sentence).copied().unwrap_or_default();

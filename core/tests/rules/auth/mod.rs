@@ -82,7 +82,7 @@ fn run(state: &mut State, words: &[&str]) -> Vec<String> {
         [who, what @ ("put" | "del" | "get" | "txn" | "revoke" | "ask"), ref rest @ ..] => {
             let by = identity(who, &state.auth);
             let command = command(what, rest);
-            vec![told(state.auth.permit(by.as_ref(), &command, &state.leases))]
+            vec![format_permit(state.auth.permit(by.as_ref(), &command, &state.leases))]
         }
         _ => match Auth::apply(&mut state.auth, &request(words)) {
             Ok(AuthReply::Done) => vec![format!("@{}", state.auth.revision())],
@@ -92,7 +92,7 @@ fn run(state: &mut State, words: &[&str]) -> Vec<String> {
     }
 }
 
-fn told(permitted: Result<(), Denial>) -> String {
+fn format_permit(permitted: Result<(), Denial>) -> String {
     permitted.map_or_else(|denial| format!("{denial:?}"), |()| String::from("may"))
 }
 

@@ -36,14 +36,15 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
     let known = |lease: LeaseId| (1..=9).contains(&lease.0);
     match *words {
         ["put", pair, ref options @ ..] => match state.store.put(&put(pair, options), &known) {
-            Ok(reply) => answer(reply.revision, reply.prev.iter().map(|prev| tell(prev))),
+            Ok(reply) => answer(reply.revision, reply.prev.iter().map(|prev| format_record(prev))),
             Err(refusal) => vec![format!("{refusal:?}")],
         },
         ["del", span, ref options @ ..] => {
             let reply = state.store.delete(&delete(span, options));
-            let mut told = answer(reply.revision, reply.prevs.iter().map(|prev| tell(prev)));
-            told[0].push_str(&format!(" deleted {}", reply.deleted));
-            told
+            let mut output =
+                answer(reply.revision, reply.prevs.iter().map(|prev| format_record(prev)));
+            output[0].push_str(&format!(" deleted {}", reply.deleted));
+            output
         }
         ["get", span, ref options @ ..] => read(&state.store.view(), &range(span, options)),
         ["txn", ref rest @ ..] => {
@@ -51,7 +52,7 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             let txn = txn(&mut rest);
             assert!(rest.next().is_none(), "a transaction ends with its third bracket");
             match state.store.txn(&txn, &known) {
-                Ok(reply) => tell_txn(&reply),
+                Ok(reply) => format_txn(&reply),
                 Err(refusal) => vec![format!("{refusal:?}")],
             }
         }
@@ -73,7 +74,7 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             Err(refusal) => vec![format!("{refusal:?}")],
         },
         ["events", from] => match state.store.view().history(number(from)) {
-            Ok(events) => events.map(|event| tell_event(&event)).collect(),
+            Ok(events) => events.map(|event| format_event(&event)).collect(),
             Err(refusal) => vec![format!("{refusal:?}")],
         },
         ["usage"] => {
@@ -114,61 +115,66 @@ fn answer(revision: i64, records: impl Iterator<Item = String>) -> Vec<String> {
 
 fn read(view: &KvView, range: &Range) -> Vec<String> {
     match view.range(range) {
-        Ok(reply) => tell_range(&reply),
+        Ok(reply) => format_range(&reply),
         Err(refusal) => vec![format!("{refusal:?}")],
     }
 }
 
-fn tell_range(reply: &RangeReply) -> Vec<String> {
-    let mut told = answer(reply.revision, reply.records.iter().map(|record| tell(record)));
-    told[0].push_str(&format!(" count {}", reply.count));
+fn format_range(reply: &RangeReply) -> Vec<String> {
+    let mut output =
+        answer(reply.revision, reply.records.iter().map(|record| format_record(record)));
+    output[0].push_str(&format!(" count {}", reply.count));
     if reply.more {
-        told[0].push_str(" more");
+        output[0].push_str(" more");
     }
-    told
+    output
 }
 
-fn tell_txn(reply: &TxnReply) -> Vec<String> {
+fn format_txn(reply: &TxnReply) -> Vec<String> {
     let branch = if reply.succeeded { "then" } else { "else" };
-    let mut told = vec![format!("@{} {branch}", reply.revision)];
+    let mut output = vec![format!("@{} {branch}", reply.revision)];
     for reply in &reply.replies {
         let lines = match reply {
-            OpReply::Range(reply) => tell_range(reply),
-            OpReply::Put(reply) => answer(reply.revision, reply.prev.iter().map(|prev| tell(prev))),
-            OpReply::Delete(reply) => {
-                let mut told = answer(reply.revision, reply.prevs.iter().map(|prev| tell(prev)));
-                told[0].push_str(&format!(" deleted {}", reply.deleted));
-                told
+            OpReply::Range(reply) => format_range(reply),
+            OpReply::Put(reply) => {
+                answer(reply.revision, reply.prev.iter().map(|prev| format_record(prev)))
             }
-            OpReply::Txn(reply) => tell_txn(reply),
+            OpReply::Delete(reply) => {
+                let mut output =
+                    answer(reply.revision, reply.prevs.iter().map(|prev| format_record(prev)));
+                output[0].push_str(&format!(" deleted {}", reply.deleted));
+                output
+            }
+            OpReply::Txn(reply) => format_txn(reply),
         };
-        told.extend(lines.into_iter().map(|line| format!("  {line}")));
+        output.extend(lines.into_iter().map(|line| format!("  {line}")));
     }
-    told
+    output
 }
 
 /// Formats a version: key, value, creation and modification revision, version and lease.
-pub(crate) fn tell(bytes: &[u8]) -> String {
+pub(crate) fn format_record(bytes: &[u8]) -> String {
     let fields = record::decode(bytes).expect("a record");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (key, value) = (text(fields.key), text(fields.value));
-    let mut told = format!(
+    let mut line = format!(
         "{key}={value} created {} modified {} version {}",
         fields.create, fields.modified, fields.version
     );
     if fields.lease != LeaseId::NONE {
-        told.push_str(&format!(" lease {}", fields.lease.0));
+        line.push_str(&format!(" lease {}", fields.lease.0));
     }
-    told
+    line
 }
 
-fn tell_event(event: &Event) -> String {
+fn format_event(event: &Event) -> String {
     let Event { revision, tombstone, record, key, prev, .. } = event;
     let what = match tombstone {
         true => format!("del {}", String::from_utf8_lossy(key)),
-        false => format!("put {}", tell(record)),
+        false => format!("put {}", format_record(record)),
     };
-    let prev = prev.as_ref().map_or(String::new(), |prev| format!(" after {}", tell(prev)));
+    let prev =
+        prev.as_ref().map_or(String::new(), |prev| format!(" after {}", format_record(prev)));
     format!("{}.{} {what}{prev}", revision.main, revision.sub)
 }
 

@@ -1,7 +1,7 @@
 //! Property tests: random operations on a store, compared with a model that keeps every version in
 //! a map.
 
-use super::commands::{reopened, tell};
+use super::commands::{format_record, reopened};
 use bytes::Bytes;
 use keel_core::command::{Delete, Op, Put, Range, Txn};
 use keel_core::mvcc::{Chunk, Compaction, KvView, Store};
@@ -174,23 +174,23 @@ fn compare(view: &KvView, model: &Model, keys: &Keys, at: i64) {
         return;
     }
     let reply = reply.expect("a readable revision");
-    let told: Vec<String> = reply.records.iter().map(|record| tell(record)).collect();
-    assert_eq!(told, model.range(keys, at), "{keys:?} at {at}");
-    assert_eq!(reply.count, told.len() as i64);
+    let actual: Vec<String> = reply.records.iter().map(|record| format_record(record)).collect();
+    assert_eq!(actual, model.range(keys, at), "{keys:?} at {at}");
+    assert_eq!(reply.count, actual.len() as i64);
     assert_eq!(view.count(keys, range.revision), Ok(reply.count));
 }
 
 /// Checks the changes after the compacted revision, with one change per key and revision.
 fn compare_events(view: &KvView, model: &Model) {
     let from = model.compacted.max(1) + 1;
-    let mut told: BTreeMap<(i64, String), Option<String>> = BTreeMap::new();
+    let mut actual: BTreeMap<(i64, String), Option<String>> = BTreeMap::new();
     let mut last = (0, 0);
     for event in view.history(from).expect("it is readable") {
         let at = (event.revision.main, event.revision.sub);
         assert!(at > last, "changes come in order");
         last = at;
         let key = String::from_utf8(event.key.to_vec()).expect("our keys are text");
-        told.insert((at.0, key), (!event.tombstone).then(|| tell(&event.record)));
+        actual.insert((at.0, key), (!event.tombstone).then(|| format_record(&event.record)));
     }
     let mut expected = BTreeMap::new();
     for (key, versions) in &model.keys {
@@ -198,7 +198,7 @@ fn compare_events(view: &KvView, model: &Model) {
             expected.insert((*revision, key.clone()), text.clone());
         }
     }
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
 }
 
 fn adopt(store: &mut Store) {

@@ -58,7 +58,7 @@ pub(crate) struct State {
     flying: Vec<(NodeId, NodeId, Message)>,
     cut: BTreeSet<NodeId>,
     reads: Vec<String>,
-    told: Vec<String>,
+    output: Vec<String>,
 }
 
 impl State {
@@ -73,7 +73,7 @@ impl State {
             flying: Vec::new(),
             cut: BTreeSet::new(),
             reads: Vec::new(),
-            told: Vec::new(),
+            output: Vec::new(),
         }
     }
 
@@ -124,7 +124,7 @@ impl State {
                         self.reads.push(format!("{id}: read {context} at {}", index.0));
                     }
                     Ready::Restore { from, index, term, config } => {
-                        self.told
+                        self.output
                             .push(format!("{id}: takes the state up to {} of {from}", index.0));
                         let member = self.member(id);
                         member.raft.restored(index, term, (*config).clone());
@@ -133,7 +133,7 @@ impl State {
                         member.log.clear();
                         member.config = *config;
                     }
-                    Ready::Note(note) => self.told.extend(tell_note(id, &note)),
+                    Ready::Note(note) => self.output.extend(format_note(id, &note)),
                 }
             }
             let member = self.member(id);
@@ -145,32 +145,32 @@ impl State {
                 break;
             }
         }
-        self.told.append(&mut self.reads);
+        self.output.append(&mut self.reads);
     }
 
     /// Delivers up to `most` messages, oldest first: those from one member to another, or all.
     fn deliver(&mut self, from: Option<(NodeId, NodeId)>, most: usize) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for _ in 0..most {
             let wanted = |one: &(NodeId, NodeId, Message)| {
                 from.is_none_or(|(from, to)| (one.0, one.1) == (from, to))
             };
             let Some(at) = self.flying.iter().position(wanted) else { break };
             let (from, to, message) = self.flying.remove(at);
-            let text = format!("{from}>{to} {}", tell(&message));
+            let text = format!("{from}>{to} {}", format_message(&message));
             if self.cut.contains(&from) || self.cut.contains(&to) || !self.members.contains_key(&to)
             {
-                told.push(format!("{text} - lost"));
+                output.push(format!("{text} - lost"));
                 continue;
             }
-            told.push(text);
+            output.push(text);
             let now = self.now;
             self.member(to).raft.step(now, from, message);
             self.settle(to);
-            told.append(&mut self.told);
-            assert!(told.len() < 500, "the state does not come to rest");
+            output.append(&mut self.output);
+            assert!(output.len() < 500, "the state does not come to rest");
         }
-        told
+        output
     }
 }
 
@@ -261,7 +261,7 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             for text in rest {
                 let proposed = state.member(id(one)).raft.propose(now, command(text));
                 if let Err(refusal) = proposed {
-                    state.told.push(format!("{text}: {refusal:?}"));
+                    state.output.push(format!("{text}: {refusal:?}"));
                 }
                 state.settle(id(one));
             }
@@ -269,7 +269,7 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
         ["change", one, ref rest @ ..] => {
             let proposed = state.member(id(one)).raft.propose(now, change(rest));
             if let Err(refusal) = proposed {
-                state.told.push(format!("{refusal:?}"));
+                state.output.push(format!("{refusal:?}"));
             }
             state.settle(id(one));
         }
@@ -348,14 +348,14 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             return state.members.iter().map(|(id, member)| show_log(*id, member)).collect();
         }
         ["flying"] => {
-            let tell = |(from, to, message): &(NodeId, NodeId, Message)| {
-                format!("{from}>{to} {}", tell(message))
+            let format_flying = |(from, to, message): &(NodeId, NodeId, Message)| {
+                format!("{from}>{to} {}", format_message(message))
             };
-            return state.flying.iter().map(tell).collect();
+            return state.flying.iter().map(format_flying).collect();
         }
         ref other => panic!("no command of these scripts: {other:?}"),
     }
-    std::mem::take(&mut state.told)
+    std::mem::take(&mut state.output)
 }
 
 fn id(text: &str) -> NodeId {
@@ -403,7 +403,7 @@ fn change(words: &[&str]) -> Payload {
     Payload::Change { bytes, change: Arc::new(change) }
 }
 
-fn tell_payload(payload: &Payload) -> String {
+fn format_payload(payload: &Payload) -> String {
     match payload {
         Payload::Empty => String::from("-"),
         Payload::Command(proposal) => String::from_utf8_lossy(&proposal.bytes).into_owned(),
@@ -411,13 +411,13 @@ fn tell_payload(payload: &Payload) -> String {
     }
 }
 
-fn tell(message: &Message) -> String {
+fn format_message(message: &Message) -> String {
     let body = match &message.body {
         Body::Append { prev, prev_term, entries, commit } => {
             let entries: Vec<String> = entries
                 .iter()
                 .map(|entry| {
-                    format!("{}/{} {}", entry.index.0, entry.term.0, tell_payload(&entry.payload))
+                    format!("{}/{} {}", entry.index.0, entry.term.0, format_payload(&entry.payload))
                 })
                 .collect();
             let entries = entries.join(", ");
@@ -445,7 +445,7 @@ fn tell(message: &Message) -> String {
         }
         Body::Snapshot { index, term, .. } => format!("state up to {}/{}", index.0, term.0),
         Body::Propose { payloads } => {
-            let payloads: Vec<String> = payloads.iter().map(tell_payload).collect();
+            let payloads: Vec<String> = payloads.iter().map(format_payload).collect();
             format!("proposes {}", payloads.join(" "))
         }
         Body::ReadIndex { .. } => String::from("asks for a read point"),
@@ -459,7 +459,7 @@ fn tell(message: &Message) -> String {
     }
 }
 
-fn tell_note(id: NodeId, note: &Note) -> Option<String> {
+fn format_note(id: NodeId, note: &Note) -> Option<String> {
     Some(match note {
         Note::BecameFollower { term, leader: NodeId::NONE } => {
             format!("{id}: follows nobody in t{}", term.0)
@@ -510,7 +510,9 @@ fn show_log(id: NodeId, member: &Member) -> String {
     let entries: Vec<String> = member
         .log
         .iter()
-        .map(|entry| format!("{}/{} {}", entry.index.0, entry.term.0, tell_payload(&entry.payload)))
+        .map(|entry| {
+            format!("{}/{} {}", entry.index.0, entry.term.0, format_payload(&entry.payload))
+        })
         .collect();
     let base = match member.base.0.0 {
         0 => String::new(),

@@ -54,21 +54,21 @@ impl State {
 
     /// Steps the hub, and again while its deadline is due at once.
     fn step(&mut self, input: HubInput) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         self.hub.step(self.now, input);
         if self.deaf {
-            return told;
+            return output;
         }
         loop {
             while let Some(delivery) = self.hub.poll() {
-                told.push(tell(&delivery));
+                output.push(format_delivery(&delivery));
                 if self.taken {
                     let Delivery { stream, cost: bytes, .. } = delivery;
                     self.hub.step(self.now, HubInput::Credit { stream, bytes });
                 }
             }
             if !self.patient || self.hub.deadline() != Some(self.now) {
-                return told;
+                return output;
             }
             self.hub.step(self.now, HubInput::Tick);
         }
@@ -89,27 +89,28 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
         }
         ["once", ref command @ ..] => {
             state.patient = false;
-            let told = run(state, command);
+            let output = run(state, command);
             state.patient = true;
-            told
+            output
         }
         ["unread", ref command @ ..] => {
             state.deaf = true;
-            let told = run(state, command);
+            let output = run(state, command);
             state.deaf = false;
-            told
+            output
         }
         ["tick"] => state.step(HubInput::Tick),
         ["open", id] => {
-            let mut told = state.step(HubInput::Open { stream: stream(id) });
-            told.extend(state.step(HubInput::Credit { stream: stream(id), bytes: usize::MAX / 4 }));
-            told
+            let mut output = state.step(HubInput::Open { stream: stream(id) });
+            output
+                .extend(state.step(HubInput::Credit { stream: stream(id), bytes: usize::MAX / 4 }));
+            output
         }
         ["open", id, bytes] => {
-            let mut told = state.step(HubInput::Open { stream: stream(id) });
+            let mut output = state.step(HubInput::Open { stream: stream(id) });
             let bytes = bytes.parse().expect("a number of bytes");
-            told.extend(state.step(HubInput::Credit { stream: stream(id), bytes }));
-            told
+            output.extend(state.step(HubInput::Credit { stream: stream(id), bytes }));
+            output
         }
         ["close", id] => state.step(HubInput::Close { stream: stream(id) }),
         ["create", id, keys, ref options @ ..] => {
@@ -213,34 +214,34 @@ fn change(text: &str) -> Change {
 }
 
 /// Formats a delivery as one line.
-fn tell(delivery: &Delivery) -> String {
+fn format_delivery(delivery: &Delivery) -> String {
     let Delivery { stream, id, revision, answer, .. } = delivery;
-    let told = match answer {
+    let text = match answer {
         WatchResponse::Created => "created".into(),
         WatchResponse::Refused { reason } => format!("refused: {reason}"),
         WatchResponse::Canceled { compacted: 0, reason } => format!("canceled {reason}"),
         WatchResponse::Canceled { compacted, .. } => format!("canceled, compacted at {compacted}"),
         WatchResponse::Progress => "progress".into(),
         WatchResponse::Events { events, prev_kv, fragment } => {
-            let told: Vec<_> = match &events[..] {
+            let parts: Vec<_> = match &events[..] {
                 [first, .., last] if events.len() > 8 => {
                     let count = format!("{} events:", events.len());
                     vec![
                         count,
-                        tell_event(first, *prev_kv),
+                        format_event(first, *prev_kv),
                         "..".into(),
-                        tell_event(last, *prev_kv),
+                        format_event(last, *prev_kv),
                     ]
                 }
-                few => few.iter().map(|event| tell_event(event, *prev_kv)).collect(),
+                few => few.iter().map(|event| format_event(event, *prev_kv)).collect(),
             };
-            told.join(" ") + if *fragment { " (more follows)" } else { "" }
+            parts.join(" ") + if *fragment { " (more follows)" } else { "" }
         }
     };
-    format!("{}/{id} @{revision} {}", stream.0, told.trim_end())
+    format!("{}/{id} @{revision} {}", stream.0, text.trim_end())
 }
 
-fn tell_event(event: &Event, prev_kv: bool) -> String {
+fn format_event(event: &Event, prev_kv: bool) -> String {
     let what = if event.tombstone { "del" } else { "put" };
     let key = String::from_utf8_lossy(&event.key);
     let prev = if prev_kv && event.prev.is_some() { "+prev" } else { "" };

@@ -88,7 +88,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// What a watch has received.
 #[derive(Debug)]
-struct Heard {
+struct ObservedWatch {
     watch: Watch,
     /// The start revision.
     start: i64,
@@ -105,7 +105,7 @@ struct Client {
     waiting: Vec<usize>,
     /// Create requests without a response yet.
     asked: Vec<(Watch, i64)>,
-    watches: BTreeMap<i64, Heard>,
+    watches: BTreeMap<i64, ObservedWatch>,
 }
 
 struct World {
@@ -155,7 +155,7 @@ impl World {
     fn step(&mut self, input: HubInput) {
         self.hub.step(self.now, input);
         while let Some(delivery) = self.hub.poll() {
-            self.hear(delivery);
+            self.on_delivery(delivery);
         }
     }
 
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Checks a delivery.
-    fn hear(&mut self, delivery: Delivery) {
+    fn on_delivery(&mut self, delivery: Delivery) {
         let at = self.clients.iter().position(|client| client.id == delivery.stream.0);
         let client = &mut self.clients[at.expect("nothing comes for a stream that is closed")];
         let credit = client.credit;
@@ -234,39 +234,42 @@ impl World {
                 assert_eq!(revision, known);
                 let start = if watch.start == 0 { known + 1 } else { watch.start };
                 let (events, compacted) = (Vec::new(), None);
-                let heard = Heard { watch, start, events, open_fragment: false, compacted };
-                assert!(client.watches.insert(id, heard).is_none(), "an id is given twice");
+                let observed =
+                    ObservedWatch { watch, start, events, open_fragment: false, compacted };
+                assert!(client.watches.insert(id, observed).is_none(), "an id is given twice");
             }
             WatchResponse::Refused { .. } => {
                 let (watch, _) = client.asked.remove(0);
                 assert!(client.watches.contains_key(&watch.id), "refused for no reason");
             }
             WatchResponse::Canceled { compacted: 0, .. } => {
-                let heard = client.watches.remove(&id).expect("only what exists is canceled");
-                check_prefix(&heard, &self.history, None);
+                let observed = client.watches.remove(&id).expect("only what exists is canceled");
+                check_prefix(&observed, &self.history, None);
             }
             WatchResponse::Canceled { compacted, .. } => {
                 assert_eq!(revision, 0);
                 client.watches.get_mut(&id).expect("it exists").compacted = Some(compacted);
             }
             WatchResponse::Progress => {
-                for (_, heard) in client.watches.iter().filter(|(own, _)| id == -1 || **own == id) {
-                    assert!(heard.compacted.is_none(), "an ended watch holds it back");
-                    check_prefix(heard, &self.history, Some(revision));
+                for (_, observed) in
+                    client.watches.iter().filter(|(own, _)| id == -1 || **own == id)
+                {
+                    assert!(observed.compacted.is_none(), "an ended watch holds it back");
+                    check_prefix(observed, &self.history, Some(revision));
                 }
             }
             WatchResponse::Events { events, fragment, prev_kv } => {
-                let heard = client.watches.get_mut(&id).expect("it was created before");
-                assert_eq!(prev_kv, heard.watch.prev_kv);
-                assert!(heard.compacted.is_none(), "nothing follows the end");
-                assert!(!events.is_empty() && (credit > 0 || heard.open_fragment), "overdrawn");
-                assert!(!fragment || heard.watch.fragment, "cut without leave");
+                let observed = client.watches.get_mut(&id).expect("it was created before");
+                assert_eq!(prev_kv, observed.watch.prev_kv);
+                assert!(observed.compacted.is_none(), "nothing follows the end");
+                assert!(!events.is_empty() && (credit > 0 || observed.open_fragment), "overdrawn");
+                assert!(!fragment || observed.watch.fragment, "cut without leave");
                 assert!(events.last().expect("not empty").revision.main <= revision);
-                if let (Some(last), false) = (heard.events.last(), heard.open_fragment) {
+                if let (Some(last), false) = (observed.events.last(), observed.open_fragment) {
                     assert!(events[0].revision.main > last.main, "a revision is split");
                 }
-                heard.open_fragment = fragment;
-                heard.events.extend(events.iter().map(|event| event.revision));
+                observed.open_fragment = fragment;
+                observed.events.extend(events.iter().map(|event| event.revision));
             }
         }
     }
@@ -298,12 +301,12 @@ fn changes(transaction: &[(u8, bool)]) -> Vec<Change> {
 }
 
 /// The events that a watch must have received up to a revision.
-fn expected(heard: &Heard, history: &[Event], upto: i64) -> Vec<Revision> {
-    let Watch { keys, no_put, no_delete, .. } = &heard.watch;
+fn expected(observed: &ObservedWatch, history: &[Event], upto: i64) -> Vec<Revision> {
+    let Watch { keys, no_put, no_delete, .. } = &observed.watch;
     let keys = keys.as_ref().expect("no test asks for nothing");
     let wants = |event: &&Event| {
         let filtered = if event.tombstone { *no_delete } else { *no_put };
-        !filtered && keys.contain(&event.key) && event.revision.main >= heard.start
+        !filtered && keys.contain(&event.key) && event.revision.main >= observed.start
     };
     let events = history.iter().filter(|event| event.revision.main <= upto).filter(wants);
     events.map(|event| event.revision).collect()
@@ -311,10 +314,10 @@ fn expected(heard: &Heard, history: &[Event], upto: i64) -> Vec<Revision> {
 
 /// Checks that the received events are the start of the expected ones, or all of them if `upto` is
 /// given.
-fn check_prefix(heard: &Heard, history: &[Event], upto: Option<i64>) {
-    let all = expected(heard, history, upto.unwrap_or(i64::MAX));
-    assert!(all.starts_with(&heard.events), "{heard:?}\nexpected {all:?}");
-    assert!(upto.is_none() || all.len() == heard.events.len(), "{heard:?}\nexpected {all:?}");
+fn check_prefix(observed: &ObservedWatch, history: &[Event], upto: Option<i64>) {
+    let all = expected(observed, history, upto.unwrap_or(i64::MAX));
+    assert!(all.starts_with(&observed.events), "{observed:?}\nexpected {all:?}");
+    assert!(upto.is_none() || all.len() == observed.events.len(), "{observed:?}\nexpected {all:?}");
 }
 
 /// The same cases in every run.
@@ -340,14 +343,15 @@ proptest! {
         }
         world.drain();
         let revision = world.hub.view().kv.revision();
-        for heard in world.clients.iter().flat_map(|client| client.watches.values()) {
-            match heard.compacted {
-                None => check_prefix(heard, &world.history, Some(revision)),
+        for observed in world.clients.iter().flat_map(|client| client.watches.values()) {
+            match observed.compacted {
+                None => check_prefix(observed, &world.history, Some(revision)),
                 Some(compacted) => {
-                    check_prefix(heard, &world.history, None);
-                    let all = expected(heard, &world.history, i64::MAX);
-                    let next = all.get(heard.events.len()).map_or(heard.start, |next| next.main);
-                    prop_assert!(next.min(heard.start) < compacted, "{heard:?}");
+                    check_prefix(observed, &world.history, None);
+                    let all = expected(observed, &world.history, i64::MAX);
+                    let next = all.get(observed.events.len());
+                    let next = next.map_or(observed.start, |next| next.main);
+                    prop_assert!(next.min(observed.start) < compacted, "{observed:?}");
                 }
             }
         }
