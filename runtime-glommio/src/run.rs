@@ -132,16 +132,16 @@ fn executor() -> Result<LocalExecutor, Failure> {
 /// waits for them.
 fn stop_on_signals(stop: Stop, logger: Logger) -> Result<(), Failure> {
     let fail = |error| Failure::new(format!("cannot handle signals: {error}"));
-    let mut heard = Signals::new([SIGTERM, SIGINT]).map_err(fail)?;
+    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(fail)?;
     signals::disable_exit_on_signals();
-    let hear = move || {
-        for signal in heard.forever() {
+    let forward_signals = move || {
+        for signal in signals.forever() {
             let name = if signal == SIGTERM { "terminated" } else { "interrupt" };
             logger.info("received signal; shutting down", &[("signal", Value::from(name))]);
             stop.trigger();
         }
     };
-    let thread = thread::Builder::new().name(String::from("keel-signals")).spawn(hear);
+    let thread = thread::Builder::new().name(String::from("keel-signals")).spawn(forward_signals);
     thread.map(drop).map_err(fail)
 }
 
@@ -160,7 +160,7 @@ mod tests {
     const TURNS_MAX: u32 = 2_000_000;
 
     #[test]
-    fn the_ring_is_heard_beside_a_task_that_never_waits() {
+    fn the_ring_is_polled_beside_a_task_that_never_waits() {
         if let Err(failure) = probe() {
             return skipped(failure);
         }
@@ -176,14 +176,14 @@ mod tests {
                     ring.connect(&addr).await.expect("it listens");
                     listener.accept().await.expect("it is there");
                 }
-                let heard = Rc::new(Cell::new(false));
-                let hears = Rc::clone(&heard);
+                let fired = Rc::new(Cell::new(false));
+                let fired_in_task = Rc::clone(&fired);
                 ring.spawn(async move {
                     ring.clock.sleep(Duration::from_millis(1)).await;
-                    hears.set(true);
+                    fired_in_task.set(true);
                 });
                 let mut turns = 0;
-                while !heard.get() {
+                while !fired.get() {
                     turns += 1;
                     assert!(turns < TURNS_MAX, "nobody looked at the ring");
                     yield_now().await;

@@ -344,9 +344,9 @@ mod tests {
             let mut served = MachineListener::serve(socket).expect("it is open");
             served.write_all(b"hello").await.expect("it is open");
             drop(served);
-            let mut heard = String::new();
-            client.read_to_string(&mut heard).await.expect("it ends in order");
-            assert_eq!(heard, "hello");
+            let mut received = String::new();
+            client.read_to_string(&mut received).await.expect("it ends in order");
+            assert_eq!(received, "hello");
             drop(listener);
             assert!(!path.exists());
             // What a killed server leaves.

@@ -181,10 +181,11 @@ pub(crate) fn stop_on_signals(
     stop: Stop,
     logger: Logger,
 ) -> Result<impl Future<Output = ()>, Failure> {
-    let hear = |kind| {
+    let listen_for = |kind| {
         signal(kind).map_err(|error| Failure::new(format!("cannot handle signals: {error}")))
     };
-    let (mut term, mut int) = (hear(SignalKind::terminate())?, hear(SignalKind::interrupt())?);
+    let (mut term, mut int) =
+        (listen_for(SignalKind::terminate())?, listen_for(SignalKind::interrupt())?);
     signals::disable_exit_on_signals();
     Ok(async move {
         let name = tokio::select! {

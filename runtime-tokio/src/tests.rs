@@ -221,7 +221,7 @@ async fn next_frame(read: &mut (impl AsyncRead + Unpin)) -> Option<(u8, u32, Vec
 
 /// Whether a stream gets a response on a connection where these frames are sent. Other frames are
 /// skipped.
-async fn has_response(addr: SocketAddr, stream: u32, said: Vec<u8>) -> bool {
+async fn has_response(addr: SocketAddr, stream: u32, frames: Vec<u8>) -> bool {
     let (mut read, mut write) =
         TcpStream::connect(addr).await.expect("the door listens").into_split();
     write.write_all(CLIENT_PREFACE).await.expect("it listens");
@@ -237,7 +237,7 @@ async fn has_response(addr: SocketAddr, stream: u32, said: Vec<u8>) -> bool {
         }
         false
     };
-    let (answered, _) = tokio::join!(listen, write.write_all(&said));
+    let (answered, _) = tokio::join!(listen, write.write_all(&frames));
     answered
 }
 
@@ -286,8 +286,8 @@ fn calls_that_are_given_up_at_once_leave_the_others_alone() {
             [call, frame(RST_STREAM, 0, 2 * number + 1, &[0, 0, 0, 8])].concat()
         });
         let call = frame(HEADERS, END_HEADERS | END_STREAM, 2001, &request_headers("/x", "keel"));
-        let said = given_up.chain(call).collect();
-        assert!(has_response(addr, 2001, said).await);
+        let frames = given_up.chain(call).collect();
+        assert!(has_response(addr, 2001, frames).await);
     });
 }
 
@@ -310,7 +310,7 @@ fn a_client_may_renew_thousands_of_leases_before_anybody_reads_it() {
         let call = frame(HEADERS, END_HEADERS | END_STREAM, 3, &request_headers("/x", "keel"));
         // Some clients send empty DATA frames between messages.
         let empty = frame(DATA, 0, 1, &[]);
-        let said = [renewals, renewal.repeat(60_000), empty.repeat(1000), call].concat();
-        assert!(has_response(addr, 3, said).await);
+        let frames = [renewals, renewal.repeat(60_000), empty.repeat(1000), call].concat();
+        assert!(has_response(addr, 3, frames).await);
     });
 }

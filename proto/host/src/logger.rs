@@ -426,9 +426,9 @@ mod tests {
         let lines = pipe.lock().expect("no test thread panics with it").1.clone();
         let lines = String::from_utf8(lines).expect("lines are text");
         let lines = lines.lines().map(|line| serde_json::from_str(line).expect(line));
-        let told = lines.map(|line: Value| format!("{}{}", line["msg"], line["lines"]));
+        let logged = lines.map(|line: Value| format!("{}{}", line["msg"], line["lines"]));
         let due = ["\"a\"null", "\"log lines were lost\"2", "\"d\"null", "\"e\"null"];
-        assert_eq!(told.collect::<Vec<_>>(), due);
+        assert_eq!(logged.collect::<Vec<_>>(), due);
     }
 
     #[test]

@@ -51,8 +51,8 @@ impl Recorder {
         epoch: Duration,
         logger: &Logger,
     ) -> Result<Option<Box<dyn InputRecorder>>, Failure> {
-        let Some(told) = &config.recording else { return Ok(None) };
-        Ok(Some(Box::new(Recorder::open(told, run, epoch, logger)?)))
+        let Some(recording) = &config.recording else { return Ok(None) };
+        Ok(Some(Box::new(Recorder::open(recording, run, epoch, logger)?)))
     }
 
     /// Opens the directory and starts the thread. From here on a panic is recorded before the
@@ -63,13 +63,13 @@ impl Recorder {
     ///
     /// If the directory cannot be used.
     pub fn open(
-        told: &RecorderConfig,
+        config: &RecorderConfig,
         run: u64,
         epoch: Duration,
         logger: &Logger,
     ) -> Result<Recorder, Failure> {
-        let ring = Ring::open(told, run, epoch)?;
-        let queue = Arc::new(Queue::new(told.bytes));
+        let ring = Ring::open(config, run, epoch)?;
+        let queue = Arc::new(Queue::new(config.bytes));
         let (thread_queue, logger) = (Arc::clone(&queue), logger.clone());
         let write = move || write_items(&thread_queue, ring, &logger);
         thread::Builder::new()
@@ -111,7 +111,7 @@ impl InputRecorder for Recorder {
 
 /// Writes until the queue is closed, or until a write fails.
 fn write_items(queue: &Queue, mut ring: Ring, logger: &Logger) {
-    let mut told = false;
+    let mut gap_logged = false;
     while let Some(items) = queue.take() {
         for item in &items {
             let written = match item {
@@ -124,10 +124,10 @@ fn write_items(queue: &Queue, mut ring: Ring, logger: &Logger) {
             }
         }
         let gap = queue.has_gap();
-        if gap && !told {
+        if gap && !gap_logged {
             logger.warn("the flight recorder fell behind; its recording has a gap", &[]);
         }
-        told = gap;
+        gap_logged = gap;
         if gap || ring.wants_state() {
             queue.request_state();
         }

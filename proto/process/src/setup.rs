@@ -102,12 +102,12 @@ pub fn use_all_descriptors() {
 
 /// Waits for ports that another process listens on, which SO_REUSEPORT would hide.
 fn wait_for_ports(config: &Config, logger: &Logger) -> Result<(), Failure> {
-    let mut told = false;
+    let mut has_logged = false;
     let peers = config.listen_peer.iter().map(|listen| (LISTEN_PEER, listen));
     let clients = config.listeners().map(|(traffic, listen)| (traffic.flag(), listen));
     for (flag, listen) in peers.chain(clients) {
         let pause = || {
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut has_logged, true) {
                 let fields = [("flag", flag.into()), ("url", listen.url.as_str().into())];
                 logger.warn("another process uses an address; waiting until it ends", &fields);
             }

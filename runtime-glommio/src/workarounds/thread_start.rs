@@ -39,10 +39,10 @@ pub(crate) fn interrupt_until_awake() -> Result<WakeGuard, Failure> {
     // SAFETY: the call only returns the id of the calling thread.
     let sleeper = unsafe { libc::pthread_self() };
     let asleep = Arc::new(Mutex::new(true));
-    let (awake, told) = channel();
+    let (awake, started) = channel();
     let seen = Arc::clone(&asleep);
     let rouse = move || {
-        while let Err(RecvTimeoutError::Timeout) = told.recv_timeout(TIMER_INTERVAL) {
+        while let Err(RecvTimeoutError::Timeout) = started.recv_timeout(TIMER_INTERVAL) {
             let asleep = seen.lock().unwrap_or_else(PoisonError::into_inner);
             if *asleep {
                 // SAFETY: the thread exists as long as `asleep` is true, and it cannot change

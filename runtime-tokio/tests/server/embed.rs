@@ -79,7 +79,7 @@ async fn a_member_starts_again_with_the_configuration_that_it_had() {
 }
 
 #[test]
-fn what_cannot_start_is_said_at_once() {
+fn what_cannot_start_is_reported_at_once() {
     let (_listener, taken) = listener();
     let urls = |url: &str| vec![String::from(url)];
     let default = Config::default;

@@ -70,9 +70,9 @@ fn with_server<T>(dir: &Path, client: impl AsyncFnOnce(Handle) -> T) -> T {
     let server = Server::start(config).expect("the directory is good");
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.expect("a test may have a runtime");
-    let told = tokio::task::LocalSet::new().block_on(&runtime, client(server.handle().clone()));
+    let result = tokio::task::LocalSet::new().block_on(&runtime, client(server.handle().clone()));
     server.stop().expect("it stops in order");
-    told
+    result
 }
 
 /// Runs a server on `disk` with `client` beside it, and then stops the server.
@@ -96,9 +96,9 @@ fn life<D: Disk, T>(
         while handle.read().await == Err(Refusal::NoLeader) {
             tokio::task::yield_now().await;
         }
-        let told = client(handle).await;
+        let result = client(handle).await;
         running.stop();
-        (running.ended().await, told)
+        (running.ended().await, result)
     })
 }
 

@@ -66,17 +66,21 @@ pub(super) struct StateTooLarge {
 
 impl Ring {
     /// Opens the directory and continues after its last file.
-    pub(super) fn open(told: &RecorderConfig, run: u64, epoch: Duration) -> Result<Ring, Failure> {
-        let lock = lock("--recorder-dir", &told.dir)?;
-        let mut files = list_recordings(&told.dir).map_err(|error| {
-            Failure::new(format!("--recorder-dir: cannot read {}: {error}", told.dir.display()))
+    pub(super) fn open(
+        config: &RecorderConfig,
+        run: u64,
+        epoch: Duration,
+    ) -> Result<Ring, Failure> {
+        let lock = lock("--recorder-dir", &config.dir)?;
+        let mut files = list_recordings(&config.dir).map_err(|error| {
+            Failure::new(format!("--recorder-dir: cannot read {}: {error}", config.dir.display()))
         })?;
         files.sort_by(|a, b| (a.number, &a.path).cmp(&(b.number, &b.path)));
         let newest = files.last().map_or(0, |file| file.number);
         Ok(Ring {
-            dir: told.dir.clone(),
+            dir: config.dir.clone(),
             _lock: lock,
-            max: told.bytes,
+            max: config.bytes,
             run,
             epoch: u64::try_from(epoch.as_micros()).unwrap_or(u64::MAX),
             files,

@@ -117,15 +117,15 @@ mod tests {
 
     #[test]
     fn browsers_are_told_which_pages_may_read() {
-        let told = |access: &Access, origin: &str| {
+        let allowed_origin = |access: &Access, origin: &str| {
             let asked = HeaderMap::from_iter([(ORIGIN, origin.parse().expect("a value"))]);
             let mut answer = HeaderMap::new();
             access.set_cors_headers(&asked, &mut answer);
             answer.remove(ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.as_bytes().to_vec())
         };
         let some = access(ALL, "http://a:1,http://b:2");
-        assert_eq!(told(&some, "http://b:2"), Some(b"http://b:2".to_vec()));
-        assert_eq!(told(&some, "http://c:3"), None);
-        assert_eq!(told(&Access::default(), "http://c:3"), Some(b"*".to_vec()));
+        assert_eq!(allowed_origin(&some, "http://b:2"), Some(b"http://b:2".to_vec()));
+        assert_eq!(allowed_origin(&some, "http://c:3"), None);
+        assert_eq!(allowed_origin(&Access::default(), "http://c:3"), Some(b"*".to_vec()));
     }
 }

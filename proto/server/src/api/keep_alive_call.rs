@@ -204,13 +204,13 @@ mod tests {
 
     /// The ids of the requests that can be read, and what follows them.
     fn read(requests: &mut ReceivedRequests) -> String {
-        let mut said = String::new();
+        let mut output = String::new();
         loop {
             match Pin::new(&mut *requests).poll_next(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(Some(Ok(request))) => said += &format!("{} ", request.id),
-                Poll::Ready(Some(Err(status))) => return said + status.message(),
-                Poll::Ready(None) => return said + "end",
-                Poll::Pending => return said,
+                Poll::Ready(Some(Ok(request))) => output += &format!("{} ", request.id),
+                Poll::Ready(Some(Err(status))) => return output + status.message(),
+                Poll::Ready(None) => return output + "end",
+                Poll::Pending => return output,
             }
         }
     }
@@ -231,10 +231,10 @@ mod tests {
             for cut in 0..bytes.len().max(1) {
                 let mut requests = ReceivedRequests::new(10);
                 requests.receive(&bytes[..cut], false);
-                let mut said = read(&mut requests);
+                let mut output = read(&mut requests);
                 requests.receive(&bytes[cut..], true);
-                said += &read(&mut requests);
-                assert!(said.starts_with(expected), "{bytes:?} cut at {cut}: {said}");
+                output += &read(&mut requests);
+                assert!(output.starts_with(expected), "{bytes:?} cut at {cut}: {output}");
             }
         }
     }

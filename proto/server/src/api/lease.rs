@@ -144,8 +144,8 @@ async fn forward_time_to_live(
             Err(refusal::status(Refusal::LeaderChanged))
         }
         LeaderResponse::Page(StatusCode::OK, body) => {
-            let said = leasepb::LeaseInternalResponse::decode(body).map_err(undecodable)?;
-            let response = said.lease_time_to_live_response.unwrap_or_default();
+            let internal = leasepb::LeaseInternalResponse::decode(body).map_err(undecodable)?;
+            let response = internal.lease_time_to_live_response.unwrap_or_default();
             Ok(Some(pb::LeaseTimeToLiveResponse { header: context.header(), ..response }))
         }
         LeaderResponse::Page(StatusCode::NOT_FOUND, _) => Ok(None),

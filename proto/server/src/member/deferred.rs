@@ -13,8 +13,8 @@ pub(super) struct DeferredInputs {
 
 impl DeferredInputs {
     /// Defers inputs; there are none if only clients' calls wait.
-    pub(super) fn set(&mut self, heard: Vec<PeerInput>) {
-        *self = DeferredInputs { inputs: Some(heard), yielded: false };
+    pub(super) fn set(&mut self, inputs: Vec<PeerInput>) {
+        *self = DeferredInputs { inputs: Some(inputs), yielded: false };
     }
 
     /// Whether inputs are deferred.

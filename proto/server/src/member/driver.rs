@@ -178,7 +178,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
             completion = self.disk.done() => WakeReason::Disk(completion),
             () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
             // Before clients, so that their load cannot silence a leader.
-            Some(heard) = self.peer_inputs.recv() => WakeReason::PeerInput(heard),
+            Some(input) = self.peer_inputs.recv() => WakeReason::PeerInput(input),
             Some(call) = self.priority_inbox.recv() => WakeReason::PriorityCall(call),
             Some(call) = self.inbox.recv() => WakeReason::Call(call),
         }
@@ -209,7 +209,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 self.deferred
                     .take()
                     .into_iter()
-                    .try_for_each(|heard| self.step_peer_input(begun, heard))?;
+                    .try_for_each(|input| self.step_peer_input(begun, input))?;
                 self.step_calls(None, |driver| driver.inbox.try_recv().ok());
             }
             WakeReason::Time => self.node.step(self.now(), Input::Tick),
@@ -274,19 +274,19 @@ impl<H: Host, D: Disk> Driver<H, D> {
         let (reads, rest): (Vec<_>, Vec<_>) = all.partition(PeerInput::is_about_reads);
         let now = self.now();
         if reads.is_empty() {
-            return rest.into_iter().try_for_each(|heard| self.step_peer_input(now, heard));
+            return rest.into_iter().try_for_each(|input| self.step_peer_input(now, input));
         }
         if !rest.is_empty() {
             self.deferred.set(rest);
         }
-        reads.into_iter().try_for_each(|heard| self.step_peer_input(now, heard))
+        reads.into_iter().try_for_each(|input| self.step_peer_input(now, input))
     }
 
     /// Passes one event from a peer to the node.
-    fn step_peer_input(&mut self, now: Instant, heard: PeerInput) -> Result<(), Failure> {
-        self.notes.heard(&heard);
+    fn step_peer_input(&mut self, now: Instant, peer_input: PeerInput) -> Result<(), Failure> {
+        self.notes.on_peer_input(&peer_input);
         self.publisher.prepare();
-        let input = match heard {
+        let input = match peer_input {
             PeerInput::Message { from, message } => Input::Peer { from, message },
             PeerInput::Up { peer, version } => Input::LinkUp { peer, version },
             PeerInput::Down { peer } => Input::LinkDown { peer },
@@ -305,7 +305,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Input::Tick
             }
             PeerInput::SnapshotStarted { announced, pieces, answer } => {
-                let (cluster, heard) = (self.links.cluster(), self.links.inputs_and_metrics());
+                let (cluster, inputs_and_metrics) =
+                    (self.links.cluster(), self.links.inputs_and_metrics());
                 let host = self.links.host();
                 let spill = self.disk.spill();
                 let take = take_state(
@@ -314,7 +315,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                     announced,
                     pieces,
                     spill,
-                    heard,
+                    inputs_and_metrics,
                     answer,
                 );
                 host.spawn(take);

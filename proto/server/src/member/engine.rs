@@ -127,14 +127,14 @@ impl Engine {
             member: id,
             peer_urls: config.advertise_peer_urls.clone().into(),
         };
-        let (heard, news) = mpsc::channel(PEER_INPUTS_MAX);
+        let (input_sender, news) = mpsc::channel(PEER_INPUTS_MAX);
         introduced.members.remove(&id);
         let urls = introduced.members.iter().map(|(id, member)| (*id, member.peer_urls.clone()));
         let patience = mine.election + Duration::from_secs(1);
         let links = PeerLinks::new(
             host,
             me.clone(),
-            heard.clone(),
+            input_sender.clone(),
             metrics.clone(),
             patience,
             urls.collect(),
@@ -171,7 +171,7 @@ impl Engine {
             me,
             handle: handle.clone(),
             initial_peers: introduced,
-            inputs: heard,
+            inputs: input_sender,
             leader_calls: asks,
         };
         Ok((Engine { handle, info, finish, collector, archive }, peers, driver))

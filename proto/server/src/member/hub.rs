@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_hears_every_call_and_is_woken_when_it_is_due() {
+    fn a_hub_receives_every_call_and_is_woken_when_it_is_due() {
         let ends: [fn(mpsc::UnboundedSender<HubCall>, &Stop); 2] =
             [|sender, _| drop(sender), |_, stop| stop.trigger()];
         for end in ends {

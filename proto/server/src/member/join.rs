@@ -103,12 +103,12 @@ pub(crate) async fn check_new<H: Host>(
     logger: &Logger,
 ) -> Result<(), Failure> {
     let patience = config.node.election + Duration::from_secs(1);
-    let Some(told) = fetch_members(host, config, patience).await else { return Ok(()) };
+    let Some(remote) = fetch_members(host, config, patience).await else { return Ok(()) };
     // A member that does not serve yet may be the misconfigured one.
-    let serves = told.members.values().any(|member| !member.client_urls.is_empty());
-    if serves && told.cluster != config.cluster.id {
+    let serves = remote.members.values().any(|member| !member.client_urls.is_empty());
+    if serves && remote.cluster != config.cluster.id {
         let fields = [
-            ("remote-cluster-id", format!("{:x}", told.cluster).into()),
+            ("remote-cluster-id", format!("{:x}", remote.cluster).into()),
             ("cluster-id", format!("{:x}", config.cluster.id).into()),
         ];
         let message = "the members at the URLs of --initial-cluster belong to another cluster; \
@@ -119,7 +119,7 @@ pub(crate) async fn check_new<H: Host>(
         return Ok(());
     }
     let me = config.node.id;
-    told.members.get(&me).map_or(Ok(()), |member| check_lost(me, member, config))
+    remote.members.get(&me).map_or(Ok(()), |member| check_lost(me, member, config))
 }
 
 /// Refuses a member with an empty disk that has run before: its votes and the entries that it
@@ -144,8 +144,8 @@ pub(crate) async fn existing<H: Host>(
     config: &Config,
 ) -> Result<(NodeId, Cluster), Failure> {
     for tried in 1.. {
-        let Some(told) = fetch_members(host, config, MEMBER_LIST_TIMEOUT).await else { break };
-        let found = match_members(host, config, told).await;
+        let Some(remote) = fetch_members(host, config, MEMBER_LIST_TIMEOUT).await else { break };
+        let found = match_members(host, config, remote).await;
         if found.is_ok() || tried == TRIES {
             return found;
         }
@@ -161,19 +161,19 @@ pub(crate) async fn existing<H: Host>(
 async fn match_members<H: Host>(
     host: &H,
     config: &Config,
-    told: ClusterAnswer,
+    remote: ClusterAnswer,
 ) -> Result<(NodeId, Cluster), Failure> {
-    if told.members.len() != config.cluster.members.len() {
+    if remote.members.len() != config.cluster.members.len() {
         return Err(Failure::new(format!(
             "error validating peerURLs: --initial-cluster names {} members, but the cluster has \
              {}; add this member with `etcdctl member add` first, and use the list that it prints",
             config.cluster.members.len(),
-            told.members.len()
+            remote.members.len()
         )));
     }
-    let mut cluster = Cluster { id: told.cluster, ..Cluster::default() };
+    let mut cluster = Cluster { id: remote.cluster, ..Cluster::default() };
     let mut me = None;
-    for (id, member) in told.members {
+    for (id, member) in remote.members {
         let Some(meant) = find_configured_member(host, config, &member).await else {
             return Err(Failure::new(format!(
                 "error validating peerURLs: member {id} of the cluster has the peer URLs {:?}, \
@@ -201,16 +201,16 @@ async fn match_members<H: Host>(
 async fn find_configured_member<'a, H: Host>(
     host: &H,
     config: &'a Config,
-    told: &Member,
+    remote: &Member,
 ) -> Option<&'a Member> {
     let listed = config.cluster.members.values();
     for member in listed.clone() {
-        if same_urls(&member.peer_urls, &told.peer_urls) {
+        if same_urls(&member.peer_urls, &remote.peer_urls) {
             return Some(member);
         }
     }
     for member in listed {
-        if check_same_urls(host, &told.peer_urls, &member.peer_urls).await.is_ok() {
+        if check_same_urls(host, &remote.peer_urls, &member.peer_urls).await.is_ok() {
             return Some(member);
         }
     }

@@ -190,16 +190,16 @@ mod tests {
 
     #[test]
     fn no_client_is_told_of_more_streams_than_a_signed_number_counts() {
-        let told = |concurrent_streams, secure| {
+        let advertised = |concurrent_streams, secure| {
             streams(&Limits { concurrent_streams, ..Limits::default() }, secure)
         };
         for unbound in [0, u32::MAX] {
-            assert_eq!(told(unbound, false), None);
-            assert_eq!(told(unbound, true), Some(0x7fff_ffff));
+            assert_eq!(advertised(unbound, false), None);
+            assert_eq!(advertised(unbound, true), Some(0x7fff_ffff));
         }
         for secure in [false, true] {
-            assert_eq!(told(100, secure), Some(100));
-            assert_eq!(told(3_000_000_000, secure), Some(0x7fff_ffff));
+            assert_eq!(advertised(100, secure), Some(100));
+            assert_eq!(advertised(3_000_000_000, secure), Some(0x7fff_ffff));
         }
     }
 }

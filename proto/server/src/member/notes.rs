@@ -95,8 +95,8 @@ impl Notes {
     }
 
     /// Logs when a peer becomes active or inactive.
-    pub fn heard(&mut self, heard: &PeerInput) {
-        match heard {
+    pub fn on_peer_input(&mut self, input: &PeerInput) {
+        match input {
             PeerInput::Up { peer, .. } if self.active.insert(*peer) => {
                 self.logger.info("peer became active", &[("peer-id", peer.to_string().into())]);
             }

@@ -128,9 +128,9 @@ async fn ask_at<H: Host>(host: &H, url: &str) -> Option<PeerReport> {
     }
     let cluster = headers::cluster(response.headers())?;
     let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
-    // One that has not replayed its log yet has told nothing.
-    let is_telling = log.is_some() || !members.is_empty();
-    is_telling.then_some(PeerReport { log, list: Some(ClusterAnswer { cluster, members }) })
+    // One that has not replayed its log yet has nothing to report.
+    let has_content = log.is_some() || !members.is_empty();
+    has_content.then_some(PeerReport { log, list: Some(ClusterAnswer { cluster, members }) })
 }
 
 #[cfg(test)]

@@ -101,15 +101,15 @@ async fn attempt<H: Host, D: Disk>(
             "--self-repair: --initial-cluster names no other member to take the state from",
         )));
     }
-    let (me, told) = find_me(host, config).await?;
+    let (me, remote) = find_me(host, config).await?;
     let to_clients = &host.clone().with_tls(config.tls.to_clients.clone());
     let mut state = None;
-    for (id, member) in &told.members {
+    for (id, member) in &remote.members {
         if *id == me || member.learner {
             continue;
         }
         for url in &member.client_urls {
-            match fetch_snapshot(to_clients, disk, told.cluster, *id, url).await {
+            match fetch_snapshot(to_clients, disk, remote.cluster, *id, url).await {
                 Ok(taken) => state = Some(Ok(taken)),
                 Err(why) => {
                     state.get_or_insert_with(|| Err(format!("{url}: {why}")));
@@ -132,7 +132,7 @@ async fn attempt<H: Host, D: Disk>(
     let mut named = Named::default();
     for (id, member) in state.cluster.voters().filter(|(id, _)| *id != me) {
         let term = match ask(host, config, member).await {
-            Some(PeerReport { list: Some(list), .. }) if list.cluster != told.cluster => None,
+            Some(PeerReport { list: Some(list), .. }) if list.cluster != remote.cluster => None,
             Some(PeerReport { log: Some(LogState::Running { term, .. }), .. }) => Some(term),
             // It is no candidate any more. Had it won, the state would be of its term or a later one.
             Some(PeerReport { log: Some(LogState::Empty | LogState::Repairing), .. }) => continue,
@@ -141,7 +141,7 @@ async fn attempt<H: Host, D: Disk>(
         let why = || format!("member {id} does not report its term: start it, or remove it");
         named.hear(term.ok_or_else(|| AttemptError::Transient(why()))?);
     }
-    Ok(FetchedState { cluster: told.cluster, me, state, named })
+    Ok(FetchedState { cluster: remote.cluster, me, state, named })
 }
 
 /// Finds this member by its peer URLs, in the list that knows of most client URLs: others may lag.
@@ -196,7 +196,7 @@ async fn fetch_snapshot<H: Host, D: Disk>(
     id: NodeId,
     url: &str,
 ) -> Result<Restored, String> {
-    let said = |error: tonic::Status| error.message().to_owned();
+    let message_of = |error: tonic::Status| error.message().to_owned();
     let grpc = host.time().within(REPAIR_REQUEST_TIMEOUT, GrpcConnection::open(host, url)).await;
     let grpc = grpc.map_err(|_| "no answer")?.map_err(|error| error.to_string())?;
     let origin = urls::origin(url).parse().map_err(|_| "not a URL")?;
@@ -207,14 +207,14 @@ async fn fetch_snapshot<H: Host, D: Disk>(
     let alarms =
         host.time().within(REPAIR_REQUEST_TIMEOUT, ask).await.map_err(|_| "no majority answers")?;
     let corrupt = pb::AlarmMember { member_id: id.0, alarm: pb::AlarmType::Corrupt.into() };
-    if alarms.map_err(said)?.into_inner().alarms.contains(&corrupt) {
+    if alarms.map_err(message_of)?.into_inner().alarms.contains(&corrupt) {
         return Err(String::from("the cluster found its state corrupt"));
     }
     let status = host
         .time()
         .within(REPAIR_REQUEST_TIMEOUT, client.status(pb::StatusRequest::default()))
         .await;
-    let committed = status.map_err(|_| "no answer")?.map_err(said)?.into_inner().raft_index;
+    let committed = status.map_err(|_| "no answer")?.map_err(message_of)?.into_inner().raft_index;
     let mut spill = disk.spill().map_err(|error| error.to_string())?;
     let pieces = client.snapshot(pb::SnapshotRequest::default());
     let pieces = host
@@ -222,7 +222,7 @@ async fn fetch_snapshot<H: Host, D: Disk>(
         .within(REPAIR_REQUEST_TIMEOUT, pieces)
         .await
         .map_err(|_| "no answer")?
-        .map_err(said)?;
+        .map_err(message_of)?;
     receive(host, pieces.into_inner(), &mut *spill).await?;
     let file = spill.share().map_err(|error: io::Error| error.to_string())?;
     let state = snapshot(cluster, &file, &mut *spill).await.map_err(|error| error.to_string())?;

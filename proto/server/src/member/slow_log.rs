@@ -19,18 +19,18 @@ pub(super) async fn log_slow_requests(
 
 fn log_slow_request(logger: &Logger, time: &impl Time, slow: SlowRequest) {
     match slow {
-        SlowRequest::Request { method, took, said } => {
+        SlowRequest::Request { method, took, said: summary } => {
             let begun = format_timestamp(time.unix().saturating_sub(took));
             let size = |bytes: usize| Value::from(bytes);
-            let (counts, content) = match said {
-                Some(said) => (
+            let (counts, content) = match summary {
+                Some(summary) => (
                     [
-                        said.request_count.into(),
-                        size(said.request_bytes),
-                        said.response_count.into(),
-                        size(said.response_bytes),
+                        summary.request_count.into(),
+                        size(summary.request_bytes),
+                        summary.response_count.into(),
+                        size(summary.response_bytes),
                     ],
-                    said.content,
+                    summary.content,
                 ),
                 // etcd's values for what it does not count.
                 None => ([-1, -1, -1, -1].map(Value::from), String::new()),
@@ -79,9 +79,13 @@ mod tests {
         let (logger, lines) = Logger::memory(Level::Info, LogFormat::Json, time);
         let took = Duration::from_millis(400);
         let method = String::from("/etcdserverpb.KV/Put");
-        let said =
+        let summary =
             RequestSummary { request_count: 1, request_bytes: 7, ..RequestSummary::default() };
-        log_slow_request(&logger, &time, SlowRequest::Request { method, took, said: Some(said) });
+        log_slow_request(
+            &logger,
+            &time,
+            SlowRequest::Request { method, took, said: Some(summary) },
+        );
         let method = String::from("/etcdserverpb.Lease/LeaseGrant");
         log_slow_request(&logger, &time, SlowRequest::Request { method, took, said: None });
         let expected = Duration::from_millis(100);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_socket_is_told_by_the_next_write() {
+    async fn a_closed_socket_is_reported_by_the_next_write() {
         let (near, far) = tokio::io::duplex(1024);
         let (mut near, sender) = batch_writes(near, counters());
         near.write_all(b"one").await.expect("gathered only");

@@ -207,15 +207,18 @@ impl HubRunner {
 
     /// Delivers all responses. Returns when the next [`HubCall::Tick`] is due at the latest.
     pub fn settle(&mut self) -> Option<Instant> {
-        let mut told = 0;
+        let mut events_sent = 0;
         while let Some(delivery) = self.hub.as_mut().and_then(Hub::poll) {
             if let Some(answers) = self.streams.get(&delivery.stream) {
-                told += events(&delivery.answer);
+                events_sent += events(&delivery.answer);
                 answers.send(delivery);
             }
         }
         if let Some(counts) = &mut self.counts {
-            counts.update_counts(self.hub.as_ref().map_or(Counts::default(), Hub::counts), told);
+            counts.update_counts(
+                self.hub.as_ref().map_or(Counts::default(), Hub::counts),
+                events_sent,
+            );
         }
         if self.streams.is_empty() {
             self.hub = None;
@@ -283,7 +286,7 @@ pub(crate) mod tests {
         }
 
         /// The driver sends the published batches to the hub.
-        fn tell(&mut self) {
+        fn publish(&mut self) {
             for batch in self.shown.drain(..) {
                 self.hub.applied(&batch);
             }
@@ -310,12 +313,12 @@ pub(crate) mod tests {
                 self.runner.turn(Instant(0), HubCall::Tick);
             }
             let mut cx = Context::from_waker(Waker::noop());
-            for (stream, heard) in &mut self.streams {
+            for (stream, received) in &mut self.streams {
                 while let Poll::Ready(Some(delivery)) = stream.poll_delivery(&mut cx) {
                     match delivery.answer {
-                        WatchResponse::Created => heard.push(delivery.revision),
+                        WatchResponse::Created => received.push(delivery.revision),
                         WatchResponse::Events { events, .. } => {
-                            heard.extend(events.iter().map(|event| event.revision.main));
+                            received.extend(events.iter().map(|event| event.revision.main));
                         }
                         other => panic!("a watch of what is there is answered {other:?}"),
                     }
@@ -351,22 +354,22 @@ pub(crate) mod tests {
         /// Streams may open and close between the publication of a batch and its arrival at the
         /// hub.
         #[test]
-        fn a_watch_hears_every_change_after_its_beginning(steps in prop::collection::vec(0..6, 1..80)) {
+        fn a_watch_gets_every_change_after_its_start(steps in prop::collection::vec(0..6, 1..80)) {
             let mut world = Interleaving::new();
             for step in steps {
                 match step {
                     0 => world.put(vec![b'1']),
-                    1 => world.tell(),
+                    1 => world.publish(),
                     2 => world.open(),
                     3 => world.close(),
                     _ => drop(world.turn()),
                 }
             }
-            world.tell();
+            world.publish();
             while world.turn() {}
-            for (_, heard) in &world.streams {
-                let all: Vec<i64> = (heard[0]..=world.store.revision()).collect();
-                prop_assert_eq!(heard, &all);
+            for (_, received) in &world.streams {
+                let all: Vec<i64> = (received[0]..=world.store.revision()).collect();
+                prop_assert_eq!(received, &all);
             }
         }
     }
@@ -378,23 +381,23 @@ pub(crate) mod tests {
         while world.turn() {}
         for nth in 0..2 * WINDOW / 1000 {
             world.put(vec![b'v'; 1000]);
-            world.tell();
+            world.publish();
             while world.turn() {}
             assert_eq!(world.streams[0].1.len(), nth + 2, "its creation and each event");
         }
     }
 
     #[test]
-    fn nothing_is_said_to_a_hub_that_nobody_listens_to() {
+    fn nothing_is_sent_to_a_hub_that_nobody_listens_to() {
         let mut world = Interleaving::new();
         world.put(vec![b'1']);
-        world.tell();
+        world.publish();
         assert!(!world.turn());
         world.open();
         world.close();
         while world.turn() {}
         world.put(vec![b'1']);
-        world.tell();
+        world.publish();
         assert!(!world.turn());
         assert!(world.runner.hub.is_none(), "it would keep an old state in memory");
     }

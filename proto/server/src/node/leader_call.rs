@@ -95,9 +95,9 @@ impl LeaderClient {
     }
 
     async fn put(&self, what: LeaderRequest) -> Result<LeaderResponse, Refusal> {
-        let (answer, said) = oneshot::channel();
+        let (answer, response) = oneshot::channel();
         match self.0.try_send(LeaderCall { request: what, reply_to: answer }) {
-            Ok(()) => said.await.unwrap_or(Err(Refusal::Stopped)),
+            Ok(()) => response.await.unwrap_or(Err(Refusal::Stopped)),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::TooManyRequests),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Refusal::Stopped),
         }

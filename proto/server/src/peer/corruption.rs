@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn only_a_majority_that_agrees_proves_this_member_wrong() {
         let mine = hash(7, 20, 5);
-        let told = |hashes: &[u32]| -> Vec<HashResponse> {
+        let responses = |hashes: &[u32]| -> Vec<HashResponse> {
             hashes.iter().map(|of| answer(20, hash(*of, 20, 5)).1).collect()
         };
         for (voters, theirs, wrong) in [
@@ -309,7 +309,11 @@ mod tests {
             // Learners are no voters, so a single one is enough here.
             (1, &[8], true),
         ] {
-            assert_eq!(is_outvoted(mine, voters, &told(theirs)), wrong, "{theirs:?} of {voters}");
+            assert_eq!(
+                is_outvoted(mine, voters, &responses(theirs)),
+                wrong,
+                "{theirs:?} of {voters}"
+            );
         }
         let compacted = [answer(20, hash(8, 20, 6)).1; 2];
         assert!(!is_outvoted(mine, 3, &compacted), "they hashed something else");

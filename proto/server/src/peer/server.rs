@@ -39,20 +39,20 @@ struct PeerServerState {
 pub type Date = Box<dyn Fn() -> String + Send + Sync>;
 
 impl PeerServer {
-    /// A server for this member's peers; their messages go to `heard`.
+    /// A server for this member's peers; their messages go to `inputs`.
     #[must_use]
     pub fn new(
         me: PeerIdentity,
         services: &Services,
         introduced: BTreeSet<NodeId>,
-        heard: mpsc::Sender<PeerInput>,
+        inputs: mpsc::Sender<PeerInput>,
         date: Date,
     ) -> PeerServer {
         PeerServer(Arc::new(PeerServerState {
             me,
             shared: services.context(),
             initial_peers: introduced,
-            inputs: heard,
+            inputs,
             date,
         }))
     }
@@ -162,8 +162,8 @@ impl PeerServerState {
         }
     }
 
-    async fn send_to_driver(&self, heard: PeerInput) -> Result<(), RequestError> {
-        let sent = self.inputs.send(heard).await;
+    async fn send_to_driver(&self, input: PeerInput) -> Result<(), RequestError> {
+        let sent = self.inputs.send(input).await;
         sent.map_err(|_| RequestError::new(StatusCode::SERVICE_UNAVAILABLE, "server is stopping"))
     }
 }

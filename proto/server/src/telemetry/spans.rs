@@ -118,8 +118,8 @@ impl Span {
     ) -> Span {
         let span = tracer.span_builder(name).with_kind(kind).with_attributes(about);
         let context = parent.with_span(span.start_with_context(tracer, parent));
-        let told = context.span().is_recording();
-        Span(told.then(|| Arc::new(ActiveSpan { tracer: tracer.clone(), context })))
+        let is_recording = context.span().is_recording();
+        Span(is_recording.then(|| Arc::new(ActiveSpan { tracer: tracer.clone(), context })))
     }
 
     /// Starts a child span.

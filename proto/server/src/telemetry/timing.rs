@@ -90,8 +90,11 @@ impl Timing {
         now: impl Fn() -> Instant + Send + Sync + 'static,
         slow: SlowThresholds,
     ) -> (Timing, mpsc::Receiver<SlowRequest>) {
-        let (tell, told) = mpsc::channel(WAITING);
-        (Timing(Arc::new(TimingState { now: Box::new(now), slow, slow_requests: tell })), told)
+        let (sender, receiver) = mpsc::channel(WAITING);
+        (
+            Timing(Arc::new(TimingState { now: Box::new(now), slow, slow_requests: sender })),
+            receiver,
+        )
     }
 
     /// A clock that stands still, for tests.
@@ -117,29 +120,29 @@ impl Timing {
         &self,
         method: &str,
         took: Duration,
-        said: impl FnOnce() -> Option<RequestSummary>,
+        summarize: impl FnOnce() -> Option<RequestSummary>,
     ) {
         if took > self.0.slow.unary {
             self.report_slow(SlowRequest::Request {
                 method: method.to_owned(),
                 took,
-                said: said(),
+                said: summarize(),
             });
         }
     }
 
-    /// Reports a read if it was slow, and returns whether it was. `told` returns the request, the
-    /// response and the error as text.
+    /// Reports a read if it was slow, and returns whether it was. `describe` returns the request,
+    /// the response and the error as text.
     pub(crate) fn read(
         &self,
         prefix: &'static str,
         took: Duration,
-        told: impl FnOnce() -> (String, String, String),
+        describe: impl FnOnce() -> (String, String, String),
     ) -> bool {
         let expected = self.0.slow.apply;
         let slow = took > expected;
         if slow {
-            let (request, response, error) = told();
+            let (request, response, error) = describe();
             self.report_slow(SlowRequest::Read {
                 prefix,
                 took,
@@ -163,15 +166,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_slow_is_told() {
+    fn only_what_is_slow_is_reported() {
         let limit = Duration::from_millis(300);
         let slow = SlowThresholds { unary: limit, apply: limit };
-        let (timing, mut told) = Timing::new(|| Instant(0), slow);
+        let (timing, mut receiver) = Timing::new(|| Instant(0), slow);
         timing.request("/a", limit, || None);
-        assert!(told.try_recv().is_err());
+        assert!(receiver.try_recv().is_err());
         timing.request("/a", limit + Duration::from_nanos(1), || None);
         assert!(
-            matches!(told.try_recv(), Ok(SlowRequest::Request { method, .. }) if method == "/a")
+            matches!(receiver.try_recv(), Ok(SlowRequest::Request { method, .. }) if method == "/a")
         );
     }
 }

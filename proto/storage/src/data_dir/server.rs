@@ -39,13 +39,13 @@ impl DataDir {
     ///
     /// Names what cannot be created, opened or locked.
     pub fn for_server(path: &Path, wait: LockWait, logger: &Logger) -> Result<DataDir, Failure> {
-        let (flag, mut tell) = ("--data-dir", log_waiting_once(path, logger));
+        let (flag, mut on_wait) = ("--data-dir", log_waiting_once(path, logger));
         let dir = open(flag, path)?;
         warn_of_rights(path, logger);
-        lock_for_server(|how| flock(&dir, how), wait, &mut tell)
+        lock_for_server(|how| flock(&dir, how), wait, &mut on_wait)
             .map_err(|error| lock_failure(flag, path, error))?;
         let file = open_lock_file(flag, path)?;
-        match lock_for_server(|how| fcntl_lock(&file, how), wait, &mut tell) {
+        match lock_for_server(|how| fcntl_lock(&file, how), wait, &mut on_wait) {
             Err(error) if is_lock_unsupported(&error) => {
                 let fields = [("error", error.to_string().into())];
                 logger.warn("no lock keeps other hosts from using the data directory", &fields);
@@ -126,18 +126,18 @@ pub(crate) fn log_waiting_once(path: &Path, logger: &Logger) -> impl FnMut() {
     }
 }
 
-/// Waits for a lock. Calls `tell` if that may take long, since another process holds it.
+/// Waits for a lock. Calls `on_wait` if that may take long, since another process holds it.
 pub(crate) fn lock_for_server(
     lock: impl Fn(FlockOperation) -> rustix::io::Result<()>,
     wait: LockWait,
-    tell: &mut impl FnMut(),
+    on_wait: &mut impl FnMut(),
 ) -> Result<(), TryLockError> {
     let try_lock = || tried(lock(FlockOperation::NonBlockingLockExclusive));
     if wait == LockWait::Short {
         return lock_with_retries(try_lock);
     }
     match try_lock() {
-        Err(TryLockError::WouldBlock) => tell(),
+        Err(TryLockError::WouldBlock) => on_wait(),
         taken => return taken,
     }
     loop {
@@ -160,11 +160,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_others_may_enter_is_told_of_in_etcds_words() {
-        let told = |mode| wide_rights(Path::new("/data"), mode);
-        assert_eq!(told(0o40700), None);
+    fn a_directory_that_others_may_enter_is_reported_in_etcds_words() {
+        let warning = |mode| wide_rights(Path::new("/data"), mode);
+        assert_eq!(warning(0o40700), None);
         assert_eq!(
-            told(0o40755).as_deref(),
+            warning(0o40755).as_deref(),
             Some(
                 "directory \"/data\" exist, but the permission is \"drwxr-xr-x\". The recommended \
                  permission is \"-rwx------\" to prevent possible unprivileged access to the data"

@@ -205,8 +205,8 @@ fn what_members_of_3_5_publish_in_the_form_of_the_v2_api_is_understood() {
 #[test]
 fn what_cannot_be_applied_is_refused_by_name() {
     let refused = |request: V2Request, why: &str| {
-        let said = decoded(request.encode_to_vec()).expect_err("it must not be applied");
-        assert!(said.contains(why), "{said}");
+        let error = decoded(request.encode_to_vec()).expect_err("it must not be applied");
+        assert!(error.contains(why), "{error}");
     };
     refused(v2("PUT", "/1/key", "value"), "PUT \"/1/key\" of the v2 API");
     refused(v2("DELETE", "/0/members/8e9e/attributes", ""), "of the v2 API");

@@ -48,19 +48,19 @@ pub(in crate::member) struct ConnectionIo<S> {
     /// The beginning of a frame.
     partial: Vec<u8>,
     /// Whether something was read since that was last asked.
-    has_heard: bool,
+    has_received: bool,
     /// Whether everything that was written has left the layers of the stream.
     is_flushed: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<S> {
     pub(in crate::member) fn new(stream: S, buffer: InputBuffer) -> ConnectionIo<S> {
-        ConnectionIo { stream, buffer, partial: Vec::new(), has_heard: false, is_flushed: true }
+        ConnectionIo { stream, buffer, partial: Vec::new(), has_received: false, is_flushed: true }
     }
 
     /// Whether something was read since the last call.
-    pub(in crate::member) fn take_heard(&mut self) -> bool {
-        std::mem::take(&mut self.has_heard)
+    pub(in crate::member) fn take_received(&mut self) -> bool {
+        std::mem::take(&mut self.has_received)
     }
 
     /// Reads what is there, and passes it on together with what was left of the last input. Returns
@@ -78,7 +78,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<S> {
         let came = free.filled().len();
         let mut rest = &buffer[..held + came];
         if came > 0 {
-            self.has_heard = true;
+            self.has_received = true;
             receive(&mut rest)?;
         }
         self.partial.clear();

@@ -14,7 +14,7 @@ pub(in crate::member) struct KeepAlive<T: Time> {
     interval: Duration,
     /// How long it may take to answer.
     timeout: Duration,
-    last_heard: Instant,
+    last_received: Instant,
     is_asked: bool,
     sleep: Pin<Box<T::Sleep>>,
 }
@@ -24,9 +24,9 @@ impl<T: Time> KeepAlive<T> {
         time: T,
         (interval, timeout): (Duration, Duration),
     ) -> KeepAlive<T> {
-        let last_heard = time.now();
+        let last_received = time.now();
         let sleep = Box::pin(time.sleep(interval));
-        KeepAlive { time, interval, timeout, last_heard, is_asked: false, sleep }
+        KeepAlive { time, interval, timeout, last_received, is_asked: false, sleep }
     }
 
     /// Called in each turn of the connection; `has_heard` says whether the last one has read something.
@@ -34,11 +34,11 @@ impl<T: Time> KeepAlive<T> {
     pub(in crate::member) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        has_heard: bool,
+        has_received: bool,
         ping: impl FnOnce(),
     ) -> Poll<Result<(), ConnectionError>> {
-        if has_heard {
-            (self.last_heard, self.is_asked) = (self.time.now(), false);
+        if has_received {
+            (self.last_received, self.is_asked) = (self.time.now(), false);
         }
         if self.sleep.as_mut().poll(cx).is_pending() {
             return Poll::Pending;
@@ -46,7 +46,7 @@ impl<T: Time> KeepAlive<T> {
         if self.is_asked {
             return Poll::Ready(Err(ConnectionError::Silent));
         }
-        let mut due = self.last_heard.after(self.interval);
+        let mut due = self.last_received.after(self.interval);
         let now = self.time.now();
         if due <= now {
             ping();

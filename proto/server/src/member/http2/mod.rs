@@ -50,7 +50,7 @@ pub(super) async fn serve(
             calls.shut_down();
         }
         let mut end = match &mut keep_alive {
-            Some(keep_alive) => keep_alive.poll(cx, io.take_heard(), || calls.ping_client()),
+            Some(keep_alive) => keep_alive.poll(cx, io.take_received(), || calls.ping_client()),
             None => Poll::Pending,
         };
         if end.is_pending() {

@@ -96,25 +96,26 @@ impl<H: Host> LeaderRequester<H> {
         host.spawn(async move {
             let asked = async {
                 loop {
-                    let said = self.once(&request).await;
-                    if let Some(LeaderResponse::Page(..)) = &said {
-                        return said;
+                    let response = self.once(&request).await;
+                    if let Some(LeaderResponse::Page(..)) = &response {
+                        return response;
                     }
                     // A new leader may not be certain of it yet, not even this member: then the
                     // service tries its own node next, and comes back if that refuses.
                     self.host.time().sleep(PAUSE).await;
-                    if said.is_some() {
-                        return said;
+                    if response.is_some() {
+                        return response;
                     }
                 }
             };
-            let said = self.host.time().within(self.request_timeout, asked).await;
-            let said = said.ok().flatten().ok_or_else(|| match self.handle.status().leader {
-                NodeId::NONE => Refusal::NoLeader,
-                _ => Refusal::Timeout,
-            });
+            let response = self.host.time().within(self.request_timeout, asked).await;
+            let response =
+                response.ok().flatten().ok_or_else(|| match self.handle.status().leader {
+                    NodeId::NONE => Refusal::NoLeader,
+                    _ => Refusal::Timeout,
+                });
             // The client may have gone since.
-            let _ = answer.send(said);
+            let _ = answer.send(response);
         });
     }
 

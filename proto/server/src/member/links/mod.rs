@@ -72,7 +72,7 @@ impl<H: Host> PeerLinks<H> {
     pub fn new(
         host: H,
         me: PeerIdentity,
-        heard: mpsc::Sender<PeerInput>,
+        inputs: mpsc::Sender<PeerInput>,
         metrics: Metrics,
         patience: Duration,
         introduced: BTreeMap<NodeId, Vec<String>>,
@@ -81,7 +81,7 @@ impl<H: Host> PeerLinks<H> {
         PeerLinks {
             host,
             me,
-            inputs: heard,
+            inputs,
             metrics,
             dial_timeout: patience,
             initial_peers: introduced,
@@ -333,13 +333,13 @@ impl<H: Host> LinkContext<H> {
         self.url_index += 1;
     }
 
-    async fn report_input(&self, heard: PeerInput) {
-        match heard {
+    async fn report_input(&self, input: PeerInput) {
+        match input {
             PeerInput::Up { peer, .. } => self.metrics.reached(self.me.member, peer, true),
             PeerInput::Down { peer } => self.metrics.reached(self.me.member, peer, false),
             _ => {}
         }
         // If the receiver is gone, the server is about to end.
-        let _ = self.inputs.send(heard).await;
+        let _ = self.inputs.send(input).await;
     }
 }

@@ -56,7 +56,7 @@ pub async fn take(
     announced: SnapshotAnnouncement,
     mut pieces: mpsc::Receiver<DatabasePart>,
     spill: io::Result<Box<dyn Spill>>,
-    (heard, metrics): (mpsc::Sender<PeerInput>, Metrics),
+    (inputs, metrics): (mpsc::Sender<PeerInput>, Metrics),
     answer: oneshot::Sender<Result<(), String>>,
 ) {
     let (transfer, begun) = (metrics.receives_state(announced.from), time.now());
@@ -83,7 +83,7 @@ pub async fn take(
             transfer.arrived(time.now().since(begun).as_secs_f64());
             let SnapshotAnnouncement { from, term, .. } = announced;
             // If the receiver is gone, the server is about to end.
-            let _ = heard
+            let _ = inputs
                 .send(PeerInput::SnapshotReceived { from, term, state: Box::new(state), answer })
                 .await;
         }
@@ -92,7 +92,7 @@ pub async fn take(
             // The sender may be gone, which explains the failure, and the server may be about to
             // end.
             let _ = answer.send(Err(why));
-            let _ = heard.send(refused).await;
+            let _ = inputs.send(refused).await;
         }
     }
 }

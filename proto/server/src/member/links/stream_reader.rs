@@ -103,12 +103,12 @@ async fn reason<H: Host>(
     response: Response<Incoming>,
     mut life: ConnectionTask,
 ) -> String {
-    let said = way
+    let body = way
         .time()
         .within(SILENCE_TIMEOUT, life.until(read_response_body(response, REASON_MAX)))
         .await;
-    let said = said.ok().and_then(Result::ok).unwrap_or_default();
-    String::from_utf8_lossy(&said).trim_end().to_owned()
+    let body = body.ok().and_then(Result::ok).unwrap_or_default();
+    String::from_utf8_lossy(&body).trim_end().to_owned()
 }
 
 async fn open<H: Host>(
@@ -172,8 +172,8 @@ mod tests {
 
     #[test]
     fn a_peer_is_gone_once_all_its_urls_refuse_after_it_was_heard() {
-        let mut never_heard = PeerActivity::default();
-        assert!(!never_heard.is_process_gone(ConnectionRefused, 1));
+        let mut never_active = PeerActivity::default();
+        assert!(!never_active.is_process_gone(ConnectionRefused, 1));
         let mut silence = PeerActivity::after_stream();
         let attempts = [
             (ConnectionReset, false),

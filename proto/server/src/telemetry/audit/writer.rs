@@ -39,7 +39,7 @@ struct SharedLines {
     /// All lines that an output did not get.
     lost: IntCounter,
     /// Whether the server's log says that lines are lost.
-    told: AtomicBool,
+    has_warned: AtomicBool,
     logger: Logger,
 }
 
@@ -78,7 +78,7 @@ impl SharedLines {
 
     fn lose(&self, lines: u64) {
         self.lost.inc_by(lines);
-        if !self.told.swap(true, Ordering::Relaxed) {
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
             let message = "the audit log loses lines: an output is full or too slow; \
                            keel_audit_lost_lines_total counts them";
             self.logger.warn(message, &[]);
@@ -145,7 +145,7 @@ impl AuditQueue {
             waiting: Mutex::default(),
             changed: Condvar::new(),
             lost: metrics.audit_lines_lost().clone(),
-            told: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
             logger: logger.clone(),
         });
         let clocks = Box::new(move || ClockReading { now: time.now(), date: time.unix() });
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_lease_has_a_line_and_what_found_no_room_is_told() {
+    fn an_expired_lease_has_a_line_and_what_found_no_room_is_reported() {
         let time = FixedHost(Duration::from_secs(1_787_238_795));
         let (logger, metrics) = (Logger::silent(), Metrics::new());
         let level = AuditLevel::Writes;

@@ -96,7 +96,7 @@ pub struct HubCounts {
 
 impl HubCounts {
     /// Sets the hub's numbers of streams and watches, and adds the events sent since the last call.
-    pub(crate) fn update_counts(&mut self, now: Counts, told: usize) {
+    pub(crate) fn update_counts(&mut self, now: Counts, events_sent: usize) {
         let Watches { streams, watches, slow, events, pending, .. } = &self.shared;
         let before = std::mem::replace(&mut self.before, now);
         for (gauge, before, now) in [
@@ -108,9 +108,9 @@ impl HubCounts {
                 gauge.add(signed(now) - signed(before));
             }
         }
-        if told > 0 {
-            events.inc_by(told as u64);
-            pending.add(signed(told));
+        if events_sent > 0 {
+            events.inc_by(events_sent as u64);
+            pending.add(signed(events_sent));
         }
     }
 

@@ -146,11 +146,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_not_told() {
+    fn values_are_not_logged() {
         let put = pb::PutRequest { key: "k".into(), value: "secret".into(), ..Default::default() };
         let entry = pb::InternalRaftRequest { put: Some(put.clone()), ..Default::default() };
-        let said = change(&entry.encode_to_vec().into()).expect("a put");
-        assert_eq!(said.content, "key:\"k\" value_size:6");
+        let summary = change(&entry.encode_to_vec().into()).expect("a put");
+        assert_eq!(summary.content, "key:\"k\" value_size:6");
         let request = Some(pb::request_op::Request::RequestPut(put));
         let compare = pb::Compare {
             target: 3,
