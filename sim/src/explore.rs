@@ -43,10 +43,10 @@ pub fn explore(level: Level, seed: u64) -> SeedOutcome {
             _ => run(&plan),
         }
     };
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     // After the timeout the receiver is gone.
-    thread::spawn(move || drop(tell.send(catch_unwind(run))));
-    let Ok(ended) = told.recv_timeout(SEED_TIMEOUT) else {
+    thread::spawn(move || drop(sender.send(catch_unwind(run))));
+    let Ok(ended) = receiver.recv_timeout(SEED_TIMEOUT) else {
         let failed = Some(String::from("livelock: a step does not end"));
         let (lasted, trace, places) = (Duration::ZERO, 0, Coverage::default());
         return SeedOutcome { seed, failed, simulated_time: lasted, trace, reached_points: places };

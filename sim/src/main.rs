@@ -168,9 +168,9 @@ fn plan(path: &Path) -> Result<Plan, String> {
 fn run(files: &[PathBuf]) -> Result<bool, String> {
     let mut well = true;
     for path in files {
-        let told = scenario::run_scenario(&read(path)?)
+        let outcome = scenario::run_scenario(&read(path)?)
             .map_err(|why| format!("{}: {why}", path.display()))?;
-        match told.failure_reason {
+        match outcome.failure_reason {
             None => println!("ok      {}", path.display()),
             Some(wrong) => {
                 well = false;
@@ -291,9 +291,9 @@ fn replay_member(path: &Path, look: &ReplayOptions) -> Result<bool, String> {
         revision: look.until_revision,
         time: look.until_time.as_deref().map(|text| recording.moment(text)).transpose()?,
     };
-    let mut teller = ReplayPrinter::default();
+    let mut printer = ReplayPrinter::default();
     let life = if look.trace {
-        recording::replay_recording(&recording, until, &mut teller)?
+        recording::replay_recording(&recording, until, &mut printer)?
     } else {
         recording::replay_recording(&recording, until, &mut ())?
     };

@@ -85,9 +85,9 @@ impl Plan {
     ///
     /// Names the first line that is not valid.
     pub fn parse(text: &str) -> Result<(Plan, String), PlanError> {
-        let (told, happened) = text.split_once("\n---\n").unwrap_or((text, ""));
+        let (script, happened) = text.split_once("\n---\n").unwrap_or((text, ""));
         let mut plan = Plan::without_actions(Knobs::default());
-        for (at, line) in told.lines().enumerate() {
+        for (at, line) in script.lines().enumerate() {
             let unclear = |why| PlanError { line: at + 1, why };
             let line = line.trim();
             if let Some(comment) = line.strip_prefix('#') {

@@ -41,10 +41,10 @@ pub fn run_scenario(text: &str) -> Result<ScenarioResult, String> {
     let missed = plan.reach.iter().find(|place| verdict.reached_points.times(**place) == 0);
     let missed = missed.map(|place| format!("{place} is not reached"));
     let wrong = ended.or(missed).or_else(differs);
-    let told = text.split_once("\n---\n").map_or(text.trim_end(), |(told, _)| told);
+    let script = text.split_once("\n---\n").map_or(text.trim_end(), |(script, _)| script);
     let text = match plan.level {
-        Level::Core => format!("{told}\n---\n{happened}"),
-        Level::World => format!("{told}\n"),
+        Level::Core => format!("{script}\n---\n{happened}"),
+        Level::World => format!("{script}\n"),
     };
     Ok(ScenarioResult { text, failure_reason: wrong, reached_points: verdict.reached_points })
 }

@@ -81,8 +81,8 @@ fn fix_checksums(file: &mut [u8]) {
     let (from, len) = META;
     for page in [0, PAGE] {
         let Some(meta) = file.get_mut(page + from..page + from + len + 8) else { return };
-        let (said, sum) = meta.split_at_mut(len);
-        let fnv1a = said.iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
+        let (covered, sum) = meta.split_at_mut(len);
+        let fnv1a = covered.iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
             (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
         sum.copy_from_slice(&fnv1a.to_le_bytes());

@@ -107,7 +107,7 @@ fn castagnoli(crc: u32, bytes: &[u8]) -> u32 {
 fn assert_wal_round_trip(wal: &Wal) {
     let (cluster, node) = wal.owner().unwrap_or((CLUSTER, NodeId::NONE));
     let mut writer = WalWriter::new(cluster, node);
-    for record in said(wal) {
+    for record in content_records(wal) {
         match record {
             WalRecord::Entry(entry) => writer.entry(entry),
             other => writer.record(other),
@@ -115,13 +115,16 @@ fn assert_wal_round_trip(wal: &Wal) {
     }
     let (name, bytes) = writer.take();
     let again = Wal::read([(name.to_owned(), bytes)]).expect("it was just written");
-    assert!(said(wal).eq(said(&again)), "a log says something else when it is written again");
+    assert!(
+        content_records(wal).eq(content_records(&again)),
+        "a log says something else when it is written again"
+    );
     assert_eq!((again.hard(), again.base()), (wal.hard(), wal.base()));
     let _ = (wal.config_at(Index(3)), wal.config_at(wal.base()));
 }
 
 /// All records except those that begin a file.
-fn said(wal: &Wal) -> impl Iterator<Item = &WalRecord> {
+fn content_records(wal: &Wal) -> impl Iterator<Item = &WalRecord> {
     let records = wal.records.iter().map(|(_, _, record)| record);
     records.filter(|record| !matches!(record, WalRecord::Checksum(_) | WalRecord::Metadata { .. }))
 }

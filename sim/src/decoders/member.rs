@@ -63,7 +63,7 @@ struct MemberOutputs {
     inbox: mpsc::Receiver<DriverCall>,
     ahead: mpsc::Receiver<DriverCall>,
     hub: mpsc::UnboundedReceiver<HubCall>,
-    heard: mpsc::Receiver<PeerInput>,
+    peer_inputs: mpsc::Receiver<PeerInput>,
     /// Requests to a leader. Always empty, since this member is the leader.
     _asks: mpsc::Receiver<LeaderCall>,
 }
@@ -107,14 +107,14 @@ impl TestMember {
             counts: CallCounts::default(),
         };
         let services = Services::new(handle.clone(), hub.clone(), info.into(), METRICS.clone());
-        let (heard, heard_out) = mpsc::channel(WAITING);
+        let (inputs, peer_inputs) = mpsc::channel(WAITING);
         let date = Box::new(|| String::from("2026-11-26T09:52:31Z"));
-        let peers = PeerServer::new(identity(0), &services, BTreeSet::from([id(1)]), heard, date);
+        let peers = PeerServer::new(identity(0), &services, BTreeSet::from([id(1)]), inputs, date);
         let ways = MemberOutputs {
             inbox: inbox_out,
             ahead: ahead_out,
             hub: hub_out,
-            heard: heard_out,
+            peer_inputs,
             _asks: asks,
         };
         let mut member = TestMember {
@@ -177,8 +177,8 @@ impl TestMember {
             self.node.step(self.now, input);
             still = false;
         }
-        while let Ok(heard) = self.member_outputs.heard.try_recv() {
-            self.on_peer_input(heard);
+        while let Ok(input) = self.member_outputs.peer_inputs.try_recv() {
+            self.on_peer_input(input);
             still = false;
         }
         self.receive_snapshot();
@@ -211,8 +211,8 @@ impl TestMember {
         }
     }
 
-    fn on_peer_input(&mut self, heard: PeerInput) {
-        match heard {
+    fn on_peer_input(&mut self, input: PeerInput) {
+        match input {
             PeerInput::Message { from, message } => {
                 self.node.step(self.now, Input::Peer { from, message });
             }

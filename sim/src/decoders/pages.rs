@@ -69,9 +69,9 @@ fn read(input: &[u8]) {
     for InputPart { what, bytes, .. } in pieces(input) {
         let (path, method) = &PATHS[usize::from(what) % PATHS.len()];
         let behind = if path.ends_with('/') { String::from_utf8_lossy(bytes) } else { "".into() };
-        let said = RequestParts { bytes: Some(Bytes::copy_from_slice(bytes)), open: false };
+        let body = RequestParts { bytes: Some(Bytes::copy_from_slice(bytes)), open: false };
         let headers = identity(1).request_headers(id(0));
-        if let Some(request) = request(method.clone(), &format!("{path}{behind}"), headers, said) {
+        if let Some(request) = request(method.clone(), &format!("{path}{behind}"), headers, body) {
             let peers = member.peers.clone();
             member.serve(peers.answer(request));
         }

@@ -71,13 +71,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_comes_back_without_its_zeros_being_told() {
+    fn a_file_comes_back_without_its_zeros_being_encoded() {
         let mut file = vec![0; GRAIN];
         file[7] = 1;
         file[5 * SECTOR - 1..5 * SECTOR + 1].fill(2);
-        let mut told = Vec::new();
-        put_file(&mut told, 9, &file);
-        assert!(told.len() < 3 * SECTOR);
-        assert_eq!(files(&told), BTreeMap::from([(9, file)]));
+        let mut encoded = Vec::new();
+        put_file(&mut encoded, 9, &file);
+        assert!(encoded.len() < 3 * SECTOR);
+        assert_eq!(files(&encoded), BTreeMap::from([(9, file)]));
     }
 }

@@ -45,12 +45,12 @@ fn inputs() -> Vec<Input> {
 fn seeds() -> Vec<Vec<u8>> {
     let mut node = Node::new(config(0, &Knobs::default()), boot(), 1, Instant(0));
     let mut scribe = RecordingWriter::new(Instant(0));
-    let mut told = Writer::new();
+    let mut steps = Writer::new();
     for input in inputs() {
-        scribe.step(&node, Instant(9), &input, &mut told);
+        scribe.step(&node, Instant(9), &input, &mut steps);
     }
-    scribe.rest(&node, &mut told);
-    RecordingWriter::panic("words", &mut told);
+    scribe.rest(&node, &mut steps);
+    RecordingWriter::panic("words", &mut steps);
     while let Some(output) = node.poll() {
         if let Output::Persist { mark, .. } = output {
             node.step(Instant(0), Input::Persisted { mark });
@@ -58,14 +58,14 @@ fn seeds() -> Vec<Vec<u8>> {
     }
     let mut life = Writer::new();
     scribe.life(&node, &mut life);
-    vec![file(RecordingKind::Inputs, &told), file(RecordingKind::State, &life)]
+    vec![file(RecordingKind::Inputs, &steps), file(RecordingKind::State, &life)]
 }
 
-fn file(kind: RecordingKind, told: &Writer) -> Vec<u8> {
+fn file(kind: RecordingKind, content: &Writer) -> Vec<u8> {
     let code = String::from("0.1.0");
     let header = RecordingHeader { kind, code, run: 7, number: 3, steps: 9, epoch: 11 };
     let (mut framer, mut file) = FrameWriter::begin(&header);
-    for payload in told.to_bytes().chunks(1000) {
+    for payload in content.to_bytes().chunks(1000) {
         file.extend_from_slice(&framer.head(payload));
         file.extend_from_slice(payload);
     }

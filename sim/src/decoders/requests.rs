@@ -54,8 +54,8 @@ fn read(input: &[u8]) {
         } else {
             let kind = HeaderValue::from_static("application/grpc");
             let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
-            let said = RequestParts { bytes: Some(framed(how, bytes)), open: how & OPEN > 0 };
-            request(Method::POST, path, headers, said)
+            let body = RequestParts { bytes: Some(framed(how, bytes)), open: how & OPEN > 0 };
+            request(Method::POST, path, headers, body)
         };
         if let Some(request) = request {
             let services = member.services.clone();

@@ -103,10 +103,11 @@ fn restore(
     let state = block_on(restore_database(cluster, &file, 0, &mut MemorySpill::default()));
     let state = state.map_err(|why| broken(why.to_string()))?;
     let hash = state.store.view().hash(0).map_err(|why| broken(format!("{why:?}")))?;
-    let told = manifest.snapshot;
-    let same = (state.index, state.term, hash.revision) == (told.index, told.term, told.revision);
-    if !same || hash.compacted == told.compacted && hash.hash != told.hash {
-        return Err(broken(format!("it holds {hash:?}, and its manifest says {told:?}")));
+    let expected = manifest.snapshot;
+    let same = (state.index, state.term, hash.revision)
+        == (expected.index, expected.term, expected.revision);
+    if !same || hash.compacted == expected.compacted && hash.hash != expected.hash {
+        return Err(broken(format!("it holds {hash:?}, and its manifest says {expected:?}")));
     }
     Ok(EntryReplay::new(state))
 }

@@ -181,18 +181,18 @@ impl CommittedHistory {
         self.keys.get(key).is_some_and(|all| all.range(later).next().is_some())
     }
 
-    fn insert_change(&mut self, at: (i64, i64), told: AppliedChange) {
-        let key = &told.change.key;
+    fn insert_change(&mut self, at: (i64, i64), applied: AppliedChange) {
+        let key = &applied.change.key;
         match self.keys.get_mut(key) {
             Some(known) => known.insert(at),
             None => self.keys.entry(key.clone()).or_default().insert(at),
         };
-        self.changes.insert(at, told);
+        self.changes.insert(at, applied);
     }
 
     /// All changes in order: main and sub revision, the change, and when a member first applied it.
     pub fn changes(&self) -> impl DoubleEndedIterator<Item = (i64, i64, &Change, Instant)> {
-        self.changes.iter().map(|((main, sub), told)| (*main, *sub, &told.change, told.at))
+        self.changes.iter().map(|((main, sub), applied)| (*main, *sub, &applied.change, applied.at))
     }
 
     /// The store's records of all changes in order: main and sub revision, key, and record; `None`
@@ -207,8 +207,8 @@ impl CommittedHistory {
     #[must_use]
     pub fn value_at(&self, key: &str, revision: i64) -> Option<(&str, i64)> {
         let &(main, sub) = self.keys.get(key)?.range(..=(revision, i64::MAX)).next_back()?;
-        let told = &self.changes[&(main, sub)];
-        told.change.value.as_deref().map(|value| (value, main))
+        let applied = &self.changes[&(main, sub)];
+        applied.change.value.as_deref().map(|value| (value, main))
     }
 
     /// The sub revision at which a key changed: watch events contain only the main one.

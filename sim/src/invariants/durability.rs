@@ -56,9 +56,9 @@ impl Promises {
     ) -> Result<(), Violation> {
         let broken = |what| Err(Violation::new("persist-before-send", what));
         if hard.term < self.term {
-            let Promises { term, first_message: said, .. } = self;
+            let Promises { term, first_message: message, .. } = self;
             return broken(format!(
-                "{member} said {said} in {term:?} and is back in {:?}",
+                "{member} said {message} in {term:?} and is back in {:?}",
                 hard.term
             ));
         }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn who_remembers_is_believed() {
+    fn a_member_that_keeps_its_promises_passes() {
         promised().check_restart(NodeId(1), hard(4, 2), Index(7)).expect("it forgot nothing");
         promised().check_restart(NodeId(1), hard(5, 3), Index(9)).expect("it learned more");
         let mut cut = promised();

@@ -32,7 +32,8 @@ pub fn check(history: &History, canon: &CommittedHistory, skew: u64) -> Result<(
     let check_end = |lease: LeaseId, at: Instant| {
         let known = promised.get(&lease).into_iter().flatten();
         // A renewal whose response came later had promised nothing yet.
-        let until = known.filter(|(told, _)| *told <= at).map(|(_, until)| *until).max();
+        let until =
+            known.filter(|(responded_at, _)| *responded_at <= at).map(|(_, until)| *until).max();
         let Some(early) = until.filter(|until| at < *until).map(|until| until.since(at)) else {
             return Ok(());
         };

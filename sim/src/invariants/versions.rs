@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn who_counts_right_is_believed_and_who_skips_a_version_is_seen() {
+    fn who_counts_right_passes_and_who_skips_a_version_is_seen() {
         judged(&events()).expect("it counts as etcd does");
         assert!(judged(&events()[1..]).is_err(), "a second version without a first");
         let mut without_deletion = events();

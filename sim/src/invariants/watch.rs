@@ -111,23 +111,24 @@ impl ObservedWatch {
             ));
         }
         let before = self.received_up_to;
-        for heard in changes {
+        for observed in changes {
             let last = self.changes.last().map_or((before, i64::MAX), |last| last.at);
-            if heard.at.0 <= before || heard.at <= last {
-                let what = format!("{:?} at {:?} is sent after {last:?}", heard.change, heard.at);
+            if observed.at.0 <= before || observed.at <= last {
+                let what =
+                    format!("{:?} at {:?} is sent after {last:?}", observed.change, observed.at);
                 return Err(Violation::new("watch", what));
             }
             // If the revision is not complete, only the one before it is.
-            self.received_up_to = self.received_up_to.max(heard.at.0 - i64::from(more));
-            self.changes.push(heard);
+            self.received_up_to = self.received_up_to.max(observed.at.0 - i64::from(more));
+            self.changes.push(observed);
         }
         Ok(())
     }
 
     /// The stream broke: the fragments of an incomplete revision will be sent again.
     pub fn on_stream_broken(&mut self) {
-        let told = self.received_up_to;
-        self.changes.retain(|heard| heard.at.0 <= told);
+        let received_up_to = self.received_up_to;
+        self.changes.retain(|observed| observed.at.0 <= received_up_to);
     }
 
     /// The start revision was compacted: the watcher starts again at the compacted revision.
@@ -136,7 +137,7 @@ impl ObservedWatch {
         self.from = self.from.max(compacted);
         self.received_up_to = self.received_up_to.max(compacted - 1);
         let from = self.from;
-        self.changes.retain(|heard| heard.at.0 >= from);
+        self.changes.retain(|observed| observed.at.0 >= from);
     }
 
     /// Records a progress notification.
@@ -146,10 +147,10 @@ impl ObservedWatch {
     /// If it is older than an event that was sent, or than the start revision.
     pub fn on_progress(&mut self, revision: i64) -> Result<(), Violation> {
         if revision < self.received_up_to.max(self.stream_start) {
-            let ObservedWatch { received_up_to: told, stream_start: opened, .. } = self;
+            let ObservedWatch { received_up_to, stream_start: opened, .. } = self;
             let what = format!(
-                "progress to {revision}, but events were sent up to {told}, and the watch starts \
-                 at {opened}"
+                "progress to {revision}, but events were sent up to {received_up_to}, and the \
+                 watch starts at {opened}"
             );
             return Err(Violation::new("watch", what));
         }
@@ -185,16 +186,16 @@ pub fn check(
     }
     let due = canon.changes().filter(|(main, ..)| (seen.from..=seen.received_up_to).contains(main));
     let due = due.filter(|(_, _, change, _)| seen.watch_request.wants(change));
-    let heard = seen.changes.iter().filter(|heard| heard.at.0 <= seen.received_up_to);
-    let mut heard = heard.peekable();
+    let received = seen.changes.iter().filter(|observed| observed.at.0 <= seen.received_up_to);
+    let mut received = received.peekable();
     for (main, sub, change, _) in due {
         // As in etcd, a compaction keeps only the last change of a key in its own revision.
         let may_be_gone =
             compactions.contains(&main) && canon.changes_again(&change.key, (main, sub));
-        if may_be_gone && heard.peek().is_none_or(|next| next.at != (main, sub)) {
+        if may_be_gone && received.peek().is_none_or(|next| next.at != (main, sub)) {
             continue;
         }
-        match heard.next() {
+        match received.next() {
             Some(next) if next.at == (main, sub) && next.change == *change => {
                 check_previous_version(seen, next, canon, &compactions)?;
             }
@@ -203,7 +204,7 @@ pub fn check(
             }
         }
     }
-    match heard.next() {
+    match received.next() {
         None => Ok(()),
         Some(more) => broken(format!("received {more:?}, expected no more events")),
     }
@@ -220,19 +221,20 @@ fn compacts(operation: &crate::history::Operation) -> Option<i64> {
 /// the change creates the key.
 fn check_previous_version(
     seen: &ObservedWatch,
-    heard: &ObservedChange,
+    observed: &ObservedChange,
     canon: &CommittedHistory,
     compactions: &[i64],
 ) -> Result<(), Violation> {
-    let main = heard.at.0;
-    let before = canon.value_at(&heard.change.key, main - 1).filter(|_| !canon.creates(heard.at));
+    let main = observed.at.0;
+    let before =
+        canon.value_at(&observed.change.key, main - 1).filter(|_| !canon.creates(observed.at));
     let there =
         before.map(|(value, at)| (value.to_owned(), at)).filter(|_| seen.watch_request.prev_kv);
-    let gone = heard.prev.is_none() && compactions.iter().any(|revision| *revision >= main);
-    if heard.prev == there || gone {
+    let gone = observed.prev.is_none() && compactions.iter().any(|revision| *revision >= main);
+    if observed.prev == there || gone {
         return Ok(());
     }
-    let what = format!("{heard:?} has another previous version than {there:?}");
+    let what = format!("{observed:?} has another previous version than {there:?}");
     Err(Violation::new("watch", what))
 }
 
@@ -245,7 +247,7 @@ mod tests {
         Change { key: "k".into(), value: Some(value.into()), lease: LeaseId::NONE }
     }
 
-    fn heard(main: i64, sub: i64, value: &str) -> ObservedChange {
+    fn observed(main: i64, sub: i64, value: &str) -> ObservedChange {
         ObservedChange { at: (main, sub), change: change(value), prev: None }
     }
 
@@ -264,9 +266,9 @@ mod tests {
     #[test]
     fn who_saw_everything_is_content() {
         let mut seen = ObservedWatch::starting_at(3, WatchRequest::all());
-        seen.on_events(vec![heard(3, 0, "b")], false).expect("it is new");
+        seen.on_events(vec![observed(3, 0, "b")], false).expect("it is new");
         assert_eq!(seen.missing_revision(&canon()), Some(4));
-        seen.on_events(vec![heard(4, 0, "c")], false).expect("it is new");
+        seen.on_events(vec![observed(4, 0, "c")], false).expect("it is new");
         judged(&seen).expect("it saw everything");
         assert_eq!(seen.missing_revision(&canon()), None);
 
@@ -279,7 +281,7 @@ mod tests {
     #[test]
     fn what_was_missed_or_invented_or_comes_again_is_seen() {
         let mut missed = ObservedWatch::starting_at(2, WatchRequest::all());
-        missed.on_events(vec![heard(2, 0, "a"), heard(4, 0, "c")], false).expect("they rise");
+        missed.on_events(vec![observed(2, 0, "a"), observed(4, 0, "c")], false).expect("they rise");
         assert!(judged(&missed).is_err(), "3 is missing");
 
         let mut promised = ObservedWatch::starting_at(3, WatchRequest::all());
@@ -287,26 +289,31 @@ mod tests {
         assert!(judged(&promised).is_err(), "progress ahead of an event");
 
         let mut back = ObservedWatch::starting_at(2, WatchRequest::all());
-        back.on_events(vec![heard(3, 0, "b")], false).expect("it is new");
+        back.on_events(vec![observed(3, 0, "b")], false).expect("it is new");
         assert!(back.on_progress(2).is_err(), "it was told of 3");
         let mut early = ObservedWatch::starting_at(9, WatchRequest::all());
         assert!(early.on_progress(8).is_err(), "9 is not there yet");
-        assert!(early.on_events(vec![heard(8, 0, "x")], false).is_err(), "it asked from 9 on");
+        assert!(early.on_events(vec![observed(8, 0, "x")], false).is_err(), "it asked from 9 on");
 
         let mut invented = ObservedWatch::starting_at(4, WatchRequest::all());
-        invented.on_events(vec![heard(4, 0, "c"), heard(5, 0, "d")], false).expect("they rise");
+        invented
+            .on_events(vec![observed(4, 0, "c"), observed(5, 0, "d")], false)
+            .expect("they rise");
         assert!(judged(&invented).is_err(), "5 never was");
 
         let mut unwanted =
             ObservedWatch::starting_at(2, WatchRequest { no_put: true, ..WatchRequest::all() });
-        unwanted.on_events(vec![heard(2, 0, "a")], false).expect("it is new");
+        unwanted.on_events(vec![observed(2, 0, "a")], false).expect("it is new");
         assert!(judged(&unwanted).is_err(), "it is filtered");
 
         let mut again = ObservedWatch::starting_at(2, WatchRequest::all());
-        again.on_events(vec![heard(2, 0, "a")], false).expect("it is new");
-        assert!(again.on_events(vec![heard(2, 0, "a")], false).is_err(), "it came before");
-        assert!(again.on_events(vec![heard(2, 1, "x")], false).is_err(), "a revision in pieces");
-        assert!(again.on_events(vec![heard(3, 0, "b")], true).is_err(), "pieces it did not allow");
+        again.on_events(vec![observed(2, 0, "a")], false).expect("it is new");
+        assert!(again.on_events(vec![observed(2, 0, "a")], false).is_err(), "it came before");
+        assert!(again.on_events(vec![observed(2, 1, "x")], false).is_err(), "a revision in pieces");
+        assert!(
+            again.on_events(vec![observed(3, 0, "b")], true).is_err(),
+            "pieces it did not allow"
+        );
 
         let mut forgot = ObservedWatch::starting_at(2, WatchRequest::all());
         forgot.on_compacted(3);
@@ -315,23 +322,23 @@ mod tests {
 
     #[test]
     fn the_version_before_is_the_one_before() {
-        let told = |prev: Option<(&str, i64)>, compacted| {
+        let check_prev = |prev: Option<(&str, i64)>, compacted| {
             let mut seen = ObservedWatch::starting_at(
                 3,
                 WatchRequest { prev_kv: true, ..WatchRequest::all() },
             );
             let prev = prev.map(|(value, at)| (value.to_owned(), at));
-            seen.on_events(vec![ObservedChange { prev, ..heard(3, 0, "b") }], false)
+            seen.on_events(vec![ObservedChange { prev, ..observed(3, 0, "b") }], false)
                 .expect("it is new");
             let mut history = History::default();
             history.begin(0, Call::Compact { revision: compacted }, Instant(0));
             check(&seen, &canon(), &history)
         };
-        told(Some(("a", 2)), 0).expect("it was there");
-        told(None, 3).expect("it is forgotten");
-        assert!(told(None, 2).is_err(), "it is not forgotten");
-        assert!(told(Some(("a", 1)), 0).is_err(), "another revision");
-        assert!(told(Some(("z", 2)), 3).is_err(), "another value");
+        check_prev(Some(("a", 2)), 0).expect("it was there");
+        check_prev(None, 3).expect("it is forgotten");
+        assert!(check_prev(None, 2).is_err(), "it is not forgotten");
+        assert!(check_prev(Some(("a", 1)), 0).is_err(), "another revision");
+        assert!(check_prev(Some(("z", 2)), 3).is_err(), "another value");
     }
 
     #[test]

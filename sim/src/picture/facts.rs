@@ -58,12 +58,12 @@ fn operation(operation: &Operation, reached: Option<usize>) -> Value {
     let Operation { client, call, begun, end } = operation;
     // Operations of the plan itself have no client.
     let client = (*client != usize::MAX).then_some(client);
-    let told = end.as_ref().map(|(_, outcome)| words::outcome(outcome));
+    let result = end.as_ref().map(|(_, outcome)| words::outcome(outcome));
     let fine = match end {
         None => "unknown",
         Some((_, Outcome::Refused { .. })) => "refused",
         Some(_) => "done",
     };
     let end = end.as_ref().map(|(at, _)| millis(*at));
-    json!([millis(*begun), end, client, words::call(call), told, fine, reached])
+    json!([millis(*begun), end, client, words::call(call), result, fine, reached])
 }

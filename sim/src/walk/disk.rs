@@ -28,7 +28,7 @@ pub(super) struct LastCommit {
 impl Walk {
     /// Gives idle lanes their next plans. Returns whether one was completed at once.
     pub(super) fn start_plans(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
-        let mut heard = false;
+        let mut completed = false;
         if life.planner.is_disk_full() {
             life.planner.set_free_space(self.members[at].device.free_bytes());
             life.planner_has_input = true;
@@ -52,10 +52,10 @@ impl Walk {
                     break;
                 }
                 self.ended(at, life, lane, clock);
-                heard = true;
+                completed = true;
             }
         }
-        heard
+        completed
     }
 
     /// Carries out operations that take no time, and starts the next one that does. Returns whether

@@ -87,8 +87,8 @@ pub(super) struct Process {
     pub(super) has_raised_alarm: bool,
     /// The term that it leads, as of its last note.
     led: Option<Term>,
-    /// When it last heard a peer, or had no need to.
-    heard: Instant,
+    /// When it last had contact with a peer, or had no need to.
+    last_contact: Instant,
     /// Whether the end of the driver's turn is scheduled.
     is_in_turn: bool,
     pub(super) planner: Planner,
@@ -140,7 +140,7 @@ impl Process {
             space,
             has_raised_alarm: false,
             led: None,
-            heard: Instant(0),
+            last_contact: Instant(0),
             is_in_turn: false,
             planner,
             planner_has_input: true,
@@ -225,7 +225,7 @@ impl Walk {
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
         if let Some(input) = input {
             if matches!(input, Input::Peer { .. }) {
-                life.heard = self.now;
+                life.last_contact = self.now;
             }
             life.node.step(clock, input);
             if !self.quiet && self.turns.happens(self.plan.knobs.batch) {
@@ -386,7 +386,7 @@ impl Walk {
                 life.tokens.hear(clock, change);
             }
             // All members know each other's URLs.
-            Output::Members(_) => life.heard = self.now,
+            Output::Members(_) => life.last_contact = self.now,
         }
         Ok(())
     }
@@ -404,7 +404,8 @@ impl Walk {
                 Ok(())
             }
             Body::Heartbeat { .. } if life.published.cluster.voters().count() > 1 => {
-                let silence = self.now.since(life.heard.max(self.members[at].suspended_until));
+                let silence =
+                    self.now.since(life.last_contact.max(self.members[at].suspended_until));
                 check_quorum::check(&Walk::name(at), silence, self.plan.knobs.tick * 10)
             }
             _ => Ok(()),

@@ -194,10 +194,13 @@ impl Walk {
                         permits::check(open.user, keys, &life.published)?;
                     }
                     let changes: Vec<ObservedChange> =
-                        events.iter().map(|event| heard(event, prev_kv)).collect();
+                        events.iter().map(|event| observed_change(event, prev_kv)).collect();
                     let forgotten = watcher.model.current_watch.seen_compactions.last();
-                    let last = |heard: &ObservedChange| Some(&heard.at.0) == forgotten;
-                    if changes.iter().any(|heard| last(heard) && heard.change.value.is_none()) {
+                    let last = |observed: &ObservedChange| Some(&observed.at.0) == forgotten;
+                    if changes
+                        .iter()
+                        .any(|observed| last(observed) && observed.change.value.is_none())
+                    {
                         self.reached_points.count_reached(CoveragePoint::DeletedAtCompaction);
                     }
                     if fragment {
@@ -237,7 +240,7 @@ impl Walk {
 }
 
 /// The change that an event reports to its watcher.
-fn heard(event: &Event, prev_kv: bool) -> ObservedChange {
+fn observed_change(event: &Event, prev_kv: bool) -> ObservedChange {
     let prev = event.prev.as_ref().filter(|_| prev_kv).map(|record| {
         let fields = record::fields(record);
         (String::from_utf8_lossy(fields.value).into_owned(), fields.modified)

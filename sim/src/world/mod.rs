@@ -108,8 +108,8 @@ fn on_a_thread(plan: &Plan, leak: Option<Leak>, filmed: bool) -> (Verdict, Timel
         let broken = match lived {
             Ok(lived) => lived.err(),
             Err(panic) => {
-                let said = Violation::new("assertion", panic_message(&*panic));
-                Some(world.context.take_violation().err().unwrap_or(said))
+                let violation = Violation::new("assertion", panic_message(&*panic));
+                Some(world.context.take_violation().err().unwrap_or(violation))
             }
         };
         (world.verdict(broken), world.context.film())
@@ -255,8 +255,8 @@ impl World {
     fn step(&mut self) -> Result<(), Violation> {
         let stepped = self.sim.step();
         self.context.take_violation()?;
-        if let Some(said) = panics::take() {
-            return Err(Violation::new("assertion", said));
+        if let Some(message) = panics::take() {
+            return Err(Violation::new("assertion", message));
         }
         stepped.map_err(|error| Violation::new("assertion", error.to_string()))?;
         self.context.now.set(Instant(0).after(self.sim.elapsed()));

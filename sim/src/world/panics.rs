@@ -9,16 +9,16 @@ thread_local! {
     static BROKEN: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-static HEARS: Once = Once::new();
+static HOOK: Once = Once::new();
 
 /// Installs a hook that records panics, besides the existing one.
 pub(super) fn install_hook() {
-    HEARS.call_once(|| {
+    HOOK.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |what| {
-            let said = what.payload_as_str().unwrap_or("an assertion").to_owned();
+            let message = what.payload_as_str().unwrap_or("an assertion").to_owned();
             BROKEN.with_borrow_mut(|broken| {
-                broken.get_or_insert(said);
+                broken.get_or_insert(message);
             });
             before(what);
         }));

@@ -63,11 +63,11 @@ impl WorldWatcher {
     async fn stream(&self, line: Connection) -> Result<(), Status> {
         let mut client = WatchClient::with_origin(line, Uri::from_static("http://keel"));
         let (ask, asks) = mpsc::channel(4);
-        let tell = async |union| {
+        let send = async |union| {
             let request = pb::WatchRequest { request_union: Some(union) };
             ask.send(request).await.map_err(|_| Status::unavailable("the stream is gone"))
         };
-        tell(RequestUnion::CreateRequest(self.create_request())).await?;
+        send(RequestUnion::CreateRequest(self.create_request())).await?;
         let asks = tokio_stream::wrappers::ReceiverStream::new(asks);
         let opened = tokio::time::timeout(SILENCE, client.watch(asks)).await;
         let mut answers = opened.map_err(|_| Status::unavailable("silent"))??.into_inner();
@@ -84,7 +84,7 @@ impl WorldWatcher {
                 return Ok(());
             }
             if self.happens(20) {
-                tell(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await?;
+                send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await?;
             }
             let linger = self.context.knobs.linger;
             if !quiet && !linger.is_zero() {
@@ -147,7 +147,7 @@ impl WorldWatcher {
         if answer.created || answer.canceled {
             return !answer.canceled;
         }
-        let heard = if answer.events.is_empty() {
+        let checked = if answer.events.is_empty() {
             self.context.count_reached(CoveragePoint::WatchProgress);
             model.current_watch.on_progress(answer.header.map_or(0, |header| header.revision))
         } else {
@@ -155,17 +155,17 @@ impl WorldWatcher {
                 self.context.count_reached(CoveragePoint::WatchPieces);
             }
             let changes: Result<Vec<ObservedChange>, Violation> =
-                answer.events.iter().map(|event| self.heard(event)).collect();
+                answer.events.iter().map(|event| self.observed_change(event)).collect();
             changes.and_then(|changes| model.current_watch.on_events(changes, answer.fragment))
         };
-        if let Err(broken) = heard {
+        if let Err(broken) = checked {
             self.context.record_violation(broken);
         }
         true
     }
 
     /// Converts an event. Its sub revision is only known from the committed history.
-    fn heard(&self, event: &mvccpb::Event) -> Result<ObservedChange, Violation> {
+    fn observed_change(&self, event: &mvccpb::Event) -> Result<ObservedChange, Violation> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let kv = event.kv.clone().unwrap_or_default();
         let (key, main) = (text(&kv.key), kv.mod_revision);
