@@ -118,7 +118,7 @@ pub struct Conn {
     taken: u32,
     /// Streams on which data was received.
     receiving: BTreeMap<u32, ReceivingStream>,
-    heard: VecDeque<ConnectionEvent>,
+    events: VecDeque<ConnectionEvent>,
 }
 
 impl Conn {
@@ -147,7 +147,7 @@ impl Conn {
             receive_window,
             taken: 0,
             receiving: BTreeMap::new(),
-            heard: VecDeque::new(),
+            events: VecDeque::new(),
         })
     }
 
@@ -212,8 +212,8 @@ impl Conn {
     /// The next event; writes the buffered output before it waits.
     pub async fn next(&mut self) -> io::Result<ConnectionEvent> {
         loop {
-            if let Some(heard) = self.heard.pop_front() {
-                return Ok(heard);
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
             }
             self.flush().await?;
             if self.socket.read_buf(&mut self.input).await? == 0 {
@@ -229,7 +229,7 @@ impl Conn {
     /// Whether there is another event already, so that several calls can go into one write.
     #[must_use]
     pub fn has_more(&self) -> bool {
-        !self.heard.is_empty()
+        !self.events.is_empty()
     }
 
     fn take_frames(&mut self) -> io::Result<()> {
@@ -283,7 +283,7 @@ impl Conn {
     fn on_end(&mut self, flags: u8, stream: u32) {
         if flags & flag::END_STREAM != 0 {
             self.receiving.remove(&stream);
-            self.heard.push_back(ConnectionEvent::End(stream));
+            self.events.push_back(ConnectionEvent::End(stream));
         }
     }
 
@@ -306,7 +306,7 @@ impl Conn {
                 break;
             }
             body.advance(5);
-            self.heard.push_back(ConnectionEvent::Message(stream, body.split_to(len)));
+            self.events.push_back(ConnectionEvent::Message(stream, body.split_to(len)));
         }
         if !body.is_empty() {
             receiving.partial = BytesMut::from(&body[..]);
@@ -353,16 +353,16 @@ mod tests {
         let (mut server, _) = listener.accept().await.expect("somebody connects");
         let method = Method::new("/a/B");
         let [first, second] = [conn.call(&method, b""), conn.call(&method, b"")];
-        let mut said = BytesMut::new();
-        frame(&mut said, kind::HEADERS, flag::END_STREAM, first, 0);
-        frame(&mut said, kind::RST_STREAM, 0, first, 4);
-        said.put_slice(&NO_ERROR);
-        frame(&mut said, kind::RST_STREAM, 0, second, 4);
-        said.put_u32(8);
-        server.write_all(&said).await.expect("it is open");
+        let mut frames = BytesMut::new();
+        frame(&mut frames, kind::HEADERS, flag::END_STREAM, first, 0);
+        frame(&mut frames, kind::RST_STREAM, 0, first, 4);
+        frames.put_slice(&NO_ERROR);
+        frame(&mut frames, kind::RST_STREAM, 0, second, 4);
+        frames.put_u32(8);
+        server.write_all(&frames).await.expect("it is open");
         for stream in [first, second] {
-            let heard = conn.next().await.expect("it was said");
-            assert!(matches!(heard, ConnectionEvent::End(ended) if ended == stream), "{heard:?}");
+            let event = conn.next().await.expect("it was said");
+            assert!(matches!(event, ConnectionEvent::End(ended) if ended == stream), "{event:?}");
         }
     }
 

@@ -161,8 +161,8 @@ impl Server {
         let begun = Instant::now();
         while begun.elapsed() < Duration::from_secs(120) {
             if let Some(status) = self.child.try_wait()? {
-                let said = self.last_words();
-                return Err(io::Error::other(format!("{} ended: {status}\n{said}", self.name)));
+                let log = self.last_words();
+                return Err(io::Error::other(format!("{} ended: {status}\n{log}", self.name)));
             }
             if healthy(&self.addr).await.unwrap_or(false) {
                 return Ok(());

@@ -94,11 +94,11 @@ impl EndpointFlags {
                 weight,
             })
             .collect();
-        let tell = |text: &str, found: &[Endpoint]| {
+        let log_endpoints = |text: &str, found: &[Endpoint]| {
             let urls: Vec<&str> = found.iter().map(|endpoint| endpoint.url.as_str()).collect();
             logger.info(text, &[("srv-server", domain.into()), ("endpoints", urls.into())]);
         };
-        tell("discovered cluster from SRV", &found);
+        log_endpoints("discovered cluster from SRV", &found);
         if self.insecure_discovery {
             return Ok(found);
         }
@@ -127,7 +127,7 @@ impl EndpointFlags {
             let fields = [("endpoint", endpoint.url.into()), ("error", why.into())];
             logger.warn("failed to validate discovered endpoints", &fields);
         }
-        tell("using validated discovered SRV endpoints", &proven);
+        log_endpoints("using validated discovered SRV endpoints", &proven);
         Ok(proven)
     }
 }

@@ -175,7 +175,7 @@ impl GatewayTargets {
                 Ok(server) => return Some(server),
                 Err(error) => {
                     if !target.away.replace(true) {
-                        self.tell("deactivated endpoint", target, &error);
+                        self.log_target("deactivated endpoint", target, &error);
                     }
                 }
             }
@@ -183,7 +183,7 @@ impl GatewayTargets {
         None
     }
 
-    fn tell(&self, text: &str, target: &GatewayTarget, error: &io::Error) {
+    fn log_target(&self, text: &str, target: &GatewayTarget, error: &io::Error) {
         let fields = [
             ("address", target.place.as_str().into()),
             ("interval", go_duration(self.rest).into()),
@@ -206,7 +206,7 @@ impl GatewayTargets {
                     Err(error) => {
                         let text =
                             "failed to activate endpoint (stay inactive for another interval)";
-                        self.tell(text, target, &error);
+                        self.log_target(text, target, &error);
                     }
                 }
             }

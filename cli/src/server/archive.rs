@@ -48,7 +48,7 @@ mod tests {
     use crate::server::Invocation;
 
     #[test]
-    fn what_is_wrong_is_said_with_its_flag() {
+    fn what_is_wrong_is_reported_with_its_flag() {
         let read = |args: &[&str]| {
             let args: Vec<_> = args.iter().map(|arg| (*arg).to_owned()).collect();
             let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else {

@@ -30,32 +30,32 @@ fn tokens(text: &str) -> Result<TokenKind, String> {
     let invalid = || String::from("auth: invalid auth options");
     let mut words = text.split(',');
     let kind = words.next().unwrap_or_default();
-    let mut said = BTreeMap::new();
+    let mut options = BTreeMap::new();
     for option in words {
         let (name, value) = option.split_once('=').ok_or_else(invalid)?;
-        if value.contains('=') || said.insert(name, value).is_some() {
+        if value.contains('=') || options.insert(name, value).is_some() {
             return Err(invalid());
         }
     }
     match kind {
         "" => Ok(TokenKind::None),
         "simple" => Ok(TokenKind::Simple),
-        "jwt" => signed(&said).map(|keys| TokenKind::Signed(Arc::new(keys))),
+        "jwt" => signed(&options).map(|keys| TokenKind::Signed(Arc::new(keys))),
         _ => Err(invalid()),
     }
 }
 
-fn signed(said: &BTreeMap<&str, &str>) -> Result<Keys, String> {
+fn signed(options: &BTreeMap<&str, &str>) -> Result<Keys, String> {
     let file = |name| {
-        let path = said.get(name).filter(|path| !path.is_empty());
+        let path = options.get(name).filter(|path| !path.is_empty());
         let read = |path: &&str| std::fs::read(path).map_err(|error| format!("{path}: {error}"));
         path.map(read).transpose()
     };
-    let ttl = match said.get("ttl").filter(|ttl| !ttl.is_empty()) {
+    let ttl = match options.get("ttl").filter(|ttl| !ttl.is_empty()) {
         Some(ttl) => duration::parse(ttl).ok_or_else(|| format!("invalid duration {ttl:?}"))?,
         None => jwt::TTL,
     };
-    let method = said.get("sign-method").copied().unwrap_or_default();
+    let method = options.get("sign-method").copied().unwrap_or_default();
     Keys::new(method, file("pub-key")?.as_deref(), file("priv-key")?.as_deref(), ttl)
 }
 

@@ -16,11 +16,11 @@ use std::path::PathBuf;
 
 /// Refuses flags that contradict each other.
 pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
-    let said = |flag| !settings.text(flag).is_empty();
+    let is_set = |flag| !settings.text(flag).is_empty();
     let ways = [
         settings.is_set(flag!("initial-cluster")),
-        said(flag!("discovery-srv")),
-        said(flag!("discovery-endpoints")),
+        is_set(flag!("discovery-srv")),
+        is_set(flag!("discovery-endpoints")),
     ];
     if ways.into_iter().filter(|way| *way).count() > 1 {
         return Err(ExitError::new(
@@ -28,7 +28,7 @@ pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
              \"discovery-endpoints\" or \"discovery-srv\"",
         ));
     }
-    if said(flag!("discovery-endpoints")) != said(flag!("discovery-token")) {
+    if is_set(flag!("discovery-endpoints")) != is_set(flag!("discovery-token")) {
         return Err(ExitError::new("both --discovery-token and --discovery-endpoints must be set"));
     }
     Ok(())
@@ -37,15 +37,15 @@ pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
 /// The settings, with the discovered members as `--initial-cluster`. A member that has started
 /// before discovers nothing, as in etcd.
 pub(super) fn discovered(settings: Settings) -> Result<Settings, ExitError> {
-    let said = |flag| !settings.text(flag).is_empty();
+    let is_set = |flag| !settings.text(flag).is_empty();
     if has_begun(&settings) {
         return Ok(settings);
     }
-    if said(flag!("discovery-srv")) {
+    if is_set(flag!("discovery-srv")) {
         let members = domain::members(&settings, settings.text(flag!("discovery-srv")))?;
         return Ok(settings.with(flag!("initial-cluster"), members));
     }
-    if said(flag!("discovery-token")) {
+    if is_set(flag!("discovery-token")) {
         let members = registry::members(&settings)?;
         let token = settings.text(flag!("discovery-token")).to_owned();
         return Ok(settings

@@ -66,7 +66,7 @@ impl FeatureGates {
     }
 
     fn parse(text: &str) -> Result<FeatureGates, ExitError> {
-        let mut said = Vec::new();
+        let mut given = Vec::new();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
             let Some((gate, value)) = pair.split_once('=') else {
                 return Err(misread(format!("missing bool value for {pair}")));
@@ -78,9 +78,9 @@ impl FeatureGates {
             if !known.into_iter().any(|known| known == gate) {
                 return Err(misread(format!("unrecognized feature gate: {gate}")));
             }
-            said.push((gate, value));
+            given.push((gate, value));
         }
-        let stands = |name: &str| said.iter().rev().find(|said| said.0 == name).map(|said| said.1);
+        let stands = |name: &str| given.iter().rev().find(|gate| gate.0 == name).map(|gate| gate.1);
         let mut gates = FeatureGates { all: Vec::new(), moot: Vec::new() };
         for (name, stage) in ALL {
             gates.all.push(FeatureGate { name, stage, on: stands(name).unwrap_or(false) });
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_moved_for_nothing_is_told() {
+    fn what_is_moved_for_nothing_is_reported() {
         let moot = FeatureGates::parse("StopGRPCServiceOnDefrag=true,LeaseCheckpoint=true")
             .expect("ok")
             .moot;

@@ -226,9 +226,9 @@ mod tests {
         assert_eq!(read, Ok(expected));
         let read = rotation("{}").expect("all is said by default");
         assert_eq!((read.bytes_max, read.age_max, read.backups_max), (100 << 20, None, 0));
-        let told = |config: &str| rotation(config).expect_err("a mistake").line;
-        assert!(told("{").starts_with("improperly formatted log rotation config: "));
-        assert!(told(r#"{"maxsize": "x"}"#).starts_with("invalid log rotation config: "));
+        let error = |config: &str| rotation(config).expect_err("a mistake").line;
+        assert!(error("{").starts_with("improperly formatted log rotation config: "));
+        assert!(error(r#"{"maxsize": "x"}"#).starts_with("invalid log rotation config: "));
         assert!(rotation(r#"{"Compress": true}"#).expect("it is one").compress);
         let file = || LogOutput::File(PathBuf::from("a"));
         for outputs in [vec![LogOutput::Stderr], vec![file(), file()]] {

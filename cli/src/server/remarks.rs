@@ -100,8 +100,8 @@ mod tests {
     use crate::server::settings::Invocation;
 
     #[test]
-    fn values_that_do_harm_are_told_of() {
-        let told = |arg: &str| {
+    fn values_that_do_harm_get_a_warning() {
+        let remarks_for = |arg: &str| {
             let Ok(Invocation::Serve(settings)) = Settings::read([arg.to_owned()], []) else {
                 panic!("{arg} is a flag")
             };
@@ -120,7 +120,7 @@ mod tests {
             ("--metrics=full", "--metrics"),
         ];
         for (arg, expected) in table {
-            assert_eq!(told(arg), expected, "{arg}");
+            assert_eq!(remarks_for(arg), expected, "{arg}");
         }
     }
 }

@@ -58,9 +58,9 @@ impl Runtime {
     /// is left to the disk's threads, the kernel and other processes: on two cores a second shard
     /// would serve more reads, but puts would cost more CPU, and on busy cores gets would wait
     /// longer, since they go through more threads.
-    fn shards(self, cores: NonZeroUsize, told: Option<&str>) -> NonZeroUsize {
-        let told = told.and_then(|told| told.parse().ok());
-        told.unwrap_or(match self {
+    fn shards(self, cores: NonZeroUsize, requested: Option<&str>) -> NonZeroUsize {
+        let requested = requested.and_then(|requested| requested.parse().ok());
+        requested.unwrap_or(match self {
             Runtime::Tokio => NonZeroUsize::new(cores.get() - 1).unwrap_or(cores),
             #[cfg(feature = "glommio")]
             Runtime::Glommio => cores,
@@ -119,8 +119,8 @@ fn best() -> (Runtime, Option<String>) {
 mod tests {
     use super::*;
 
-    fn shards(runtime: Runtime, cores: usize, told: Option<&str>) -> usize {
-        runtime.shards(NonZeroUsize::new(cores).expect("there is a core"), told).get()
+    fn shards(runtime: Runtime, cores: usize, requested: Option<&str>) -> usize {
+        runtime.shards(NonZeroUsize::new(cores).expect("there is a core"), requested).get()
     }
 
     #[test]
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn who_runs_it_decides_and_nonsense_does_not() {
-        let told = |told| shards(Runtime::Tokio, 4, Some(told));
-        assert_eq!(["4", "1", "16", "0", "-2", "many", ""].map(told), [4, 1, 16, 3, 3, 3, 3]);
+        let shards_for = |requested| shards(Runtime::Tokio, 4, Some(requested));
+        assert_eq!(["4", "1", "16", "0", "-2", "many", ""].map(shards_for), [4, 1, 16, 3, 3, 3, 3]);
     }
 }

@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_nothing_to_tune_for_is_taken_and_told() {
+    fn what_there_is_nothing_to_tune_for_is_accepted_and_reported() {
         let args = ["--backend-batch-limit=9", "--raft-read-timeout=5s", "--enable-pprof"];
         let settings = read(&args, &[]).expect("nobody has to change it");
         let moot: Vec<_> = settings.moot().map(|(name, _)| name).collect();

@@ -48,7 +48,7 @@ pub fn parse<P: Parser>() -> Result<(P, ArgMatches), ExitCode> {
 fn matched<P: Parser>(found: &Found<'_>, words: &[OsString]) -> Result<(P, ArgMatches), ExitCode> {
     let matches = found.tool.clone().try_get_matches_from(words);
     let parsed = matches.and_then(|matches| Ok((P::from_arg_matches(&matches)?, matches)));
-    parsed.map_err(|error| refusal::tell(found, &error))
+    parsed.map_err(|error| refusal::report(found, &error))
 }
 
 /// The exit code of a tool that has ended; prints its error, and the command's usage where that
@@ -91,12 +91,13 @@ pub fn with_environment<P: Parser>(
     for arg in tool.get_arguments().filter(|arg| arg.is_global_set()) {
         let Some(flag) = arg.get_long() else { continue };
         let name = variable(prefix, flag);
-        let said = matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let on_command_line =
+            matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
         if let Some(value) = std::env::var_os(&name) {
-            if said {
+            if on_command_line {
                 let what = "conflicting environment variable is shadowed by corresponding \
                             command-line flag (either unset environment variable or disable flag)";
-                eprintln!("{}", telling("fatal", what, &name));
+                eprintln!("{}", log_line("fatal", what, &name));
                 return Err(ExitCode::FAILURE);
             }
             if value.is_empty() {
@@ -147,10 +148,10 @@ fn warn_of_unknown(prefix: &str, names: &[String], known: &[&str]) {
 }
 
 fn warning(what: &str, variable: &str) {
-    eprintln!("{}", telling("warn", what, variable));
+    eprintln!("{}", log_line("warn", what, variable));
 }
 
-fn telling(level: &str, what: &str, variable: &str) -> String {
+fn log_line(level: &str, what: &str, variable: &str) -> String {
     let line = serde_json::json!({
         "level": level, "msg": what, "environment-variable": variable,
     });

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_told_in_gos_words() {
+    fn errors_are_reported_in_gos_words() {
         let missing = std::fs::File::open("").expect_err("there is no such file");
         assert_eq!(path("stat", "x", &missing).line, "stat x: no such file or directory");
         assert_eq!(why(&Error::other("ours")), "ours");

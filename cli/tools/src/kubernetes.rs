@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn other_values_and_bad_objects_are_told_in_a_line() {
+    fn other_values_and_bad_objects_are_reported_in_a_line() {
         let metadata = nested(1, &[0x0a], b"\x0a\x03web\x1a\x02ns".to_vec());
         // Of a schema, what is not allowed is a schema, too.
         let schema = nested(400, &[0xe2, 0x01], Vec::new());

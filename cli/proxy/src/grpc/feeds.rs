@@ -8,7 +8,7 @@
 //! than the others gets a feed of its own again, which waits for it. After a broken connection a
 //! feed resumes at the next revision, and watchers do not notice.
 
-use super::message::{FramedMessages, framed, read, said};
+use super::message::{FramedMessages, framed, read, streaming_body};
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::Upstream;
@@ -66,7 +66,7 @@ struct Feed {
     /// Whether it waits for a slow watcher.
     waits: Cell<bool>,
     /// Sends requests to the cluster, while there is a stream.
-    say: RefCell<Option<mpsc::UnboundedSender<Bytes>>>,
+    requests: RefCell<Option<mpsc::UnboundedSender<Bytes>>>,
     task: RefCell<Option<AbortHandle>>,
 }
 
@@ -94,7 +94,7 @@ impl Feeds {
             watchers: RefCell::new([(place, watcher)].into()),
             begun: Cell::default(),
             waits: Cell::default(),
-            say: RefCell::default(),
+            requests: RefCell::default(),
             task: RefCell::default(),
         });
         self.feeds.borrow_mut().entry(subject).or_default().push(Rc::clone(&feed));
@@ -158,8 +158,8 @@ impl Feeds {
             {
                 self.header.replace(*header);
             }
-            let slow = feed.tell(&answer).await;
-            self.metrics.told(feed.watchers.borrow().len());
+            let slow = feed.broadcast(&answer).await;
+            self.metrics.count_coalesced(feed.watchers.borrow().len());
             for (place, watcher) in slow {
                 self.add(feed.subject.clone(), place, watcher);
             }
@@ -188,10 +188,10 @@ impl Feeds {
             }
             self.namespace.enter(&mut create.key, &mut create.range_end)?;
         }
-        let (say, said) = said();
+        let (requests, body) = streaming_body();
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        say.send(framed(&request)).expect("the stream was just opened");
-        feed.say.replace(Some(say));
+        requests.send(framed(&request)).expect("the stream was just opened");
+        feed.requests.replace(Some(requests));
         if feed.watchers.borrow().values().any(|watcher| watcher.asks) {
             feed.ask_progress();
         }
@@ -200,7 +200,7 @@ impl Feeds {
             let value = value.as_slice().try_into();
             asked.insert(*name, value.map_err(|_| Status::internal("malformed header"))?);
         }
-        self.upstream.begin(PATH, asked, said).await
+        self.upstream.begin(PATH, asked, body).await
     }
 
     /// Moves a feed's watchers to another feed that has sent nothing they do not know; returns
@@ -254,15 +254,15 @@ impl Feed {
     fn ask_progress(&self) {
         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let request = pb::WatchRequest { request_union: Some(progress) };
-        if let Some(say) = &*self.say.borrow() {
+        if let Some(requests) = &*self.requests.borrow() {
             // If the stream is broken, the request is repeated on the next one.
-            let _ = say.send(framed(&request));
+            let _ = requests.send(framed(&request));
         }
     }
 
     /// Passes a response to all watchers. Returns those without room for it, unless there is only
     /// one watcher: then it waits.
-    async fn tell(&self, answer: &pb::WatchResponse) -> Vec<(WatcherKey, ProxyWatcher)> {
+    async fn broadcast(&self, answer: &pb::WatchResponse) -> Vec<(WatcherKey, ProxyWatcher)> {
         let header = answer.header.unwrap_or_default();
         let again = answer.created && self.begun.replace(true) && !answer.canceled;
         let from = self.next.get();
@@ -277,9 +277,9 @@ impl Feed {
         }
         if self.watchers.borrow().len() > 1 {
             let mut watchers = self.watchers.borrow_mut();
-            return watchers.extract_if(.., |_, watcher| !watcher.tell(answer)).collect();
+            return watchers.extract_if(.., |_, watcher| !watcher.deliver(answer)).collect();
         }
-        while let Some(room) = self.tell_the_last(answer) {
+        while let Some(room) = self.deliver_to_last(answer) {
             self.waits.set(true);
             room.comes().await;
             self.waits.set(false);
@@ -288,9 +288,9 @@ impl Feed {
     }
 
     /// Passes a response to the only watcher, or returns the room to wait for.
-    fn tell_the_last(&self, answer: &pb::WatchResponse) -> Option<SendWindow> {
+    fn deliver_to_last(&self, answer: &pb::WatchResponse) -> Option<SendWindow> {
         let mut watchers = self.watchers.borrow_mut();
         let watcher = watchers.values_mut().next()?;
-        (!watcher.tell(answer)).then(|| watcher.room())
+        (!watcher.deliver(answer)).then(|| watcher.room())
     }
 }

@@ -59,11 +59,11 @@ pub(super) fn begun(body: Body) -> Response<Body> {
 }
 
 /// A body of framed messages that are sent one by one; it ends when the sender is dropped.
-pub(super) fn said() -> (mpsc::UnboundedSender<Bytes>, Body) {
-    let (say, said) = mpsc::unbounded_channel();
-    let said = UnboundedReceiverStream::new(said);
-    let said = said.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
-    (say, Body::new(StreamBody::new(said)))
+pub(super) fn streaming_body() -> (mpsc::UnboundedSender<Bytes>, Body) {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let messages = UnboundedReceiverStream::new(receiver);
+    let frames = messages.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
+    (sender, Body::new(StreamBody::new(frames)))
 }
 
 /// The trailers with the status of a call.
@@ -107,12 +107,12 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
             match self.body.frame().await.transpose().map_err(|error| lost(&error))? {
                 None if self.rest.is_empty() => return Ok(None),
                 None => return Err(Status::internal("unexpected EOF")),
-                Some(frame) => self.hear(frame)?,
+                Some(frame) => self.on_frame(frame)?,
             }
         }
     }
 
-    fn hear(&mut self, frame: Frame<Bytes>) -> Result<(), Status> {
+    fn on_frame(&mut self, frame: Frame<Bytes>) -> Result<(), Status> {
         match frame.into_data() {
             Ok(bytes) => self.rest.extend_from_slice(&bytes),
             Err(frame) => {
@@ -202,9 +202,9 @@ mod tests {
 
     #[tokio::test]
     async fn messages_come_out_as_they_went_in_packed_or_not() {
-        let said = [&enframed(b"first")[..], &packed(b"second"), &enframed(b"")].concat();
-        let heard = all(messages(&said, Status::ok(""), 99)).await.expect("all is well");
-        assert_eq!(heard, ["first", "second", ""]);
+        let bytes = [&enframed(b"first")[..], &packed(b"second"), &enframed(b"")].concat();
+        let received = all(messages(&bytes, Status::ok(""), 99)).await.expect("all is well");
+        assert_eq!(received, ["first", "second", ""]);
     }
 
     #[tokio::test]
@@ -213,8 +213,8 @@ mod tests {
             (enframed(&[0; 100]).to_vec(), "grpc: received message larger than max (100 vs. 99)"),
             (packed(&[0; 100]), "grpc: received message after decompression larger than max 99"),
         ];
-        for (said, due) in table {
-            let refused = all(messages(&said, Status::ok(""), 99)).await.expect_err("too large");
+        for (bytes, due) in table {
+            let refused = all(messages(&bytes, Status::ok(""), 99)).await.expect_err("too large");
             assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, due));
         }
     }
@@ -222,8 +222,8 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_fails_behind_its_messages_has_failed() {
         let status = || Status::out_of_range("why");
-        let heard = all(messages(&enframed(b"first"), status(), 9)).await.expect_err("it failed");
-        assert_eq!((heard.code(), heard.message()), (Code::OutOfRange, "why"));
+        let error = all(messages(&enframed(b"first"), status(), 9)).await.expect_err("it failed");
+        assert_eq!((error.code(), error.message()), (Code::OutOfRange, "why"));
         let cut = all(messages(&enframed(b"first")[..7], Status::ok(""), 9)).await;
         assert_eq!(cut.expect_err("it is not whole").message(), "unexpected EOF");
     }

@@ -67,7 +67,7 @@ impl Metrics {
     }
 
     /// Counts events that came once for several watchers.
-    pub(super) fn told(&self, watchers: usize) {
+    pub(super) fn count_coalesced(&self, watchers: usize) {
         self.events.inc_by(watchers.saturating_sub(1) as u64);
     }
 

@@ -2,7 +2,7 @@
 //! `/proxy`.
 
 use super::Proxy;
-use super::message::{framed, said};
+use super::message::{framed, streaming_body};
 use super::upstream::Upstream;
 use http_body_util::Full;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -87,12 +87,12 @@ async fn reads(upstream: &Upstream) -> Result<(), String> {
 /// Whether a watch can be created.
 async fn watches(upstream: &Upstream) -> Result<(), String> {
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let (say, said) = said();
+    let (requests, body) = streaming_body();
     let union = Some(RequestUnion::CreateRequest(create));
-    let _ = say.send(framed(&pb::WatchRequest { request_union: union }));
+    let _ = requests.send(framed(&pb::WatchRequest { request_union: union }));
     let begun = async {
         let mut answers =
-            upstream.begin("/etcdserverpb.Watch/Watch", HeaderMap::new(), said).await.ok()?;
+            upstream.begin("/etcdserverpb.Watch/Watch", HeaderMap::new(), body).await.ok()?;
         answers.next().await.ok()?
     };
     let begun = tokio::time::timeout(WATCH, begun).await;

@@ -1,7 +1,7 @@
 //! A client's stream of lease keep-alives. It outlives the member that serves it: the renewals
 //! continue at another one, or at the same one after its restart.
 
-use super::message::{FramedMessages, begun, end, enframed, framed, read, said};
+use super::message::{FramedMessages, begun, end, enframed, framed, read, streaming_body};
 use super::upstream::Upstream;
 use bytes::Bytes;
 use http_body_util::StreamBody;
@@ -91,7 +91,7 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> KeepAliveStream<B> {
                 None => return Ok(()),
             }
         }
-        let (requests, body) = said();
+        let (requests, body) = streaming_body();
         let renew = |id: i64| drop(requests.send(framed(&pb::LeaseKeepAliveRequest { id })));
         self.pending.iter().copied().for_each(renew);
         let mut renewed = self.upstream.begin(PATH, self.headers.clone(), body).await?;

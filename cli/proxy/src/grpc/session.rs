@@ -1,6 +1,6 @@
 //! A lease that the proxy keeps alive for keys of its own.
 
-use super::message::{framed, read, said};
+use super::message::{framed, read, streaming_body};
 use super::upstream::Upstream;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -63,14 +63,14 @@ impl Session {
 
     /// Returns `Ok` when the lease is gone.
     async fn renew_on_one_stream(&self) -> Result<(), Status> {
-        let (say, said) = said();
+        let (requests, body) = streaming_body();
         let ask = || {
-            drop(say.send(framed(&pb::LeaseKeepAliveRequest { id: self.lease })));
+            drop(requests.send(framed(&pb::LeaseKeepAliveRequest { id: self.lease })));
             Instant::now()
         };
         let mut asked = ask();
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let mut answers = self.upstream.begin(path, HeaderMap::new(), said).await?;
+        let mut answers = self.upstream.begin(path, HeaderMap::new(), body).await?;
         while let Some(answer) = answers.next().await? {
             if read::<pb::LeaseKeepAliveResponse>(answer)?.ttl <= 0 {
                 return Ok(());

@@ -88,7 +88,7 @@ impl GrpcProxy {
                 "clients may send pings at any rate",
             ),
         ];
-        for (_, flag, why) in moot.into_iter().filter(|(said, ..)| *said) {
+        for (_, flag, why) in moot.into_iter().filter(|(is_set, ..)| *is_set) {
             let fields = [("flag", flag.into()), ("reason", why.into())];
             logger.warn("a flag has no effect here", &fields);
         }

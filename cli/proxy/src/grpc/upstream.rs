@@ -207,9 +207,9 @@ impl Upstream {
         &self,
         path: &str,
         headers: HeaderMap,
-        said: Body,
+        body: Body,
     ) -> Result<FramedMessages, Status> {
-        let mut request = Request::new(said);
+        let mut request = Request::new(body);
         *request.method_mut() = Method::POST;
         *request.uri_mut() = path.parse().map_err(|_| Status::internal("malformed method name"))?;
         *request.headers_mut() = headers;

@@ -43,7 +43,7 @@ where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin + 'static,
 {
     let (head, body) = request.into_parts();
-    let (out, told) = mpsc::channel(ANSWERS_MAX);
+    let (out, responses) = mpsc::channel(ANSWERS_MAX);
     let stream = ClientStream {
         feeds: Rc::clone(feeds),
         number: feeds.number(),
@@ -53,12 +53,13 @@ where
         id: 0,
     };
     spawn_local(stream.serve(FramedMessages::of(body, most)));
-    let frame = |told| match told {
+    let frame = |response| match response {
         ProxyResponse::Answer(bytes) => Frame::data(bytes),
         ProxyResponse::End(status) => Frame::trailers(end(&status)),
     };
-    let told = ReceiverStream::new(told).map(move |told| Ok::<_, Infallible>(frame(told)));
-    begun(Body::new(StreamBody::new(told)))
+    let frames =
+        ReceiverStream::new(responses).map(move |response| Ok::<_, Infallible>(frame(response)));
+    begun(Body::new(StreamBody::new(frames)))
 }
 
 fn deciding(headers: &HeaderMap) -> Vec<(&'static str, Vec<u8>)> {
@@ -125,7 +126,7 @@ impl ClientStream {
             chosen => chosen,
         };
         if self.subjects.contains_key(&id) {
-            self.client.tell(&pb::WatchResponse {
+            self.client.send(&pb::WatchResponse {
                 header: self.feeds.header(),
                 watch_id: ALL,
                 created: true,
@@ -150,7 +151,7 @@ impl ClientStream {
     fn cancel(&mut self, id: i64) {
         let Some(subject) = self.subjects.remove(&id) else { return };
         self.feeds.remove(&subject, (self.number, id));
-        self.client.tell(&pb::WatchResponse {
+        self.client.send(&pb::WatchResponse {
             header: self.feeds.header(),
             watch_id: id,
             canceled: true,

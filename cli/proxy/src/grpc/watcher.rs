@@ -47,7 +47,7 @@ impl StreamSender {
     }
 
     /// Sends a response; returns whether there was room for it.
-    pub(super) fn tell(&self, answer: &pb::WatchResponse) -> bool {
+    pub(super) fn send(&self, answer: &pb::WatchResponse) -> bool {
         let sent = self.out.try_send(ProxyResponse::Answer(framed(answer)));
         // A client that has left needs no response.
         !matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
@@ -69,7 +69,7 @@ impl StreamSender {
         {
             let answer =
                 pb::WatchResponse { header: Some(header), watch_id: ALL, ..Default::default() };
-            self.tell(&answer);
+            self.send(&answer);
         }
     }
 }
@@ -116,7 +116,7 @@ impl ProxyWatcher {
 
     /// Sends the part of a feed's response that is new to this watcher. Returns `false` if there is
     /// no room; then nothing was sent.
-    pub(super) fn tell(&mut self, answer: &pb::WatchResponse) -> bool {
+    pub(super) fn deliver(&mut self, answer: &pb::WatchResponse) -> bool {
         let header = answer.header.unwrap_or_default();
         if answer.watch_id == ALL && !answer.created {
             if std::mem::take(&mut self.asks) {
@@ -138,7 +138,7 @@ impl ProxyWatcher {
                 events,
                 ..answer.clone()
             };
-            if !self.client.tell(&answer) {
+            if !self.client.send(&answer) {
                 return false;
             }
             if answer.created && answer.canceled {

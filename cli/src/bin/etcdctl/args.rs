@@ -186,7 +186,7 @@ pub(super) fn settings(matches: &clap::ArgMatches) -> String {
         let value = match (flag, values.join(",")) {
             ("endpoints", list) => format!("[{list}]"),
             // Only short commands have a default timeout.
-            ("command-timeout", unsaid) if unsaid.is_empty() => format!("{LIMIT:?}"),
+            ("command-timeout", value) if value.is_empty() => format!("{LIMIT:?}"),
             (_, value) => value,
         };
         let name = command_line::variable(PREFIX, flag);

@@ -144,7 +144,7 @@ impl Results {
     }
 
     /// Prints each error with its count; returns whether there are any.
-    fn tell_errors(&self) -> Result<bool, ExitError> {
+    fn print_errors(&self) -> Result<bool, ExitError> {
         if self.errors.is_empty() {
             return Ok(false);
         }
@@ -239,7 +239,7 @@ async fn in_time<T>(
 }
 
 fn judge(rate: &Rate, results: &Results) -> Result<(), ExitError> {
-    let mut pass = !results.tell_errors()?;
+    let mut pass = !results.print_errors()?;
     for (holds, line) in conditions(rate.rate, &results.took, results.span) {
         say(line)?;
         pass &= holds;
@@ -258,23 +258,23 @@ fn conditions(rate: u32, took: &[Duration], span: Duration) -> [(bool, String); 
     let mean = seconds.iter().sum::<f64>() / count;
     let spread = seconds.iter().map(|one| (one - mean).powi(2)).sum::<f64>();
     let spread = (spread / count).sqrt();
-    let told = |holds, well, badly, figure| {
+    let verdict = |holds, well, badly, figure| {
         (holds, if holds { format!("PASS: {well} {figure}") } else { format!("{badly}: {figure}") })
     };
     [
-        told(
+        verdict(
             writes / f64::from(rate) > 0.9,
             "Throughput is",
             "FAIL: Throughput too low",
             format!("{} writes/s", writes as u64 + 1),
         ),
-        told(
+        verdict(
             slowest <= 0.5,
             "Slowest request took",
             "Slowest request took too long",
             format!("{slowest:.6}s"),
         ),
-        told(spread <= 0.1, "Stddev is", "Stddev too high", format!("{spread:.6}s")),
+        verdict(spread <= 0.1, "Stddev is", "Stddev too high", format!("{spread:.6}s")),
     ]
 }
 
@@ -299,7 +299,7 @@ async fn check_datascale(client: &CtlClient, scale: &Datascale) -> Result<(), Ex
     let results = fill(client, &scale.prefix, keys, clients).await;
     let after = resident(client, "after").await?;
     clean(client, &scale.prefix, scale.after).await?;
-    if results.tell_errors()? {
+    if results.print_errors()? {
         return Err(ExitError::silent());
     }
     let megabytes = (after - before) / (1024.0 * 1024.0);
@@ -354,7 +354,7 @@ mod tests {
     /// The messages are those of etcd 3.7.5.
     #[test]
     fn a_load_is_judged_as_etcd_judges_it() {
-        let told = |took: &[u64], span| {
+        let summary = |took: &[u64], span| {
             let took: Vec<_> = took.iter().map(|took| Duration::from_millis(*took)).collect();
             conditions(2, &took, Duration::from_secs(span)).map(|(holds, line)| {
                 assert_eq!(holds, line.starts_with("PASS"), "{line}");
@@ -362,7 +362,7 @@ mod tests {
             })
         };
         assert_eq!(
-            told(&[10, 30], 1),
+            summary(&[10, 30], 1),
             [
                 "PASS: Throughput is 3 writes/s",
                 "PASS: Slowest request took 0.030000s",
@@ -370,7 +370,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            told(&[100, 700], 10),
+            summary(&[100, 700], 10),
             [
                 "FAIL: Throughput too low: 1 writes/s",
                 "Slowest request took too long: 0.700000s",

@@ -187,7 +187,7 @@ impl CtlClient {
     }
 
     /// Waits for long work, which has a timeout only if a flag sets one.
-    pub(super) async fn in_said_time<T>(
+    pub(super) async fn in_explicit_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, ExitError>>,
     ) -> Result<T, ExitError> {

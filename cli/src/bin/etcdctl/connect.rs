@@ -47,13 +47,13 @@ pub(super) struct Dialer {
     /// Index of the endpoint to try first.
     next: Arc<AtomicUsize>,
     /// Whether an error that needs an operator, such as an untrusted certificate, was printed.
-    said: Arc<AtomicBool>,
+    has_warned: Arc<AtomicBool>,
 }
 
 impl Dialer {
     pub(super) fn new(addresses: Vec<Address>, limit: Duration) -> Dialer {
         let addresses = addresses.into();
-        Dialer { addresses, limit, next: Arc::default(), said: Arc::default() }
+        Dialer { addresses, limit, next: Arc::default(), has_warned: Arc::default() }
     }
 
     async fn dial(self) -> TokioIo<GreetedStream> {
@@ -62,7 +62,7 @@ impl Dialer {
             if let Some(stream) = self.any(first).await {
                 return TokioIo::new(stream);
             }
-            let distrusted = self.said.load(Ordering::Relaxed);
+            let distrusted = self.has_warned.load(Ordering::Relaxed);
             tokio::time::sleep(if distrusted { DISTRUST } else { PAUSE }).await;
         }
     }
@@ -75,14 +75,14 @@ impl Dialer {
             tries.spawn(tokio::time::timeout(self.limit, GreetedStream::by(address)));
             let tried = tokio::time::timeout(STAGGER, tries.join_next()).await;
             if let Ok(Some(Ok(Ok(tried)))) = tried
-                && let Some(stream) = self.told(tried)
+                && let Some(stream) = self.stream_or_warn(tried)
             {
                 return Some(stream);
             }
         }
         while let Some(tried) = tries.join_next().await {
             if let Ok(Ok(tried)) = tried
-                && let Some(stream) = self.told(tried)
+                && let Some(stream) = self.stream_or_warn(tried)
             {
                 return Some(stream);
             }
@@ -92,12 +92,12 @@ impl Dialer {
 
     /// A connection, if there is one. An error that needs an operator is printed once: a mere
     /// timeout would not point to certificates or names.
-    fn told(&self, tried: io::Result<GreetedStream>) -> Option<GreetedStream> {
+    fn stream_or_warn(&self, tried: io::Result<GreetedStream>) -> Option<GreetedStream> {
         let error = match tried {
             Ok(stream) => return Some(stream),
             Err(error) => error,
         };
-        if error.get_ref().is_some() && !self.said.swap(true, Ordering::Relaxed) {
+        if error.get_ref().is_some() && !self.has_warned.swap(true, Ordering::Relaxed) {
             eprintln!("transport: {error}");
         }
         None
@@ -125,9 +125,9 @@ impl Service<Uri> for Dialer {
 pub(super) struct GreetedStream {
     stream: TokioIo<Stream<TokioIo<TcpStream>>>,
     /// Bytes received from the server and not yet read.
-    heard: Vec<u8>,
+    unread: Vec<u8>,
     /// Bytes of the preface that are still to be dropped.
-    said: usize,
+    preface_left: usize,
 }
 
 impl GreetedStream {
@@ -158,17 +158,17 @@ impl GreetedStream {
         let mut stream = TokioIo::new(stream);
         stream.write_all(PREFACE).await?;
         stream.flush().await?;
-        let mut heard = vec![0; GREETING_MAX];
-        let greeting = match tokio::time::timeout(GREETING, stream.read(&mut heard)).await {
+        let mut unread = vec![0; GREETING_MAX];
+        let greeting = match tokio::time::timeout(GREETING, stream.read(&mut unread)).await {
             Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(greeting) => greeting?,
             Err(_) => 0,
         };
-        heard.truncate(greeting);
-        if !secure && heard.first() == Some(&ALERT) {
+        unread.truncate(greeting);
+        if !secure && unread.first() == Some(&ALERT) {
             return Err(io::Error::other(format!("{place} requires TLS: use https://{place}")));
         }
-        Ok(GreetedStream { stream, heard, said: PREFACE.len() })
+        Ok(GreetedStream { stream, unread, preface_left: PREFACE.len() })
     }
 }
 
@@ -178,12 +178,12 @@ impl AsyncRead for GreetedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.heard.is_empty() {
+        if self.unread.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buf);
         }
-        let most = self.heard.len().min(buf.remaining());
-        buf.put_slice(&self.heard[..most]);
-        self.heard.drain(..most);
+        let most = self.unread.len().min(buf.remaining());
+        buf.put_slice(&self.unread[..most]);
+        self.unread.drain(..most);
         Poll::Ready(Ok(()))
     }
 }
@@ -194,15 +194,15 @@ impl AsyncWrite for GreetedStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.said == 0 {
+        if self.preface_left == 0 {
             return Pin::new(&mut self.stream).poll_write(cx, buf);
         }
-        let again = self.said.min(buf.len());
+        let again = self.preface_left.min(buf.len());
         assert!(
-            PREFACE[PREFACE.len() - self.said..].starts_with(&buf[..again]),
+            PREFACE[PREFACE.len() - self.preface_left..].starts_with(&buf[..again]),
             "it is said first"
         );
-        self.said -= again;
+        self.preface_left -= again;
         Poll::Ready(Ok(again))
     }
 
@@ -235,9 +235,9 @@ mod tests {
             }
             let (mut stream, _) = listener.accept().expect("somebody dials");
             stream.write_all(&GREETS).expect("it is open");
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).expect("it is closed in order");
-            heard
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).expect("it is closed in order");
+            received
         });
         (address, served)
     }

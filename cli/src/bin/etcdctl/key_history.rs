@@ -88,7 +88,7 @@ impl KeyHistory<'_> {
     /// The next changes, with the versions that they replaced; `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<mvccpb::Event>>, ExitError> {
         while !self.is_over {
-            let answer = self.client.in_said_time(self.answer()).await?;
+            let answer = self.client.in_explicit_timeout(self.answer()).await?;
             if answer.canceled {
                 return Err(compacted_meanwhile(ExitError::new(reason(&answer))));
             }

@@ -105,7 +105,7 @@ async fn add(
             "{}\n\nETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={:?}\n\
                  ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_urls:?}\n\
                  ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
-            told(member.id, kind, added.header),
+            change_message(member.id, kind, added.header),
             cluster.join(","),
         )
     })
@@ -116,7 +116,7 @@ async fn remove(client: &CtlClient, output: Output, words: &[String]) -> Result<
     let request = pb::MemberRemoveRequest { id };
     let removed = client.short(client.cluster().await?.member_remove(request)).await?;
     changed(output, &removed, (removed.header, &removed.members, None), || {
-        told(id, "removed from", removed.header) + "\n"
+        change_message(id, "removed from", removed.header) + "\n"
     })
 }
 
@@ -131,7 +131,7 @@ async fn update(
     let request = pb::MemberUpdateRequest { id, peer_ur_ls };
     let updated = client.short(client.cluster().await?.member_update(request)).await?;
     changed(output, &updated, (updated.header, &updated.members, None), || {
-        told(id, "updated in", updated.header) + "\n"
+        change_message(id, "updated in", updated.header) + "\n"
     })
 }
 
@@ -140,7 +140,7 @@ async fn promote(client: &CtlClient, output: Output, words: &[String]) -> Result
     let request = pb::MemberPromoteRequest { id };
     let promoted = client.short(client.cluster().await?.member_promote(request)).await?;
     changed(output, &promoted, (promoted.header, &promoted.members, None), || {
-        told(id, "promoted in", promoted.header) + "\n"
+        change_message(id, "promoted in", promoted.header) + "\n"
     })
 }
 
@@ -195,7 +195,7 @@ fn written_urls(text: &str) -> Result<Vec<String>, ExitError> {
     text.split(',').map(urls::normalize_url).collect::<Result<_, _>>().map_err(ExitError::new)
 }
 
-fn told(id: u64, what: &str, header: Option<pb::ResponseHeader>) -> String {
+fn change_message(id: u64, what: &str, header: Option<pb::ResponseHeader>) -> String {
     format!("Member {id:16x} {what} cluster {:16x}", header.unwrap_or_default().cluster_id)
 }
 

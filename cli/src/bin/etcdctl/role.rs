@@ -215,7 +215,7 @@ async fn revoke(
     role: Option<String>,
     keys: &PermissionKeys,
 ) -> Result<(), ExitError> {
-    let (Some(role), [said, ..]) = (role, &keys.keys[..]) else {
+    let (Some(role), [first_key, ..]) = (role, &keys.keys[..]) else {
         return Err(ExitError::arguments(
             "role revoke-permission command requires role name and key [endkey] as its argument",
         ));
@@ -233,8 +233,8 @@ async fn revoke(
         |lines| lines.header(revoked.header.as_ref()),
         |out| {
             let (what, keys) = match range_end.is_empty() {
-                true => ("key", bytes(said)),
-                false => ("range", range(&bytes(said), &range_end)),
+                true => ("key", bytes(first_key)),
+                false => ("range", range(&bytes(first_key), &range_end)),
             };
             out.extend(format!("Permission of {what} ").into_bytes());
             out.extend(keys);

@@ -49,11 +49,11 @@ impl LeaseSession {
 ///
 /// # Errors
 ///
-/// The login failed, or `tell` did.
+/// The login failed, or `on_response` did.
 pub(super) async fn keep_alive(
     client: &CtlClient,
     lease: i64,
-    mut tell: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
+    mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
     let mut end = Instant::now() + client.dial + Duration::from_secs(1);
     while Instant::now() < end {
@@ -67,7 +67,7 @@ pub(super) async fn keep_alive(
                 if answer.ttl <= 0 {
                     return Ok(());
                 }
-                tell(&answer)?;
+                on_response(&answer)?;
                 let life = Duration::from_secs(answer.ttl.unsigned_abs());
                 end = Instant::now() + life;
                 tokio::time::sleep(life / 3).await;

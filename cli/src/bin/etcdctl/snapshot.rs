@@ -51,16 +51,16 @@ pub(super) async fn run(client: &CtlClient, command: SnapshotCommand) -> Result<
         return Err(ExitError::new(line));
     }
     let version = saved(client, &to).await.map_err(|failed| failed.with_code(code))?;
-    let tell = |line: String| {
+    let report = |line: String| {
         if is_stdout {
             eprintln!("{line}");
             return Ok(());
         }
         say(line)
     };
-    tell(format!("Snapshot saved at {to}"))?;
+    report(format!("Snapshot saved at {to}"))?;
     if !version.is_empty() {
-        tell(format!("Server version {version}"))?;
+        report(format!("Server version {version}"))?;
     }
     Ok(())
 }
@@ -82,7 +82,9 @@ async fn saved(client: &CtlClient, to: &SnapshotLocation) -> Result<String, Exit
     };
     let (size, version) = match (to, stream) {
         (SnapshotLocation::Object(object), _) => upload(client, object).await?,
-        (_, Some(mut stream)) => client.in_said_time(write(client, &shown, &mut stream)).await?,
+        (_, Some(mut stream)) => {
+            client.in_explicit_timeout(write(client, &shown, &mut stream)).await?
+        }
         (_, None) => replace(client, &shown).await?,
     };
     let (size, took) = (human(size), format!("{:?}", begun.elapsed()));
@@ -148,7 +150,7 @@ fn is_stdout(_: &str) -> bool {
 /// Saves a snapshot to a file, completely or not at all.
 async fn replace(client: &CtlClient, path: &str) -> Result<(i64, String), ExitError> {
     let part = format!("{path}.part");
-    let written = client.in_said_time(async {
+    let written = client.in_explicit_timeout(async {
         let mut file = private(&part)?;
         let saved = write(client, &part, &mut file).await?;
         file.sync_all().map_err(|error| disk(&part, &error))?;
@@ -187,7 +189,7 @@ async fn write(
 async fn upload(client: &CtlClient, object: &StoredObject) -> Result<(i64, String), ExitError> {
     let interrupted = interrupted()?;
     let mut upload = object.upload();
-    let sent = client.in_said_time(async {
+    let sent = client.in_explicit_timeout(async {
         let mut snapshot = IncomingSnapshot::request(client).await?;
         while let Some(piece) = snapshot.next().await? {
             upload.expect(snapshot.total);

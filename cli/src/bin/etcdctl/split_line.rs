@@ -68,17 +68,17 @@ pub(super) fn quoted(text: &str) -> Option<(Vec<u8>, &str)> {
     let inside = text.strip_prefix('"')?;
     let end = closed(text)?;
     let (mut rest, behind) = (&inside[..end - 1], &text[end + 1..]);
-    let mut said = Vec::new();
+    let mut unquoted = Vec::new();
     while let Some((plain, escape)) = rest.split_once('\\') {
-        said.extend_from_slice(plain.as_bytes());
-        rest = unescaped(escape, &mut said)?;
+        unquoted.extend_from_slice(plain.as_bytes());
+        rest = unescaped(escape, &mut unquoted)?;
     }
-    said.extend_from_slice(rest.as_bytes());
-    Some((said, behind))
+    unquoted.extend_from_slice(rest.as_bytes());
+    Some((unquoted, behind))
 }
 
 /// Parses an escape sequence after its backslash; returns the rest of the text.
-fn unescaped<'a>(text: &'a str, said: &mut Vec<u8>) -> Option<&'a str> {
+fn unescaped<'a>(text: &'a str, unquoted: &mut Vec<u8>) -> Option<&'a str> {
     let letter = text.chars().next()?;
     let number = |from: usize, digits: usize, radix: u32| {
         let digits = text.get(from..from + digits)?;
@@ -99,12 +99,12 @@ fn unescaped<'a>(text: &'a str, said: &mut Vec<u8>) -> Option<&'a str> {
         'u' | 'U' => {
             let digits = if letter == 'u' { 4 } else { 8 };
             let character = char::from_u32(number(1, digits, 16)?)?;
-            said.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            unquoted.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             return text.get(1 + digits..);
         }
         _ => return None,
     };
-    said.push(byte);
+    unquoted.push(byte);
     text.get(length..)
 }
 
@@ -126,14 +126,17 @@ mod tests {
 
     #[test]
     fn strings_are_read_as_go_reads_them() {
-        let said = |text| quoted(text).map(|(said, _)| said);
-        assert_eq!(said(r#""\x41\102\u00e9\U0001F600\t\\""#), Some("AB\u{e9}\u{1f600}\t\\".into()));
-        assert_eq!(said(r#""\xff""#), Some(vec![0xff]));
+        let unquote = |text| quoted(text).map(|(unquoted, _)| unquoted);
+        assert_eq!(
+            unquote(r#""\x41\102\u00e9\U0001F600\t\\""#),
+            Some("AB\u{e9}\u{1f600}\t\\".into())
+        );
+        assert_eq!(unquote(r#""\xff""#), Some(vec![0xff]));
         assert_eq!(quoted(r#""k") = "v""#), Some((b"k".to_vec(), r#") = "v""#)));
         for text in
             [r#""\q""#, r#""\x4""#, r#""\x+4""#, r#""\400""#, r#""\ud800""#, r#""open"#, "k"]
         {
-            assert_eq!(said(text), None, "{text}");
+            assert_eq!(unquote(text), None, "{text}");
         }
         assert_eq!(split(r#"put "\q" x"#).expect_err("a mistake").line, "invalid syntax");
     }

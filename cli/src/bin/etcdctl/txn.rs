@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(read.target_union, Some(pb::compare::TargetUnion::ModRevision(5)));
         let read = compare("value(\"a\") = \"x=y\"").expect("a comparison");
         assert_eq!(read.target_union, Some(pb::compare::TargetUnion::Value("x=y".into())));
-        for (line, told) in [
+        for (line, expected) in [
             ("mod(\"k\") = \"x\"", "invalid txn compare request: mod(\"k\") = \"x\""),
             ("nonsense", "malformed comparison: nonsense"),
             (
@@ -189,7 +189,7 @@ mod tests {
                 "malformed comparison: bogus(\"k\") = \"1\" (unknown target bogus)",
             ),
         ] {
-            assert_eq!(compare(line).expect_err("a mistake").line, told);
+            assert_eq!(compare(line).expect_err("a mistake").line, expected);
         }
     }
 }

@@ -65,8 +65,8 @@ pub(super) async fn run(client: &CtlClient, output: Output, watch: Watch) -> Res
     let mut session = WatchSession::new(client, env, output);
     session.create(watch)?;
     loop {
-        let told = session.watcher.next().await;
-        if session.hear(told).await? == WatchProgress::End {
+        let update = session.watcher.next().await;
+        if session.on_update(update).await? == WatchProgress::End {
             return Err(ExitError::new("watch is canceled by the server").with_code(5));
         }
     }
@@ -153,12 +153,12 @@ impl WatchSession {
     }
 
     /// Prints a response and runs the command for its events.
-    async fn hear(
+    async fn on_update(
         &mut self,
-        told: Result<WatchUpdate, ExitError>,
+        update: Result<WatchUpdate, ExitError>,
     ) -> Result<WatchProgress, ExitError> {
-        let WatchUpdate { watch, answer } = match told {
-            Ok(told) => told,
+        let WatchUpdate { watch, answer } = match update {
+            Ok(update) => update,
             Err(failed) => {
                 // The stream has ended, and all watches with it.
                 eprintln!("watch was canceled ({})", failed.line);
@@ -194,11 +194,11 @@ impl WatchSession {
     /// Follows requests from standard input until it ends, which is an error, as in etcd. The end
     /// of one watch does not end the others.
     async fn interact(mut self) -> Result<(), ExitError> {
-        let (tell, mut lines) = mpsc::unbounded_channel();
+        let (sender, mut lines) = mpsc::unbounded_channel();
         // A thread of its own, because reads from standard input block.
         std::thread::spawn(move || {
             for line in std::io::stdin().lines().map_while(Result::ok) {
-                if tell.send(line).is_err() {
+                if sender.send(line).is_err() {
                     return;
                 }
             }
@@ -206,8 +206,8 @@ impl WatchSession {
         loop {
             tokio::select! {
                 biased;
-                told = self.watcher.next() => {
-                    self.hear(told).await?;
+                update = self.watcher.next() => {
+                    self.on_update(update).await?;
                 }
                 line = lines.recv() => match line {
                     Some(line) => self.follow(&line),

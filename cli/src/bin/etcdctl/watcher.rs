@@ -41,8 +41,8 @@ impl Watcher {
     /// is open, before the first request.
     pub(super) fn open(client: &CtlClient) -> Watcher {
         let (ask, asks) = mpsc::unbounded_channel();
-        let (tell, answers) = mpsc::channel(ANSWERS);
-        let streams = Streams { client: client.clone(), asks, tell, watches: Vec::new() };
+        let (updates, answers) = mpsc::channel(ANSWERS);
+        let streams = Streams { client: client.clone(), asks, updates, watches: Vec::new() };
         tokio::spawn(streams.run());
         Watcher { ask, answers, watches: 0 }
     }
@@ -74,8 +74,8 @@ impl Watcher {
 
     /// The next response. There are none after a watch's cancellation.
     pub(super) async fn next(&mut self) -> Result<WatchUpdate, ExitError> {
-        let told = self.answers.recv().await;
-        told.unwrap_or_else(|| Err(ExitError::new("the watch stream is closed")))
+        let update = self.answers.recv().await;
+        update.unwrap_or_else(|| Err(ExitError::new("the watch stream is closed")))
     }
 }
 
@@ -93,7 +93,7 @@ struct ResumableWatch {
 struct Streams {
     client: CtlClient,
     asks: mpsc::UnboundedReceiver<WatcherRequest>,
-    tell: mpsc::Sender<Result<WatchUpdate, ExitError>>,
+    updates: mpsc::Sender<Result<WatchUpdate, ExitError>>,
     watches: Vec<ResumableWatch>,
 }
 
@@ -113,7 +113,7 @@ impl Streams {
                 Ok(StreamEnd::Alone) => return,
                 Err(failed) => {
                     // The caller may be gone, too.
-                    let _ = self.tell.send(Err(failed)).await;
+                    let _ = self.updates.send(Err(failed)).await;
                     return;
                 }
             }
@@ -151,7 +151,7 @@ impl Streams {
                 answer = answer => match answer {
                     Ok(Some(answer)) if answer.watch_id == OPENED => {}
                     Ok(Some(answer)) => {
-                        if !self.hear(answer, &mut asked).await {
+                        if !self.on_response(answer, &mut asked).await {
                             return Ok(StreamEnd::Alone);
                         }
                     }
@@ -179,7 +179,11 @@ impl Streams {
 
     /// Passes on a response and records where its watch resumes. Returns whether the caller still
     /// listens.
-    async fn hear(&mut self, answer: pb::WatchResponse, asked: &mut VecDeque<usize>) -> bool {
+    async fn on_response(
+        &mut self,
+        answer: pb::WatchResponse,
+        asked: &mut VecDeque<usize>,
+    ) -> bool {
         let number = match answer.created {
             true => asked.pop_front(),
             false => {
@@ -214,7 +218,7 @@ impl Streams {
         if again && !answer.canceled {
             return true;
         }
-        self.tell.send(Ok(WatchUpdate { watch: number, answer })).await.is_ok()
+        self.updates.send(Ok(WatchUpdate { watch: number, answer })).await.is_ok()
     }
 }
 

@@ -157,8 +157,8 @@ fn stored(version: Version) -> Option<String> {
 /// The schema version of a database; `None` if it is unknown.
 fn current(bytes: &[u8]) -> Result<Option<Version>, ExitError> {
     let backend = Backend::open(bytes)?;
-    if let Some(said) = backend.storage_version()? {
-        return Ok(keel_core::members::minor(&said));
+    if let Some(version) = backend.storage_version()? {
+        return Ok(keel_core::members::minor(&version));
     }
     let term = backend.term()?;
     Ok((term.0 > 0).then_some(OLDEST))

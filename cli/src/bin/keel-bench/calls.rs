@@ -132,13 +132,13 @@ async fn one_connection(
         if flying.is_empty() && due.is_none() {
             return Ok(samples);
         }
-        let heard = tokio::select! {
-            heard = conn.next() => Some(heard?),
+        let event = tokio::select! {
+            event = conn.next() => Some(event?),
             () = tokio::time::sleep_until(due.unwrap_or(now).into()), if due.is_some() => None,
         };
         now = Instant::now();
-        let Some(heard) = heard else { continue };
-        match heard {
+        let Some(event) = event else { continue };
+        match event {
             ConnectionEvent::Message(stream, _) => {
                 if let Some(call) = flying.get_mut(&stream) {
                     call.1 = true;

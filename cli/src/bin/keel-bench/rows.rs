@@ -241,44 +241,44 @@ async fn watch(cluster: &Cluster, watchers: usize, turn: Turn) -> io::Result<Vec
     }
     .encode_to_vec();
     let method = Method::new("/etcdserverpb.Watch/Watch");
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel::<EventCounter>();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel::<EventCounter>();
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..conns {
         let mut conn = Conn::connect(&addrs[n % addrs.len()]).await?;
-        let (request, method, tell) = (request.clone(), method.clone(), tell.clone());
+        let (request, method, sender) = (request.clone(), method.clone(), sender.clone());
         tasks.spawn_local(async move {
             for _ in 0..watchers / conns {
                 let stream = conn.open(&method);
                 conn.send(stream, &request);
             }
-            let mut heard = EventCounter::default();
+            let mut received = EventCounter::default();
             while let Ok(ConnectionEvent::Message(_, message)) = conn.next().await {
-                heard.answers += 1;
-                heard.events += events_in(&message);
+                received.answers += 1;
+                received.events += events_in(&message);
                 if !conn.has_more() {
-                    if tell.send(heard).is_err() {
+                    if sender.send(received).is_err() {
                         break;
                     }
-                    heard = EventCounter::default();
+                    received = EventCounter::default();
                 }
             }
         });
     }
     let mut wait_for = async |wanted: usize, count: fn(EventCounter) -> usize| -> io::Result<()> {
-        let mut heard = 0;
-        while heard < wanted {
-            match tokio::time::timeout(Duration::from_secs(30), told.recv()).await {
-                Ok(Some(more)) => heard += count(more),
+        let mut received = 0;
+        while received < wanted {
+            match tokio::time::timeout(Duration::from_secs(30), receiver.recv()).await {
+                Ok(Some(more)) => received += count(more),
                 _ => {
                     return Err(io::Error::other(format!(
-                        "received only {heard} of {wanted} events"
+                        "received only {received} of {wanted} events"
                     )));
                 }
             }
         }
         Ok(())
     };
-    wait_for(watchers, |heard| heard.answers).await?;
+    wait_for(watchers, |counter| counter.answers).await?;
     let put = put_request("/bench/watched".to_owned(), 256).encode_to_vec();
     let mut writer = Conn::connect(&addrs[0]).await?;
     let put_method = Method::new("/etcdserverpb.KV/Put");
@@ -292,7 +292,7 @@ async fn watch(cluster: &Cluster, watchers: usize, turn: Turn) -> io::Result<Vec
             writer.call(&put_method, &put);
         }
         writer.flush().await?;
-        wait_for(burst * watchers, |heard| heard.events).await?;
+        wait_for(burst * watchers, |counter| counter.events).await?;
         events += burst * watchers;
         while !matches!(writer.next().await?, ConnectionEvent::End(_)) {}
     }

@@ -113,7 +113,8 @@ async fn life(addr: &str, number: u32, until: Instant) -> io::Result<()> {
             // When the lease of this client's last connection expires, no key is deleted: the key
             // was put with the new lease.
             event |= stream == watching
-                && pb::WatchResponse::decode(message).is_ok_and(|said| !said.events.is_empty());
+                && pb::WatchResponse::decode(message)
+                    .is_ok_and(|response| !response.events.is_empty());
             alive |= stream == keeping;
             stored |= stream == putting;
         }

@@ -161,7 +161,7 @@ impl TlsFiles {
     }
 
     /// The settings in Go's format, for log lines.
-    pub(super) fn told(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let path = |path: Option<&PathBuf>| path.map_or(String::new(), |p| p.display().to_string());
         let (pair, shown) = (self.pair.as_ref(), self.shown.as_ref());
         format!(

@@ -40,7 +40,8 @@ pub(in crate::server) fn prepare(
             let suites =
                 settings.text(flag!("cipher-suites")).split(',').filter(|one| !one.is_empty());
             let suites: Vec<&str> = suites.collect();
-            let fields = vec![("tls-info", files.told().into()), ("cipher-suites", suites.into())];
+            let fields =
+                vec![("tls-info", files.describe().into()), ("cipher-suites", suites.into())];
             remarks.push(StartupLine { warns: false, text, fields });
         }
     }
@@ -103,13 +104,13 @@ fn idle(settings: &Settings, names: &TlsFlagNames, files: &TlsFiles) -> Vec<Star
         // For peers, they also apply to the servers that this member connects to.
         flags.push(names.hosts);
     }
-    let said = |flag: &&str| !matches!(settings.text(flag), "" | "false");
+    let is_set = |flag: &&str| !matches!(settings.text(flag), "" | "false");
     let remark = |flag: &str| StartupLine {
         warns: true,
         text: "clients are not asked for certificates; ignoring a flag about them",
         fields: vec![("flag", flag.into())],
     };
-    flags.into_iter().filter(said).filter(|_| !files.asks()).map(remark).collect()
+    flags.into_iter().filter(is_set).filter(|_| !files.asks()).map(remark).collect()
 }
 
 /// Advice about the keys of this member's certificates.
@@ -141,8 +142,8 @@ fn unused(names: &TlsFlagNames, files: &TlsFiles, listened: &[Listen]) -> Vec<St
     };
     let mut remarks = Vec::new();
     for listen in listened.iter().filter(|listen| !listen.is_secure()) {
-        let said = [(files.pair.is_some(), given), (files.demanding, demanding)];
-        for (_, text) in said.into_iter().filter(|(said, _)| *said) {
+        let conditions = [(files.pair.is_some(), given), (files.demanding, demanding)];
+        for (_, text) in conditions.into_iter().filter(|(is_set, _)| *is_set) {
             let fields = vec![(key, listen.url.as_str().into())];
             remarks.push(StartupLine { warns: true, text, fields });
         }

@@ -157,8 +157,9 @@ fn flags(
     wanted: impl Fn(&Arg) -> bool,
 ) -> Vec<(String, String)> {
     let open = |flag: &&Arg| {
-        let said = given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
-        let again = !said || matches!(flag.get_action(), ArgAction::Append);
+        let on_command_line =
+            given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let again = !on_command_line || matches!(flag.get_action(), ArgAction::Append);
         again && !flag.is_hide_set() && wanted(flag)
     };
     let mut inherited: Vec<&Arg> = found.inherited().filter(&open).collect();

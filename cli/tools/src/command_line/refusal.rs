@@ -14,7 +14,7 @@ use std::process::ExitCode;
 const BAD_FEATURE: u8 = 4;
 
 /// Prints help, or what is wrong with a command's flags and arguments.
-pub(super) fn tell(found: &Found<'_>, error: &Error) -> ExitCode {
+pub(super) fn report(found: &Found<'_>, error: &Error) -> ExitCode {
     match error.kind() {
         ErrorKind::DisplayHelp => help(found),
         ErrorKind::InvalidValue if !named(error, ContextKind::InvalidValue).is_empty() => {
@@ -46,7 +46,7 @@ pub(super) fn without_command(found: &Found<'_>) -> ExitCode {
         (Err(_), Some((at, word))) if at == 0 || elsewhere(&word).is_some() => {
             unknown_command(found, &word, elsewhere(&word))
         }
-        (Err(error), _) => tell(found, &error),
+        (Err(error), _) => report(found, &error),
         (Ok(matches), _) => match matches.get_one::<OsString>(WORDS) {
             Some(word) if word != HELP => {
                 let word = word.to_string_lossy();
@@ -60,7 +60,7 @@ pub(super) fn without_command(found: &Found<'_>) -> ExitCode {
 /// Prints the help of the command that the words after `help` name.
 pub(super) fn topic(found: &Found<'_>) -> ExitCode {
     if let Err(error) = found.parse_rest() {
-        return tell(found, &error);
+        return report(found, &error);
     }
     let about = find(found.tool, &found.rest);
     if about.path.is_empty() && about.first_word().is_some() {

@@ -80,11 +80,11 @@ mod tests {
         let read = ["10", "-0x1f", "017", "0b11", "1_000", "-9223372036854775808"].map(integer);
         assert_eq!(read.map(Result::ok), [10, -31, 15, 3, 1000, i64::MIN].map(Some));
         assert!(["_1", "1_", "1__0"].map(integer).iter().all(Result::is_err));
-        let told = |text| integer(text).expect_err("no number");
-        assert_eq!(told("x"), "strconv.ParseInt: parsing \"x\": invalid syntax");
-        assert_eq!(told("-"), "strconv.ParseInt: parsing \"-\": invalid syntax");
-        assert!(told("9223372036854775808").ends_with("value out of range"));
-        assert!(told(&"9".repeat(60)).ends_with("value out of range"));
+        let error = |text| integer(text).expect_err("no number");
+        assert_eq!(error("x"), "strconv.ParseInt: parsing \"x\": invalid syntax");
+        assert_eq!(error("-"), "strconv.ParseInt: parsing \"-\": invalid syntax");
+        assert!(error("9223372036854775808").ends_with("value out of range"));
+        assert!(error(&"9".repeat(60)).ends_with("value out of range"));
         assert!(unsigned("-1").expect_err("negative").ends_with("invalid syntax"));
     }
 }

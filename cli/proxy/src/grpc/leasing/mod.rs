@@ -14,7 +14,7 @@ mod requests;
 
 pub(super) use requests::writes;
 
-use super::message::{FramedMessages, framed, read, said};
+use super::message::{FramedMessages, framed, read, streaming_body};
 use super::namespace::Namespace;
 use super::session::{RETRY_DELAY, Session};
 use super::upstream::Upstream;
@@ -246,11 +246,11 @@ impl Leasing {
         self.namespace.enter(&mut key, &mut range_end)?;
         let create = pb::WatchCreateRequest { key, range_end, start_revision, ..<_>::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let (say, said) = said();
-        say.send(framed(&request)).expect("the stream was just opened");
+        let (requests, body) = streaming_body();
+        requests.send(framed(&request)).expect("the stream was just opened");
         let path = "/etcdserverpb.Watch/Watch";
-        let responses = self.upstream.begin(path, headers.clone(), said).await?;
-        Ok(LeasingWatch { _requests: say, responses, namespace: &self.namespace })
+        let responses = self.upstream.begin(path, headers.clone(), body).await?;
+        Ok(LeasingWatch { _requests: requests, responses, namespace: &self.namespace })
     }
 }
 

@@ -132,9 +132,9 @@ async fn count_calls(client: &CtlClient, counts: &Mutex<Counts>) -> Result<bool,
     while !lock(counts).is_unseen() {
         for (member, before) in members.iter().zip(&mut before) {
             // A member that has stopped counts nothing.
-            let Ok(Some(told)) = top::counts(member).await else { continue };
+            let Ok(Some(reported)) = top::counts(member).await else { continue };
             let now: BTreeMap<Bytes, u64> =
-                told.prefixes.into_iter().map(|one| (one.name, one.calls)).collect();
+                reported.prefixes.into_iter().map(|one| (one.name, one.calls)).collect();
             let mut counts = lock(counts);
             counts.turn(Instant::now());
             counts.has_reads = true;

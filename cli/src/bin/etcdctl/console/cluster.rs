@@ -20,16 +20,16 @@ pub(super) async fn state(client: &CtlClient) -> Result<Value, ExitError> {
     let mut members = client.short(client.cluster().await?.member_list(request)).await?.members;
     members.sort_by(|a, b| a.name.cmp(&b.name));
     // The given endpoints come first: what members advertise may not be reachable from here.
-    let mut told = statuses(client, client.endpoints.clone()).await;
-    let silent = members.iter().filter(|member| !told.contains_key(&member.id));
+    let mut by_member = statuses(client, client.endpoints.clone()).await;
+    let silent = members.iter().filter(|member| !by_member.contains_key(&member.id));
     let urls = silent.filter_map(|member| member.client_ur_ls.first().cloned()).collect();
-    told.append(&mut statuses(client, urls).await);
+    by_member.append(&mut statuses(client, urls).await);
     let members: Vec<Value> =
-        members.iter().map(|member| shown(member, told.get(&member.id))).collect();
+        members.iter().map(|member| shown(member, by_member.get(&member.id))).collect();
     Ok(json!({ "members": members }))
 }
 
-/// What the members at these endpoints tell, by their ids.
+/// The statuses of the members at these endpoints, by their ids.
 async fn statuses(client: &CtlClient, endpoints: Vec<String>) -> BTreeMap<u64, MemberStatus> {
     let mut asked = JoinSet::new();
     for endpoint in endpoints {
@@ -37,13 +37,13 @@ async fn statuses(client: &CtlClient, endpoints: Vec<String>) -> BTreeMap<u64, M
             asked.spawn(tokio::time::timeout(PATIENCE, status(only)));
         }
     }
-    let mut told = BTreeMap::new();
+    let mut by_member = BTreeMap::new();
     while let Some(answer) = asked.join_next().await {
         if let Ok(Ok(Ok(answer))) = answer {
-            told.insert(answer.0.header.as_ref().map_or(0, |header| header.member_id), answer);
+            by_member.insert(answer.0.header.as_ref().map_or(0, |header| header.member_id), answer);
         }
     }
-    told
+    by_member
 }
 
 async fn status(only: CtlClient) -> Result<MemberStatus, ExitError> {
@@ -53,7 +53,7 @@ async fn status(only: CtlClient) -> Result<MemberStatus, ExitError> {
     Ok((status, begun.elapsed()))
 }
 
-fn shown(member: &pb::Member, told: Option<&MemberStatus>) -> Value {
+fn shown(member: &pb::Member, status: Option<&MemberStatus>) -> Value {
     let name = match member.name.as_str() {
         "" => "(not started)",
         name => name,
@@ -64,7 +64,7 @@ fn shown(member: &pb::Member, told: Option<&MemberStatus>) -> Value {
         "urls": member.client_ur_ls,
         "learner": member.is_learner,
     });
-    if let Some((status, took)) = told {
+    if let Some((status, took)) = status {
         shown["status"] = json!({
             "version": status.version,
             "leads": status.leader == member.id,

@@ -201,14 +201,14 @@ impl Findings {
 
 /// Compares a restored state with the hash in a manifest.
 fn is_equal(view: &keel_core::mvcc::KvView, manifest: &ArchiveManifest) -> Result<(), String> {
-    let told = manifest.snapshot;
+    let expected = manifest.snapshot;
     let hash = view.hash(0).map_err(|_| String::from("its state has no hash"))?;
-    if (hash.revision, hash.compacted) != (told.revision, told.compacted) {
+    if (hash.revision, hash.compacted) != (expected.revision, expected.compacted) {
         let (revision, compacted) = (hash.revision, hash.compacted);
         return Err(format!("it leads to revision {revision}, compacted to {compacted}"));
     }
-    match hash.hash == told.hash {
+    match hash.hash == expected.hash {
         true => Ok(()),
-        false => Err(format!("its hash is {}, and the cluster had {}", hash.hash, told.hash)),
+        false => Err(format!("its hash is {}, and the cluster had {}", hash.hash, expected.hash)),
     }
 }

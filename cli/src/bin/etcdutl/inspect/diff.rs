@@ -77,7 +77,7 @@ pub(super) async fn run(
             let mut page = Page::new();
             let mut counts = [0_u64; 3];
             while let Some(change) = pairs.next()? {
-                let (nth, line) = told(&change);
+                let (nth, line) = describe(&change);
                 counts[nth] += 1;
                 match Some(&change).filter(|_| diff.decode).and_then(changed_lines) {
                     Some(lines) => page.line(format_args!("{}\n{lines}", headline(&change)))?,
@@ -138,7 +138,7 @@ impl KeyPairs<'_> {
     }
 }
 
-fn told(change: &Change) -> (usize, String) {
+fn describe(change: &Change) -> (usize, String) {
     match change {
         Change::Added(after) => {
             let after = record::fields(after);
