@@ -170,8 +170,8 @@ fn completion_scripts_of_distributions_are_answered() {
     ] {
         let asked = Command::new(ctl).arg("__complete").args(line.split(' ')).output();
         let asked = asked.expect("our own tool can be run");
-        let said = String::from_utf8_lossy(&asked.stderr);
-        assert_eq!(said.lines().next(), Some(&*format!("[Debug] [Error] {why}")));
+        let stderr = String::from_utf8_lossy(&asked.stderr);
+        assert_eq!(stderr.lines().next(), Some(&*format!("[Debug] [Error] {why}")));
         assert_eq!(asked.stdout, b":0\n", "{line}");
     }
 }
@@ -404,8 +404,8 @@ fn root_alone_learns_who_loads_a_server() {
     let top = |user: &str| -> Value {
         let words = format!("top --once --interval=500ms --write-out=json --text --user={user}:pw");
         let done = ctl(&words).output().expect("our own tool can be run");
-        let said = String::from_utf8_lossy(&done.stdout);
-        serde_json::from_str(&said).unwrap_or_else(|_| panic!("{done:?}"))
+        let stdout = String::from_utf8_lossy(&done.stdout);
+        serde_json::from_str(&stdout).unwrap_or_else(|_| panic!("{done:?}"))
     };
     let mut load = ctl("--user=root:pw check perf --prefix=/registry/pods/x/y/");
     let load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn();

@@ -229,7 +229,7 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
 }
 
 #[test]
-fn what_cannot_be_recorded_is_said_at_the_start() {
+fn what_cannot_be_recorded_is_reported_at_the_start() {
     let refused = |args: &[&str]| {
         let output = Command::new(ours()).args(args).output().expect("it can be started");
         assert!(!output.status.success());

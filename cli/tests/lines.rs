@@ -108,15 +108,15 @@ impl Shell {
         // A log line is JSON or begins with the time.
         let is_log = |line: &&str| line.starts_with(['{', '2']) || line.trim().is_empty();
         let first = |text: &str| text.lines().find(|line| !is_log(line)).map(String::from);
-        let said = match code {
+        let printed = match code {
             0 if [&out, &err].iter().any(|text| text.contains("Usage")) => {
                 Some(String::from("(help)"))
             }
             0 => out.lines().next().map(String::from),
             _ => first(&err).or_else(|| first(&out)),
         };
-        let said = said.unwrap_or_default().replace(self.server.endpoint(), "$E");
-        format!("{code} {said}").trim_end().to_owned()
+        let printed = printed.unwrap_or_default().replace(self.server.endpoint(), "$E");
+        format!("{code} {printed}").trim_end().to_owned()
     }
 }
 

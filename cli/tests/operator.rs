@@ -38,8 +38,8 @@ fn refused(dir: &Path, client: &str, peer: &str, extra: &[&str]) -> String {
 }
 
 fn last_line(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    said.lines().last().unwrap_or_default().to_owned()
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    stderr.lines().last().unwrap_or_default().to_owned()
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn fill_the_disk(flag: &str) {
         let acknowledged = put_until_it_dies(&server.addr).await;
         assert!(acknowledged > 0, "the disk had room for some");
         server.stop().expect("its end can be waited for");
-        let said = std::fs::read_to_string(small.path().join("stderr")).expect("its words");
-        let line = said.lines().last().unwrap_or_default();
-        assert!(line.contains("No space left") && line.contains("free space"), "{said}");
+        let stderr = std::fs::read_to_string(small.path().join("stderr")).expect("its words");
+        let line = stderr.lines().last().unwrap_or_default();
+        assert!(line.contains("No space left") && line.contains("free space"), "{stderr}");
         small.grow("1g");
         server.revive().await.expect("it starts again where there is room");
         let all = pb::RangeRequest {
@@ -140,8 +140,8 @@ fn a_member_goes_on_from_as_many_snapshots_as_it_was_told_to_keep() {
             if rescued {
                 server.restart();
                 assert_eq!(count(&addr).await, 4);
-                let said = server.log();
-                assert!(said.contains("the newest snapshot is damaged"), "{said}");
+                let log = server.log();
+                assert!(log.contains("the newest snapshot is damaged"), "{log}");
             } else {
                 let free = "127.0.0.1:0";
                 let line = refused(&server.data_dir(), free, free, &flags);
@@ -352,7 +352,7 @@ async fn put_until_it_dies(addr: &str) -> i64 {
 }
 
 #[test]
-fn a_collector_hears_of_calls_before_a_member_ends_and_may_be_away() {
+fn a_collector_receives_the_spans_of_calls_before_a_member_ends_and_may_be_away() {
     block_on(async {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let collector = Collector::start().await;
@@ -375,8 +375,8 @@ fn a_collector_hears_of_calls_before_a_member_ends_and_may_be_away() {
         names.sort_unstable();
         assert_eq!(names, ["etcdserverpb.KV/Range", "range"]);
         assert!(spans.iter().all(|(sender, _)| sender == r#"service.name="etcd""#));
-        let said = std::fs::read_to_string(dir.path().join("stderr")).expect("its words");
-        assert_eq!(said.matches("cannot send spans to the collector").count(), 1, "{said}");
+        let stderr = std::fs::read_to_string(dir.path().join("stderr")).expect("its words");
+        assert_eq!(stderr.matches("cannot send spans to the collector").count(), 1, "{stderr}");
     });
 }
 

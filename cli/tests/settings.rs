@@ -24,11 +24,11 @@ fn what_starts_an_etcd_starts_ours() {
     std::env::set_current_dir(dir.path()).expect("the directory is there");
     let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/settings.txt");
     let written = fs::read_to_string(&table).expect("the table is there");
-    let (mut said, mut unexpected, mut missing) = (String::new(), Vec::new(), false);
+    let (mut actual, mut unexpected, mut missing) = (String::new(), Vec::new(), false);
     for line in written.lines() {
         missing |= line == MISSING;
         if line.is_empty() || line.starts_with('#') {
-            said.push_str(&format!("{line}\n"));
+            actual.push_str(&format!("{line}\n"));
             continue;
         }
         let (etcd, setting) = line.split_once(' ').expect("three columns");
@@ -40,13 +40,13 @@ fn what_starts_an_etcd_starts_ours() {
             let why = refused.map_or(String::from("it is there by now"), |refused| refused.line);
             unexpected.push(format!("{setting}: {why}"));
         }
-        said.push_str(&format!("{etcd:8}{ours:8}{setting}\n"));
+        actual.push_str(&format!("{etcd:8}{ours:8}{setting}\n"));
     }
     if std::env::var_os("REWRITE").is_some() {
-        fs::write(&table, &said).expect("the table can be written");
+        fs::write(&table, &actual).expect("the table can be written");
     }
     assert!(unexpected.is_empty(), "etcd starts with these:\n{}", unexpected.join("\n"));
-    assert!(said == written, "REWRITE=1 writes the table anew");
+    assert!(actual == written, "REWRITE=1 writes the table anew");
 }
 
 /// The files that settings name.

@@ -111,10 +111,11 @@ fn long_work_draws_nothing_into_a_pipe() {
             terminate(&program);
         }
         let output = program.wait_with_output().expect("our own child can be waited for");
-        for said in [output.stdout, output.stderr] {
-            let said = String::from_utf8_lossy(&said);
-            let drawn = said.contains(['\r', '\x1b']) || BAR.iter().any(|part| said.contains(part));
-            assert!(!drawn, "{:?} draws into a pipe: {said}", work.words);
+        for printed in [output.stdout, output.stderr] {
+            let printed = String::from_utf8_lossy(&printed);
+            let drawn =
+                printed.contains(['\r', '\x1b']) || BAR.iter().any(|part| printed.contains(part));
+            assert!(!drawn, "{:?} draws into a pipe: {printed}", work.words);
         }
     }
 }
@@ -126,8 +127,8 @@ fn wait_for_a_key(server: &Server, prefix: &str) {
         .stdout(Stdio::piped())
         .spawn()
         .expect("our own tool can be started");
-    let told = BufReader::new(watch.stdout.take().expect("it was asked for")).lines().next();
-    assert!(matches!(told, Some(Ok(line)) if line == "PUT"), "no key below {prefix}");
+    let first_line = BufReader::new(watch.stdout.take().expect("it was asked for")).lines().next();
+    assert!(matches!(first_line, Some(Ok(line)) if line == "PUT"), "no key below {prefix}");
     watch.kill().and_then(|()| watch.wait()).expect("our own child can be ended");
 }
 
@@ -162,13 +163,13 @@ fn a_password_is_not_shown() {
 
 /// `etcdctl get … | head` ends silently, like everything in a pipeline.
 #[test]
-fn a_reader_that_goes_away_is_no_failure_to_tell_of() {
+fn a_reader_that_goes_away_is_no_failure_to_report() {
     for tool in [CTL, UTL, env!("CARGO_BIN_EXE_etcd")] {
         let (reader, writer) = std::io::pipe().expect("there is a pipe to be had");
         drop(reader);
         let output = Command::new(tool).arg("--help").stdout(writer).output();
         let output = output.expect("our own tool can be run");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!((output.status.code(), said.as_ref()), (Some(141), ""), "{tool}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), stderr.as_ref()), (Some(141), ""), "{tool}");
     }
 }

@@ -168,10 +168,10 @@ fn fetched(command: &mut Command) -> Result<(), Missing> {
         Err(error) => Err(format!("{program} cannot be run: {error}")),
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => {
-            let said = [output.stdout, output.stderr].concat();
-            let said = String::from_utf8_lossy(&said).into_owned();
+            let printed = [output.stdout, output.stderr].concat();
+            let printed = String::from_utf8_lossy(&printed).into_owned();
             let last =
-                said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it has failed");
+                printed.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it has failed");
             Err(format!("{program} could not fetch what the client needs: {last}"))
         }
     }
@@ -180,6 +180,6 @@ fn fetched(command: &mut Command) -> Result<(), Missing> {
 /// Runs a command that can only fail because of a mistake in this test.
 fn built(command: &mut Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&said));
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&printed));
 }

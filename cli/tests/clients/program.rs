@@ -24,10 +24,10 @@ impl Program {
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let output = BufReader::new(child.stdout.take().expect("a pipe"));
         let seen = Arc::new(Mutex::new(Seen::default()));
-        let told = Arc::clone(&seen);
+        let shared = Arc::clone(&seen);
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                told.lock().unwrap_or_else(PoisonError::into_inner).hear(&line);
+                shared.lock().unwrap_or_else(PoisonError::into_inner).on_line(&line);
             }
         });
         Program { child, seen, errors }
@@ -40,8 +40,8 @@ impl Program {
     /// Its standard error, if it has ended.
     pub(crate) fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().expect("our own child can be waited for")?;
-        let said = std::fs::read_to_string(&self.errors).unwrap_or_default();
-        Some(format!("it ended with {status}: {said}"))
+        let stderr = std::fs::read_to_string(&self.errors).unwrap_or_default();
+        Some(format!("it ended with {status}: {stderr}"))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    pub(crate) fn hear(&mut self, line: &str) {
+    pub(crate) fn on_line(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             [key] if key.starts_with("w/") => self.events.push(key.to_owned()),
@@ -119,7 +119,7 @@ fn what_is_wrong_is_noticed() {
     let written = ["w/1", "w/2", "w/3"].map(String::from);
     let lost = |lines: &[&str]| {
         let mut seen = Seen::default();
-        lines.iter().for_each(|line| seen.hear(line));
+        lines.iter().for_each(|line| seen.on_line(line));
         seen.lost(&written).join(", ")
     };
     let events = |more: &[&'static str]| [&["w/1", "w/2", "w/3"], more].concat();

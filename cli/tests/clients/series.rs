@@ -81,7 +81,7 @@ async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static s
         retry(&addrs[0], "/etcdserverpb.KV/Put", &put_request("first", "")).await;
     let revision = first.header.expect("a header").revision + 1;
     let begin = |(client, command): (&'static Client, Command)| {
-        let command = told(client, command, &addrs, revision);
+        let command = with_arguments(client, command, &addrs, revision);
         Taking { client, program: Program::start(command, client.name, dir.path()), turns: 0 }
     };
     let mut all: Vec<Taking> = ready.into_iter().map(begin).collect();
@@ -126,7 +126,12 @@ async fn start(dir: &Path) -> Cluster {
 }
 
 /// Adds the arguments to a client's command.
-fn told(client: &Client, mut command: Command, addrs: &[String], revision: i64) -> Command {
+fn with_arguments(
+    client: &Client,
+    mut command: Command,
+    addrs: &[String],
+    revision: i64,
+) -> Command {
     let endpoints = if client.one_address { addrs[1].clone() } else { addrs.join(",") };
     let revision = revision.to_string();
     if matches!(client.source, Source::Ours | Source::Theirs) {

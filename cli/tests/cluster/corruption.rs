@@ -172,9 +172,9 @@ fn a_member_that_holds_something_else_is_found_and_repairs_itself() {
         let corrupt = pb::AlarmType::Corrupt.into();
         assert_eq!((raised[0].member_id, raised[0].alarm), (me.0, corrupt), "{raised:?}");
         let begun = Instant::now();
-        let said = || cluster.members.iter().map(Server::last_words).collect::<String>();
-        while !said().contains("restart that member with --self-repair") {
-            assert!(begun.elapsed() < TIMEOUT, "nobody says what to do: {}", said());
+        let logs = || cluster.members.iter().map(Server::last_words).collect::<String>();
+        while !logs().contains("restart that member with --self-repair") {
+            assert!(begun.elapsed() < TIMEOUT, "nobody says what to do: {}", logs());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let put = put_request("/more", "v");

@@ -40,8 +40,8 @@ fn a_leader_that_dies_is_known_to_be_gone() {
         cluster.members[dead].kill().expect("it lives");
         let addr = cluster.addrs()[(dead + 1) % 3].clone();
         let _: pb::PutResponse = retry(&addr, "/etcdserverpb.KV/Put", &put_request("k", "v")).await;
-        let said = |at: usize| cluster.members[at].last_words();
-        let others = said((dead + 1) % 3) + &said((dead + 2) % 3);
+        let log_of = |at: usize| cluster.members[at].last_words();
+        let others = log_of((dead + 1) % 3) + &log_of((dead + 2) % 3);
         assert!(others.contains("the leader's process is gone"), "{others}");
     });
 }
@@ -190,7 +190,7 @@ fn leases_live_and_end_whoever_is_asked_and_whoever_leads() {
 }
 
 #[test]
-fn a_watch_on_a_follower_hears_everything_across_a_change_of_leaders() {
+fn a_watch_on_a_follower_receives_everything_across_a_change_of_leaders() {
     with_cluster(3, &[], async |cluster| {
         let dead = leader(cluster).await.expect("somebody leads");
         let follower = cluster.addrs()[(dead + 1) % 3].clone();
@@ -200,7 +200,7 @@ fn a_watch_on_a_follower_hears_everything_across_a_change_of_leaders() {
         let mut conn = Conn::connect(&follower).await.expect("a connection");
         let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
         conn.send(stream, &create.encode_to_vec());
-        assert!(heard(&mut conn).await.created);
+        assert!(next_response(&mut conn).await.created);
         let mut written = Vec::new();
         for turn in 0..200 {
             if turn == 100 {
@@ -217,7 +217,7 @@ fn a_watch_on_a_follower_hears_everything_across_a_change_of_leaders() {
         assert!(written.len() > 150, "most of it was written");
         let mut seen = Vec::new();
         while seen.last() != written.last() {
-            for event in heard(&mut conn).await.events {
+            for event in next_response(&mut conn).await.events {
                 let kv = event.kv.expect("a put has a version");
                 let value = String::from_utf8_lossy(&kv.value).into_owned();
                 assert!(seen.last().is_none_or(|(last, _)| *last < kv.mod_revision), "in order");
@@ -229,7 +229,7 @@ fn a_watch_on_a_follower_hears_everything_across_a_change_of_leaders() {
     });
 }
 
-async fn heard(conn: &mut Conn) -> pb::WatchResponse {
+async fn next_response(conn: &mut Conn) -> pb::WatchResponse {
     let next = tokio::time::timeout(TIMEOUT, conn.next()).await.expect("an answer in time");
     match next.expect("the member lives") {
         ConnectionEvent::Message(_, message) => {
@@ -324,8 +324,8 @@ fn a_member_whose_disk_is_full_leaves_the_others_alone() {
             };
             let _: pb::PutResponse = retry(&others[nth % 2], "/etcdserverpb.KV/Put", &put).await;
         }
-        let said = cluster.members[2].last_words();
-        assert!(said.contains("No space left"), "{said}");
+        let log = cluster.members[2].last_words();
+        assert!(log.contains("No space left"), "{log}");
         history.wait_for_more(100).await;
         small.grow("2g");
         cluster.members[2].revive().await.expect("it starts again where there is room");

@@ -193,11 +193,11 @@ fn a_new_member_waits_for_who_lags_behind() {
         let mine = format!("http://{}", launch.peer);
         launch.cluster = format!("old={lagging},{}={mine}", launch.name);
         let member = |url: &String| Member { peer_urls: vec![url.clone()], ..Member::default() };
-        let mut told = keel_core::members::Cluster::default();
-        told.members.insert(NodeId(1), member(&lagging));
-        let before = members::list(&told);
-        told.members.insert(NodeId(2), member(&mine));
-        let lists = [before, members::list(&told)];
+        let mut listed = keel_core::members::Cluster::default();
+        listed.members.insert(NodeId(1), member(&lagging));
+        let before = members::list(&listed);
+        listed.members.insert(NodeId(2), member(&mine));
+        let lists = [before, members::list(&listed)];
         let _newcomer = Server::launch(launch).expect("it can be started");
         let mut asked = 0;
         // Once the new member is listed, it opens a raft stream.
@@ -267,7 +267,7 @@ fn a_cluster_is_replaced_on_its_own_hosts_one_member_at_a_time() {
 fn who_does_not_belong_is_told_so_in_a_line() {
     with_cluster(3, &[], async |cluster| {
         let all = cluster.members[0].launched().cluster.clone();
-        for (written, state, extra, said) in [
+        for (written, state, extra, expected) in [
             (all.clone() + ",SELF", "existing", None, "names 4 members, but the cluster has 3"),
             (all.clone(), "existing", None, "couldn't find local name"),
             ("SELF,x=http://127.0.0.1:1".into(), "existing", None, "cannot fetch cluster info"),
@@ -284,7 +284,7 @@ fn who_does_not_belong_is_told_so_in_a_line() {
             launch.state = state;
             launch.extra.extend(extra.map(String::from));
             let words = refused(launch);
-            assert!(words.lines().count() == 1 && words.contains(said), "{said}: {words}");
+            assert!(words.lines().count() == 1 && words.contains(expected), "{expected}: {words}");
         }
     });
 }
@@ -349,9 +349,9 @@ fn a_removed_member_that_is_forced_to_go_on_names_the_way_to_its_data() {
         let launch = gone.launched().clone();
         let forced = Launch { extra: vec![String::from("--force-new-cluster")], ..launch.clone() };
         let mut forced = Server::launch(forced).expect("it can be started");
-        let said = forced.ready().await.expect_err("its id is gone for good").to_string();
-        let commands: Vec<&str> = said.split('`').skip(1).step_by(2).collect();
-        assert_eq!(commands.len(), 2, "{said}");
+        let error = forced.ready().await.expect_err("its id is gone for good").to_string();
+        let commands: Vec<&str> = error.split('`').skip(1).step_by(2).collect();
+        assert_eq!(commands.len(), 2, "{error}");
         let home = launch.dir.join("restored");
         std::fs::create_dir(&home).expect("there is room");
         for command in commands {

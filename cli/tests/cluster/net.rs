@@ -100,8 +100,8 @@ impl Net {
     /// Delivers the member's packets again.
     pub(crate) fn join(&self, member: usize) {
         for other in 0..=self.hub() {
-            self.wire.hear(member, other);
-            self.wire.hear(other, member);
+            self.wire.unsilence(member, other);
+            self.wire.unsilence(other, member);
         }
     }
 
@@ -111,8 +111,8 @@ impl Net {
     }
 
     /// Delivers the packets from one member to another again.
-    pub(crate) fn hear(&self, from: usize, to: usize) {
-        self.wire.hear(from, to);
+    pub(crate) fn unsilence(&self, from: usize, to: usize) {
+        self.wire.unsilence(from, to);
     }
 
     /// Delays each packet from now on, and loses `loss` percent of them.

@@ -95,7 +95,7 @@ fn a_leader_that_hears_and_is_not_heard_steps_down() {
         another_leads(cluster, mute).await;
         history.wait_for_more(50).await;
         for other in others {
-            net.hear(mute, other);
+            net.unsilence(mute, other);
         }
         finish(cluster, history).await;
     });
@@ -113,8 +113,8 @@ fn two_members_that_do_not_hear_each_other_share_a_leader() {
         net.silence(other, leads);
         tokio::time::sleep(Duration::from_secs(3)).await;
         history.wait_for_more(50).await;
-        net.hear(leads, other);
-        net.hear(other, leads);
+        net.unsilence(leads, other);
+        net.unsilence(other, leads);
         finish(cluster, history).await;
     });
 }
@@ -188,14 +188,14 @@ fn streams_that_want_a_leader_end_where_there_is_none() {
         let end = end.expect("it ends in time").expect_err("it ends with an error");
         assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: no leader"));
         for other in [(alone + 1) % 3, (alone + 2) % 3] {
-            net.hear(alone, other);
-            net.hear(other, alone);
+            net.unsilence(alone, other);
+            net.unsilence(other, alone);
         }
         // A watch that does not require a leader continues.
         let addr = cluster.addrs()[alone].clone();
         let _: pb::PutResponse = retry(&addr, "/etcdserverpb.KV/Put", &put_request("k", "v")).await;
-        let heard = tokio::time::timeout(TIMEOUT, streams[1].message()).await;
-        let heard = heard.expect("it is told in time").expect("the watch lives");
-        assert_eq!(heard.expect("it goes on").events.len(), 1);
+        let response = tokio::time::timeout(TIMEOUT, streams[1].message()).await;
+        let response = response.expect("it is told in time").expect("the watch lives");
+        assert_eq!(response.expect("it goes on").events.len(), 1);
     });
 }

@@ -39,11 +39,11 @@ fn members_with_certificates_let_nobody_else_in() {
         launch.extra.push(format!("--peer-client-key-file={}", strange[1]));
         let stranger = Server::launch(launch).expect("it can be started");
         history.wait_for_more(200).await;
-        let said = cluster.members[0].last_words();
-        assert!(said.contains("rejected connection on peer endpoint"), "{said}");
-        assert!(said.contains("client certificate authentication failed"), "{said}");
-        let said = stranger.last_words();
-        assert!(said.contains("prober detected unhealthy status"), "{said}");
+        let log = cluster.members[0].last_words();
+        assert!(log.contains("rejected connection on peer endpoint"), "{log}");
+        assert!(log.contains("client certificate authentication failed"), "{log}");
+        let log = stranger.last_words();
+        assert!(log.contains("prober detected unhealthy status"), "{log}");
         drop(stranger);
         cluster.members[1].revive().await.expect("its own certificate is good");
         let addr = cluster.addrs()[3].clone();

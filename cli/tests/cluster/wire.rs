@@ -75,7 +75,7 @@ impl Wire {
     }
 
     /// Delivers the packets from one end to another again.
-    pub(crate) fn hear(&self, from: usize, to: usize) {
+    pub(crate) fn unsilence(&self, from: usize, to: usize) {
         self.weather().silent.remove(&(from, to));
     }
 

@@ -53,23 +53,23 @@ fn without(call: i64, errno: rustix::io::Errno, runtime: &'static str) -> Output
     std::thread::spawn(body).join().expect("the thread does not panic")
 }
 
-fn said(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
-fn a_denied_ring_is_told_in_a_line_that_names_what_to_change() {
+fn a_denied_ring_is_reported_in_a_line_that_names_what_to_change() {
     if flags().is_none() {
         return;
     }
     for (name, call) in CALLS {
         for errno in [rustix::io::Errno::PERM, rustix::io::Errno::NOSYS] {
             let output = without(call, errno, "glommio");
-            let said = said(&output);
-            assert_eq!(output.status.code(), Some(UNAVAILABLE), "{name}: {said}");
-            assert_eq!(said.lines().count(), 1, "{name}: {said}");
+            let stderr = stderr_of(&output);
+            assert_eq!(output.status.code(), Some(UNAVAILABLE), "{name}: {stderr}");
+            assert_eq!(stderr.lines().count(), 1, "{name}: {stderr}");
             for word in ["--runtime=glommio", "seccomp", name, "--runtime=tokio"] {
-                assert!(said.contains(word), "{word}: {said}");
+                assert!(stderr.contains(word), "{word}: {stderr}");
             }
         }
     }
@@ -81,19 +81,22 @@ fn auto_takes_the_other_runtime_and_says_why() {
         return;
     }
     let output = without(CALLS[0].1, rustix::io::Errno::PERM, "auto");
-    let said = said(&output);
-    assert!(said.contains(r#""runtime":"tokio","runtime-reason":"--runtime=glommio: "#), "{said}");
+    let stderr = stderr_of(&output);
+    assert!(
+        stderr.contains(r#""runtime":"tokio","runtime-reason":"--runtime=glommio: "#),
+        "{stderr}"
+    );
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output = command(&[], "auto", dir.path()).output().expect("the server can be started");
-    let said = self::said(&output);
+    let stderr = stderr_of(&output);
     assert!(
-        said.contains(r#""runtime":"glommio","runtime-reason":"io_uring is available""#),
-        "{said}"
+        stderr.contains(r#""runtime":"glommio","runtime-reason":"io_uring is available""#),
+        "{stderr}"
     );
 }
 
 #[test]
-fn a_low_limit_of_locked_memory_is_told_in_a_line_that_names_what_to_change() {
+fn a_low_limit_of_locked_memory_is_reported_in_a_line_that_names_what_to_change() {
     if flags().is_none() {
         return;
     }
@@ -101,10 +104,10 @@ fn a_low_limit_of_locked_memory_is_told_in_a_line_that_names_what_to_change() {
     let limited = ["sh", "-c", r#"ulimit -l 64 && exec "$0" "$@""#];
     let output = command(&limited, "glommio", dir.path()).output();
     let output = output.expect("the server can be started");
-    let said = said(&output);
-    assert_eq!(output.status.code(), Some(UNAVAILABLE), "{said}");
-    assert_eq!(said.lines().count(), 1, "{said}");
-    assert!(said.contains("65536 bytes") && said.contains("ulimit -l"), "{said}");
+    let stderr = stderr_of(&output);
+    assert_eq!(output.status.code(), Some(UNAVAILABLE), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
+    assert!(stderr.contains("65536 bytes") && stderr.contains("ulimit -l"), "{stderr}");
     assert!(!dir.path().join("data").exists(), "nothing was begun");
 }
 
@@ -113,5 +116,5 @@ fn a_runtime_that_is_none_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output = command(&[], "both", dir.path()).output().expect("the server can be started");
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).contains("unknown runtime \"both\""), "{}", said(&output));
+    assert!(stderr_of(&output).contains("unknown runtime \"both\""), "{}", stderr_of(&output));
 }

@@ -24,8 +24,8 @@ pub(crate) fn etcds_own_tools_say_the_same(engine: &Engine) {
         run(&[&ctl, "snapshot", "save", &snapshot]);
     }
     let both = |tool: &str, words: &[&str]| {
-        let said = |tool: String| run(&[&[tool.as_str()], words].concat());
-        let (ours, theirs) = (said(tool.to_owned()), said(format!("/theirs/{tool}")));
+        let output_of = |tool: String| run(&[&[tool.as_str()], words].concat());
+        let (ours, theirs) = (output_of(tool.to_owned()), output_of(format!("/theirs/{tool}")));
         assert_eq!(ours, theirs, "{tool} {words:?}");
         ours
     };

@@ -13,11 +13,15 @@ pub(crate) fn three_members_live_and_come_back(engine: &Engine) {
         let id = compose(engine, &["ps", "--quiet", member]);
         let facts = "{{.HostConfig.RestartPolicy.Name}} {{json .NetworkSettings.Ports}} \
                      {{json .Config.Env}} {{json .Config.Cmd}}";
-        let said = engine.must(&["inspect", "--format", facts, id.trim()]);
-        assert!(said.starts_with("unless-stopped "), "{said}");
-        assert!(said.contains(&format!("\"ETCD_NAME={member}\"")), "{said}");
-        assert!(said.contains("\"--log-level=warn\""), "{said}");
-        assert_eq!(said.contains("\"HostPort\""), member == "etcd1", "one port for all: {said}");
+        let output = engine.must(&["inspect", "--format", facts, id.trim()]);
+        assert!(output.starts_with("unless-stopped "), "{output}");
+        assert!(output.contains(&format!("\"ETCD_NAME={member}\"")), "{output}");
+        assert!(output.contains("\"--log-level=warn\""), "{output}");
+        assert_eq!(
+            output.contains("\"HostPort\""),
+            member == "etcd1",
+            "one port for all: {output}"
+        );
     }
     put(engine, "a", "1");
     compose(engine, &["stop", "etcd2"]);

@@ -65,11 +65,11 @@ impl Engine {
         room(dir.path())?;
         let space = format!("keel-images-{}", std::process::id());
         let output = run("ip", &["netns", "add", &space]);
-        said(&output, "a network namespace")?;
+        check_success(&output, "a network namespace")?;
         let daemon = daemon(&space, dir.path())?;
         let engine = Engine { daemon, space, dir };
         let output = run("ip", &["-n", &engine.space, "link", "set", "lo", "up"]);
-        said(&output, "the namespace's loopback")?;
+        check_success(&output, "the namespace's loopback")?;
         let up = engine.eventually(|engine| engine.docker(&["info"]).status.success());
         up.then_some(()).ok_or_else(|| format!("dockerd does not come up:\n{}", engine.log()))?;
         Ok(engine)
@@ -169,12 +169,13 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.sweep();
         // By its id: it stops its containers, which takes a while.
-        let asked = said(&run("kill", &[&self.daemon.id().to_string()]), "kill");
+        let asked = check_success(&run("kill", &[&self.daemon.id().to_string()]), "kill");
         let ended = self.daemon.wait().map_err(|error| error.to_string());
         // A mount that it left would keep its folder, which has some gigabytes.
         let space = self.dir.path().join("exec/netns/default").display().to_string();
-        let freed = said(&run("umount", &[&space]), "umount");
-        let removed = said(&run("ip", &["netns", "delete", &self.space]), "ip netns delete");
+        let freed = check_success(&run("umount", &[&space]), "umount");
+        let removed =
+            check_success(&run("ip", &["netns", "delete", &self.space]), "ip netns delete");
         let folder = std::fs::remove_dir_all(self.dir.path()).map_err(|error| error.to_string());
         if let Err(why) = asked.and(ended.map(drop)).and(freed).and(removed).and(folder) {
             eprintln!("something of the container engine is left: {why}");
@@ -205,9 +206,9 @@ fn daemon(space: &str, dir: &Path) -> Result<Child, String> {
 }
 
 fn install() -> Result<(), String> {
-    said(&run("apt-get", &["update", "--quiet"]), "the list of packages")?;
+    check_success(&run("apt-get", &["update", "--quiet"]), "the list of packages")?;
     let words = ["install", "--yes", "--quiet", "--no-install-recommends"];
-    said(&run("apt-get", &[&words[..], &PACKAGES[..]].concat()), "Debian's packages")
+    check_success(&run("apt-get", &[&words[..], &PACKAGES[..]].concat()), "Debian's packages")
 }
 
 fn is_there(program: &str) -> bool {
@@ -219,7 +220,7 @@ fn run(program: &str, args: &[&str]) -> std::io::Result<Output> {
     Command::new(program).args(args).env("DEBIAN_FRONTEND", "noninteractive").output()
 }
 
-fn said(output: &std::io::Result<Output>, what: &str) -> Result<(), String> {
+fn check_success(output: &std::io::Result<Output>, what: &str) -> Result<(), String> {
     match output {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(format!("{what}: {}", words(output).trim())),

@@ -59,10 +59,10 @@ fn time_to_ready(engine: &Engine, image: &str) -> u64 {
     assert!(engine.eventually(|_| line().is_some()), "{image} is never ready");
     let line: serde_json::Value =
         serde_json::from_str(&line().unwrap_or_default()).expect("a log line is JSON");
-    let said = line["ts"].as_str().expect("it has a time");
+    let timestamp = line["ts"].as_str().expect("it has a time");
     let start = engine.must(&["inspect", "--format", "{{.State.StartedAt}}", "timed"]);
     engine.must(&["rm", "--force", "--volumes", "timed"]);
-    milliseconds(said).saturating_sub(milliseconds(&start))
+    milliseconds(timestamp).saturating_sub(milliseconds(&start))
 }
 
 /// A time in a program's output, as milliseconds since 1970.

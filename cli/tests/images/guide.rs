@@ -35,8 +35,8 @@ pub(crate) fn the_image_says_what_it_is(engine: &Engine) {
     let version = engine.must(&["run", "--rm", RUNTIME, ETCD, "--version"]);
     assert!(version.starts_with("etcd Version: 3.7.5"), "{version}");
     for tool in ["etcdctl", "etcdutl"] {
-        let said = engine.must(&["run", "--rm", DEV, tool, "version"]);
-        assert_eq!(said, format!("{tool} version: 3.7.5\nAPI version: 3.7"));
+        let output = engine.must(&["run", "--rm", DEV, tool, "version"]);
+        assert_eq!(output, format!("{tool} version: 3.7.5\nAPI version: 3.7"));
     }
     let apt = engine.must(&["run", "--rm", DEV, "sh", "-c", "id -u && command -v apt-get"]);
     assert_eq!(apt, "0\n/usr/bin/apt-get", "root, a shell and a package manager");

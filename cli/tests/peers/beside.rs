@@ -107,14 +107,14 @@ impl Beside {
         conn.send(stream, &create.encode_to_vec());
         while !self.stop.get() {
             // There are events all the time: a member that sends none is gone.
-            let heard = tokio::time::timeout(CALL_TIMEOUT, conn.next()).await;
+            let received = tokio::time::timeout(CALL_TIMEOUT, conn.next()).await;
             let ConnectionEvent::Message(_, message) =
-                heard.map_err(|_| io::ErrorKind::TimedOut)??
+                received.map_err(|_| io::ErrorKind::TimedOut)??
             else {
                 return Ok(());
             };
-            let told = pb::WatchResponse::decode(message).map_err(io::Error::other)?;
-            for event in told.events {
+            let response = pb::WatchResponse::decode(message).map_err(io::Error::other)?;
+            for event in response.events {
                 let revision = event.kv.expect("a put has a version").mod_revision;
                 assert!(revision >= *next, "{revision} is told again, after {next}");
                 *next = revision + 1;

@@ -121,10 +121,10 @@ pub(crate) struct Lines(mpsc::Receiver<String>);
 
 impl Lines {
     pub(crate) fn of(pipe: impl Read + Send + 'static) -> Lines {
-        let (tell, lines) = mpsc::channel();
+        let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
             for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-                if tell.send(line).is_err() {
+                if sender.send(line).is_err() {
                     return;
                 }
             }

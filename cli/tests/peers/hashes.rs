@@ -55,33 +55,33 @@ impl Walk {
         let headers = match self.random.below(20) {
             0..=7 => {
                 let put = self.put();
-                let told: Answers<pb::PutResponse> =
+                let responses: Answers<pb::PutResponse> =
                     self.both.ask("/etcdserverpb.KV/Put", &put).await;
-                told.map(|answer| answer.map(|answer| answer.header))
+                responses.map(|answer| answer.map(|answer| answer.header))
             }
             8..=12 => {
                 let delete = self.delete();
-                let told: Answers<pb::DeleteRangeResponse> =
+                let responses: Answers<pb::DeleteRangeResponse> =
                     self.both.ask("/etcdserverpb.KV/DeleteRange", &delete).await;
-                told.map(|answer| answer.map(|answer| answer.header))
+                responses.map(|answer| answer.map(|answer| answer.header))
             }
             13 | 14 => {
                 let txn = self.txn();
-                let told: Answers<pb::TxnResponse> =
+                let responses: Answers<pb::TxnResponse> =
                     self.both.ask("/etcdserverpb.KV/Txn", &txn).await;
-                told.map(|answer| answer.map(|answer| answer.header))
+                responses.map(|answer| answer.map(|answer| answer.header))
             }
             15 => {
                 let grant = pb::LeaseGrantRequest { id: self.lease(), ttl: 10_000 };
-                let told: Answers<pb::LeaseGrantResponse> =
+                let responses: Answers<pb::LeaseGrantResponse> =
                     self.both.ask("/etcdserverpb.Lease/LeaseGrant", &grant).await;
-                told.map(|answer| answer.map(|answer| answer.header))
+                responses.map(|answer| answer.map(|answer| answer.header))
             }
             16 => {
                 let revoke = pb::LeaseRevokeRequest { id: self.lease() };
-                let told: Answers<pb::LeaseRevokeResponse> =
+                let responses: Answers<pb::LeaseRevokeResponse> =
                     self.both.ask("/etcdserverpb.Lease/LeaseRevoke", &revoke).await;
-                told.map(|answer| answer.map(|answer| answer.header))
+                responses.map(|answer| answer.map(|answer| answer.header))
             }
             _ => self.compact().await,
         };
@@ -96,19 +96,19 @@ impl Walk {
         let width = (self.revision - self.compacted + 3).cast_unsigned();
         let revision = self.compacted - 1 + self.random.below(width).cast_signed();
         let request = pb::CompactionRequest { revision, physical: true };
-        let told: Answers<pb::CompactionResponse> =
+        let responses: Answers<pb::CompactionResponse> =
             self.both.ask("/etcdserverpb.KV/Compact", &request).await;
-        if told[0].is_some() {
+        if responses[0].is_some() {
             self.compacted = revision;
         }
-        told.map(|answer| answer.map(|answer| answer.header))
+        responses.map(|answer| answer.map(|answer| answer.header))
     }
 
     async fn compare(&mut self, revision: i64) {
         let request = pb::HashKvRequest { revision };
-        let told: Answers<pb::HashKvResponse> =
+        let responses: Answers<pb::HashKvResponse> =
             self.both.ask("/etcdserverpb.Maintenance/HashKV", &request).await;
-        let [ours, theirs] = told.map(|answer| {
+        let [ours, theirs] = responses.map(|answer| {
             answer.map(|answer| (answer.hash, answer.hash_revision, answer.compact_revision))
         });
         let Walk { revision: now, compacted, .. } = self;

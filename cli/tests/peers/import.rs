@@ -126,8 +126,8 @@ fn an_exported_log_is_read_by_etcds_own_programs() {
         let path = |name: &str| dir.path().join(name).to_str().expect("a path").to_owned();
         fs::create_dir(dir.path().join("played")).expect("a directory");
         let (from, to) = (path("whole/data"), path("played/data"));
-        let said = run(utl, &["inspect", "export", &from, "--output-dir", &to]);
-        assert!(said.starts_with("entries 1 to "), "{said}");
+        let output = run(utl, &["inspect", "export", &from, "--output-dir", &to]);
+        assert!(output.starts_with("entries 1 to "), "{output}");
         let played = start("played", &peers.etcd, dir.path(), &[]).await;
         assert_eq!(hash(&played.addr).await, expected);
 
@@ -138,8 +138,8 @@ fn an_exported_log_is_read_by_etcds_own_programs() {
         second.stop().expect("it stops");
         fs::create_dir(dir.path().join("rest")).expect("a directory");
         let (from, to) = (path("part/data"), path("rest/data"));
-        let said = run(utl, &["inspect", "export", &from, "--output-dir", &to]);
-        assert!(!said.starts_with("entries 1 to "), "the log lost its beginning: {said}");
+        let output = run(utl, &["inspect", "export", &from, "--output-dir", &to]);
+        assert!(!output.starts_with("entries 1 to "), "the log lost its beginning: {output}");
         // With a database it is a complete member.
         let home = path("part/home");
         let words = ["migrate", "--target-version=3.7", "--data-dir", &from, "--output-dir", &home];

@@ -138,25 +138,27 @@ fn scripts_that_speak_json_get_etcds_answers() {
         let pair = Pair::start(peers).await;
         let both = [&pair.ours.addr, &pair.theirs.addr];
         let alike = |(path, body)| {
-            let [ours, theirs] = both.map(|addr| told(&mut ask(addr, "POST", path, body)));
+            let [ours, theirs] = both.map(|addr| read_response(&mut ask(addr, "POST", path, body)));
             assert_eq!(ours, theirs, "{path} {body}");
         };
         ASKED.into_iter().for_each(alike);
         for body in FORMS {
             let [ours, theirs] = both.map(|addr| {
-                let (head, told) = told(&mut ask(addr, "POST", "/v3/kv/range", body));
-                (head, told.into_iter().map(|value| value["code"].clone()).collect::<Vec<_>>())
+                let (head, values) = read_response(&mut ask(addr, "POST", "/v3/kv/range", body));
+                (head, values.into_iter().map(|value| value["code"].clone()).collect::<Vec<_>>())
             });
             assert_eq!(ours, theirs, "{body}");
         }
         let alone = both.map(|addr| {
-            let (head, told) = told(&mut ask(addr, "POST", "/v3/maintenance/snapshot", "[]"));
-            (head, told[0]["code"].clone())
+            let (head, values) =
+                read_response(&mut ask(addr, "POST", "/v3/maintenance/snapshot", "[]"));
+            (head, values[0]["code"].clone())
         });
         assert_eq!(alone[0], alone[1], "a stream that does not begin");
         for path in PATHS {
             for method in ["GET", "PUT", "OPTIONS", "POST"] {
-                let [ours, theirs] = both.map(|addr| told(&mut ask(addr, method, path, "{}")));
+                let [ours, theirs] =
+                    both.map(|addr| read_response(&mut ask(addr, method, path, "{}")));
                 assert_eq!(ours, theirs, "{method} {path}");
             }
         }
@@ -176,7 +178,7 @@ fn watched(addr: &str) -> Vec<Value> {
         value(&line)
     };
     let created = next();
-    told(&mut ask(addr, "POST", "/v3/kv/put", r#"{"key":"dw==","value":"eA=="}"#));
+    read_response(&mut ask(addr, "POST", "/v3/kv/put", r#"{"key":"dw==","value":"eA=="}"#));
     vec![created, next()]
 }
 
@@ -210,7 +212,7 @@ fn head(answer: &mut BufReader<TcpStream>) -> Vec<String> {
 }
 
 /// The head of a response, and the values in its body.
-fn told(answer: &mut BufReader<TcpStream>) -> (Vec<String>, Vec<Value>) {
+fn read_response(answer: &mut BufReader<TcpStream>) -> (Vec<String>, Vec<Value>) {
     let head = head(answer);
     let mut body = String::new();
     answer.read_to_string(&mut body).expect("it ends");

@@ -3,7 +3,7 @@
 
 use crate::beside::Beside;
 use crate::takeover::small;
-use crate::told::{LOST, Refusals, Told};
+use crate::told::{LOST, RefusalProbe, Refusals};
 use crate::{with_peers, with_release};
 use keel_load::cluster::{Cluster, leader};
 use keel_load::process::{Launch, Server};
@@ -171,9 +171,10 @@ fn one_kind_takes_the_others_place_and_gives_it_back_while_clients_write() {
         let refusals = replace(&peers.etcd, &[&ours(), &peers.etcd]).await;
         eprintln!("etcd by ours, and ours by etcd: {refusals:?}");
         // A client of a member that stops may lose its connection, and with etcd it usually does.
-        let is_known =
-            |told: &str| known.contains_key(told) || LEADERLESS.contains(&told) || told == LOST;
-        let beyond: Vec<&String> = refusals.keys().filter(|told| !is_known(told)).collect();
+        let is_known = |refusal: &str| {
+            known.contains_key(refusal) || LEADERLESS.contains(&refusal) || refusal == LOST
+        };
+        let beyond: Vec<&String> = refusals.keys().filter(|refusal| !is_known(refusal)).collect();
         assert!(beyond.is_empty(), "etcds do not tell clients this: {beyond:?}");
     });
 }
@@ -185,7 +186,7 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
     let mut cluster = cluster(dir.path(), &vec![from.to_path_buf(); 3]).await;
     let history = History::begin(cluster.addrs(), 4);
     let beside = Beside::begin(cluster.addrs()).await;
-    let told = Told::begin(cluster.addrs());
+    let probe = RefusalProbe::begin(cluster.addrs());
     history.wait_for_more(300).await;
     for next in by {
         for nth in 0..3 {
@@ -196,7 +197,7 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
             let rest: Vec<String> = cluster.addrs().split_off(1);
             history.move_to(rest.clone());
             beside.move_to(rest.clone());
-            told.move_to(rest);
+            probe.move_to(rest);
             history.let_pass(CONNECTED).await;
             remove_first_member(&mut cluster).await;
             history.wait_for_more(50).await;
@@ -206,7 +207,7 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
         lead(&cluster, 2).await;
     }
     beside.finish().await;
-    let refusals = told.finish();
+    let refusals = probe.finish();
     let addr = cluster.addrs()[0].clone();
     history.check(&addr).await;
     wait_until_equal(&cluster).await;

@@ -63,7 +63,7 @@ fn pages_read_as_etcds() {
 }
 
 #[test]
-fn probes_hear_over_grpc_what_etcd_tells_them() {
+fn grpc_probes_get_the_same_responses_as_from_etcd() {
     with_peers(async |peers| {
         let pair = Pair::start(peers).await;
         let (ours, theirs) = (probed(&pair.ours.addr).await, probed(&pair.theirs.addr).await);
@@ -192,7 +192,7 @@ pub(crate) fn ask(
         let value = value.trim_end_matches("; escaping=underscores");
         (!theirs.contains(&name.as_str())).then(|| format!("{name}: {value}"))
     });
-    let tells = ["/metrics", "/debug/vars"].contains(&path) && status.contains("200");
-    let body = if tells { "" } else { body };
+    let body_varies = ["/metrics", "/debug/vars"].contains(&path) && status.contains("200");
+    let body = if body_varies { "" } else { body };
     (status, kept.chain(body.lines().map(str::to_owned)).collect())
 }

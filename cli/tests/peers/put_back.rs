@@ -25,8 +25,8 @@ fn deleted_keys_come_back_into_a_real_etcd() {
         ctl(&["del", "/app/", "--prefix"]);
         ctl(&["put", "/app/49", "newer"]);
         let put_back = ["put-back", &file, "/app/", "--prefix"];
-        let said = ctl(&put_back);
-        assert!(said.contains("keys put back: 39, changed since and left alone: 1,"), "{said}");
+        let output = ctl(&put_back);
+        assert!(output.contains("keys put back: 39, changed since and left alone: 1,"), "{output}");
         ctl(&[&put_back[..], &["--overwrite"]].concat());
         assert!(ctl(&all) == before, "the same keys have the same values");
     });

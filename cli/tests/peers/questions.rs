@@ -47,7 +47,7 @@ fn what_fills_it_who_writes_to_it_and_who_deleted_a_key() {
                 let result = std::panic::catch_unwind(|| {
                     let deleted = ask_the_cluster(&server.addr, keys, counts_clients);
                     if counts_clients {
-                        the_audit_log_tells(&log, deleted);
+                        check_audit_log(&log, deleted);
                     }
                     let file = dir.path().join(format!("{name}.db"));
                     ask_a_snapshot(&server.addr, &file, keys, deleted);
@@ -131,7 +131,7 @@ fn pods_and_events(report: &str) -> [usize; 2] {
 }
 
 /// The line of the deletion names the user.
-fn the_audit_log_tells(log: &Path, revision: i64) {
+fn check_audit_log(log: &Path, revision: i64) {
     let begun = Instant::now();
     loop {
         let text = std::fs::read_to_string(log).expect("there is an audit log");

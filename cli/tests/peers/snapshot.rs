@@ -17,8 +17,8 @@ pub(crate) async fn hash(addr: &str) -> (u32, i64) {
 
 pub(crate) fn run(program: &Path, args: &[&str]) -> String {
     let out = Command::new(program).args(args).output().expect("the program runs");
-    let said = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success(), "{} {args:?}: {said}", program.display());
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.success(), "{} {args:?}: {stderr}", program.display());
     String::from_utf8_lossy(&out.stdout).into_owned()
 }
 

@@ -98,7 +98,7 @@ fn picture(spans: &[(String, Span)]) -> Vec<String> {
     lines
 }
 
-async fn heard_of(name: &str, binary: &Path) -> Vec<String> {
+async fn spans_of(name: &str, binary: &Path) -> Vec<String> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let collector = Collector::start().await;
     let flags = [
@@ -119,10 +119,10 @@ async fn heard_of(name: &str, binary: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_collector_hears_the_same_of_both() {
+fn a_collector_receives_the_same_from_both() {
     with_peers(|peers| async move {
-        let theirs = heard_of("etcd", &peers.etcd).await;
-        let ours = heard_of("keel", Path::new(env!("CARGO_BIN_EXE_etcd"))).await;
+        let theirs = spans_of("etcd", &peers.etcd).await;
+        let ours = spans_of("keel", Path::new(env!("CARGO_BIN_EXE_etcd"))).await;
         assert_eq!(theirs.len(), SPANS, "{theirs:#?}");
         for (ours, theirs) in ours.iter().zip(&theirs) {
             assert_eq!(ours, theirs);

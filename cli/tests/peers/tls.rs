@@ -23,7 +23,7 @@ async fn live(etcd: &Path, dir: &Path, flags: &[String]) -> Cluster {
 }
 
 #[test]
-fn members_of_both_kinds_believe_each_others_certificates() {
+fn members_of_both_kinds_trust_each_others_certificates() {
     with_peers(async |peers| {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let authority = Authority::new(dir.path(), "authority");
@@ -95,8 +95,8 @@ fn etcds_tool_and_ours_speak_tls_with_either_server() {
                         .args(words)
                         .output();
                     let output = output.expect("a tool can be run");
-                    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-                    assert!(output.status.success(), "{words:?}: {said}");
+                    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+                    assert!(output.status.success(), "{words:?}: {stderr}");
                     String::from_utf8_lossy(&output.stdout).into_owned()
                 };
                 assert_eq!(run(&["put", "a", "b"]), "OK\n");

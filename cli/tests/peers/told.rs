@@ -26,22 +26,22 @@ pub(crate) type Refusals = BTreeMap<String, usize>;
 
 /// Clients that write, read, renew a lease and watch until `finish`.
 #[derive(Clone, Default)]
-pub(crate) struct Told {
+pub(crate) struct RefusalProbe {
     addrs: Rc<RefCell<Vec<String>>>,
     stop: Rc<Cell<bool>>,
     refusals: Rc<RefCell<Refusals>>,
     answered: Rc<Cell<usize>>,
 }
 
-impl Told {
-    pub(crate) fn begin(addrs: Vec<String>) -> Told {
-        let told = Told::default();
-        told.move_to(addrs);
-        tokio::task::spawn_local(told.clone().write());
-        tokio::task::spawn_local(told.clone().read());
-        tokio::task::spawn_local(told.clone().renew());
-        tokio::task::spawn_local(told.clone().watch());
-        told
+impl RefusalProbe {
+    pub(crate) fn begin(addrs: Vec<String>) -> RefusalProbe {
+        let probe = RefusalProbe::default();
+        probe.move_to(addrs);
+        tokio::task::spawn_local(probe.clone().write());
+        tokio::task::spawn_local(probe.clone().read());
+        tokio::task::spawn_local(probe.clone().renew());
+        tokio::task::spawn_local(probe.clone().watch());
+        probe
     }
 
     /// Uses these members from now on.
@@ -95,8 +95,8 @@ impl Told {
         let create = pb::WatchRequest { request_union: Some(create) };
         self.ask(async |channel| {
             let asked = tokio_stream::once(create.clone());
-            let mut told = WatchClient::new(channel).watch(asked).await?.into_inner();
-            while let Some(answer) = told.message().await? {
+            let mut responses = WatchClient::new(channel).watch(asked).await?.into_inner();
+            while let Some(answer) = responses.message().await? {
                 if answer.canceled {
                     return Err(Status::cancelled(answer.cancel_reason));
                 }

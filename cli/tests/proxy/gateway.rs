@@ -1,6 +1,6 @@
 //! `etcd gateway start`.
 
-use crate::said;
+use crate::ctl_stdout;
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
@@ -8,11 +8,11 @@ use keel_testing::server::Server;
 #[test]
 fn a_connection_goes_to_whoever_is_there() {
     let [mut one, two] = [(); 2].map(|()| Server::start(&ours()));
-    said(one.endpoint(), "put who one");
-    said(two.endpoint(), "put who two");
+    ctl_stdout(one.endpoint(), "put who one");
+    ctl_stdout(two.endpoint(), "put who two");
     let endpoints = format!("http://{},{}", one.endpoint(), two.endpoint());
     let gateway = Proxy::start("gateway", &endpoints, &["--retry-delay=100ms"]);
-    let who = || said(&gateway.endpoint, "get who --print-value-only");
+    let who = || ctl_stdout(&gateway.endpoint, "get who --print-value-only");
     let mut both = [who(), who()];
     both.sort();
     assert_eq!(both, ["one\n", "two\n"], "they take turns");

@@ -1,6 +1,6 @@
 //! `etcd grpc-proxy start`: where clients do not see what the cluster itself would show.
 
-use crate::{ctl, said};
+use crate::{ctl, ctl_stdout};
 use keel_testing::certificates::Authority;
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;
@@ -11,10 +11,11 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
     let mut server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
     let at = proxy.endpoint.as_str();
-    let read = |words: &str| said(at, &format!("get {words} --consistency=s --print-value-only"));
-    said(at, "put a 1");
+    let read =
+        |words: &str| ctl_stdout(at, &format!("get {words} --consistency=s --print-value-only"));
+    ctl_stdout(at, "put a 1");
     assert_eq!([read("a"), read("a --prefix")], ["1\n", "1\n"]);
-    said(at, "put a 2");
+    ctl_stdout(at, "put a 2");
     assert_eq!([read("a"), read("a --prefix")], ["2\n", "2\n"], "it was forgotten");
 
     server.kill();
@@ -28,7 +29,7 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
     assert!(metrics.contains("\netcd_grpc_proxy_cache_keys_total 2\n"), "{metrics}");
 
     server.restart();
-    assert_eq!(said(at, "get a --print-value-only"), "2\n", "it finds the cluster again");
+    assert_eq!(ctl_stdout(at, "get a --print-value-only"), "2\n", "it finds the cluster again");
     for page in ["/health", "/proxy/health"] {
         let health = http_get(at, page).expect("it has pages");
         assert!(health.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{health}");
@@ -42,18 +43,18 @@ fn a_namespace_is_all_that_its_clients_see() {
     let server = Server::start(&ours());
     let inner = Proxy::start("grpc-proxy", server.endpoint(), &["--namespace=in/"]);
     let (inside, outside) = (inner.endpoint.as_str(), server.endpoint());
-    said(outside, "put b outside");
-    said(inside, "put a inside");
-    assert_eq!(said(inside, "get a --from-key"), "a\ninside\n");
-    assert_eq!(said(outside, "get a --from-key"), "b\noutside\nin/a\ninside\n");
-    let lease = said(inside, "lease grant 100");
+    ctl_stdout(outside, "put b outside");
+    ctl_stdout(inside, "put a inside");
+    assert_eq!(ctl_stdout(inside, "get a --from-key"), "a\ninside\n");
+    assert_eq!(ctl_stdout(outside, "get a --from-key"), "b\noutside\nin/a\ninside\n");
+    let lease = ctl_stdout(inside, "lease grant 100");
     let lease = lease.split(' ').nth(1).expect("an id");
-    said(inside, &format!("put c leased --lease={lease}"));
-    said(outside, &format!("put d leased --lease={lease}"));
-    let keys = said(inside, &format!("lease timetolive {lease} --keys"));
+    ctl_stdout(inside, &format!("put c leased --lease={lease}"));
+    ctl_stdout(outside, &format!("put d leased --lease={lease}"));
+    let keys = ctl_stdout(inside, &format!("lease timetolive {lease} --keys"));
     assert!(keys.ends_with("attached keys([c])\n"), "{keys}");
-    assert_eq!(said(inside, "del a --from-key"), "2\n");
-    assert_eq!(said(outside, "get a --from-key --keys-only"), "b\n\nd\n\n");
+    assert_eq!(ctl_stdout(inside, "del a --from-key"), "2\n");
+    assert_eq!(ctl_stdout(outside, "get a --from-key --keys-only"), "b\n\nd\n\n");
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn proxies_with_a_prefix_are_the_members() {
     let one = Proxy::start("grpc-proxy", server.endpoint(), &flags);
     let two = Proxy::start("grpc-proxy", server.endpoint(), &flags);
     let listed = || {
-        let members = said(&one.endpoint, "member list");
+        let members = ctl_stdout(&one.endpoint, "member list");
         let mut urls: Vec<String> =
             members.lines().filter_map(|line| Some(line.split(", ").nth(4)?.to_owned())).collect();
         urls.sort();
@@ -87,13 +88,14 @@ fn proxies_with_a_prefix_are_the_members() {
 fn nobody_goes_back_where_reads_are_in_order() {
     let [new, old] = [(); 2].map(|()| Server::start(&ours()));
     for value in 0..3 {
-        said(new.endpoint(), &format!("put a {value}"));
+        ctl_stdout(new.endpoint(), &format!("put a {value}"));
     }
     let endpoints = format!("{},{}", new.endpoint(), old.endpoint());
     let flags = ["--experimental-serializable-ordering"];
     let proxy = Proxy::start("grpc-proxy", &endpoints, &flags);
     proxy.wait_for_log("started gRPC proxy");
-    let read = |n: i32| said(&proxy.endpoint, &format!("get a --limit={n} --print-value-only"));
+    let read =
+        |n: i32| ctl_stdout(&proxy.endpoint, &format!("get a --limit={n} --print-value-only"));
     let mut reads = (1..=8).map(read).skip_while(String::is_empty);
     assert!(reads.next().is_some(), "one of two was asked each time");
     assert!(reads.all(|value| value == "2\n"), "somebody went back");
@@ -135,14 +137,14 @@ fn tls_is_spoken_on_both_sides() {
     let proxy = Proxy::start("grpc-proxy", &format!("https://{client}"), &all);
     let at = format!("https://{}", proxy.endpoint);
     let shown = format!("--cacert={ca} --cert={named} --key={named_key}");
-    assert_eq!(said(&at, &format!("put a 1 --command-timeout=60s {shown}")), "OK\n");
+    assert_eq!(ctl_stdout(&at, &format!("put a 1 --command-timeout=60s {shown}")), "OK\n");
     let stranger = ctl(&at, &format!("put a 1 --cacert={ca} --command-timeout=1s"));
     assert!(!stranger.status.success(), "who shows no certificate is not let in");
 
     let mut refused = std::process::Command::new(ours());
     refused.args(["grpc-proxy", "start"]).args(to_cluster(&named, &named_key));
     let refused = refused.output().expect("our own program can be run");
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let stderr = String::from_utf8_lossy(&refused.stderr);
     let line = format!("cert has non empty Common Name (somebody): {named}");
-    assert_eq!(said.lines().last(), Some(line.as_str()), "all clients would be that user");
+    assert_eq!(stderr.lines().last(), Some(line.as_str()), "all clients would be that user");
 }

@@ -1,6 +1,6 @@
 //! `etcd grpc-proxy start --experimental-leasing-prefix`: proxies that own keys.
 
-use crate::{ctl, said};
+use crate::{ctl, ctl_stdout};
 use keel_testing::calls::{put_request, retry};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
@@ -19,12 +19,13 @@ fn an_owned_key_is_read_without_the_cluster_and_given_up_when_that_is_back() {
     let mut server = Server::start(&ours());
     let [owner, writer] = [(); 2].map(|()| start(&server, ""));
     let at = owner.endpoint.as_str();
-    said(at, "put a 1");
-    let lease = said(at, "lease grant 100");
-    said(at, &format!("put leased 1 --lease={}", lease.split(' ').nth(1).expect("an id")));
-    let read = || ["a", "a --keys-only", "absent"].map(|words| said(at, &format!("get {words}")));
+    ctl_stdout(at, "put a 1");
+    let lease = ctl_stdout(at, "lease grant 100");
+    ctl_stdout(at, &format!("put leased 1 --lease={}", lease.split(' ').nth(1).expect("an id")));
+    let read =
+        || ["a", "a --keys-only", "absent"].map(|words| ctl_stdout(at, &format!("get {words}")));
     assert_eq!(read(), ["a\n1\n", "a\n\n", ""]);
-    assert_eq!(said(at, "get leased"), "leased\n1\n");
+    assert_eq!(ctl_stdout(at, "get leased"), "leased\n1\n");
 
     server.kill();
     assert_eq!(read(), ["a\n1\n", "a\n\n", ""]);
@@ -34,8 +35,8 @@ fn an_owned_key_is_read_without_the_cluster_and_given_up_when_that_is_back() {
     }
 
     server.restart();
-    said(&writer.endpoint, "put a 2 --command-timeout=30s");
-    assert_eq!(said(at, "get a"), "a\n2\n");
+    ctl_stdout(&writer.endpoint, "put a 2 --command-timeout=30s");
+    assert_eq!(ctl_stdout(at, "get a"), "a\n2\n");
 }
 
 #[test]
@@ -43,10 +44,11 @@ fn each_kind_of_write_takes_keys_from_their_owners_inside_the_namespace() {
     let server = Server::start(&ours());
     let proxies = [(); 2].map(|()| start(&server, "in/"));
     let [one, two] = proxies.each_ref().map(|proxy| proxy.endpoint.as_str());
-    let owned =
-        || said(server.endpoint(), "get in/owners/ --prefix --keys-only").replace("\n\n", " ");
+    let owned = || {
+        ctl_stdout(server.endpoint(), "get in/owners/ --prefix --keys-only").replace("\n\n", " ")
+    };
     let read =
-        |keys: [&str; 2]| keys.map(|key| said(one, &format!("get {key} --print-value-only")));
+        |keys: [&str; 2]| keys.map(|key| ctl_stdout(one, &format!("get {key} --print-value-only")));
     for (writer, [a, b], write, answer, then) in [
         (two, ["a1", "a2"], "put a1 new --prev-kv", "OK\na1\nold\n", ["new\n", "old\n"]),
         (one, ["b1", "b2"], "put b2 new", "OK\n", ["old\n", "new\n"]),
@@ -55,11 +57,11 @@ fn each_kind_of_write_takes_keys_from_their_owners_inside_the_namespace() {
         (one, ["x1", "x2"], "del x --from-key", "2\n", ["", ""]),
     ] {
         for key in [a, b] {
-            said(writer, &format!("put {key} old"));
+            ctl_stdout(writer, &format!("put {key} old"));
         }
         assert_eq!(read([a, b]), ["old\n"; 2]);
         assert!(owned().contains(&format!("in/owners/{a} in/owners/{b} ")), "{}", owned());
-        assert_eq!(said(writer, write), answer);
+        assert_eq!(ctl_stdout(writer, write), answer);
         assert_eq!(read([a, b]), then, "{write}");
     }
 }
@@ -69,7 +71,7 @@ fn each_kind_of_write_takes_keys_from_their_owners_inside_the_namespace() {
 fn a_large_transaction_takes_all_its_keys() {
     let server = Server::start(&ours());
     let [owner, writer] = [(); 2].map(|()| start(&server, ""));
-    let read = || ["k000", "k126"].map(|key| said(&owner.endpoint, &format!("get {key}")));
+    let read = || ["k000", "k126"].map(|key| ctl_stdout(&owner.endpoint, &format!("get {key}")));
     assert_eq!(read(), ["", ""]);
     let put = |nth| pb::request_op::Request::RequestPut(put_request(&format!("k{nth:03}"), "new"));
     let success = (0..127).map(|nth| pb::RequestOp { request: Some(put(nth)) }).collect();

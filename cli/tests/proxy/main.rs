@@ -31,7 +31,7 @@ fn ctl(endpoint: &str, words: &str) -> Output {
 }
 
 /// The output of an etcdctl command that must succeed.
-fn said(endpoint: &str, words: &str) -> String {
+fn ctl_stdout(endpoint: &str, words: &str) -> String {
     let Output { status, stdout, stderr } = ctl(endpoint, words);
     assert!(status.success(), "{words}: {}", String::from_utf8_lossy(&stderr));
     String::from_utf8(stdout).expect("it is text")

@@ -40,8 +40,8 @@ fn flags_that_make_no_sense_are_refused() {
     for (words, line) in table {
         let output = Command::new(ours()).args(words.split(' ')).output();
         let output = output.expect("our own program can be run");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(said.lines().last(), Some(line), "{words}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(stderr.lines().last(), Some(line), "{words}");
         assert_eq!(output.status.code(), Some(1), "{words}");
     }
 }

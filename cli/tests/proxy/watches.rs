@@ -1,6 +1,6 @@
 //! Watches through a proxy: many clients, one watch at the cluster.
 
-use crate::said;
+use crate::ctl_stdout;
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, http_get};
@@ -30,7 +30,7 @@ impl Watcher {
         };
         let mut watcher = Watcher(stream);
         watcher.say(RequestUnion::CreateRequest(create));
-        assert!(watcher.hear().await.created);
+        assert!(watcher.receive().await.created);
         watcher
     }
 
@@ -40,21 +40,21 @@ impl Watcher {
         up.send(request.into()).expect("the stream is open");
     }
 
-    async fn hear(&mut self) -> pb::WatchResponse {
-        let heard = tokio::time::timeout(TIMEOUT, self.0.down.recv()).await;
-        let heard = heard.expect("something comes").expect("the stream is open");
-        pb::WatchResponse::decode(heard.expect("nothing is wrong")).expect("an answer")
+    async fn receive(&mut self) -> pb::WatchResponse {
+        let received = tokio::time::timeout(TIMEOUT, self.0.down.recv()).await;
+        let received = received.expect("something comes").expect("the stream is open");
+        pb::WatchResponse::decode(received.expect("nothing is wrong")).expect("an answer")
     }
 }
 
-impl Hears for Watcher {
+impl WatchStream for Watcher {
     async fn next(&mut self) -> pb::WatchResponse {
-        self.hear().await
+        self.receive().await
     }
 }
 
 /// A client with a watch.
-trait Hears {
+trait WatchStream {
     async fn next(&mut self) -> pb::WatchResponse;
 
     /// The revisions of the next events.
@@ -81,15 +81,15 @@ impl Slow {
         conn.send(stream, &pb::WatchRequest { request_union: union }.encode_to_vec());
         conn.flush().await.expect("it is open");
         let mut slow = Slow(conn);
-        assert!(slow.hear().await.created);
+        assert!(slow.receive().await.created);
         slow
     }
 
-    async fn hear(&mut self) -> pb::WatchResponse {
+    async fn receive(&mut self) -> pb::WatchResponse {
         loop {
-            let heard = tokio::time::timeout(TIMEOUT, self.0.next()).await;
+            let received = tokio::time::timeout(TIMEOUT, self.0.next()).await;
             if let ConnectionEvent::Message(_, message) =
-                heard.expect("something comes").expect("it is open")
+                received.expect("something comes").expect("it is open")
             {
                 return pb::WatchResponse::decode(&message[..]).expect("an answer");
             }
@@ -97,9 +97,9 @@ impl Slow {
     }
 }
 
-impl Hears for Slow {
+impl WatchStream for Slow {
     async fn next(&mut self) -> pb::WatchResponse {
-        self.hear().await
+        self.receive().await
     }
 }
 
@@ -113,10 +113,10 @@ async fn shows(endpoint: &str, page: &str, line: &str) {
 }
 
 #[test]
-fn watchers_of_a_key_share_a_watch_and_each_hears_all_from_its_start() {
+fn watchers_of_a_key_share_a_watch_and_each_receives_all_from_its_start() {
     let mut server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
-    let put = |value: i32| said(&proxy.endpoint, &format!("put a {value}"));
+    let put = |value: i32| ctl_stdout(&proxy.endpoint, &format!("put a {value}"));
     // Revisions 2 to 4.
     (0..3).for_each(|value| drop(put(value)));
     block_on(async {

@@ -41,9 +41,9 @@ fn restore(server: &Server, snapshot: &str) -> String {
     restore.args(["--name=r", "--initial-cluster", &launch.cluster]);
     let output = restore.args(["--initial-advertise-peer-urls", &launch.peer_url()]).output();
     let output = output.expect("it can be started");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{said}");
-    said
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{stderr}");
+    stderr
 }
 
 #[test]
@@ -59,8 +59,8 @@ fn a_member_whose_files_are_removed_ends_and_puts_them_back() {
         remove_files(&member.join("state"), "");
         server.signal("CONT").expect("it lives");
         ended(&mut server).await;
-        let said = server.last_words();
-        assert!(said.contains("it was removed while the member ran"), "{said}");
+        let log = server.last_words();
+        assert!(log.contains("it was removed while the member ran"), "{log}");
         server.revive().await.expect("nothing is missing");
         assert!(has_the_key(&server));
         assert_eq!(etcdctl(&server, &["get", "later"]).as_deref(), Ok("later\nlogged\n"));
@@ -78,8 +78,8 @@ fn a_member_that_loses_its_log_before_its_first_checkpoint_does_not_begin_anew()
         let mut server = with_a_key(launch).await;
         server.kill().expect("it lives");
         fs::remove_dir_all(log).expect("it is there");
-        let said = server.revive().await.expect_err("it must not serve").to_string();
-        assert!(said.contains("its log is missing"), "{said}");
+        let error = server.revive().await.expect_err("it must not serve").to_string();
+        assert!(error.contains("its log is missing"), "{error}");
     });
 }
 
@@ -94,8 +94,8 @@ fn a_restored_state_does_not_take_the_old_log() {
         server.stop().expect("it stops");
         restore(&server, "s.db");
         let old = files_in(&logs);
-        let said = server.revive().await.expect_err("it must not serve").to_string();
-        assert!(said.contains("a log lies in the data directory"), "{said}");
+        let error = server.revive().await.expect_err("it must not serve").to_string();
+        assert!(error.contains("a log lies in the data directory"), "{error}");
         assert!(files_in(&logs) == old, "the old log was changed");
 
         // What the message says.
@@ -125,12 +125,15 @@ fn damage_in_the_last_write_of_an_idle_log_is_named_and_the_writes_before_are_sa
         }
         server.kill().expect("it lives");
         damage((segment, at));
-        let said = server.revive().await.expect_err("an acknowledged write is lost").to_string();
-        assert!(said.contains("damaged at offset") && said.contains("snapshot salvage"), "{said}");
+        let error = server.revive().await.expect_err("an acknowledged write is lost").to_string();
+        assert!(
+            error.contains("damaged at offset") && error.contains("snapshot salvage"),
+            "{error}"
+        );
 
-        let said =
+        let output =
             etcdutl(&dir, &["snapshot", "salvage", "data", "s.db"]).expect("a part is sound");
-        assert!(said.contains("up to revision 2 "), "{said}");
+        assert!(output.contains("up to revision 2 "), "{output}");
         restore(&server, "s.db");
         server.revive().await.expect("it starts on what was salvaged");
         assert!(has_the_key(&server));
@@ -173,9 +176,9 @@ fn a_log_is_salvaged_unless_its_id_is_that_of_another_directory() {
                 None => fs::remove_file(&path),
             };
             changed.expect("it is there");
-            let said = etcdutl(&dir, &["snapshot", "salvage", "data", "s.db"]).expect("sound");
-            assert!(said.contains(&format!("up to revision {revision} ")), "{other:?}: {said}");
-            assert!(said.contains("later entries may be lost"), "{other:?}: {said}");
+            let output = etcdutl(&dir, &["snapshot", "salvage", "data", "s.db"]).expect("sound");
+            assert!(output.contains(&format!("up to revision {revision} ")), "{other:?}: {output}");
+            assert!(output.contains("later entries may be lost"), "{other:?}: {output}");
             fs::remove_file(dir.join("s.db")).expect("it was saved");
         }
     });
@@ -192,8 +195,8 @@ fn a_restore_names_the_alarms_that_the_state_carries() {
             .expect_err("it exceeds the quota");
         etcdctl(&server, &["snapshot", "save", "s.db"]).expect("it has a state");
         server.kill().expect("it lives");
-        let said = restore(&server, "s.db");
-        let line = said.lines().find(|line| line.contains("an alarm of a former member"));
-        assert!(line.is_some_and(|line| line.contains("NOSPACE")), "{said}");
+        let output = restore(&server, "s.db");
+        let line = output.lines().find(|line| line.contains("an alarm of a former member"));
+        assert!(line.is_some_and(|line| line.contains("NOSPACE")), "{output}");
     });
 }

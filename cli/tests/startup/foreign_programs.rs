@@ -24,7 +24,7 @@ async fn refuses(binary: &Path, member: &Server) -> String {
     let mut before = files_in(dir);
     before.remove(&dir.join("stderr"));
     let other = Server::launch(Launch { binary: binary.into(), ..member.launched().clone() });
-    let said = other.expect("it can be started").ready().await.expect_err("it must not serve");
+    let error = other.expect("it can be started").ready().await.expect_err("it must not serve");
     let after = files_in(dir);
     for (path, bytes) in &before {
         assert!(
@@ -34,7 +34,7 @@ async fn refuses(binary: &Path, member: &Server) -> String {
             path.display()
         );
     }
-    said.to_string()
+    error.to_string()
 }
 
 /// A copy of the stand-in is no backup, and the tool must say so with its exit code.
@@ -53,11 +53,11 @@ fn a_member_passes_the_tests_of_scripts_but_no_tool_restores_from_a_stand_in() {
     assert!(dir.join("data/member/snap/db").is_file() && dir.join("data/member/wal").is_dir());
     let is_cleaned_up = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "log");
     assert!(!files_in(dir).keys().any(is_cleaned_up));
-    let said = refuses_to_restore(Path::new(env!("CARGO_BIN_EXE_etcdutl")), dir);
-    assert!(said.contains("only stands in"), "{said}");
+    let error = refuses_to_restore(Path::new(env!("CARGO_BIN_EXE_etcdutl")), dir);
+    assert!(error.contains("only stands in"), "{error}");
     let in_place = ["snapshot", "restore", "data/member/snap/db", "--skip-hash-check"];
-    let said = etcdutl(dir, &in_place).expect_err("there is nothing to restore");
-    assert!(said.contains("etcdutl snapshot salvage"), "{said}");
+    let error = etcdutl(dir, &in_place).expect_err("there is nothing to restore");
+    assert!(error.contains("etcdutl snapshot salvage"), "{error}");
     let text = fs::read_to_string(dir.join("data/member/snap/db")).expect("a text");
     assert!(text.contains("etcdutl migrate --data-dir DATA_DIR"), "{text}");
 }
@@ -74,8 +74,8 @@ fn no_etcd_starts_on_it_or_restores_from_it() {
                 let Some(theirs) = release(version) else {
                     return skipped(format!("no etcd {version}"));
                 };
-                let said = refuses(&theirs.etcd, &member).await;
-                assert!(said.contains(&database.display().to_string()), "{version}: {said}");
+                let error = refuses(&theirs.etcd, &member).await;
+                assert!(error.contains(&database.display().to_string()), "{version}: {error}");
                 refuses_to_restore(&theirs.etcdutl, dir);
                 // An operator may take the database for damaged, and move it away.
                 fs::rename(&database, dir.join("aside")).expect("it is there");

@@ -20,8 +20,9 @@ fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_s
                 server.revive().await.expect("it starts on the full disk");
                 assert!(has_the_key(&server));
                 etcdctl(&server, &["snapshot", "save", "s.db"]).expect("it has a state");
-                let said = etcdctl(&server, &["put", "new", "data"]).expect_err("there is no room");
-                assert!(said.contains("database space exceeded"), "{said}");
+                let error =
+                    etcdctl(&server, &["put", "new", "data"]).expect_err("there is no room");
+                assert!(error.contains("database space exceeded"), "{error}");
                 assert!(
                     server.last_words().contains("the disk is full"),
                     "{}",

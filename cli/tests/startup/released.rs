@@ -69,8 +69,8 @@ fn another_members_log_is_refused_before_anything_is_converted() {
         std::fs::remove_dir_all(data.join("member/log")).expect("it is there");
         let files = || BTreeSet::from_iter(files_in(&data).into_iter().chain(files_in(&logs)));
         let before = files();
-        let said = server.revive().await.expect_err("it must not serve").to_string();
-        assert!(said.contains("belongs to another member"), "{said}");
+        let error = server.revive().await.expect_err("it must not serve").to_string();
+        assert!(error.contains("belongs to another member"), "{error}");
         let changed = (&before ^ &files()).into_iter().map(|(path, _)| path);
         // The kill may have left a segment half made.
         let changed: Vec<_> = changed.filter(|it| it.extension() != Some("tmp".as_ref())).collect();
@@ -129,9 +129,9 @@ fn check_tools(dir: &Path, then: &str) {
     etcdutl(dir, &["inspect", "verify", "data"]).expect("it is sound");
     etcdutl(dir, &["snapshot", "salvage", "data", "salvaged.db"]).expect("it is sound");
     for source in ["data", "salvaged.db"] {
-        let said = etcdutl(dir, &["hashkv", source]).expect("it is sound");
-        let (hash_and_revision, _) = said.rsplit_once(',').expect("three numbers");
-        assert!(then.contains(hash_and_revision), "{source}: {said}");
+        let output = etcdutl(dir, &["hashkv", source]).expect("it is sound");
+        let (hash_and_revision, _) = output.rsplit_once(',').expect("three numbers");
+        assert!(then.contains(hash_and_revision), "{source}: {output}");
     }
     assert!(files_in(&dir.join("data")) == before, "a tool has changed the directory");
 }

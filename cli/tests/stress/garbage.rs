@@ -40,8 +40,8 @@ fn every_mutated_request_is_answered() {
                     stream = conn.call(&Method::new(RANGE), &[]);
                 }
                 loop {
-                    let heard = conn.next().await.expect("the connection lives");
-                    if matches!(heard, ConnectionEvent::End(ended) if ended == stream) {
+                    let event = conn.next().await.expect("the connection lives");
+                    if matches!(event, ConnectionEvent::End(ended) if ended == stream) {
                         break;
                     }
                 }
@@ -102,8 +102,8 @@ fn nonsense(rng: &mut Rng) -> Vec<u8> {
     };
     for _ in 0..rng.below(20) {
         let len = rng.below(40) as usize;
-        let told = if rng.below(8) == 0 { rng.below(1 << 24) as usize } else { len };
-        out.extend(&(told as u32).to_be_bytes()[1..]);
+        let declared_len = if rng.below(8) == 0 { rng.below(1 << 24) as usize } else { len };
+        out.extend(&(declared_len as u32).to_be_bytes()[1..]);
         out.push(rng.below(11) as u8);
         out.push(rng.below(256) as u8);
         out.extend((rng.below(6) as u32).to_be_bytes());

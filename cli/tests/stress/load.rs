@@ -52,7 +52,7 @@ fn descriptors(server: &Server) -> usize {
 }
 
 #[test]
-fn ten_thousand_watchers_hear_each_change_once_and_in_order() {
+fn ten_thousand_watchers_receive_each_change_once_and_in_order() {
     const STREAMS: usize = 10;
     const WATCHES: usize = 1000;
     const KEYS: usize = 100;
@@ -77,21 +77,24 @@ fn ten_thousand_watchers_hear_each_change_once_and_in_order() {
             }
         }
         for mut conn in conns {
-            let mut heard: BTreeMap<i64, Vec<(Bytes, Bytes)>> = BTreeMap::new();
+            let mut received: BTreeMap<i64, Vec<(Bytes, Bytes)>> = BTreeMap::new();
             let mut events = 0;
             while events < WATCHES * ROUNDS {
                 let answer = watch_answer(&mut conn).await;
                 events += answer.events.len();
                 for event in answer.events {
                     let kv = event.kv.expect("a put has a version");
-                    heard.entry(answer.watch_id).or_default().push((kv.key, kv.value));
+                    received.entry(answer.watch_id).or_default().push((kv.key, kv.value));
                 }
             }
-            assert_eq!(heard.len(), WATCHES);
-            for (id, events) in heard {
+            assert_eq!(received.len(), WATCHES);
+            for (id, events) in received {
                 let key = format!("/w/{:03}", id as usize % KEYS);
                 let values: Vec<&[u8]> = events.iter().map(|(_, value)| value.as_ref()).collect();
-                assert!(events.iter().all(|(heard, _)| *heard == key), "watch {id} of {key}");
+                assert!(
+                    events.iter().all(|(event_key, _)| *event_key == key),
+                    "watch {id} of {key}"
+                );
                 assert_eq!(values, [b"0", b"1", b"2"], "watch {id}");
             }
         }

@@ -110,7 +110,7 @@ async fn say(socket: &mut WebSocketStream<TcpStream>, request: &str) {
     socket.send(Message::text(request)).await.expect("it is open");
 }
 
-async fn hear(socket: &mut WebSocketStream<TcpStream>) -> String {
+async fn receive(socket: &mut WebSocketStream<TcpStream>) -> String {
     let message = socket.next().await.expect("it is open").expect("it is a message");
     message.to_text().expect("it is text").to_owned()
 }
@@ -124,7 +124,7 @@ fn a_websocket_has_one_json_value_a_frame() {
             let mut watch = websocket(port, "/v3/watch").await;
             for (key, id) in [("YQ==", None), ("Yg==", Some("1"))] {
                 say(&mut watch, &format!(r#"{{"create_request":{{"key":"{key}"}}}}"#)).await;
-                let created = hear(&mut watch).await;
+                let created = receive(&mut watch).await;
                 assert!(created.starts_with(r#"{"result":{"header":"#), "{created}");
                 assert!(created.ends_with(r#""created":true}}"#), "{created}");
                 assert!(id.is_none_or(|_| created.contains(r#""watch_id":"1""#)), "{created}");
@@ -132,15 +132,15 @@ fn a_websocket_has_one_json_value_a_frame() {
             // etcd's proxy never answers calls that do not stream.
             let mut put = websocket(port, "/v3/kv/put").await;
             say(&mut put, r#"{"key":"Yg==","value":"Yw=="}"#).await;
-            assert!(hear(&mut put).await.contains(r#""revision":"2""#));
+            assert!(receive(&mut put).await.contains(r#""revision":"2""#));
             assert!(matches!(put.next().await, Some(Ok(Message::Close(Some(_))))));
-            let event = hear(&mut watch).await;
+            let event = receive(&mut watch).await;
             assert!(event.contains(r#""events":[{"kv":{"key":"Yg==""#), "{event}");
 
             let mut leases = websocket(port, "/v3/lease/keepalive").await;
             for id in ["5", "6"] {
                 say(&mut leases, &format!(r#"{{"ID":"{id}"}}"#)).await;
-                let kept = hear(&mut leases).await;
+                let kept = receive(&mut leases).await;
                 assert!(kept.ends_with(&format!(r#""ID":"{id}"}}}}"#)), "{kept}");
             }
             // The server does not wait for the rest of a request that is too large.
@@ -149,7 +149,7 @@ fn a_websocket_has_one_json_value_a_frame() {
 
             let mut nothing = websocket(port, "/v3/nothing").await;
             say(&mut nothing, "{}").await;
-            assert_eq!(hear(&mut nothing).await, r#"{"code":5,"message":"Not Found"}"#);
+            assert_eq!(receive(&mut nothing).await, r#"{"code":5,"message":"Not Found"}"#);
         });
     }
 }

@@ -301,8 +301,8 @@ fn a_reader_that_does_not_read_delays_no_client() {
         }
     });
     assert_eq!(server.log().matches("the audit log loses lines").count(), 1);
-    // Whoever reads again is told.
+    // The next reader gets a report of the loss.
     let mut lines = BufReader::new(reader).lines().map(|line| line.expect("it is text"));
-    let told = lines.find(|line| line.contains(r#""lost":"#)).expect("the pipe does not end");
-    assert!(told.ends_with(&format!(r#""lost":{}}}"#, lost())), "{told}");
+    let report = lines.find(|line| line.contains(r#""lost":"#)).expect("the pipe does not end");
+    assert!(report.ends_with(&format!(r#""lost":{}}}"#, lost())), "{report}");
 }

@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 #[test]
-fn a_client_believes_whom_its_authority_signed() {
+fn a_client_trusts_whom_its_authority_signed() {
     let dir = dir();
     let authority = Authority::new(dir.path(), "authority");
     let stranger = Authority::new(dir.path(), "stranger");
@@ -20,11 +20,11 @@ fn a_client_believes_whom_its_authority_signed() {
         let _silent = TcpStream::connect(&secured.secure).expect("it listens");
         assert_eq!(secured.put(&["--cacert", &authority.file()]), Ok(()));
         assert_eq!(secured.put(&["--insecure-skip-tls-verify"]), Ok(()));
-        let believed = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        let trusted = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
             .env("SSL_CERT_FILE", authority.file())
             .args(["--endpoints", &format!("https://{}", secured.secure), "get", "a"])
             .output();
-        assert_eq!(believed.expect("our own tool can be run").stdout, b"a\nb\n");
+        assert_eq!(trusted.expect("our own tool can be run").stdout, b"a\nb\n");
         let why = secured.put(&["--cacert", &stranger.file()]).expect_err("it is not believed");
         assert!(why.contains("certificate signed by unknown authority"), "{why}");
         assert!(why.ends_with("Error: context deadline exceeded\n"), "{why}");
@@ -85,10 +85,10 @@ fn a_client_must_have_a_good_certificate_where_it_is_asked_for() {
             (&strange, "certificate signed by unknown authority"),
             (&elsewhere, "client certificate authentication failed"),
         ];
-        for (pair, said) in table {
-            put(pair).expect_err(said);
+        for (pair, expected) in table {
+            put(pair).expect_err(expected);
             let log = secured.server.log();
-            assert!(log.contains(said), "{said}: {log}");
+            assert!(log.contains(expected), "{expected}: {log}");
         }
         let why = secured.put(&["--cacert", &authority.file()]).expect_err("it shows none");
         assert!(why.contains("remote error: tls: certificate required"), "{why}");
@@ -102,7 +102,7 @@ fn a_client_must_have_a_good_certificate_where_it_is_asked_for() {
 
 /// A client whose own certificate is in the CA file must not be able to sign others.
 #[test]
-fn a_client_that_is_believed_signs_nobody() {
+fn a_client_that_is_trusted_signs_nobody() {
     let dir = dir();
     let authority = Authority::new(dir.path(), "authority");
     let [cert, key] = &authority.sign("server", 1);

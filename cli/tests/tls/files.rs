@@ -118,7 +118,7 @@ fn what_does_not_fit_together_is_refused_in_etcds_words() {
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\"], ",
         ),
     ];
-    for (flags, said) in table {
+    for (flags, expected) in table {
         let data = format!("--data-dir={}", dir.path().join("data").display());
         let output = Command::new(ours())
             .args([data.as_str(), "--advertise-client-urls=https://127.0.0.1:1"])
@@ -126,6 +126,6 @@ fn what_does_not_fit_together_is_refused_in_etcds_words() {
             .output()
             .expect("our own server can be run");
         let line = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && line.contains(said), "{flags:?}: {line}");
+        assert!(!output.status.success() && line.contains(expected), "{flags:?}: {line}");
     }
 }

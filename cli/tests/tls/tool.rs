@@ -48,13 +48,13 @@ fn the_memory_of_a_server_with_certificates_can_be_checked() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("our own tool can be run");
-    let mut said = String::new();
+    let mut first_line = String::new();
     let output = check.stdout.take().expect("it is piped");
-    BufReader::new(output).read_line(&mut said).expect("it is text");
+    BufReader::new(output).read_line(&mut first_line).expect("it is text");
     check.kill().expect("it runs, or is not waited for yet");
     check.wait().expect("it has ended");
     // It reads the page before it puts any key.
-    assert!(said.starts_with("Start data scale check"), "{said}");
+    assert!(first_line.starts_with("Start data scale check"), "{first_line}");
 }
 
 /// A misspelt host name is not reported as a problem with certificates.
@@ -68,13 +68,13 @@ fn a_name_that_leads_nowhere_is_no_matter_of_certificates() {
 
 #[test]
 fn the_tool_refuses_files_that_are_none() {
-    for (flags, said) in [
+    for (flags, expected) in [
         (["--cacert", "/nowhere/ca"], "Error: open /nowhere/ca: no such file or directory\n"),
         (["--cert", "/a"], "Error: KeyFile and CertFile must both be present[key: , cert: /a]\n"),
         (["--cert", ""], "Error: empty string is passed to --cert option\n"),
     ] {
         let done = ctl(&[flags.as_slice(), &["get", "a"]].concat());
-        assert_eq!(String::from_utf8_lossy(&done.stderr), said);
+        assert_eq!(String::from_utf8_lossy(&done.stderr), expected);
         assert_eq!(done.status.code(), Some(128));
     }
 }

@@ -1,7 +1,7 @@
 //! A cluster is archived while it runs, and comes back from that at any moment.
 
 use crate::faulty_proxy::FaultyProxy;
-use crate::restore::{get, hash, restored_by, run, told};
+use crate::restore::{get, hash, hashkv, restored_by, run};
 use crate::{utl, utl_fails};
 use keel_core::archive::{CheckpointFolder, RunName};
 use keel_load::cluster::{Cluster, leader};
@@ -75,8 +75,8 @@ fn a_lost_cluster_comes_back_from_its_archive() {
             assert_eq!(hash(&addr).await, before);
         }
         assert_eq!(get(&cluster.addrs()[0], "2/19").await.as_deref(), Some("value"));
-        let said = utl(dir, &["archive", "verify", &url]);
-        assert!(said.starts_with("sound: "), "{said}");
+        let output = utl(dir, &["archive", "verify", &url]);
+        assert!(output.starts_with("sound: "), "{output}");
     });
 }
 
@@ -87,8 +87,8 @@ fn an_archive_of_format_1_stays_readable() {
     run(async |dir| {
         unpack("archive-1.tar.gz", dir);
         let url = url(dir);
-        let said = utl(dir, &["archive", "verify", &url]);
-        assert!(said.starts_with("sound: "), "{said}");
+        let output = utl(dir, &["archive", "verify", &url]);
+        assert!(output.starts_with("sound: "), "{output}");
         let cluster = restored_by(dir, &["archive", "restore", &url], 1, &[], false).await;
         for (key, value) in [("a", None), ("b", Some("2")), ("c", Some("3"))] {
             assert_eq!(get(&cluster.addrs()[0], key).await.as_deref(), value, "{key}");
@@ -100,11 +100,11 @@ fn an_archive_of_format_1_stays_readable() {
 fn the_archive_of_a_released_version_is_restored_whole() {
     run(async |dir| {
         unpack("archive-9bed8332.tar.gz", dir);
-        let said = utl(dir, &["archive", "verify", &url(dir)]);
-        assert!(said.starts_with("sound: "), "{said}");
+        let output = utl(dir, &["archive", "verify", &url(dir)]);
+        assert!(output.starts_with("sound: "), "{output}");
         utl(dir, &["archive", "restore", &url(dir), "--data-dir=restored"]);
-        let said = utl(dir, &["hashkv", "restored"]);
-        assert!(said.starts_with("2418371722, 184, "), "{said}");
+        let output = utl(dir, &["hashkv", "restored"]);
+        assert!(output.starts_with("2418371722, 184, "), "{output}");
     });
 }
 
@@ -181,9 +181,9 @@ fn each_moment_can_be_read_and_damage_is_named() {
 
         let at = format!("--at={between}");
         let history = utl(dir, &["inspect", "history", &url, "key"]);
-        let told: Vec<&str> = history.lines().skip(1).map(|line| line.trim_end()).collect();
+        let changes: Vec<&str> = history.lines().skip(1).map(|line| line.trim_end()).collect();
         assert!(
-            matches!(told[..], [one, two, three] if one.ends_with("\"first\"")
+            matches!(changes[..], [one, two, three] if one.ends_with("\"first\"")
                 && two.ends_with("\"second\"") && three.ends_with("deleted")),
             "{history}"
         );
@@ -211,8 +211,8 @@ fn each_moment_can_be_read_and_damage_is_named() {
         let missing = &all[all.len() - 2];
         let aside = dir.join("aside");
         fs::rename(missing, &aside).expect("there is room");
-        let said = damage(dir, &url);
-        assert!(said.contains(" lacks the entries "), "{said}");
+        let error = damage(dir, &url);
+        assert!(error.contains(" lacks the entries "), "{error}");
         let refused = utl_fails(dir, &restore);
         assert!(
             refused.contains(" are missing; the nearest moment that is whole is "),
@@ -223,8 +223,8 @@ fn each_moment_can_be_read_and_damage_is_named() {
         let damaged = all.last().expect("the archive has runs");
         flip(damaged);
         let name = name_of(damaged);
-        let said = damage(dir, &url);
-        assert!(said.contains(name), "{said}");
+        let error = damage(dir, &url);
+        assert!(error.contains(name), "{error}");
         let refused = utl_fails(dir, &restore);
         assert!(refused.contains(name), "{refused}");
         let advice = refused.trim().rsplit("use ").next().expect("a flag").to_owned();
@@ -296,8 +296,8 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
         let (hash, ..) = hash(&cluster.addrs()[0]).await;
         assert!(utl(dir, &["hashkv", "new"]).starts_with(&format!("{hash}, {last}, ")));
         let verified = tool(dir, &["archive", "verify", &url]);
-        let said = String::from_utf8_lossy(&verified.stdout);
-        assert!(said.starts_with("sound: "), "{said}");
+        let stdout = String::from_utf8_lossy(&verified.stdout);
+        assert!(stdout.starts_with("sound: "), "{stdout}");
         let status = tool(dir, &["archive", "status", &url, "-w", "json"]);
         let status: serde_json::Value = serde_json::from_slice(&status.stdout).expect("JSON");
         let lines = status["clusters"][0]["lines"].as_array().expect("a list");
@@ -344,7 +344,7 @@ async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, S
     fs::rename(dir.join("old"), dir.join("lost")).expect("it is there");
     let restored = restore(&["--data-dir=new"]).await.expect("it ends");
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    let (hash, revision, _) = told(dir, "new");
+    let (hash, revision, _) = hashkv(dir, "new");
     assert!(revision >= 300, "the archive has lost revisions after {revision}");
 
     // The old members are the witnesses of what was committed.

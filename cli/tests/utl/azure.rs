@@ -34,8 +34,8 @@ fn snapshots_and_archives_go_through_azure() {
         };
         let tool = |name: &str, words: &str| {
             let output = output(name, words);
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success(), "{name} {words}: {said}");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{name} {words}: {stderr}");
             String::from_utf8_lossy(&output.stdout).into_owned()
         };
         let (begun, first) = (Instant::now(), format!("archive restore {url} --data-dir first"));

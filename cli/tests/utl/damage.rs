@@ -22,10 +22,10 @@ fn a_changed_byte_anywhere_is_found() {
         bytes[at] ^= 0x10;
         fs::write(dir.path().join("x.db"), &bytes).expect("a file can be written");
         for command in COMMANDS {
-            let said = utl_fails(dir.path(), command);
-            assert!(said.contains("Error: "), "{command:?} at {at}: {said}");
-            assert!(said.contains("expected sha256"), "{command:?} at {at}: {said}");
-            assert!(said.contains("offset"), "it says where, {command:?} at {at}: {said}");
+            let stderr = utl_fails(dir.path(), command);
+            assert!(stderr.contains("Error: "), "{command:?} at {at}: {stderr}");
+            assert!(stderr.contains("expected sha256"), "{command:?} at {at}: {stderr}");
+            assert!(stderr.contains("offset"), "it says where, {command:?} at {at}: {stderr}");
             assert!(!dir.path().join("restored").exists(), "nothing is left of a restore");
         }
     }
@@ -48,14 +48,14 @@ fn a_damaged_page_is_named_without_a_hash() {
         for command in COMMANDS {
             let command = [command, if command.len() > 3 { &["--skip-hash-check"] } else { &[] }];
             let out = output(dir.path(), &command.concat());
-            let said = String::from_utf8_lossy(&out.stderr).into_owned();
+            let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
             // A free page may contain anything.
             if out.status.success() {
                 fs::remove_dir_all(dir.path().join("restored")).unwrap_or_default();
                 continue;
             }
             named += 1;
-            assert!(said.contains(&format!("bad database at offset {at}: ")), "{said}");
+            assert!(stderr.contains(&format!("bad database at offset {at}: ")), "{stderr}");
             assert!(!dir.path().join("restored").exists(), "nothing is left of a restore");
         }
     }
@@ -69,8 +69,8 @@ fn a_file_that_was_cut_short_is_refused() {
     for len in (0..sound.len()).step_by(1531) {
         fs::write(dir.path().join("x.db"), &sound[..len]).expect("a file can be written");
         for command in COMMANDS {
-            let said = utl_fails(dir.path(), command);
-            assert!(said.contains("Error: "), "{command:?} at {len}: {said}");
+            let stderr = utl_fails(dir.path(), command);
+            assert!(stderr.contains("Error: "), "{command:?} at {len}: {stderr}");
         }
     }
 }
@@ -95,9 +95,9 @@ fn a_changed_byte_in_a_directory_of_ours_is_found() {
                 bytes[at] ^= 0x10;
                 fs::write(&path, &bytes).expect("a file can be written");
                 let out = output(dir, &["inspect", "verify", "m1/data"]);
-                let said = String::from_utf8_lossy(&out.stderr);
+                let stderr = String::from_utf8_lossy(&out.stderr);
                 assert!(!out.status.success(), "{file} at {at} is taken for sound");
-                assert!(said.contains(file) && said.contains("at offset"), "{at}: {said}");
+                assert!(stderr.contains(file) && stderr.contains("at offset"), "{at}: {stderr}");
             }
             fs::write(&path, &sound).expect("a file can be written");
         }

@@ -1,7 +1,7 @@
 //! A keel server continues where etcd's files end, and keeps them.
 
 use crate::damage::listing;
-use crate::restore::{get, hash, run, told};
+use crate::restore::{get, hash, hashkv, run};
 use crate::{fixtures, utl};
 use bytes::Bytes;
 use keel_load::process::{Launch, Server, free_addr};
@@ -65,7 +65,7 @@ fn it_goes_on_where_etcd_stopped_and_keeps_the_originals() {
     run(async |dir| {
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 12);
         let originals = listing(&dir.join("data/member"));
-        let behind = told(dir, "data");
+        let behind = hashkv(dir, "data");
         assert_eq!(behind.1, 46 + 20, "a lone member's log is all committed");
         let mut server = started(dir).await;
         assert_eq!(hash(&server.addr).await, behind);
@@ -106,7 +106,7 @@ fn a_crash_in_the_midst_of_it_leaves_one_of_both_whole() {
     run(async |dir| {
         let data = dir.join("data");
         fixtures::data_dir(&data, &plain());
-        let expected = told(dir, "data");
+        let expected = hashkv(dir, "data");
         // Before the first rename: what exists so far is discarded.
         fs::create_dir_all(data.join("import.tmp/member/log")).expect("a directory");
         fs::write(data.join("import.tmp/member/log/0000000000000001.log"), "half").expect("a file");
@@ -144,27 +144,27 @@ fn what_is_damaged_is_named_and_left_alone() {
         bytes[900] ^= 1;
         fs::write(&wal, bytes).expect("a file can be written");
         let seen = listing(&data.join("member"));
-        let said = refused(dir).await;
-        assert!(said.contains(".wal is damaged at offset 8"), "{said}");
+        let error = refused(dir).await;
+        assert!(error.contains(".wal is damaged at offset 8"), "{error}");
         assert_eq!(listing(&data.join("member")), seen, "nothing was changed");
 
         fs::remove_file(&wal).expect("it is there");
-        let said = refused(dir).await;
-        assert!(said.contains("holds no log of etcd's"), "{said}");
+        let error = refused(dir).await;
+        assert!(error.contains("holds no log of etcd's"), "{error}");
         fs::write(&wal, &sound_wal).expect("a file can be written");
 
         let root = usize::from(sound_db[4096 + 16 + 16]) | usize::from(sound_db[16 + 16]);
         let mut bytes = sound_db.clone();
         bytes[root * 4096 + 8] = 0xff;
         fs::write(&db, bytes).expect("a file can be written");
-        let said = refused(dir).await;
-        assert!(said.contains("bad database at offset"), "{said}");
+        let error = refused(dir).await;
+        assert!(error.contains("bad database at offset"), "{error}");
         fs::write(&db, &sound_db).expect("a file can be written");
 
         fs::create_dir_all(data.join("member/log")).expect("a directory");
         fs::write(data.join("member/log/0000000000000001.log"), "ours").expect("a file");
-        let said = refused(dir).await;
-        assert!(said.contains("000001.log is keel's"), "{said}");
+        let error = refused(dir).await;
+        assert!(error.contains("000001.log is keel's"), "{error}");
     });
 }
 
@@ -204,7 +204,7 @@ fn the_way_home_ends_where_it_began() {
         server.kill().expect("it runs");
         let migrate = ["migrate", "--data-dir=data", "--target-version=3.7", "--output-dir=home"];
         utl(dir, &migrate);
-        assert_eq!(told(dir, "home"), expected);
+        assert_eq!(hashkv(dir, "home"), expected);
         let status = utl(dir, &["snapshot", "status", "home", "-w", "json"]);
         assert!(status.contains("\"version\":\"3.7.0\""), "{status}");
         utl(dir, &["migrate", "--data-dir=home", "--target-version=3.6"]);

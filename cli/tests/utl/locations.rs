@@ -33,9 +33,9 @@ fn stdout(mut tool: Command) -> Vec<u8> {
 
 /// The last line of a command that must fail with exit code 1.
 fn error(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    said.lines().last().expect("it says why").to_owned()
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    stderr.lines().last().expect("it says why").to_owned()
 }
 
 /// A server with a few MiB.
@@ -63,8 +63,8 @@ fn a_snapshot_goes_through_pipes_and_urls_of_files() {
     for (to, name) in
         [("whole.db", "whole.db"), ("./-", "-"), ("s3:", "s3:"), ("FILE://./a%20b.db", "a b.db")]
     {
-        let said = String::from_utf8(save(to)).expect("text");
-        assert!(said.starts_with("Snapshot saved at "), "{said}");
+        let printed = String::from_utf8(save(to)).expect("text");
+        assert!(printed.starts_with("Snapshot saved at "), "{printed}");
         let saved = fs::read(dir.path().join(name)).expect(name);
         assert!(saved == piped, "{to}: {} bytes, not {}", saved.len(), piped.len());
     }
@@ -128,10 +128,10 @@ fn a_snapshot_goes_through_s3() {
     };
     for name in ["large.db", "large.db", "new/a%20b.db"] {
         let url = format!("s3://backups/{name}");
-        let said = stdout(with_store(CTL, &format!("{endpoint} snapshot save {url}")));
-        let said = String::from_utf8(said).expect("text");
-        assert!(said.starts_with("Snapshot saved at s3://backups/"), "{said}");
-        assert!(said.contains("\nServer version 3."), "{said}");
+        let printed = stdout(with_store(CTL, &format!("{endpoint} snapshot save {url}")));
+        let printed = String::from_utf8(printed).expect("text");
+        assert!(printed.starts_with("Snapshot saved at s3://backups/"), "{printed}");
+        assert!(printed.contains("\nServer version 3."), "{printed}");
     }
     stdout(tool(CTL, dir.path(), &format!("{endpoint} snapshot save a.db")));
     let status = stdout(tool(UTL, dir.path(), "snapshot status a.db"));

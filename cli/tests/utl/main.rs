@@ -25,8 +25,8 @@ fn output(dir: &Path, words: &[&str]) -> Output {
 /// The output of a command that must succeed.
 fn utl(dir: &Path, words: &[&str]) -> String {
     let out = output(dir, words);
-    let said = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success(), "etcdutl {words:?}: {said}");
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.success(), "etcdutl {words:?}: {stderr}");
     String::from_utf8_lossy(&out.stdout).into_owned()
 }
 

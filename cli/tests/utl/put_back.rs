@@ -24,8 +24,8 @@ fn output(server: &Server, words: &[&str]) -> Output {
 /// The output of a command that must succeed.
 fn ctl(server: &Server, words: &[&str]) -> String {
     let out = output(server, words);
-    let said = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success(), "etcdctl {words:?}: {said}");
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.success(), "etcdctl {words:?}: {stderr}");
     String::from_utf8_lossy(&out.stdout).into_owned()
 }
 
@@ -57,22 +57,22 @@ fn a_deleted_prefix_comes_back_from_the_archive() {
 
     // A time before the deletion.
     let at = format!("--at={}", found["time"].as_str().expect("an archive tells the time"));
-    let said = ctl(&server, &[&put_back[..], &[&at]].concat());
-    assert!(said.starts_with("revision 4, of "), "{said}");
+    let printed = ctl(&server, &[&put_back[..], &[&at]].concat());
+    assert!(printed.starts_with("revision 4, of "), "{printed}");
     assert!(
-        said.ends_with(
+        printed.ends_with(
             "missing \"/app/a\": 3 B\n\
              changed \"/app/b\" at revision 6: 3 B then, 5 B now\n\
              missing \"/app/c\": 3 B\n\
              new     \"/app/d\" since revision 7: 5 B\n\
              keys put back: 2, changed since and left alone: 1, equal: 0, new: 1\n"
         ),
-        "{said}"
+        "{printed}"
     );
     let values = ["get", "/app/", "--prefix", "--print-value-only"];
     assert_eq!(ctl(&server, &values), "old\nnewer\nold\nnewer\n");
-    let said = ctl(&server, &[&put_back[..], &[&at, "--overwrite"]].concat());
-    assert!(said.ends_with("keys put back: 0, overwritten: 1, equal: 2, new: 1\n"), "{said}");
+    let printed = ctl(&server, &[&put_back[..], &[&at, "--overwrite"]].concat());
+    assert!(printed.ends_with("keys put back: 0, overwritten: 1, equal: 2, new: 1\n"), "{printed}");
     assert_eq!(ctl(&server, &values), "old\nold\nold\nnewer\n");
 }
 

@@ -70,10 +70,10 @@ pub(crate) async fn hash(addr: &str) -> (u32, i64, i64) {
 }
 
 /// What the tool prints about a file or directory, in the same order.
-pub(crate) fn told(dir: &Path, path: &str) -> (u32, i64, i64) {
-    let said = utl(dir, &["hashkv", path]);
+pub(crate) fn hashkv(dir: &Path, path: &str) -> (u32, i64, i64) {
+    let output = utl(dir, &["hashkv", path]);
     let numbers: Vec<i64> =
-        said.trim().split(", ").map(|number| number.parse().expect("a number")).collect();
+        output.trim().split(", ").map(|number| number.parse().expect("a number")).collect();
     (u32::try_from(numbers[0]).expect("a hash"), numbers[1], numbers[2])
 }
 
@@ -93,7 +93,7 @@ fn one_member_goes_on_from_a_snapshot() {
     run(async |dir| {
         let mut cluster = restored(dir, 1, &[], false).await;
         let addr = cluster.addrs()[0].clone();
-        let before = told(dir, "s.db");
+        let before = hashkv(dir, "s.db");
         assert_eq!(hash(&addr).await, before);
         assert_eq!(get(&addr, "key1").await.as_deref(), Some("value1"));
         assert_eq!(get(&addr, "key3").await, None);
@@ -117,7 +117,7 @@ fn one_member_goes_on_from_a_snapshot() {
         let running = utl_fails(dir, &["hashkv", "m1/data", "--timeout=10ms"]);
         assert!(running.contains("stop the member first"), "{running}");
         cluster.members[0].stop().expect("it stops");
-        assert_eq!(told(dir, "m1/data").1, before.1 + 1, "a stopped member's directory is read");
+        assert_eq!(hashkv(dir, "m1/data").1, before.1 + 1, "a stopped member's directory is read");
     });
 }
 
@@ -125,7 +125,7 @@ fn one_member_goes_on_from_a_snapshot() {
 fn three_members_begin_a_cluster_with_equal_states() {
     run(async |dir| {
         let mut cluster = restored(dir, 3, &["--initial-cluster-token=again"], false).await;
-        let before = told(dir, "s.db");
+        let before = hashkv(dir, "s.db");
         assert_eq!(wait_until_equal(&cluster).await, before.1);
         for addr in cluster.addrs() {
             assert_eq!(hash(&addr).await, before);
@@ -155,7 +155,7 @@ fn a_raised_revision_is_never_seen_again() {
         let flags = ["--bump-revision=1000000", "--mark-compacted"];
         let mut cluster = restored(dir, 1, &flags, true).await;
         let addr = cluster.addrs()[0].clone();
-        let raised = told(dir, "s.db").1 + 1_000_000;
+        let raised = hashkv(dir, "s.db").1 + 1_000_000;
         let (_, revision, compacted) = hash(&addr).await;
         assert_eq!((revision, compacted), (raised, raised));
         assert_eq!(get(&addr, "key1").await.as_deref(), Some("value1"));
@@ -173,10 +173,10 @@ fn a_raised_revision_is_never_seen_again() {
         assert!(old.is_err(), "all before the raised revision is compacted");
         assert!(dir.join("m1/logs/0000000000000001.segment").exists(), "the log lies apart");
         cluster.members[0].stop().expect("it stops");
-        let said = utl(dir, &["hashkv", "m1/data", "--wal-dir=m1/logs"]);
-        assert!(said.ends_with(&format!(", {raised}, {raised}\n")), "{said}");
-        let said = utl(dir, &["inspect", "log", "m1/logs"]);
-        assert!(said.contains("publish"), "{said}");
+        let output = utl(dir, &["hashkv", "m1/data", "--wal-dir=m1/logs"]);
+        assert!(output.ends_with(&format!(", {raised}, {raised}\n")), "{output}");
+        let output = utl(dir, &["inspect", "log", "m1/logs"]);
+        assert!(output.contains("publish"), "{output}");
     });
 }
 

@@ -44,8 +44,8 @@ async fn watch(client: Client, mut revision: i64) {
 async fn watch_once(mut client: Client, revision: &mut i64) -> Result<(), Error> {
     let from = WatchOptions::new().with_prefix().with_start_revision(*revision);
     let mut stream = client.watch("w/", Some(from)).await?;
-    while let Some(heard) = stream.message().await? {
-        for kv in heard.events().iter().filter_map(|event| event.kv()) {
+    while let Some(response) = stream.message().await? {
+        for kv in response.events().iter().filter_map(|event| event.kv()) {
             println!("{}", kv.key_str()?);
             *revision = kv.mod_revision() + 1;
         }

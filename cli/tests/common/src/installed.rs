@@ -29,8 +29,8 @@ pub(crate) fn installed(
     match found.exists() {
         true => Ok(found),
         false => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let why = said.lines().last().unwrap_or("no file");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let why = stderr.lines().last().unwrap_or("no file");
             Err(format!("{name} cannot be installed: {why}"))
         }
     }
