@@ -279,7 +279,7 @@ mod tests {
     async fn all_addresses_are_those_of_both_families() {
         let any = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 0));
         let Ok(mut listener) = TcpNet.listen(any).await else {
-            return eprintln!("SKIPPED: this machine has no IPv6");
+            return keel_runtime_testing::skipped("this machine has no IPv6");
         };
         let port = Listener::addr(&listener).expect("it is bound").port();
         let place = format!("127.0.0.1:{port}");

@@ -1,6 +1,6 @@
 //! etcd's own programs, built from the Go module proxy.
 
-use crate::program;
+use crate::{program, skipped};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,32 +25,35 @@ pub struct Release {
     pub etcdutl: PathBuf,
 }
 
-/// The programs of the newest release, built on the first call; `None`, with a message on standard
-/// error, if they are unavailable.
+/// The programs of the newest release, built on the first call; `None`, and the test counts as
+/// skipped, if they are unavailable.
 pub fn newest() -> Option<&'static Release> {
     release(RELEASES[0])
 }
 
 /// The programs of a given release.
 pub fn release(version: &str) -> Option<&'static Release> {
-    static FOUND: [OnceLock<Option<Release>>; RELEASES.len()] =
+    static FOUND: [OnceLock<Result<Release, String>>; RELEASES.len()] =
         [const { OnceLock::new() }; RELEASES.len()];
     let nth = RELEASES.iter().position(|known| *known == version).expect("it is a release in use");
-    FOUND[nth].get_or_init(|| find(version)).as_ref()
+    FOUND[nth]
+        .get_or_init(|| find(version))
+        .as_ref()
+        .map_err(|why| skipped(format!("no etcd {version}: {why}")))
+        .ok()
 }
 
-fn find(version: &str) -> Option<Release> {
+fn find(version: &str) -> Result<Release, String> {
     let dir = match std::env::var_os("KEEL_PEERS").map(PathBuf::from) {
         Some(newest) if version == RELEASES[0] => Ok(newest),
         Some(newest) => Ok(newest.with_file_name(version)),
         None => build(version),
     };
-    let there = dir.and_then(|dir| match dir.join("etcd").exists() {
+    let dir = dir.and_then(|dir| match dir.join("etcd").exists() {
         true => Ok(dir),
         false => Err(format!("{} does not hold it", dir.display())),
-    });
-    let dir = there.inspect_err(|why| eprintln!("SKIPPED: no etcd {version}: {why}")).ok()?;
-    Some(Release {
+    })?;
+    Ok(Release {
         etcd: dir.join("etcd"),
         etcdctl: dir.join("etcdctl"),
         etcdutl: dir.join("etcdutl"),
