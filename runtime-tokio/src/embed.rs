@@ -2,8 +2,8 @@
 //! programs that bring their own store.
 //!
 //! ```
-//! use keel_wire::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
-//! use crate::embed::{Config, Server};
+//! use keel_proto::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
+//! use keel_runtime_tokio::embed::{Config, Server};
 //! use tonic::transport::Endpoint;
 //!
 //! # #[tokio::main(flavor = "current_thread")]

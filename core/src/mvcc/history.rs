@@ -536,7 +536,7 @@ mod tests {
         for dies_after in [None, Some(0), Some(30), Some(62)] {
             let mut history = History::default();
             for nth in 0..64 {
-                let value = [nth; 10_000];
+                let value = [nth; crate::limits::LARGE_ENTRY_BYTES];
                 let fields = record::Fields { key: b"k", value: &value, ..Default::default() };
                 history.append(Revision { main: nth.into(), sub: 0 }, false, None, &fields);
                 if dies_after == Some(nth) {

@@ -440,7 +440,7 @@ mod tests {
         let keys = [
             "\"level\":",
             "\"ts\":",
-            "\"caller\":\"runtime/logger.rs:",
+            "\"caller\":\"src/logger.rs:",
             "\"msg\":",
             "\"local-member-id\":",
         ];

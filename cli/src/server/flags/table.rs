@@ -196,12 +196,8 @@ const CLUSTERING: &[Flag] = &[
         "secure",
         "key",
     ]),
-    text(
-        "discovery-cacert",
-        "",
-        "File of authorities that sign the discovery service's certificate.",
-    )
-    .at(&["discovery-config", "client", "secure", "cacert"]),
+    text("discovery-cacert", "", "File of CAs that sign the discovery service's certificate.")
+        .at(&["discovery-config", "client", "secure", "cacert"]),
     text("discovery-user", "", "User at the discovery service, as name or name:password.").at(&[
         "discovery-config",
         "client",
@@ -271,7 +267,7 @@ const SECURITY: &[Flag] = &[
         "Host names, one of which a client's certificate must have.",
     )
     .at(&[CLIENTS, "allowed-hostname"]),
-    text("trusted-ca-file", "", "File of authorities that sign clients' certificates.")
+    text("trusted-ca-file", "", "File of CAs that sign clients' certificates.")
         .at(&[CLIENTS, "trusted-ca-file"]),
     switch("auto-tls", "false", "Serves clients with a certificate that the server generates.")
         .at(&[CLIENTS, "auto-tls"]),
@@ -287,7 +283,7 @@ const SECURITY: &[Flag] = &[
     .at(&[PEERS, "client-cert-file"]),
     text("peer-client-key-file", "", "Key file for --peer-client-cert-file.")
         .at(&[PEERS, "client-key-file"]),
-    text("peer-trusted-ca-file", "", "File of authorities that sign peers' certificates.")
+    text("peer-trusted-ca-file", "", "File of CAs that sign peers' certificates.")
         .at(&[PEERS, "trusted-ca-file"]),
     text("peer-cert-allowed-cn", "", "Common names, one of which a peer's certificate must have.")
         .at(&[PEERS, "allowed-cn"]),

@@ -1,9 +1,9 @@
 //! RSA keys that Go takes and ring does not: with less than 2048 bits, and as one's own also with more
 //! than 4096 bits, a length that is no multiple of 512 bits, a small exponent, or more than two primes.
 //!
-//! The crate `rsa` is safe for private keys: it computes in constant time, blinds the key with fresh
-//! random numbers, and checks each signature before it returns it. ring signs ten times as fast, so all
-//! other keys are left to it.
+//! The crate `rsa` blinds the key with fresh random numbers, and checks each signature before it returns
+//! it. But it has an open advisory about timing (`docs/security.md`), and ring signs ten times as fast, so
+//! all other keys are left to ring.
 
 use rsa::errors::Result as RsaResult;
 use rsa::pkcs1::{

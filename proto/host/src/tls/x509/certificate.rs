@@ -1,6 +1,6 @@
 //! A certificate, and the rules that concern it alone.
 
-use super::der::{Algorithm, Malformed, Oid, Signed, Time, read, whole_bytes, without_zeros};
+use super::der::{Algorithm, Malformed, Oid, Signed, Timestamp, read, whole_bytes, without_zeros};
 use super::extensions::{Extension, Extensions};
 use super::names::{self, AltName};
 use super::public_key::PublicKey;
@@ -65,8 +65,8 @@ struct Content<'a> {
 
 #[derive(Asn1Read)]
 struct Validity {
-    not_before: Time,
-    not_after: Time,
+    not_before: Timestamp,
+    not_after: Timestamp,
 }
 
 impl<'a> Certificate<'a> {
@@ -83,7 +83,7 @@ impl<'a> Certificate<'a> {
         }
         let (subject, issuer) = (content.subject.full_data(), content.issuer.full_data());
         names::common_name(issuer).ok_or(Malformed("issuer"))?;
-        let seconds = |time: Time| time.seconds().ok_or(Malformed("validity"));
+        let seconds = |time: Timestamp| time.seconds().ok_or(Malformed("validity"));
         let extensions = content.extensions.filter(|_| version == V3).into_iter().flatten();
         Ok(Certificate {
             serial: without_zeros(content.serial.as_bytes()),

@@ -80,17 +80,17 @@ impl<'a, const BITS: usize> SimpleAsn1Readable<'a> for Oid<'a, BITS> {
 
 /// A moment in UTC.
 #[derive(Asn1Read)]
-pub(super) enum Time {
+pub(super) enum Timestamp {
     Utc(UtcTime),
     Generalized(X509GeneralizedTime),
 }
 
-impl Time {
+impl Timestamp {
     /// The seconds since 1970.
     pub(super) fn seconds(&self) -> Option<i64> {
         let time = match self {
-            Time::Utc(time) => time.as_datetime(),
-            Time::Generalized(time) => time.as_datetime(),
+            Timestamp::Utc(time) => time.as_datetime(),
+            Timestamp::Generalized(time) => time.as_datetime(),
         };
         let parts = [time.month(), time.day(), time.hour(), time.minute(), time.second()];
         let [month, day, hour, minute, second] = parts.map(u8::cast_signed);

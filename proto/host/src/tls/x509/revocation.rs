@@ -1,6 +1,6 @@
 //! Revocation lists.
 
-use super::der::{Algorithm, Signed, Time, read, without_zeros};
+use super::der::{Algorithm, Signed, Timestamp, read, without_zeros};
 use crate::tls::files::without_marks;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
 use rustls::pki_types::CertificateRevocationListDer;
@@ -15,8 +15,8 @@ struct RevocationList<'a> {
     _version: Option<u8>,
     _algorithm: Algorithm<'a>,
     _issuer: Sequence<'a>,
-    _this_update: Time,
-    _next_update: Option<Time>,
+    _this_update: Timestamp,
+    _next_update: Option<Timestamp>,
     revoked: Option<SequenceOf<'a, Revocation<'a>>>,
     #[explicit(0)]
     _extensions: Option<Sequence<'a>>,
@@ -25,7 +25,7 @@ struct RevocationList<'a> {
 #[derive(Asn1Read)]
 struct Revocation<'a> {
     serial: BigInt<'a>,
-    _date: Time,
+    _date: Timestamp,
     _extensions: Option<Sequence<'a>>,
 }
 
