@@ -223,4 +223,7 @@ mutants! {
     ThinnedChunkStays: "The state files keep the old version of a rewritten chunk.",
     OldLineageStays: "The state files keep chunks of a replaced store.",
     HalfDeadIsDead: "A state file is deleted when half of its content is dead.",
+
+    // The archive.
+    LineBeginsBeforeGap: "A new line of the archive begins before a gap of the log that ended the last one.",
 }

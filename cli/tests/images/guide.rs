@@ -49,6 +49,8 @@ pub(crate) fn the_image_says_what_it_is(engine: &Engine) {
     };
     let trusted = part("/etc/ssl/certs/ca-certificates.crt");
     assert!(trusted.starts_with(b"-----BEGIN CERTIFICATE-----"), "certificates are in");
+    let licenses = part("/usr/local/share/licenses/keel/crates.txt");
+    assert!(String::from_utf8_lossy(&licenses).contains("tokio"), "the licences are in");
     let bill = part("/usr/local/share/etcd.cdx.json");
     let bill: serde_json::Value = serde_json::from_slice(&bill).expect("it is JSON");
     assert_eq!(bill["bomFormat"], "CycloneDX");

@@ -21,11 +21,11 @@ mod pages;
 mod proxy;
 mod put_back;
 mod questions;
+mod refusal_probe;
 mod snapshot;
 mod spans;
 mod takeover;
 mod tls;
-mod told;
 mod users;
 mod workload;
 

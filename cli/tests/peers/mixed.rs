@@ -2,8 +2,8 @@
 //! and snapshots, and each can replace the other while clients write.
 
 use crate::beside::Beside;
+use crate::refusal_probe::{LOST, RefusalProbe, Refusals};
 use crate::takeover::small;
-use crate::told::{LOST, RefusalProbe, Refusals};
 use crate::{with_peers, with_release};
 use keel_load::cluster::{Cluster, leader};
 use keel_load::process::{Launch, Server};

@@ -2,7 +2,7 @@
 //! the same decisions, also after a snapshot.
 
 use crate::mixed::{cluster, lead};
-use crate::with_peers;
+use crate::{Pair, with_peers};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keel_load::cluster::Cluster;
@@ -253,6 +253,33 @@ fn signed_tokens_with_odd_claims_are_judged_alike() {
                 let read = KvClient::new(channel(&server.addr).await).range(range).await;
                 assert_eq!(read.map(drop).map_err(|why| why.code()), expected, "{name}: {claims}");
             }
+        }
+    });
+}
+
+/// Go's sort is not stable, and a later grant depends on the order that it leaves.
+#[test]
+fn many_permissions_with_equal_keys_have_etcds_order() {
+    with_peers(async |peers| {
+        let pair = Pair::start(peers).await;
+        // The number of different keys, and the step by which the grants go through them.
+        for (keys, step) in [(1, 0), (3, 1), (7, 6), (40, 17), (101, 100)] {
+            let (name, mut orders) = (format!("{keys}-{step}"), Vec::new());
+            for server in [&pair.ours, &pair.theirs] {
+                let mut auth = AuthClient::new(channel(&server.addr).await);
+                auth.role_add(pb::AuthRoleAddRequest { name: name.clone() }).await.expect("new");
+                for nth in 0..120 {
+                    let (key, range_end) =
+                        (format!("k{:03}", nth * step % keys), format!("l{nth}"));
+                    let (key, range_end) = (key.into(), range_end.into());
+                    let perm = Some(authpb::Permission { perm_type: nth % 3, key, range_end });
+                    let grant = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm };
+                    auth.role_grant_permission(grant).await.expect("the role is there");
+                }
+                let role = auth.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await;
+                orders.push(role.expect("it is there").into_inner().perm);
+            }
+            assert_eq!(orders[0], orders[1], "{name}");
         }
     });
 }

@@ -235,7 +235,8 @@ impl ArchivePlanner {
                 Ok(WriterOutcome::Gone(first)) => {
                     let archived = writer.archived;
                     self.notes.push(ArchiveNote::LogGone { archived, first });
-                    (self.duty, self.log_start) = (ArchiveDuty::Begin, first);
+                    self.duty = ArchiveDuty::Begin;
+                    self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
                     Ok(())
                 }
                 Ok(WriterOutcome::Going) => Ok(()),
