@@ -404,7 +404,7 @@ fn the_log_names_how_commits_reach_the_disk() {
         let flag = format!("--wal-commit={}", method.to_uppercase());
         let log = Server::start_with(&ours(), &["--runtime=auto", &flag]).log();
         assert!(
-            log.contains(&format!(r#""wal-commit":"{method}","reason":"--wal-commit""#)),
+            log.contains(&format!(r#""wal-commit":"{method}","reason":"configured""#)),
             "{log}"
         );
     }

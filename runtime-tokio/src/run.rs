@@ -110,9 +110,9 @@ pub fn run(config: Config) -> Result<(), Failure> {
 fn log_commit_method(logger: &Logger, asked: CommitMethod, chosen: CommitMethod) {
     let (method, reason) = match (asked, chosen) {
         (_, CommitMethod::Auto) => ("map", "large commits, and pages not in memory, are written"),
-        (CommitMethod::Auto, _) => ("write", "this file system may not overwrite in place"),
-        (_, CommitMethod::Map) => ("map", "--wal-commit"),
-        (_, CommitMethod::Pwrite) => ("write", "--wal-commit"),
+        (CommitMethod::Auto, _) => ("write", "file system or page size do not suit a mapping"),
+        (_, CommitMethod::Map) => ("map", "configured"),
+        (_, CommitMethod::Pwrite) => ("write", "configured"),
     };
     logger.info(
         "opened the write-ahead log",

@@ -50,6 +50,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use worker::Worker;
 
+/// What a mapped write may make dirty beyond its own pages: the block with the file's times, and one more. More
+/// means large folios, which another program's read-ahead has left.
+const METADATA_BYTES: usize = 2 * keel_core::limits::PAGE;
+
 /// The production disk: a directory, helper threads, and the log's tail mapped into memory. It does
 /// not depend on an executor: another runtime may supply the lane that makes commits durable.
 #[derive(Debug)]
@@ -124,30 +128,31 @@ impl MapDisk {
         }
         for (at, op) in ops.iter().enumerate() {
             let DiskOp::Write { file, at: offset, bytes } = op else { return Ok(at) };
-            match self.maps(*file, *offset, bytes)? {
-                true => self.tail(*file)?.write(*offset, bytes),
-                false => self.files.write(*file, *offset, bytes)?,
-            }
+            self.write_batch(*file, *offset, bytes)?;
         }
         Ok(ops.len())
     }
 
-    /// Whether a batch goes through the mapping. A large one would take a fault for each of its pages.
-    fn maps(&mut self, file: File, at: u64, pieces: &[Bytes]) -> Result<bool, DiskFailure> {
+    fn write_batch(&mut self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
         self.tail.take_if(|tail| tail.file() != file);
-        let len = pieces.iter().map(Bytes::len).sum();
-        Ok(match self.method() {
-            CommitMethod::Map => true,
-            CommitMethod::Pwrite => false,
-            CommitMethod::Auto if !self.files.is_mappable(file) => false,
-            CommitMethod::Auto if self.tail(file)?.is_in_memory(at, len) => {
-                !GroupCommit::is_large(len as u64)
-            }
-            CommitMethod::Auto => {
-                self.files.mark_unmappable(file);
-                false
-            }
-        })
+        let (method, len) = (self.method(), pieces.iter().map(Bytes::len).sum());
+        let is_auto = method == CommitMethod::Auto;
+        if method == CommitMethod::Pwrite || is_auto && !self.files.is_mappable(file) {
+            return self.files.write(file, at, pieces);
+        }
+        let tail = self.tail(file)?;
+        let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
+        // A large batch would take a fault for each of its pages.
+        let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
+            tail.write(at, pieces) <= len + METADATA_BYTES
+        } else {
+            self.files.write(file, at, pieces)?;
+            is_fit
+        };
+        if !is_mappable {
+            self.files.mark_unmappable(file);
+        }
+        Ok(())
     }
 
     /// The mapped tail of the log. Only one segment is mapped for writing: naming another one
@@ -157,7 +162,7 @@ impl MapDisk {
         if stale {
             let handle = self.files.handle(file)?;
             let tail =
-                MappedTail::map(file, &handle).map_err(|e| self.files.failure("map", file, e))?;
+                MappedTail::map(file, handle).map_err(|e| self.files.failure("map", file, e))?;
             self.tail = Some(tail);
         }
         Ok(self.tail.as_mut().expect("the segment was mapped above"))

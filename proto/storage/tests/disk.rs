@@ -40,10 +40,10 @@ fn their_mixture_passes_the_suite() {
     passes_the_suite(CommitMethod::Auto);
 }
 
-/// The calls of this thread that write, such as `pwritev`.
-fn write_calls() -> u64 {
+/// What the kernel counts for this thread; `syscw` are its calls that write.
+fn io_count(name: &str) -> u64 {
     let counts = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
-    let count = counts.lines().find_map(|line| line.strip_prefix("syscw: "));
+    let count = counts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     count.expect("it counts writes").parse().expect("a number")
 }
 
@@ -52,15 +52,15 @@ fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     // Other file systems keep their pages in memory, or copy on write.
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
     let mut disk = open(home.path(), CommitMethod::Auto);
-    let is_tmpfs = rustix::fs::statfs(home.path()).expect("it exists").f_type == 0x0102_1994;
-    if disk.method() != CommitMethod::Auto || is_tmpfs {
-        return skipped("the build's directory is neither on ext4 nor on XFS");
+    let kind = rustix::fs::statfs(home.path()).expect("it exists").f_type;
+    if ![0xef53, 0x5846_5342].contains(&kind) || rustix::param::page_size() != 4096 {
+        return skipped("the build's directory is neither on ext4 nor on XFS with pages of 4 KiB");
     }
     let is_mapped = |disk: &mut MapDisk, number, page: u64, len| {
-        let (file, before) = (File::Segment(number), write_calls());
+        let (file, before) = (File::Segment(number), io_count("syscw"));
         let write = DiskOp::Write { file, at: page * 4096, bytes: vec![vec![7; len].into()] };
         disk.submit(Plan { id: 0, lane: Lane::Log, ops: vec![write] });
-        let is_mapped = write_calls() == before;
+        let is_mapped = io_count("syscw") == before;
         block_on(disk.done()).result.expect("the disk works");
         block_on(suite::must(disk, Lane::Log, vec![DiskOp::Sync { file }]));
         is_mapped
@@ -77,6 +77,33 @@ fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     block_on(suite::must(&mut disk, Lane::Bulk, vec![DiskOp::Remove { file: File::Segment(1) }]));
     assert_eq!(make_segment(&mut disk, home.path(), 2), 1, "the file is used again");
     assert!(is_mapped(&mut disk, 2, 2000, 4096), "and was read anew");
+
+    // A backup reads the file when its pages have left the cache. Some kernels make large folios of them.
+    let path = home.path().join(File::Segment(2).name());
+    let segment = std::fs::File::options().write(true).open(&path).expect("it is there");
+    rustix::fs::fadvise(&segment, 0, None, rustix::fs::Advice::DontNeed).expect("they can go");
+    std::fs::read(&path).expect("it can be read");
+    is_mapped(&mut disk, 2, 8000, 4096);
+    let before = io_count("write_bytes");
+    if is_mapped(&mut disk, 2, 9000, 4096) {
+        assert!(io_count("write_bytes") - before <= 3 * 4096, "a whole folio is dirty");
+    }
+}
+
+#[test]
+fn a_commit_into_a_truncated_segment_is_not_lost() {
+    for method in [CommitMethod::Map, CommitMethod::Auto] {
+        let home = tempfile::tempdir().expect("there is room");
+        let (mut disk, file) = (open(home.path(), method), File::Segment(1));
+        make_segment(&mut disk, home.path(), 1);
+        let path = home.path().join(file.name());
+        let segment = std::fs::File::options().write(true).open(&path).expect("it is there");
+        segment.set_len(100 * 4096 + 10).expect("it can be cut");
+        let write = DiskOp::Write { file, at: 100 * 4096, bytes: vec![vec![7; 4096].into()] };
+        block_on(suite::must(&mut disk, Lane::Log, vec![write, DiskOp::Sync { file }]));
+        let stored = std::fs::read(path).expect("it is there");
+        assert!(stored[100 * 4096..] == [7; 4096], "{method:?}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The disk's five operations on the files of one data directory. Any thread may carry them out.
 
 use super::map::{MappedFile, Readers};
-use super::mappable::{overwrites_in_place, reload_in_pages};
+use super::mappable::{reload_in_pages, suits_mapping};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
@@ -78,7 +78,7 @@ impl Files {
     pub(super) fn open(dir: DataDir, asked: CommitMethod) -> Result<Files, DiskFailure> {
         let logs = Some(dir.layout().log_home()).filter(|logs| logs.exists());
         let method = match asked {
-            CommitMethod::Auto if !overwrites_in_place(logs.as_deref().unwrap_or(dir.path())) => {
+            CommitMethod::Auto if !suits_mapping(logs.as_deref().unwrap_or(dir.path())) => {
                 CommitMethod::Pwrite
             }
             asked => asked,
@@ -156,7 +156,7 @@ impl Files {
         open.get(&file).is_some_and(|known| known.is_mappable)
     }
 
-    /// The kernel has dropped pages of a segment, and writes may replace them by large folios.
+    /// A segment has lost pages, or has large folios.
     pub(super) fn mark_unmappable(&self, file: File) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.entry(file).and_modify(|known| known.is_mappable = false);

@@ -35,17 +35,25 @@ impl NamedMap {
 #[derive(Debug)]
 pub(super) struct MappedTail {
     file: File,
+    handle: Arc<fs::File>,
     mapping: NamedMap,
 }
 
 impl MappedTail {
     /// Maps a file at its whole length. Its blocks are allocated already: it was filled with zeros.
-    pub(super) fn map(file: File, handle: &fs::File) -> io::Result<MappedTail> {
-        let map = MmapOptions::new().map_raw(handle)?;
+    pub(super) fn map(file: File, handle: Arc<fs::File>) -> io::Result<MappedTail> {
+        let map = MmapOptions::new().map_raw(&*handle)?;
         // Read-ahead at a fault would create large folios.
         map.advise(Advice::Random)?;
-        let named = NamedMapping::for_writing(handle, map.as_ptr(), map.len());
-        Ok(MappedTail { file, mapping: NamedMap { _named: named, map } })
+        let named = NamedMapping::for_writing(&handle, map.as_ptr(), map.len());
+        Ok(MappedTail { file, handle, mapping: NamedMap { _named: named, map } })
+    }
+
+    /// Whether file and mapping reach as far as a batch. If somebody has truncated the file, a copy into its
+    /// last page would be lost without a signal.
+    pub(super) fn covers(&self, at: u64, len: usize) -> bool {
+        let file_len = self.handle.metadata().map_or(0, |about| about.len());
+        at + len as u64 <= file_len.min(self.mapping.map.len() as u64)
     }
 
     /// Whether all pages of a batch are in memory, so that a copy would not wait for the device.
@@ -65,9 +73,9 @@ impl MappedTail {
         self.file
     }
 
-    /// Copies pieces to offset `at`, one after the other. The planner never writes past a segment's
-    /// end.
-    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) {
+    /// Copies pieces to offset `at`, one after the other. Returns the bytes that this has made dirty.
+    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> usize {
+        let before = dirtied_bytes();
         let mut at = usize::try_from(at).expect("a segment fits in memory");
         for piece in pieces {
             let end = at.checked_add(piece.len()).expect("a segment fits in memory");
@@ -83,7 +91,19 @@ impl MappedTail {
             }
             at = end;
         }
+        dirtied_bytes().wrapping_sub(before)
     }
+}
+
+/// The bytes that this thread has made dirty in the page cache; zero if the kernel does not count them.
+fn dirtied_bytes() -> usize {
+    // SAFETY: zeros are a valid value of a structure of numbers, and the call writes only to it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    usize::try_from(usage.ru_oublock).unwrap_or(0).wrapping_mul(512)
 }
 
 /// A file that is read while it grows. It is mapped once, whole, for all slices: a process may have
