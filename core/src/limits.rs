@@ -32,8 +32,8 @@ pub const CATCH_UP_BYTES: usize = 32 * 1024 * 1024;
 /// [`CATCH_UP_BYTES`] while a follower receives a snapshot: about a minute of small puts at full
 /// speed. The limit keeps a follower with a stalled disk from filling the leader's memory.
 pub const FOLLOW_UP_BYTES: usize = 512 * 1024 * 1024;
-/// [`CATCH_UP_BYTES`] in a cluster of one member: a member that joins gets a snapshot. So little
-/// that the memory of an entry is used again while it is in the CPU's cache.
+/// [`CATCH_UP_BYTES`] in a cluster of one member: nobody would ask for the entries, since a member that
+/// joins gets a snapshot. This bounds a lone member's memory.
 pub const LONE_LOG_BYTES: usize = 64 * 1024;
 
 /// Compacted entries removed from memory in one step while the member is idle: about a millisecond

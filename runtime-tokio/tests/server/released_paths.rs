@@ -1,6 +1,6 @@
 //! Paths that programs have used with released versions. This file compiles as long as they all exist.
 
-#![allow(unused_imports, reason = "only the paths matter")]
+#![allow(unused_imports, deprecated, reason = "only the paths matter")]
 
 const _: () = {
     use keel_proto::{

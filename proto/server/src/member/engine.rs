@@ -10,8 +10,8 @@ use super::peers::PeerServices;
 use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
 use super::{
-    Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, lifecycle_log,
-    load_initial_state,
+    Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, initial_state,
+    lifecycle_log,
 };
 use crate::node::LeaderClient;
 use crate::peer::headers::PeerIdentity;
@@ -71,7 +71,7 @@ impl Engine {
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
-            load_initial_state(config, &host, &mut disk, logger).await?;
+            initial_state::load(config, &host, &host, &mut disk, logger).await?;
         let (now, unix) = (host.time().now(), host.time().unix());
         let first = first_id(unix, mine.id);
         let id = mine.id;

@@ -1,15 +1,15 @@
 //! The state from which a member starts: that on its own disk, or that of the other members if the
 //! disk is empty or damaged.
 
+use super::Corruption;
 use super::config::{Config, InitialMembership};
 use super::empty_start::{EmptyStart, wait_for_peers};
 use super::failure::{Failure, REPAIR_ADVICE};
 use super::join;
 use super::peer_reports::LogState;
-use super::peers::while_answering;
+use super::peers::{EarlyPorts, NoPorts};
 use super::recovery::{boot, recover};
 use super::repair::repair;
-use super::{Corruption, ServerRuntime};
 use crate::peer::headers::PeerIdentity;
 use keel_core::disk::File;
 use keel_core::members::Cluster;
@@ -35,11 +35,23 @@ pub struct InitialState {
     pub boot: Boot,
 }
 
+/// Reads the disk as a start does, without answering at the peer ports meanwhile.
+#[deprecated(note = "use `start`: with `--self-repair`, new members wait for each other's answers")]
+pub async fn load_initial_state<H: Host, D: Disk>(
+    config: &Config,
+    host: &H,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<InitialState, Failure> {
+    load(config, host, &NoPorts, disk, logger).await
+}
+
 /// Reads the disk. If its data is damaged and `--self-repair` is set, the state of the other
 /// members replaces it first.
-pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
+pub(super) async fn load<H: Host, D: Disk>(
     config: &Config,
-    host: &R,
+    host: &H,
+    ports: &impl EarlyPorts,
     disk: &mut D,
     logger: &Logger,
 ) -> Result<InitialState, Failure> {
@@ -49,9 +61,10 @@ pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
             "{at}: a repair was begun and did not end; {REPAIR_ADVICE}"
         )));
     }
-    let EmptyStart::AsNew(voted_until) = start_without_log(config, host, disk, logger).await?
+    let EmptyStart::AsNew(voted_until) =
+        start_without_log(config, host, ports, disk, logger).await?
     else {
-        repair(host, disk, config, logger).await?;
+        repair(host, ports, disk, config, logger).await?;
         return read(config, host, disk, logger).await;
     };
     match read(config, host, disk, logger).await {
@@ -67,15 +80,16 @@ pub async fn load_initial_state<R: ServerRuntime, D: Disk>(
         }
         Err(failure) => return Err(failure),
     }
-    repair(host, disk, config, logger).await?;
+    repair(host, ports, disk, config, logger).await?;
     read(config, host, disk, logger).await
 }
 
 /// Whether a member that may have lost its log takes the state of the others. One that has a log
 /// goes on as a new one does, and reads its disk.
-async fn start_without_log<R: ServerRuntime, D: Disk>(
+async fn start_without_log<H: Host, D: Disk>(
     config: &Config,
-    host: &R,
+    host: &H,
+    ports: &impl EarlyPorts,
     disk: &mut D,
     logger: &Logger,
 ) -> Result<EmptyStart, Failure> {
@@ -90,7 +104,8 @@ async fn start_without_log<R: ServerRuntime, D: Disk>(
         return Ok(EmptyStart::Repair);
     }
     join::check_advertised(host, config).await?;
-    while_answering(host, config, logger, LogState::Empty, wait_for_peers(host, config, logger))
+    ports
+        .while_answering(config, logger, LogState::Empty, wait_for_peers(host, config, logger))
         .await
 }
 

@@ -50,6 +50,7 @@ pub use acceptor::serve_alone;
 pub use config::Config;
 use corruption::Corruption;
 pub use http_server::{Answer, BoxedService, HttpServer};
+#[allow(deprecated, reason = "programs that use it are told")]
 pub use initial_state::{InitialState, load_initial_state};
 pub use listener::Traffic;
 pub use notes::Notes;

@@ -84,26 +84,54 @@ impl PeerServices {
     }
 }
 
-/// Does the work of a member that has no log yet, and says so meanwhile at its peer ports. They are
-/// closed when it returns.
-pub(super) async fn while_answering<R: ServerRuntime, T>(
-    host: &R,
-    config: &Config,
-    logger: &Logger,
-    log: LogState,
-    work: impl Future<Output = T>,
-) -> Result<T, Failure> {
-    let (service, never) = (log.service(), Stop::new());
-    let mut ports = Vec::new();
-    for listen in &config.listen_peer {
-        ports.push(open_port(host, config, listen, &service, logger, &never).await?);
+/// The peer ports of a member that has no log yet.
+pub(super) trait EarlyPorts {
+    /// Does the member's work, and says meanwhile at the ports that it has no log. They are closed when this
+    /// returns.
+    async fn while_answering<T>(
+        &self,
+        config: &Config,
+        logger: &Logger,
+        log: LogState,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure>;
+}
+
+/// Those of a host that cannot listen.
+pub(super) struct NoPorts;
+
+impl EarlyPorts for NoPorts {
+    async fn while_answering<T>(
+        &self,
+        _: &Config,
+        _: &Logger,
+        _: LogState,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        Ok(work.await)
     }
-    let mut work = pin!(work);
-    let both = poll_fn(|cx| {
-        ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
-        work.as_mut().poll(cx)
-    });
-    Ok(both.await)
+}
+
+impl<R: ServerRuntime> EarlyPorts for R {
+    async fn while_answering<T>(
+        &self,
+        config: &Config,
+        logger: &Logger,
+        log: LogState,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let (service, never) = (log.service(), Stop::new());
+        let mut ports = Vec::new();
+        for listen in &config.listen_peer {
+            ports.push(open_port(self, config, listen, &service, logger, &never).await?);
+        }
+        let mut work = pin!(work);
+        let both = poll_fn(|cx| {
+            ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
+            work.as_mut().poll(cx)
+        });
+        Ok(both.await)
+    }
 }
 
 /// Listens on an address for peers. Returns the task that serves it.

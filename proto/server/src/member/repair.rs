@@ -8,13 +8,12 @@
 //!                       old files are moved aside ─► the state is written ─► an ordinary start
 //! ```
 
-use super::ServerRuntime;
 use super::config::Config;
 use super::failure::{AttemptError, Failure};
 use super::join::{ClusterAnswer, InitialFlags};
 use super::links::GrpcConnection;
 use super::peer_reports::{LogState, PeerReport, ask, ask_all};
-use super::peers::while_answering;
+use super::peers::EarlyPorts;
 use crate::api::debug_vars;
 use keel_core::members::Member;
 use keel_core::node::{Named, Restored, repaired};
@@ -48,15 +47,16 @@ struct FetchedState {
 
 /// Queries the other members until all have responded, then writes the state from which an ordinary
 /// start continues. The previous files are kept beside it.
-pub(crate) async fn repair<R: ServerRuntime, D: Disk>(
-    host: &R,
+pub(super) async fn repair<H: Host, D: Disk>(
+    host: &H,
+    ports: &impl EarlyPorts,
     disk: &mut D,
     config: &Config,
     logger: &Logger,
 ) -> Result<(), Failure> {
     logger.warn("taking the state from the other members", &[]);
     let fetch = fetch_state(host, disk, config, logger);
-    let found = while_answering(host, config, logger, LogState::Repairing, fetch).await??;
+    let found = ports.while_answering(config, logger, LogState::Repairing, fetch).await??;
     let FetchedState { cluster, me, state, named } = found;
     let index = state.index;
     let (write, checkpoint) = repaired(me, state, &named).map_err(Failure::new)?;
