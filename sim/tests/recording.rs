@@ -166,8 +166,8 @@ fn a_member_that_broke_down_breaks_down_again() {
     assert!(replayed.contains("is open already"), "{replayed}");
     RecordingWriter::panic(&replayed, &mut inputs);
     hand.write(RecordingKind::Inputs, 1, 0, &inputs);
-    let (said, content) = replay(&hand.dir, &[]);
-    assert!(content && said.contains("the core panics, as recorded"), "{said}");
+    let (printed, content) = replay(&hand.dir, &[]);
+    assert!(content && printed.contains("the core panics, as recorded"), "{printed}");
 }
 
 #[test]
@@ -175,16 +175,16 @@ fn a_member_that_breaks_down_in_another_way_is_seen() {
     let (hand, mut inputs) = broken("words");
     RecordingWriter::panic("something else", &mut inputs);
     hand.write(RecordingKind::Inputs, 1, 0, &inputs);
-    let (said, content) = replay(&hand.dir, &[]);
-    assert!(!content && said.contains("DIVERGED: recorded was: something else"), "{said}");
+    let (printed, content) = replay(&hand.dir, &[]);
+    assert!(!content && printed.contains("DIVERGED: recorded was: something else"), "{printed}");
 
     let (mut hand, mut inputs) = broken("went-on");
     hand.live(1, &mut inputs);
     hand.write(RecordingKind::Inputs, 1, 0, &inputs);
-    let (said, content) = replay(&hand.dir, &[]);
+    let (printed, content) = replay(&hand.dir, &[]);
     assert!(
-        !content && said.contains("DIVERGED: the core panics, but the member went on"),
-        "{said}"
+        !content && printed.contains("DIVERGED: the core panics, but the member went on"),
+        "{printed}"
     );
 }
 
@@ -195,8 +195,8 @@ fn a_process_that_broke_down_elsewhere_is_told_apart() {
     hand.live(3, &mut inputs);
     RecordingWriter::panic("a service broke down", &mut inputs);
     hand.write(RecordingKind::Inputs, 1, 0, &inputs);
-    let (said, content) = replay(&hand.dir, &[]);
-    assert!(content && said.contains("outside the core: a service broke down"), "{said}");
+    let (printed, content) = replay(&hand.dir, &[]);
+    assert!(content && printed.contains("outside the core: a service broke down"), "{printed}");
 }
 
 #[test]
@@ -220,8 +220,9 @@ fn a_gap_is_told_and_the_state_behind_it_goes_on() {
     let life = hand.relive();
     assert_eq!((life.end.clone(), life.gaps.clone()), (ReplayEnd::Complete, vec![4]));
     assert_eq!(life.replay.expect("it lives").node().digest(), hand.node.digest());
-    let (said, content) = replay(&hand.dir, &["--until-time", "2026-01-01T00:00:12.5Z", "--trace"]);
-    assert!(content, "{said}");
+    let (printed, content) =
+        replay(&hand.dir, &["--until-time", "2026-01-01T00:00:12.5Z", "--trace"]);
+    assert!(content, "{printed}");
     for line in [
         "gap: 4 steps were not recorded; continues from the next state",
         "stopped: ",
@@ -229,7 +230,7 @@ fn a_gap_is_told_and_the_state_behind_it_goes_on() {
         "10 11.000000000 <- Tick",
         "knows     a \"\"",
     ] {
-        assert!(said.contains(line), "{line:?} is not in {said}");
+        assert!(printed.contains(line), "{line:?} is not in {printed}");
     }
     assert!(!replay(&hand.dir, &["--until-time", "never"]).1);
 }
@@ -243,8 +244,8 @@ fn another_life_than_the_recorded_one_is_seen() {
     hand.live(1, &mut Writer::new());
     hand.rest(&mut inputs);
     hand.write(RecordingKind::Inputs, 1, 0, &inputs);
-    let (said, content) = replay(&hand.dir, &[]);
-    assert!(!content && said.contains("DIVERGED: after 5 steps the digest is"), "{said}");
+    let (printed, content) = replay(&hand.dir, &[]);
+    assert!(!content && printed.contains("DIVERGED: after 5 steps the digest is"), "{printed}");
 }
 
 /// Only the code that wrote a recording can replay it.
@@ -252,10 +253,10 @@ fn another_life_than_the_recorded_one_is_seen() {
 fn the_recording_of_a_released_version_names_that_version() {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/released/recording-9bed8332");
     let recording = Recording::open(&dir).expect("there is one");
-    let said = match replay_recording(&recording, Until::default(), &mut ()) {
+    let printed = match replay_recording(&recording, Until::default(), &mut ()) {
         Ok(member) => keel_sim::recording::result_text(&member),
         Err(why) => why,
     };
-    assert!(said.contains("recorded by keel 0.1.0"), "{said}");
-    assert!(said.contains("needs the version that wrote it"), "{said}");
+    assert!(printed.contains("recorded by keel 0.1.0"), "{printed}");
+    assert!(printed.contains("needs the version that wrote it"), "{printed}");
 }

@@ -63,16 +63,16 @@ fn scenarios_happen_as_they_are_told() {
     let (mut wrong, mut places) = (Vec::new(), Coverage::default());
     for path in scenarios() {
         let text = fs::read_to_string(&path).expect("a scenario can be read");
-        let told =
+        let outcome =
             scenario::run_scenario(&text).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
-        places.add(&told.reached_points);
+        places.add(&outcome.reached_points);
         if rewrite {
-            fs::write(&path, &told.text).expect("a scenario can be written");
-        } else if let Some(why) = told.failure_reason {
+            fs::write(&path, &outcome.text).expect("a scenario can be written");
+        } else if let Some(why) = outcome.failure_reason {
             wrong.push(format!("{}: {why}", path.display()));
         }
         let first = text.lines().next().unwrap_or_default();
-        assert!(first.starts_with("# "), "{} does not say why it is told", path.display());
+        assert!(first.starts_with("# "), "{} does not say why it is outcome", path.display());
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
     // A coverage point that no scenario reaches is not tested.

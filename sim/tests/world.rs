@@ -31,8 +31,8 @@ fn three_servers_serve_and_hold_the_same() {
     let verdict = world(&plan("level world\nrun 3s\n"));
     assert_eq!(verdict.violation, None, "{:#?}", verdict.event_log);
     assert!(verdict.reached_points.times(CoveragePoint::Elected) > 0);
-    let told = verdict.event_log.iter().rev().nth(1).expect("it tells how much was asked");
-    assert!(told.contains("operations") && !told.contains(" 0 of them"), "{told}");
+    let outcome = verdict.event_log.iter().rev().nth(1).expect("it tells how much was asked");
+    assert!(outcome.contains("operations") && !outcome.contains(" 0 of them"), "{outcome}");
 }
 
 /// Runs the same plan in two processes and compares the transferred bytes: if they differ, no other
@@ -79,10 +79,10 @@ fn stories_end_as_they_are_told() {
         let mut wrong = Vec::new();
         while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
             let text = fs::read_to_string(path).expect("a story can be read");
-            assert!(text.starts_with("# "), "{} does not say why it is told", path.display());
-            let told = scenario::run_scenario(&text)
+            assert!(text.starts_with("# "), "{} does not say why it is outcome", path.display());
+            let outcome = scenario::run_scenario(&text)
                 .unwrap_or_else(|why| panic!("{}: {why}", path.display()));
-            wrong.extend(told.failure_reason.map(|why| format!("{}: {why}", path.display())));
+            wrong.extend(outcome.failure_reason.map(|why| format!("{}: {why}", path.display())));
         }
         wrong
     };

@@ -61,8 +61,8 @@ async fn start(name: &str, binary: &Path, dir: &Path, extra: &[String]) -> Serve
     std::fs::create_dir_all(&dir).expect("a directory for the server");
     let started = Server::start(name, binary, &dir, None, extra).await;
     started.unwrap_or_else(|error| {
-        let said = std::fs::read_to_string(dir.join("stderr")).unwrap_or_default();
-        panic!("{name} does not start: {error}\n{said}")
+        let stderr = std::fs::read_to_string(dir.join("stderr")).unwrap_or_default();
+        panic!("{name} does not start: {error}\n{stderr}")
     })
 }
 

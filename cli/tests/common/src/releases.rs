@@ -109,8 +109,8 @@ fn go(dir: &Path, verb: &[&str], what: &[&str]) -> Result<(), String> {
         Err(error) => Err(format!("go cannot be run ({error}): install Go 1.26 or later")),
         Ok(out) if out.status.success() => Ok(()),
         Ok(out) => {
-            let said = String::from_utf8_lossy(&out.stderr);
-            Err(format!("go {verb:?} {what:?}: {}", said.lines().last().unwrap_or("failed")))
+            let stderr = String::from_utf8_lossy(&out.stderr);
+            Err(format!("go {verb:?} {what:?}: {}", stderr.lines().last().unwrap_or("failed")))
         }
     }
 }
