@@ -9,6 +9,7 @@ use keel_testing::calls::{
 };
 use keel_testing::history::History;
 use keel_testing::members::{CONNECTED, JoinAs, add_member, member_id, remove_first_member};
+use keel_testing::open_calls::channel;
 use keel_testing::ours;
 use keel_wire::messages::members;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -112,11 +113,11 @@ fn a_member_moves_to_another_peer_url_and_its_peers_follow() {
         moving.stop().expect("it stops when it is asked");
         moving = Server::launch(launch.clone()).expect("it can be started");
         moving.ready().await.expect("it listens at both");
+        let mut client = pb::cluster_client::ClusterClient::new(channel(&cluster.addrs()[0]).await);
         for peer_ur_ls in [Vec::new(), vec![new.clone()]] {
-            let (addr, update) = (&cluster.addrs()[0], pb::MemberUpdateRequest { id, peer_ur_ls });
-            let done = call::<()>(addr, "/etcdserverpb.Cluster/MemberUpdate", &update).await;
-            let why = done.expect_err("an etcd could not parse it").to_string();
-            assert!(why.contains("URLs are invalid"), "{why}");
+            let refused = client.member_update(pb::MemberUpdateRequest { id, peer_ur_ls }).await;
+            let why = refused.expect_err("an etcd could not parse it");
+            assert_eq!(why.message(), "etcdserver: given member URLs are invalid");
         }
         let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![format!("http://{new}")] };
         let _: pb::MemberUpdateResponse =
