@@ -9,7 +9,9 @@ mod stand_ins;
 #[cfg(all(test, target_os = "linux"))]
 mod tests;
 
-pub(crate) use layout::{Layout, LayoutError, segments_in};
+#[cfg(target_os = "linux")]
+pub(crate) use layout::segments_in;
+pub(crate) use layout::{Layout, LayoutError};
 #[cfg(target_os = "linux")]
 pub use server::LockWait;
 #[cfg(target_os = "linux")]

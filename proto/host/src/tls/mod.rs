@@ -41,7 +41,7 @@ pub use connect::Connector;
 pub use connect::HTTP2;
 pub use errors::go_error_text;
 pub use errors::handshake_error_text;
-pub use files::CertifiedPair;
+pub use files::{CertificateSource, CertifiedPair};
 pub use stream::Stream;
 pub use suites::Suites;
 
@@ -53,7 +53,6 @@ cfg_if::cfg_if! {
         mod server;
 
         pub use inspect::{common_name, key_advice};
-        pub use files::CertificateSource;
         pub use self_signed::SelfSigned;
         pub use server::{ClientRequirements, ServerTls};
     }
