@@ -12,6 +12,7 @@ use crate::plan::Knobs;
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::walk::Timeline;
+use keel_core::command::AlarmKind;
 use keel_core::members::Cluster;
 use keel_core::{Batch, Instant, NodeId, View};
 use std::cell::{Cell, RefCell};
@@ -126,6 +127,10 @@ impl RunContext {
         view: &View,
         before: i64,
     ) -> Result<(), Violation> {
+        // Checksums find all damage to simulated disks before a state is built from it.
+        if let Some((of, _)) = view.alarms.iter().find(|(_, kind)| *kind == AlarmKind::Corrupt) {
+            return Err(Violation::new("equal", format!("{by} has a corruption alarm for {of}")));
+        }
         let from = (before + 1).max(view.kv.compacted() + 1);
         let events = view.kv.history(from).map_err(|why| {
             Violation::new("durable", format!("{by} has no history from {from} on: {why:?}"))

@@ -4,10 +4,11 @@
 use super::config::Config;
 use super::failure::{Failure, REPAIR_ADVICE};
 use crate::Services;
-use crate::peer::corruption::{self, CompactionCheck, CorruptionChecker, HashResponse};
+use crate::peer::corruption::{self, CompactionCheck, CorruptionChecker, HashOrigin, HashResponse};
 use crate::peer::headers::PeerIdentity;
 use http::Method;
 use keel_core::members::{Cluster, Member};
+use keel_core::mvcc::Hash;
 use keel_core::node::still;
 use keel_core::{Boot, NodeId};
 use keel_host::http1::{Connection, full, read_response_body};
@@ -48,7 +49,9 @@ impl<H: Host> Corruption<H> {
         let mine = state.kv.hash(0).expect("the newest revision is there");
         let (mut other, mut voters) = (None, Vec::new());
         for (id, member) in state.cluster.members.iter().filter(|(id, _)| **id != me) {
-            let Some(theirs) = self.fetch_hash(*id, member, mine.revision).await else { continue };
+            let ask = async |revision| self.fetch_hash(*id, member, revision).await;
+            let theirs = corruption::comparable_hash((mine, HashOrigin::Request), ask).await;
+            let Some(theirs) = theirs else { continue };
             if corruption::contradicts(mine, &theirs) {
                 other = Some((id, theirs.hash.hash));
             }
@@ -104,7 +107,8 @@ impl<H: Host> Corruption<H> {
             let mut compared = 0_u64;
             for mine in hashes.into_iter().rev().take_while(|hash| hash.revision > agreed) {
                 compared += 1;
-                let theirs = self.fetch_hashes(&cluster, &others, mine.revision).await;
+                let theirs =
+                    self.fetch_hashes(&cluster, &others, (mine, HashOrigin::Compaction)).await;
                 match corruption::compare_compaction(checker.member(), mine, &others, &theirs) {
                     CompactionCheck::Equal => agreed = mine.revision,
                     // An older compaction may have ended everywhere.
@@ -142,22 +146,22 @@ impl<H: Host> Corruption<H> {
     ) -> Result<Option<NodeId>, tonic::Status> {
         let before = checker.hash(0).await?;
         let cluster = services.view().cluster;
-        let answers = self.fetch_hashes(&cluster, &others, before.revision).await;
+        let answers = self.fetch_hashes(&cluster, &others, (before, HashOrigin::Request)).await;
         checker.find_corrupt_member(before, &answers).await
     }
 
-    /// The hashes at a revision of those members that return one.
+    /// The hashes of those members that return one that can be compared with this one's.
     async fn fetch_hashes(
         &self,
         cluster: &Cluster,
         others: &[NodeId],
-        revision: i64,
+        mine: (Hash, HashOrigin),
     ) -> Vec<(NodeId, HashResponse)> {
         let mut answers = Vec::new();
         for id in others {
-            if let Some(member) = cluster.members.get(id)
-                && let Some(answer) = self.fetch_hash(*id, member, revision).await
-            {
+            let Some(member) = cluster.members.get(id) else { continue };
+            let ask = async |revision| self.fetch_hash(*id, member, revision).await;
+            if let Some(answer) = corruption::comparable_hash(mine, ask).await {
                 answers.push((*id, answer));
             }
         }

@@ -136,6 +136,35 @@ impl CorruptionChecker {
     }
 }
 
+/// Where a hash comes from. If no key exists at their revision, the two differ for equal data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HashOrigin {
+    /// A compaction has left it.
+    Compaction,
+    /// It was computed on request.
+    Request,
+}
+
+/// Another member's hash at the revision of `mine`, unless it differs and may have the other origin.
+/// A response does not name its origin, so that is derived from how far the member has compacted.
+/// `ask` requests the hash at a revision.
+pub(crate) async fn comparable_hash(
+    (mine, origin): (Hash, HashOrigin),
+    ask: impl AsyncFn(i64) -> Option<HashResponse>,
+) -> Option<HashResponse> {
+    let theirs = ask(mine.revision).await?;
+    if !contradicts(mine, &theirs) || mine.compacted >= mine.revision {
+        return Some(theirs);
+    }
+    let has_compacted = ask(0).await?.hash.compacted >= mine.revision;
+    match (origin, has_compacted) {
+        (HashOrigin::Request, false) => Some(theirs),
+        // It may have compacted after its first response.
+        (HashOrigin::Compaction, true) => ask(mine.revision).await,
+        _ => None,
+    }
+}
+
 /// The result of comparing the hashes of one compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompactionCheck {
@@ -211,6 +240,8 @@ pub fn is_outvoted(mine: Hash, voters: usize, theirs: &[HashResponse]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keel_core::command::{Delete, Keys, Put};
+    use keel_core::mvcc::{Compaction, Store};
 
     const ME: NodeId = NodeId(1);
 
@@ -220,6 +251,41 @@ mod tests {
 
     fn answer(now: i64, of: Hash) -> (NodeId, HashResponse) {
         (NodeId(2), HashResponse { current_revision: now, hash: of })
+    }
+
+    /// A store whose only key is deleted at revision 4, and which has made these compactions.
+    fn emptied(value: &'static str, compactions: &[i64]) -> Store {
+        let mut store = Store::new();
+        let put = Put { key: "k".into(), value: value.into(), ..Put::default() };
+        for _ in 0..2 {
+            store.put(&put, &|_| false).expect("a plain put");
+        }
+        store.delete(&Delete { keys: Keys::All, prev_kv: false });
+        for revision in compactions {
+            store.compact(*revision).expect("they ascend");
+            while store.compact_step(100) != Compaction::Idle {}
+        }
+        store
+    }
+
+    #[test]
+    fn a_member_that_is_one_compaction_behind_or_ahead_is_not_corrupt() {
+        let (behind, ahead): (&[i64], &[i64]) = (&[2], &[2, 4]);
+        for (origin, mine, theirs, value, expected) in [
+            (HashOrigin::Compaction, ahead, behind, "v", None),
+            (HashOrigin::Compaction, ahead, ahead, "v", Some(false)),
+            (HashOrigin::Compaction, ahead, ahead, "other", Some(true)),
+            (HashOrigin::Request, behind, ahead, "v", None),
+            (HashOrigin::Request, behind, behind, "v", Some(false)),
+            (HashOrigin::Request, behind, behind, "other", Some(true)),
+        ] {
+            let mine = emptied("v", mine).view().hash(4).expect("it is readable");
+            let other = emptied(value, theirs).view();
+            let ask = async |revision| Some(answer(4, other.hash(revision).ok()?).1);
+            let found = keel_host::fixed::now(comparable_hash((mine, origin), ask));
+            let differs = found.expect("nothing waits").map(|found| contradicts(mine, &found));
+            assert_eq!(differs, expected, "{origin:?} against {theirs:?} with {value}");
+        }
     }
 
     #[test]
