@@ -49,6 +49,7 @@ pub mod raft;
 pub mod recording;
 pub mod rng;
 pub mod state;
+pub mod steps;
 pub mod types;
 mod varint;
 pub mod view;

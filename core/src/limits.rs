@@ -17,6 +17,15 @@ pub const APPLY_LARGE_BYTES: usize = 64 * 1024;
 /// not copied through a mapping, and the segments for it are not filled with zeros.
 pub const LARGE_COMMIT_BYTES: u64 = 128 * 1024;
 
+/// Keys that one step of a large read or write visits: some tenths of a millisecond.
+pub const STEP_KEYS: usize = 256;
+
+/// The bytes of a value that take as long to copy or compare as it takes to visit a key.
+pub const STEP_BYTES_PER_KEY: usize = 1024;
+
+/// The most keys that a request may visit and still be executed at once. A larger one takes steps.
+pub const SMALL_REQUEST_KEYS: u64 = 128;
+
 /// History records visited by one step of a compaction.
 pub const COMPACT_MAX: usize = 256;
 
@@ -46,6 +55,19 @@ pub const APPLY_LAG_MAX: u64 = 5000;
 
 /// The maximum size of an encoded `InternalRaftRequest`; etcd's `--max-request-bytes` default.
 pub const REQUEST_BYTES_MAX: usize = 1_572_864;
+
+/// The maximum size of an entry that writes, whatever `--max-request-bytes` is: the 64 versions of a chunk
+/// must stay below 4 GiB.
+pub const ENTRY_BYTES_MAX: usize = 63 * 1024 * 1024;
+
+/// The bytes that a lease takes of the quota, as in etcd.
+pub const LEASE_BYTES: i64 = 64;
+
+/// Bytes of proposals that the clients of a member may have in the log's pipeline; further ones wait. A small
+/// write waits for no more than these.
+pub const PROPOSED_BYTES: usize = 4 * 1024 * 1024;
+/// [`PROPOSED_BYTES`] while checkpoints or the application of entries lag behind the log.
+pub const PROPOSED_BYTES_LAGGING: usize = 64 * 1024;
 
 /// The maximum number of operations in one list of a transaction; etcd's `--max-txn-ops` default.
 pub const TXN_OPS_MAX: usize = 128;

@@ -60,6 +60,31 @@ impl AnyRequest<'_> {
         request
     }
 
+    /// A write that takes several steps: it puts many keys with one lease or none, or deletes them.
+    pub(crate) fn bulk_write(&mut self) -> pb::InternalRaftRequest {
+        let lease = if self.random.happens(500) { self.lease() } else { 0 };
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let txn = |success| pb::TxnRequest { success, ..Default::default() };
+        let put = |nth| {
+            let key = format!("{PREFIX}/bulk/{nth}").into();
+            op(Request::RequestPut(pb::PutRequest {
+                key,
+                lease,
+                prev_kv: true,
+                ..Default::default()
+            }))
+        };
+        let hundred = |nth: u32| {
+            op(Request::RequestTxn(txn((100 * nth..100 * nth + 100).map(put).collect())))
+        };
+        let mut ops: Vec<_> = (0..3).map(hundred).collect();
+        ops.insert(1, op(Request::RequestRange(self.range())));
+        match self.random.below(4) {
+            0 => delete_all(),
+            _ => pb::InternalRaftRequest { txn: Some(txn(ops)), ..Default::default() },
+        }
+    }
+
     /// A transaction that only reads.
     pub(crate) fn read_only_txn(&mut self) -> pb::TxnRequest {
         self.txn(0, |any, _| Request::RequestRange(any.range()))

@@ -129,6 +129,7 @@ fn with_features(knobs: Knobs) -> Knobs {
         batch: sometimes(500, &[300, 900, 1000]),
         variety: millis(sometimes(600, &[20, 50, 200])),
         large: sometimes(200, &[300, 40 << 10, 40 << 10, REQUEST_BYTES_MAX as u64]),
+        bulk: *Random::stream(knobs.seed, "bulk").pick(&[0, 0, 0, 0, 0, 100]),
         quota: sometimes(300, &[10 << 10, 12 << 10, 16 << 10, 64 << 10]),
         retention: millis(sometimes(300, &[200, 2000])),
         flags: sometimes(400, &[300, 1000]),

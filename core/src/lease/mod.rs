@@ -7,8 +7,9 @@
 
 mod timers;
 
-use crate::command::{LeaseLife, Refusal};
+use crate::command::{Event, LeaseLife, Refusal};
 use crate::limits::LEASE_TTL_MAX;
+use crate::mvcc::record;
 use crate::state::LeaseRecord;
 use crate::types::{Instant, LeaseId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -208,6 +209,31 @@ impl Lessor {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.keys.remove(key);
         }
+    }
+
+    /// Attaches and detaches the key of a change.
+    pub(crate) fn follow(&mut self, event: &Event) {
+        let before = event.lease_before;
+        let after = if event.tombstone { LeaseId::NONE } else { record::lease(&event.record) };
+        if before == after {
+            return;
+        }
+        if before != LeaseId::NONE && !mutant!(DetachForgotten) {
+            self.detach(before, &event.key);
+        }
+        if !mutant!(AttachForgotten) {
+            self.attach(after, &event.key);
+        }
+    }
+
+    /// The number of keys attached to a lease.
+    pub(crate) fn count_keys(&self, id: LeaseId) -> u64 {
+        self.leases.get(&id).map_or(0, |lease| lease.keys.len() as u64)
+    }
+
+    /// Detaches all keys of a lease that is about to be revoked, and returns them.
+    pub(crate) fn take_keys(&mut self, id: LeaseId) -> BTreeSet<Bytes> {
+        self.leases.get_mut(&id).map(|lease| core::mem::take(&mut lease.keys)).unwrap_or_default()
     }
 
     /// The state of a lease; `None` if it does not exist. The keys are included if `keys` is set.

@@ -254,8 +254,9 @@ impl ChunkRecords {
         let version = self.present;
         match &self.body {
             ChunkBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
-                let front = encode_front(self.base, self.present, records, 0).into();
-                let (records, checksum) = (records.to_vec(), *checksum);
+                let mut front = Vec::new();
+                append_front(self.base, self.present, records, &mut front);
+                let (front, records, checksum) = (front.into(), records.to_vec(), *checksum);
                 ScatteredChunk { number, version, front, records, checksum }
             }
             _ => Chunk { number, version, bytes: self.to_bytes() }.into(),
@@ -303,25 +304,31 @@ pub(super) fn pack(
 }
 
 fn packed(base: i64, present: u64, records: &[Bytes]) -> Bytes {
-    let mut out = encode_front(base, present, records, records.iter().map(Bytes::len).sum());
-    for record in records {
-        out.extend_from_slice(record);
-    }
+    let mut out = Vec::new();
+    append_packed(base, present, records, &mut out);
     Bytes::from(out)
 }
 
-/// What precedes the records of a chunk, in a buffer with room for `more` bytes.
-fn encode_front(base: i64, present: u64, records: &[Bytes], more: usize) -> Vec<u8> {
+/// Appends a chunk as it is in a file.
+pub(super) fn append_packed(base: i64, present: u64, records: &[Bytes], out: &mut Vec<u8>) {
+    out.reserve_exact(HEADER + records.iter().map(|record| 4 + record.len()).sum::<usize>());
+    append_front(base, present, records, out);
+    for record in records {
+        out.extend_from_slice(record);
+    }
+}
+
+/// Appends what precedes the records of a chunk.
+fn append_front(base: i64, present: u64, records: &[Bytes], out: &mut Vec<u8>) {
     assert!(present.count_ones() as usize == records.len(), "a bit a record");
-    let mut out = Vec::with_capacity(HEADER + 4 * records.len() + more);
     out.extend_from_slice(&base.to_le_bytes());
     out.extend_from_slice(&present.to_le_bytes());
     let mut end = 0_u32;
     for record in records {
-        end += u32::try_from(record.len()).expect("a record is far below 4 GiB");
+        let next = u32::try_from(record.len()).ok().and_then(|len| end.checked_add(len));
+        end = next.expect("the limit for an entry keeps a chunk below 4 GiB");
         out.extend_from_slice(&end.to_le_bytes());
     }
-    out
 }
 
 /// Start and end of the nth record in a packed chunk.

@@ -256,14 +256,10 @@ fn trimming(state: &State, previous: i64, hash: Option<Hash>) -> CompactionStep 
 /// reached.
 fn trim_versions(state: &mut State, at: &mut u64, revision: i64, max: usize) -> bool {
     for _ in 0..max {
-        if *at >= state.history.end() {
-            return false;
-        }
-        if state.history.get(*at).is_some_and(|found| found.link.main > revision) {
-            return false;
-        }
-        trim(&mut state.tree, &mut state.history, *at, revision);
-        *at += 1;
+        let next = state.history.scan(*at).next().filter(|found| found.link.main <= revision);
+        let Some(position) = next.map(|found| found.position) else { return false };
+        trim(&mut state.tree, &mut state.history, position, revision);
+        *at = position + 1;
     }
     true
 }

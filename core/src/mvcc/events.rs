@@ -8,7 +8,7 @@ use crate::types::LeaseId;
 use alloc::vec::Vec;
 
 /// The event for a version.
-fn event(history: &History, found: &VersionRef<'_>) -> Event {
+pub(super) fn event(history: &History, found: &VersionRef<'_>) -> Event {
     let record = history.share(found);
     let key = record::key(&record);
     let before = found.prev().and_then(|at| history.get(at));
@@ -51,17 +51,12 @@ impl Events {
         wanted: impl FnOnce(&[u8]) -> bool,
     ) -> Option<(i64, Option<Event>)> {
         let history = &self.view.state().history;
-        while self.position < history.end() {
-            let found = history.get(self.position);
-            self.position += 1;
-            // An imported database may have an empty record from a restore that raised the
-            // revision. It is not a change.
-            if let Some(found) = found.filter(|found| !found.record.is_empty()) {
-                let wanted = wanted(record::key_of(found.record));
-                return Some((found.link.main, wanted.then(|| event(history, &found))));
-            }
-        }
-        None
+        // An imported database may have an empty record from a restore that raised the revision. It is
+        // not a change.
+        let found = history.scan(self.position).find(|found| !found.record.is_empty())?;
+        self.position = found.position + 1;
+        let wanted = wanted(record::key_of(found.record));
+        Some((found.link.main, wanted.then(|| event(history, &found))))
     }
 }
 

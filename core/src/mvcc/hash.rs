@@ -1,9 +1,8 @@
 //! etcd's HashKV. The result must equal etcd's, because members compare their hashes.
 
 use super::history::VersionRef;
+use super::sparse::Positions;
 use super::view::KvView;
-use alloc::vec;
-use alloc::vec::Vec;
 use crc::{CRC_32_ISCSI, Crc, Digest, Table};
 
 static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
@@ -47,8 +46,7 @@ pub struct Hasher {
 #[derive(Clone)]
 struct LiveVersions {
     revision: i64,
-    /// One bit per position.
-    bits: Vec<u64>,
+    positions: Positions,
     count: u64,
 }
 
@@ -77,13 +75,11 @@ impl Hasher {
         digest.update(b"key");
         // Before the first compaction, all versions are included and no first pass is needed.
         let marking = compacted > 0;
-        let alive =
-            LiveVersions::new(revision, if marking { view.state().history.end() } else { 0 });
         Hasher {
             view,
             revision,
             compacted,
-            live_versions: alive,
+            live_versions: LiveVersions::at(revision),
             compacting,
             position: 0,
             marking,
@@ -98,7 +94,8 @@ impl Hasher {
         let mut visits = 0;
         while visits < max {
             visits += 1;
-            if self.position >= history.end() {
+            let next = history.scan(self.position).next();
+            let Some(found) = next.filter(|found| found.link.main <= self.revision) else {
                 if !self.marking {
                     return true;
                 }
@@ -107,16 +104,16 @@ impl Hasher {
                     self.live_versions.count == 0 && self.live_versions.revision > self.compacted;
                 self.marking = is_empty && !self.compacting;
                 if self.marking {
-                    self.live_versions = LiveVersions::new(self.compacted, history.end());
+                    self.live_versions = LiveVersions::at(self.compacted);
                 }
                 continue;
-            }
-            let found = history.get(self.position).filter(|found| found.link.main <= self.revision);
-            self.position += 1;
-            let Some(found) = found else { continue };
+            };
+            self.position = found.position + 1;
             if self.marking {
                 self.live_versions.mark(&found);
-            } else if found.link.main > self.compacted || self.live_versions.has(found.position) {
+            } else if found.link.main > self.compacted
+                || self.live_versions.positions.contains(found.position)
+            {
                 hash_version(&mut self.digest, &found);
                 visits += found.record.len() / BYTES_PER_VISIT;
             }
@@ -133,10 +130,9 @@ impl Hasher {
 }
 
 impl LiveVersions {
-    /// An empty set for the positions below `end`.
-    fn new(revision: i64, end: u64) -> LiveVersions {
-        let words = usize::try_from(end.div_ceil(64)).expect("it fits memory");
-        LiveVersions { revision, bits: vec![0; words], count: 0 }
+    /// An empty set.
+    fn at(revision: i64) -> LiveVersions {
+        LiveVersions { revision, positions: Positions::default(), count: 0 }
     }
 
     /// Processes a version. Versions must be passed in the order of their positions.
@@ -144,27 +140,15 @@ impl LiveVersions {
         if found.link.main > self.revision {
             return;
         }
-        if let Some(prev) = found.prev().filter(|prev| self.has(*prev)) {
-            self.bits[word(prev)] &= !bit(prev);
+        if let Some(prev) = found.prev().filter(|prev| self.positions.contains(*prev)) {
+            self.positions.remove(prev);
             self.count -= 1;
         }
         if !found.link.tombstone {
-            self.bits[word(found.position)] |= bit(found.position);
+            self.positions.insert(found.position);
             self.count += 1;
         }
     }
-
-    fn has(&self, at: u64) -> bool {
-        self.bits[word(at)] & bit(at) != 0
-    }
-}
-
-fn word(at: u64) -> usize {
-    usize::try_from(at / 64).expect("it fits memory")
-}
-
-fn bit(at: u64) -> u64 {
-    1 << (at % 64)
 }
 
 /// Hashes the key and the value that etcd's database has for this version.

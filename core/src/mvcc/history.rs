@@ -1,33 +1,34 @@
 //! All versions of all keys, in revision order.
 //!
 //! ```text
-//!   root ── ChunkGroup ── ChunkGroup     64 chunks each; records and live bits are apart, so that
-//!            │ segments   live bits      marking a record dead copies 512 bytes and no references
-//!            └─ ChunkRecords             64 records; packed, or a slice of a mapped file
-//!   tail                                 the newest chunk: one allocation per record
+//!   chunks   by number: 64 records each; packed, or a slice of a mapped file
+//!   live     by number: a bit for each record. Apart, so that marking one dead copies no references
+//!   tail     the newest chunk: one allocation per record
 //! ```
 //!
 //! A position is the number of a record, counted from zero without gaps. A record links to the
 //! previous version of its key and to a much older one, so an old version is found in O(log
 //! versions). A record is live as long as some readable revision needs it; compactions make records
-//! dead.
+//! dead. A chunk without live records is gone, and costs neither memory nor time: whatever walks
+//! the history goes from one live position to the next.
 
 mod recording;
 
 use super::checksum::PrefixChecksum;
 use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
-    pack, set_bits, step_back,
+    append_packed, pack, set_bits, step_back,
 };
 use super::record;
+use super::sparse::SparseMap;
 use crate::limits::CHANGES_MAX;
 use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The number of chunks in a [`ChunkGroup`].
-const CHUNKS_PER_GROUP: usize = 64;
+/// The most chunks of any history: positions leave a bit to the index, and never overflow.
+const CHUNKS_MAX: u64 = 1 << 56;
 
 /// Replaces a dead record in the tail: a header without links and an empty record.
 const DEAD: &[u8] = &[0; 6];
@@ -38,7 +39,10 @@ const DEFRAGMENT_FRACTION: u64 = 32;
 /// The history. Clones share its data until one of them changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    groups: Arc<Vec<ChunkGroup>>,
+    chunks: SparseMap<ChunkRecords>,
+    /// The live records of each of these chunks; never none.
+    live: SparseMap<u64>,
+    /// The number of the tail's chunk.
     sealed: u64,
     tail: HistoryTail,
     /// The size of the live records in bytes.
@@ -47,15 +51,6 @@ pub(super) struct History {
     pub(super) total_bytes: u64,
     /// The number of live records.
     pub(super) live_records: u64,
-}
-
-#[derive(Clone, Debug)]
-struct ChunkGroup {
-    /// `None` for chunks without live records.
-    chunk_records: Arc<Vec<Option<ChunkRecords>>>,
-    live: Arc<[u64; CHUNKS_PER_GROUP]>,
-    /// The first main revision of each chunk, including removed ones.
-    first: Arc<Vec<i64>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -113,7 +108,7 @@ impl History {
     /// The encoded `KeyValue` of a live version, sharing its memory.
     pub(super) fn share(&self, found: &VersionRef<'_>) -> Bytes {
         let slot = slot(found.position);
-        let raw = match self.chunk_at(found.position) {
+        let raw = match self.chunks.get(found.position / CHUNK_POSITIONS) {
             Some(segment) => segment.share(slot),
             None => self.tail.records.get(slot as usize).cloned(),
         };
@@ -135,22 +130,36 @@ impl History {
             let record = if alive { self.tail.records.get(slot as usize) } else { None };
             return record.map(|record| (self.tail.base, record.as_ref()));
         }
-        let (mid, nth) = group_and_index(chunk);
-        let mid = &self.groups[mid];
-        if mid.live[nth] & 1 << slot == 0 {
-            return None;
-        }
-        let segment = mid.chunk_records[nth].as_ref()?;
-        segment.get(slot).map(|raw| (segment.base, raw))
+        let (live, records) = (self.live.get(chunk)?, self.chunks.get(chunk)?);
+        records.get(slot).filter(|_| live & 1 << slot != 0).map(|raw| (records.base, raw))
     }
 
-    fn chunk_at(&self, at: u64) -> Option<&ChunkRecords> {
-        let chunk = at / CHUNK_POSITIONS;
-        if chunk >= self.sealed {
-            return None;
+    /// Whether a position has a live version. Its bytes are not read.
+    pub(super) fn is_live(&self, at: u64) -> bool {
+        let live = match at / CHUNK_POSITIONS {
+            chunk if chunk == self.sealed => Some(&self.tail.live),
+            chunk => self.live.get(chunk),
+        };
+        live.is_some_and(|live| live & 1 << slot(at) != 0)
+    }
+
+    /// The first live position from `from` on.
+    fn next_live(&self, from: u64) -> Option<u64> {
+        let first = from / CHUNK_POSITIONS;
+        let lowest = |chunk: u64, live: u64| {
+            let live = if chunk == first { live >> slot(from) << slot(from) } else { live };
+            (live != 0).then(|| chunk * CHUNK_POSITIONS + u64::from(live.trailing_zeros()))
+        };
+        if first < self.sealed {
+            // If the first chunk has none left, the next one has.
+            for from in [first, first + 1] {
+                let Some((chunk, live)) = self.live.first_from(from) else { break };
+                if let Some(at) = lowest(chunk, *live) {
+                    return Some(at);
+                }
+            }
         }
-        let (mid, nth) = group_and_index(chunk);
-        self.groups[mid].chunk_records[nth].as_ref()
+        lowest(self.sealed, self.tail.live).filter(|_| first <= self.sealed)
     }
 
     /// Appends a version. `prev` is the position and the header of the key's newest version.
@@ -178,8 +187,8 @@ impl History {
     pub(super) fn push_full(&mut self, chunk: ChunkRecords) {
         assert!(self.tail.records.is_empty(), "a chunk follows after full ones");
         self.count(&chunk);
-        let (live, first) = (chunk.present, chunk.base);
-        self.push_chunk(Some(chunk), live, first);
+        let live = chunk.present;
+        self.push_chunk(chunk, live);
     }
 
     /// Appends the records of a chunk that is not full.
@@ -207,25 +216,13 @@ impl History {
         let HistoryTail { base, records, checksum, live } = core::mem::take(&mut self.tail);
         let body = pack(base, u64::MAX, Arc::unwrap_or_clone(records), checksum);
         let segment = ChunkRecords { base, present: u64::MAX, body };
-        self.push_chunk(Some(segment), live, base);
+        self.push_chunk(segment, live);
         self.rewrite_chunk_if_dead(self.sealed - 1, 2, ChunkRecords::copy_live);
     }
 
-    fn push_chunk(&mut self, segment: Option<ChunkRecords>, live: u64, first: i64) {
-        let (mid, nth) = group_and_index(self.sealed);
-        let root = Arc::make_mut(&mut self.groups);
-        if mid == root.len() {
-            let (segments, first) = (Arc::default(), Arc::default());
-            root.push(ChunkGroup {
-                chunk_records: segments,
-                live: Arc::new([0; CHUNKS_PER_GROUP]),
-                first,
-            });
-        }
-        let mid = &mut root[mid];
-        Arc::make_mut(&mut mid.chunk_records).push(segment);
-        Arc::make_mut(&mut mid.first).push(first);
-        Arc::make_mut(&mut mid.live)[nth] = live;
+    fn push_chunk(&mut self, records: ChunkRecords, live: u64) {
+        self.chunks.get_or_insert(self.sealed, || records);
+        self.live.get_or_insert(self.sealed, || live);
         self.sealed += 1;
         if live == 0 {
             self.rewrite_chunk(self.sealed - 1, ChunkRecords::copy_live);
@@ -247,23 +244,22 @@ impl History {
             self.tail.checksum = PrefixChecksum::default();
             return;
         }
-        let (mid, nth) = group_and_index(chunk);
-        let mid = &mut Arc::make_mut(&mut self.groups)[mid];
-        let live = &mut Arc::make_mut(&mut mid.live)[nth];
-        *live &= !bit;
+        *self.live.get_mut(chunk).expect("the record was found above") &= !bit;
         self.rewrite_chunk_if_dead(chunk, 2, ChunkRecords::copy_live);
     }
 
     /// Rewrites up to `max` chunks, from `first` on, if more than a little of them is dead. Returns
     /// the next chunk, or `None` after the last one.
     pub(super) fn rewrite_chunks_from(&mut self, first: u64, max: u64) -> Option<u64> {
-        let end = self.sealed.min(first.saturating_add(max));
-        for chunk in first..end {
+        let mut next = self.live.first_from(first).map(|(chunk, _)| chunk);
+        for _ in 0..max {
+            let chunk = next?;
             // Many chunks may be rewritten at once, so their records are not copied here. The
             // checkpoint that follows copies them anyway.
             self.rewrite_chunk_if_dead(chunk, DEFRAGMENT_FRACTION, ChunkRecords::share_live);
+            next = self.live.first_from(chunk + 1).map(|(chunk, _)| chunk);
         }
-        (end < self.sealed).then_some(end)
+        next
     }
 
     /// Rewrites a sealed chunk if at least one part in `parts` of its bytes is dead.
@@ -273,45 +269,42 @@ impl History {
         parts: u64,
         keep: fn(&ChunkRecords, u64) -> ChunkRecords,
     ) {
-        let (mid, nth) = group_and_index(chunk);
-        let mid = &self.groups[mid];
-        let live = mid.live[nth];
-        if mid.chunk_records[nth]
-            .as_ref()
-            .is_some_and(|segment| segment.has_dead_fraction(live, parts))
-        {
+        let found = self.chunks.get(chunk).zip(self.live.get(chunk));
+        if found.is_some_and(|(records, live)| records.has_dead_fraction(*live, parts)) {
             self.rewrite_chunk(chunk, keep);
         }
     }
 
-    /// Rewrites a sealed chunk with only its live records.
+    /// Rewrites a sealed chunk with only its live records, or removes it if it has none.
     fn rewrite_chunk(&mut self, chunk: u64, keep: fn(&ChunkRecords, u64) -> ChunkRecords) {
-        let (mid, nth) = group_and_index(chunk);
-        let mid = &mut Arc::make_mut(&mut self.groups)[mid];
-        let live = mid.live[nth];
-        let segment = &mut Arc::make_mut(&mut mid.chunk_records)[nth];
-        let Some(before) = segment.take() else { return };
-        let after = (live != 0).then(|| keep(&before, live));
-        let weight = |segment: &ChunkRecords| chunk_record_bytes(segment) as u64;
-        self.total_bytes -= weight(&before);
-        self.total_bytes += after.as_ref().map_or(0, weight);
-        *segment = after;
+        let (Some(records), Some(&live)) = (self.chunks.get_mut(chunk), self.live.get(chunk))
+        else {
+            return;
+        };
+        self.total_bytes -= chunk_record_bytes(records) as u64;
+        if live == 0 {
+            self.chunks.remove(chunk);
+            self.live.remove(chunk);
+            return;
+        }
+        *records = keep(records, live);
+        self.total_bytes += chunk_record_bytes(records) as u64;
     }
 
     /// The newest version with a revision up to `main`, among the one at `at` and the key's earlier
     /// versions.
     pub(super) fn at_revision(&self, at: u64, main: i64) -> Option<VersionRef<'_>> {
-        self.back_to(self.get(at)?, main)
+        self.last_before(self.get(at)?, Revision { main, sub: i64::MAX })
     }
 
-    /// The same, from a version that was read already.
-    pub(super) fn back_to<'a>(
+    /// The newest version before a revision, among this one and the key's earlier versions.
+    pub(super) fn last_before<'a>(
         &'a self,
         mut found: VersionRef<'a>,
-        main: i64,
+        end: Revision,
     ) -> Option<VersionRef<'a>> {
-        while found.link.main > main {
-            let far = found.jump().and_then(|at| self.get(at)).filter(|far| far.link.main > main);
+        while found.revision() >= end {
+            let far = found.jump().and_then(|at| self.get(at)).filter(|far| far.revision() >= end);
             found = match far {
                 Some(far) => far,
                 None => self.get(found.prev()?)?,
@@ -320,41 +313,40 @@ impl History {
         Some(found)
     }
 
-    /// The first position whose revision is at least `main`, whether its record is live or not.
+    /// The first live position whose revision is at least `main`, or the end.
     pub(super) fn position_of(&self, main: i64) -> u64 {
-        let mid = self.groups.partition_point(|mid| mid.first.first().is_some_and(|f| *f < main));
-        let chunk = match mid.checked_sub(1) {
-            None => 0,
-            Some(mid) => {
-                let nth = self.groups[mid].first.partition_point(|first| *first < main);
-                (mid * CHUNKS_PER_GROUP + nth.saturating_sub(1)) as u64
-            }
-        };
-        // The chunk before may end with records of the same revision. Most requests are for recent
-        // revisions, so the tail is checked first: nothing before it is newer than its start.
+        // Most requests are for recent revisions, so the tail is checked first: nothing before it is
+        // newer than its start.
         let is_new = !self.tail.records.is_empty() && self.tail.base < main;
-        let chunk = if is_new { self.sealed } else { chunk.saturating_sub(1) };
-        let mut at = chunk * CHUNK_POSITIONS;
-        while at < self.end() && self.get(at).is_none_or(|found| found.link.main < main) {
-            at += 1;
+        let chunk = if is_new { self.sealed } else { self.last_chunk_begun_before(main) };
+        let mut versions = self.scan(chunk * CHUNK_POSITIONS);
+        versions.find(|found| found.link.main >= main).map_or(self.end(), |found| found.position)
+    }
+
+    /// The last chunk whose first revision is below `main`; zero if there is none.
+    fn last_chunk_begun_before(&self, main: i64) -> u64 {
+        let (mut low, mut high) = (0, self.sealed);
+        while high - low > 1 {
+            let middle = u64::midpoint(low, high);
+            match self.chunks.first_from(middle) {
+                Some((chunk, records)) if records.base < main && chunk < high => low = chunk,
+                _ => high = middle,
+            }
         }
-        at
+        low
     }
 
     /// The live versions from a position on, in revision order.
-    pub(super) fn scan(&self, from: u64) -> impl Iterator<Item = VersionRef<'_>> {
-        let end = self.end();
-        let mut at = from;
-        core::iter::from_fn(move || {
-            while at < end {
-                let here = at;
-                at += 1;
-                if let Some(found) = self.get(here) {
-                    return Some(found);
-                }
-            }
-            None
-        })
+    pub(super) fn scan(&self, from: u64) -> Scan<'_> {
+        Scan { history: self, from }
+    }
+
+    /// All live versions, the newest first.
+    pub(super) fn scan_back(&self) -> impl Iterator<Item = VersionRef<'_>> {
+        let mut chunks: Vec<u64> = self.live.iter_from(0).map(|(chunk, _)| chunk).collect();
+        chunks.push(self.sealed);
+        let positions = |chunk: u64| (chunk * CHUNK_POSITIONS..(chunk + 1) * CHUNK_POSITIONS).rev();
+        chunks.into_iter().rev().flat_map(positions).filter_map(|at| self.get(at))
     }
 
     pub(super) fn sealed(&self) -> u64 {
@@ -363,28 +355,30 @@ impl History {
 
     /// The sealed chunks from this number on, except those without live records.
     pub(super) fn chunks_from(&self, first: u64) -> impl Iterator<Item = Chunk> {
-        (first..self.sealed).filter_map(|number| {
-            let segment = self.chunk_at(number * CHUNK_POSITIONS)?;
-            let (version, bytes) = (segment.present, segment.to_bytes());
-            Some(Chunk { number, version, bytes })
+        self.chunks.iter_from(first).map(|(number, records)| Chunk {
+            number,
+            version: records.present,
+            bytes: records.to_bytes(),
         })
     }
 
     /// The first of [`History::chunks_from`], without a copy of large values.
     pub(super) fn first_chunk_from(&self, first: u64) -> Option<ScatteredChunk> {
-        (first..self.sealed)
-            .find_map(|number| Some(self.chunk_at(number * CHUNK_POSITIONS)?.scattered(number)))
+        self.chunks.first_from(first).map(|(number, records)| records.scattered(number))
+    }
+
+    /// The sealed chunks with their numbers and the bits of their live records.
+    fn sealed_chunks(&self) -> impl Iterator<Item = (u64, &ChunkRecords, u64)> {
+        let both = self.chunks.iter_from(0).zip(self.live.iter_from(0));
+        both.map(|((number, records), (_, live))| (number, records, *live))
     }
 
     /// The encoded tail. It starts with its chunk number, so that removed chunks before it are
     /// detected.
     pub(super) fn tail(&self) -> Bytes {
-        let HistoryTail { base, records, checksum, .. } = &self.tail;
-        let present = (1_u64 << records.len()) - 1;
-        let body = ChunkBody::Unpacked(Arc::clone(records), *checksum);
-        let segment = ChunkRecords { base: *base, present, body };
+        let HistoryTail { base, records, .. } = &self.tail;
         let mut out = Vec::from(self.sealed.to_le_bytes());
-        out.extend_from_slice(&segment.to_bytes());
+        append_packed(*base, (1_u64 << records.len()) - 1, records, &mut out);
         Bytes::from(out)
     }
 
@@ -396,14 +390,9 @@ impl History {
             out.extend_from_slice(&number.to_le_bytes());
             out.extend_from_slice(&live.to_le_bytes());
         };
-        for number in 0..self.sealed {
-            let (mid, nth) = group_and_index(number);
-            let mid = &self.groups[mid];
-            if mid.chunk_records[nth]
-                .as_ref()
-                .is_some_and(|segment| segment.present != mid.live[nth])
-            {
-                push(number, mid.live[nth]);
+        for (number, records, live) in self.sealed_chunks() {
+            if records.present != live {
+                push(number, live);
             }
         }
         if self.tail.live.count_ones() as usize != self.tail.records.len() {
@@ -434,17 +423,10 @@ impl History {
     /// Replaces a chunk's bytes by equal ones from a mapped file. Returns `false` if the chunk has
     /// changed since.
     pub(super) fn adopt(&mut self, chunk: &Chunk) -> bool {
-        let (mid, nth) = group_and_index(chunk.number);
-        if chunk.number >= self.sealed {
+        if self.chunks.get(chunk.number).is_none_or(|records| records.present != chunk.version) {
             return false;
         }
-        let same = |segment: &ChunkRecords| segment.present == chunk.version;
-        if !self.groups[mid].chunk_records[nth].as_ref().is_some_and(same) {
-            return false;
-        }
-        let mid = &mut Arc::make_mut(&mut self.groups)[mid];
-        let segment = Arc::make_mut(&mut mid.chunk_records)[nth].as_mut();
-        let segment = segment.expect("the segment was found above");
+        let segment = self.chunks.get_mut(chunk.number).expect("the chunk was found above");
         segment.body = ChunkBody::Packed(chunk.bytes.clone());
         true
     }
@@ -458,15 +440,13 @@ impl History {
     ) -> Result<History, &'static str> {
         let mut history = History::default();
         let most = revisions.saturating_mul(CHANGES_MAX) / CHUNK_POSITIONS;
-        let mut first = 0;
         for (number, bytes) in chunks {
             if number < history.sealed {
                 return Err("chunks of the history are out of order");
             }
-            history.skip_to(number, first, most)?;
+            history.skip_to(number, most)?;
             let segment =
                 ChunkRecords::from_bytes(bytes).ok_or("a chunk of the history is damaged")?;
-            first = segment.base;
             history.push_full(segment);
         }
         let (number, rest) =
@@ -475,7 +455,7 @@ impl History {
         if number < history.sealed {
             return Err("the tail of the history lies before its chunks");
         }
-        history.skip_to(number, first, most)?;
+        history.skip_to(number, most)?;
         let segment = ChunkRecords::from_bytes(tail.slice_ref(rest));
         let segment = segment.ok_or("the tail of the history is damaged")?;
         let records: Vec<Bytes> = set_bits(segment.present)
@@ -490,15 +470,12 @@ impl History {
         Ok(history)
     }
 
-    /// Adds the removed chunks before `number`. Each takes some memory, so a number that no valid
-    /// history reaches is refused.
-    fn skip_to(&mut self, number: u64, first: i64, most: u64) -> Result<(), &'static str> {
-        if number > most {
+    /// Continues with the chunk `number`; those before it were removed.
+    fn skip_to(&mut self, number: u64, most: u64) -> Result<(), &'static str> {
+        if number > most.min(CHUNKS_MAX) {
             return Err("the history has more chunks than its revisions can fill");
         }
-        while self.sealed < number {
-            self.push_chunk(None, 0, first);
-        }
+        self.sealed = number;
         Ok(())
     }
 
@@ -507,6 +484,24 @@ impl History {
         self.live_bytes += weight;
         self.total_bytes += weight;
         self.live_records += u64::from(segment.present.count_ones());
+    }
+}
+
+/// Live versions in revision order.
+pub(super) struct Scan<'a> {
+    history: &'a History,
+    from: u64,
+}
+
+impl<'a> Iterator for Scan<'a> {
+    type Item = VersionRef<'a>;
+
+    fn next(&mut self) -> Option<VersionRef<'a>> {
+        let history = self.history;
+        let found =
+            history.get(self.from).or_else(|| history.get(history.next_live(self.from)?))?;
+        self.from = found.position + 1;
+        Some(found)
     }
 }
 
@@ -520,11 +515,6 @@ fn chunk_record_bytes(segment: &ChunkRecords) -> usize {
 
 fn slot(at: u64) -> u32 {
     u32::try_from(at % CHUNK_POSITIONS).expect("below 64")
-}
-
-fn group_and_index(chunk: u64) -> (usize, usize) {
-    let chunk = usize::try_from(chunk).expect("the history fits memory");
-    (chunk / CHUNKS_PER_GROUP, chunk % CHUNKS_PER_GROUP)
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 //! The newest version of each key in a history, in key order, from which the index is built.
 //!
-//! Keys are sorted by 24 bytes at a time. Reading a key in a mapped file costs a cache miss, and
-//! the next bytes, held as numbers, decide most comparisons without it. Keys with equal bytes are
-//! then sorted by the following ones.
+//! The history may be larger than the memory, so it is read once and in order, and the keys are copied.
+//! They are sorted by 24 bytes at a time: held as numbers, these decide most comparisons without a cache
+//! miss. Keys with equal bytes are then sorted by the following ones.
 
 use super::history::History;
 use super::leaf::{Slot, common_prefix_len, head};
 use super::record;
-use crate::types::Revision;
+use super::sparse::Positions;
+use crate::types::{LeaseId, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::ops::Range;
 
 /// The number of bytes that are compared at a time.
@@ -30,33 +32,85 @@ impl<'a> NewestVersion<'a> {
     }
 }
 
-/// Finds the newest version of each key, in key order. Fails if the history is not in revision
-/// order or goes beyond `revision`.
-pub(super) fn newest(
-    history: &History,
-    revision: i64,
-) -> Result<Vec<NewestVersion<'_>>, &'static str> {
-    let mut named = Vec::new();
-    // In reverse order, so that versions with a later one are skipped.
-    let mut followed = Positions::below(history.end());
-    let mut later = Revision { main: revision, sub: i64::MAX };
-    for at in (0..history.end()).rev() {
-        let Some(found) = history.get(at) else { continue };
-        if found.revision() >= later || found.revision() <= Revision::default() {
-            return Err("the history is out of the order of revisions");
+/// What a store needs to know of a restored history.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The keys of the versions that have no later one, one after the other.
+    keys: Vec<u8>,
+    /// The end of each of these keys, and its version.
+    slots: Vec<(usize, Slot)>,
+    /// Those of these versions that have a lease: the lease, and the version's place in `slots`.
+    leased: Vec<(LeaseId, usize)>,
+    /// The versions up to the compacted revision that make others or themselves dead, the newest first.
+    pub(super) untrimmed: Vec<u64>,
+}
+
+impl Survey {
+    /// Reads a history. Fails if it is not in revision order or goes beyond `revision`.
+    pub(super) fn of(
+        history: &History,
+        revision: i64,
+        compacted: i64,
+    ) -> Result<Survey, &'static str> {
+        let mut survey = Survey::default();
+        // In reverse order, so that versions with a later one are skipped.
+        let mut followed = Positions::default();
+        let mut later = Revision { main: revision, sub: i64::MAX };
+        for found in history.scan_back() {
+            if found.revision() >= later || found.revision() <= Revision::default() {
+                return Err("the history is out of the order of revisions");
+            }
+            later = found.revision();
+            let prev = found.prev().filter(|prev| history.is_live(*prev));
+            if let Some(prev) = prev {
+                followed.insert(prev);
+            }
+            if found.link.main <= compacted && (prev.is_some() || found.link.tombstone) {
+                survey.untrimmed.push(found.position);
+            }
+            if !followed.contains(found.position) && !found.record.is_empty() {
+                let slot = Slot { position: found.position, tombstone: found.link.tombstone };
+                survey.add(&record::fields(found.record), slot);
+            }
         }
-        later = found.revision();
-        if let Some(prev) = found.prev() {
-            followed.insert(prev);
-        }
-        if !followed.contains(at) && !found.record.is_empty() {
-            let slot = Slot { position: at, tombstone: found.link.tombstone };
-            named.push(NewestVersion::new(record::key_of(found.record), slot));
-        }
+        Ok(survey)
     }
-    let repeated = sort(&mut named);
-    keep_newest(&mut named, repeated);
-    Ok(named)
+
+    fn add(&mut self, fields: &record::Fields<'_>, slot: Slot) {
+        if fields.lease != LeaseId::NONE && !slot.tombstone {
+            self.leased.push((fields.lease, self.slots.len()));
+        }
+        self.keys.extend_from_slice(fields.key);
+        self.slots.push((self.keys.len(), slot));
+    }
+
+    fn version(&self, nth: usize) -> NewestVersion<'_> {
+        let start = nth.checked_sub(1).map_or(0, |before| self.slots[before].0);
+        let (end, slot) = self.slots[nth];
+        NewestVersion::new(&self.keys[start..end], slot)
+    }
+
+    /// The newest version of each key, in key order.
+    pub(super) fn newest(&self) -> Vec<NewestVersion<'_>> {
+        let mut all = (0..self.slots.len()).map(|nth| self.version(nth)).collect::<Vec<_>>();
+        let repeated = sort(&mut all);
+        keep_newest(&mut all, repeated);
+        all
+    }
+
+    /// The keys that are attached to leases, given the result of [`newest`](Survey::newest).
+    pub(super) fn leased(&self, newest: &[NewestVersion<'_>]) -> Vec<(LeaseId, Bytes)> {
+        let is_newest = |version: &NewestVersion<'_>| {
+            newest.len() == self.slots.len()
+                || newest
+                    .binary_search_by_key(&version.key, |it| it.key)
+                    .is_ok_and(|at| newest[at].slot == version.slot)
+        };
+        let all = self.leased.iter().map(|(lease, nth)| (*lease, self.version(*nth)));
+        all.filter(|(_, version)| is_newest(version))
+            .map(|(lease, version)| (lease, Bytes::copy_from_slice(version.key)))
+            .collect()
+    }
 }
 
 /// Keeps only the newest version of each key, in a sorted list. A key may occur more than once if a
@@ -112,29 +166,6 @@ fn common_prefix_after(run: &[NewestVersion<'_>], known: usize) -> usize {
     others
         .iter()
         .fold(first.len(), |len, other| common_prefix_len(&first[..len], &other.key[known..]))
-}
-
-/// A set of positions as a bitmap.
-struct Positions(Vec<u64>);
-
-impl Positions {
-    fn below(end: u64) -> Positions {
-        Positions(vec![0; usize::try_from(end / 64 + 1).expect("the history fits memory")])
-    }
-
-    fn insert(&mut self, at: u64) {
-        let (word, bit) = word_and_mask(at);
-        self.0[word] |= bit;
-    }
-
-    fn contains(&self, at: u64) -> bool {
-        let (word, bit) = word_and_mask(at);
-        self.0[word] & bit != 0
-    }
-}
-
-fn word_and_mask(at: u64) -> (usize, u64) {
-    (usize::try_from(at / 64).expect("the history fits memory"), 1 << (at % 64))
 }
 
 #[cfg(test)]

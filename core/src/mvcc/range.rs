@@ -1,14 +1,16 @@
-//! Range reads with all of etcd's options.
+//! Range reads with all of etcd's options: which versions a response has, and in which order.
 
 use super::history::VersionRef;
+use super::list::{Selection, Source};
 use super::record::{self, Fields};
-use super::state::{State, is_past_end};
+use super::state::State;
+use super::visit::{Moment, Present};
 use crate::command::{Keys, Range, RangeReply, Record, Refusal, SortOrder, SortTarget};
+use crate::steps::{Pace, at_once};
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-/// How many keys can be counted one by one in the time that it takes to look at one change.
-const CHANGE_COST: i64 = 8;
+use core::cmp::Reverse;
 
 /// Part of a range, and where to continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,151 +21,139 @@ pub struct Page {
     pub last: Option<Bytes>,
 }
 
+/// The versions of a response.
+pub(super) struct Selected {
+    pub(super) selection: Selection,
+    /// Whether the limit has left out some.
+    pub(super) more: bool,
+    /// The number of keys in the range, if all were visited.
+    count: Option<u64>,
+}
+
+/// A version's place in a sorted response. Keys with equal values stay in ascending key order, even if the
+/// sort order is descending. This equals etcd's result for up to twelve keys; for more, etcd's order of equal
+/// keys is unspecified.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SortedVersion<'a> {
+    by: SortValue<'a>,
+    /// Its place in key order.
+    nth: usize,
+    position: u64,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SortValue<'a> {
+    Number(i64),
+    Ascending(&'a [u8]),
+    Descending(Reverse<&'a [u8]>),
+}
+
 impl State {
-    /// The revision to read for a request, or an error if it is not readable. Zero or less means
-    /// `now`, even if the store was compacted.
-    pub(super) fn resolve_revision(&self, revision: i64, now: i64) -> Result<i64, Refusal> {
-        if revision > now {
-            return Err(Refusal::FutureRevision);
+    /// Reads a range at once.
+    pub(super) fn range(&self, range: &Range, present: Present) -> Result<RangeReply, Refusal> {
+        if let Keys::One(key) = &range.keys {
+            let found = self.version(key, self.moment_of(range.revision, present)?);
+            let wanted = found.filter(|found| !range.count_only && passes_filters(range, found));
+            let records = wanted.iter().map(|found| self.response_record(range, found)).collect();
+            let count = i64::from(found.is_some());
+            return Ok(RangeReply { revision: present.revision, records, more: false, count });
         }
-        if revision <= 0 {
-            return Ok(now);
-        }
-        if revision < self.compacted {
-            return Err(Refusal::Compacted);
-        }
-        Ok(revision)
+        let (reply, selection) =
+            at_once(async |pace| self.outline_range(range, present, pace).await)?;
+        Ok(RangeReply { records: selection.into_records(self), ..reply })
     }
 
-    /// Reads a range. `now` is the current revision, which within a write transaction is one above
-    /// the store's.
-    pub(super) fn range(&self, range: &Range, now: i64) -> Result<RangeReply, Refusal> {
-        let revision = self.resolve_revision(range.revision, now)?;
+    /// The response to a range without its records, and where those are.
+    pub(super) async fn outline_range(
+        &self,
+        range: &Range,
+        present: Present,
+        pace: &mut Pace,
+    ) -> Result<(RangeReply, Selection), Refusal> {
+        let moment = self.moment_of(range.revision, present)?;
+        let Selected { selection, more, count } = self.select(range, moment, pace).await;
+        let count = match count {
+            Some(count) => count,
+            None => self.count(&range.keys, moment, pace).await,
+        };
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        Ok((RangeReply { revision: present.revision, records: Vec::new(), more, count }, selection))
+    }
+
+    /// Finds the versions of a response.
+    pub(super) async fn select(&self, range: &Range, moment: Moment, pace: &mut Pace) -> Selected {
         if range.count_only {
-            let count = self.count(&range.keys, revision, now);
-            return Ok(RangeReply { revision: now, count, ..RangeReply::default() });
+            return Selected { selection: Selection::default(), more: false, count: None };
         }
-        let filtered = [range.min_mod, range.max_mod, range.min_create, range.max_create]
-            .iter()
-            .any(|filter| *filter != 0);
+        match is_in_key_order(range) {
+            true => self.select_in_key_order(range, moment, pace).await,
+            false => self.select_sorted(range, moment, pace).await,
+        }
+    }
+
+    /// Only measures the versions: whoever reads them visits the keys again.
+    async fn select_in_key_order(
+        &self,
+        range: &Range,
+        moment: Moment,
+        pace: &mut Pace,
+    ) -> Selected {
+        let mut selection = Selection::of(range, Source::Index { moment, after: None });
+        let (mut count, mut last) = (0, None);
+        for key in self.visit(&range.keys, &[], moment) {
+            pace.visit(0).await;
+            let Some(found) = key.version else { continue };
+            count += 1;
+            if !passes_filters(range, &found) {
+                continue;
+            }
+            if selection.len() == limit(range) {
+                selection.last_key = last.map(Bytes::copy_from_slice);
+                return Selected { selection, more: true, count: None };
+            }
+            selection.add(&found);
+            last = Some(key.key);
+        }
+        Selected { selection, more: false, count: Some(count) }
+    }
+
+    /// Keeps the first versions in a heap, so a limit bounds the memory.
+    async fn select_sorted(&self, range: &Range, moment: Moment, pace: &mut Pace) -> Selected {
+        let limit = limit(range);
         // etcd applies the limit before sorting if no order is given, even if a sort target is.
-        let as_they_come = range.order == SortOrder::None
-            || range.target == SortTarget::Key && range.order == SortOrder::Ascend;
-        let limit = usize::try_from(range.limit).unwrap_or(0);
-        let bounded = as_they_come && !filtered && range.limit > 0 && range.limit < i64::MAX;
-        let fetched = if bounded { limit.saturating_add(1) } else { usize::MAX };
-        let (mut found, count) = self.fetch(&range.keys, revision, now, fetched);
-        if filtered {
-            found.retain(|found| is_within_filters(range, &record::fields(found.record)));
-        }
-        sort(range, &mut found);
-        let more = limit > 0 && found.len() > limit;
-        if more {
-            found.truncate(limit);
-        }
-        let records = found.iter().map(|found| self.response_record(range, found)).collect();
-        Ok(RangeReply { revision: now, records, more, count })
-    }
-
-    /// The first `max` keys of a range at a revision, and the number of all its keys.
-    fn fetch<'a>(
-        &'a self,
-        keys: &'a Keys,
-        revision: i64,
-        now: i64,
-        max: usize,
-    ) -> (Vec<VersionRef<'a>>, i64) {
-        let found: Vec<VersionRef<'_>> = match revision == now {
-            true => self.first_live(keys, max),
-            false => self.versions(keys, &[], revision).take(max).collect(),
-        };
-        let count = match found.len() < max {
-            true => i64::try_from(found.len()).unwrap_or(i64::MAX),
-            false => self.count(keys, revision, now),
-        };
-        (found, count)
-    }
-
-    fn first_live(&self, keys: &Keys, max: usize) -> Vec<VersionRef<'_>> {
-        if let Keys::One(key) = keys {
-            let slot = self.tree.get(&self.history, key).filter(|slot| !slot.tombstone);
-            return slot.and_then(|slot| self.history.get(slot.position)).into_iter().collect();
-        }
-        let walk = self.tree.iter(&self.history, keys.start());
-        walk.map(|slot| {
-            self.history.get(slot.position).expect("the index points at living records")
-        })
-        .take_while(|found| !is_past_end(keys, record::key_of(found.record)))
-        .filter(|found| !found.link.tombstone)
-        .take(max)
-        .collect()
-    }
-
-    /// The versions of a range that are current at an older revision, from `start` on.
-    fn versions<'a>(
-        &'a self,
-        keys: &'a Keys,
-        start: &[u8],
-        revision: i64,
-    ) -> impl Iterator<Item = VersionRef<'a>> {
-        let start = start.max(keys.start());
-        self.tree
-            .iter(&self.history, start)
-            .map(|slot| {
-                self.history.get(slot.position).expect("the index points at living records")
-            })
-            .take_while(|newest| !is_past_end(keys, record::key_of(newest.record)))
-            .filter_map(move |newest| self.history.back_to(newest, revision))
-            .filter(|found| !found.link.tombstone)
-    }
-
-    /// The number of keys in a range at a readable revision.
-    pub(super) fn count(&self, keys: &Keys, revision: i64, now: i64) -> i64 {
-        let count = i64::try_from(self.count_now(keys)).unwrap_or(i64::MAX);
-        if revision == now {
-            return count;
-        }
-        // Whoever reads a large range in pages counts it for each page at a recent revision.
-        let since = self.history.position_of(revision + 1);
-        let changes = i64::try_from(self.history.end() - since).unwrap_or(i64::MAX);
-        if changes.saturating_mul(CHANGE_COST) < count {
-            return count - self.keys_gained(keys, revision, since);
-        }
-        i64::try_from(self.versions(keys, &[], revision).count()).unwrap_or(i64::MAX)
-    }
-
-    /// How many more keys a range has now than at a revision; `since` is the first position after
-    /// that revision. All versions from there on are live, since the revision is readable.
-    fn keys_gained(&self, keys: &Keys, revision: i64, since: u64) -> i64 {
-        let mut gained = 0;
-        for found in self.history.scan(since).filter(|found| !found.record.is_empty()) {
-            let key = record::key_of(found.record);
-            if key < keys.start() || is_past_end(keys, key) {
+        let stops_early = range.order == SortOrder::None && !is_filtered(range);
+        let count = self.count(&range.keys, moment, pace).await;
+        let most = usize::try_from(count).map_or(limit, |count| count.min(limit));
+        let heap_bytes = (most + 1) * size_of::<SortedVersion<'_>>();
+        pace.allocate(heap_bytes + most * size_of::<u64>()).await;
+        let (mut first, mut nth) = (BinaryHeap::with_capacity(most + 1), 0);
+        for key in self.visit(&range.keys, &[], moment) {
+            let Some(found) = key.version.filter(|found| passes_filters(range, found)) else {
+                pace.visit(0).await;
                 continue;
+            };
+            let by = sort_value(range, &record::fields(found.record), nth);
+            first.push(SortedVersion { by, nth, position: found.position });
+            if first.len() > limit {
+                first.pop();
             }
-            // Each key counts once, at its newest version.
-            let newest = self.tree.get(&self.history, key);
-            if newest.is_none_or(|newest| newest.position != found.position) {
-                continue;
+            nth += 1;
+            pace.visit(compared_bytes(range, &found)).await;
+            if stops_early && nth > limit {
+                break;
             }
-            let before = self.history.at_revision(found.position, revision);
-            let was_there = before.is_some_and(|before| !before.link.tombstone);
-            gained += i64::from(!found.link.tombstone) - i64::from(was_there);
         }
-        gained
-    }
-
-    fn count_now(&self, keys: &Keys) -> u64 {
-        let rank = |key: &[u8]| self.tree.rank(&self.history, key);
-        match keys {
-            Keys::One(key) => {
-                let slot = self.tree.get(&self.history, key);
-                u64::from(slot.is_some_and(|slot| !slot.tombstone))
-            }
-            Keys::Span { from, to } => rank(to).saturating_sub(rank(from)),
-            Keys::From(from) => self.tree.live() - rank(from),
-            Keys::All => self.tree.live(),
+        let mut selection = Selection::of(range, Source::default());
+        let mut positions = Vec::with_capacity(first.len());
+        while let Some(SortedVersion { position, .. }) = first.pop() {
+            let found = self.history.get(position).expect("the version was found above");
+            selection.add(&found);
+            positions.push(position);
+            pace.visit(compared_bytes(range, &found)).await;
         }
+        pace.free(heap_bytes);
+        selection.source = Source::Positions(positions);
+        Selected { selection, more: nth > limit, count: Some(count) }
     }
 
     /// Up to `limit` keys of a range after `after`, in key order: for responses that are sent in
@@ -174,16 +164,12 @@ impl State {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Page, Refusal> {
-        let revision = self.resolve_revision(range.revision, self.revision)?;
+        let moment = self.moment_of(range.revision, self.present())?;
         let mut page = Page::default();
-        let is_read = |found: &VersionRef<'_>| {
-            after.is_some_and(|after| record::key_of(found.record) <= after)
-        };
-        for found in self.versions(&range.keys, after.unwrap_or(&[]), revision).skip_while(is_read)
-        {
+        let unread = self.visit(&range.keys, after.unwrap_or(&[]), moment);
+        for found in unread.filter(|key| Some(key.key) != after).filter_map(|key| key.version) {
             if page.records.len() == limit {
-                let last = page.records.last().map(record::key);
-                page.last = last;
+                page.last = page.records.last().map(record::key);
                 break;
             }
             page.records.push(self.response_record(range, &found));
@@ -191,15 +177,37 @@ impl State {
         Ok(page)
     }
 
-    fn response_record(&self, range: &Range, found: &VersionRef<'_>) -> Record {
+    pub(super) fn response_record(&self, range: &Range, found: &VersionRef<'_>) -> Record {
         if range.keys_only {
-            return record::without_value(found.record, range.target == SortTarget::Value);
+            return record::without_value(found.record, keeps_lease(range));
         }
         self.history.share(found)
     }
 }
 
-fn is_within_filters(range: &Range, fields: &Fields<'_>) -> bool {
+/// Whether a response with `keys_only` names the leases.
+pub(super) fn keeps_lease(range: &Range) -> bool {
+    range.target == SortTarget::Value
+}
+
+/// The most versions in a response.
+pub(super) fn limit(range: &Range) -> usize {
+    usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+pub(super) fn is_in_key_order(range: &Range) -> bool {
+    range.target == SortTarget::Key && range.order != SortOrder::Descend
+}
+
+pub(super) fn is_filtered(range: &Range) -> bool {
+    [range.min_mod, range.max_mod, range.min_create, range.max_create] != [0; 4]
+}
+
+pub(super) fn passes_filters(range: &Range, found: &VersionRef<'_>) -> bool {
+    if !is_filtered(range) {
+        return true;
+    }
+    let fields = record::fields(found.record);
     let at_least = |filter: i64, value: i64| filter == 0 || value >= filter;
     let at_most = |filter: i64, value: i64| filter == 0 || value <= filter;
     at_most(range.max_mod, fields.modified)
@@ -208,24 +216,21 @@ fn is_within_filters(range: &Range, fields: &Fields<'_>) -> bool {
         && at_least(range.min_create, fields.create)
 }
 
-/// Sorts by the range's target. Keys with equal values stay in ascending key order, even if the
-/// sort order is descending. This equals etcd's result for up to twelve keys; for more, etcd's
-/// order of equal keys is unspecified.
-fn sort(range: &Range, found: &mut [VersionRef<'_>]) {
-    let by = |one: &VersionRef<'_>, other: &VersionRef<'_>| {
-        let (one, other) = (record::fields(one.record), record::fields(other.record));
-        match range.target {
-            SortTarget::Key => one.key.cmp(other.key),
-            SortTarget::Version => one.version.cmp(&other.version),
-            SortTarget::Create => one.create.cmp(&other.create),
-            SortTarget::Mod => one.modified.cmp(&other.modified),
-            SortTarget::Value => one.value.cmp(other.value),
-        }
+/// What the `nth` version in key order is sorted by.
+fn sort_value<'a>(range: &Range, fields: &Fields<'a>, nth: usize) -> SortValue<'a> {
+    let descends = range.order == SortOrder::Descend;
+    let number = match range.target {
+        SortTarget::Value if descends => return SortValue::Descending(Reverse(fields.value)),
+        SortTarget::Value => return SortValue::Ascending(fields.value),
+        SortTarget::Key => i64::try_from(nth).unwrap_or(i64::MAX),
+        SortTarget::Version => fields.version,
+        SortTarget::Create => fields.create,
+        SortTarget::Mod => fields.modified,
     };
-    match (range.target, range.order) {
-        (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => {}
-        (SortTarget::Key, SortOrder::Descend) => found.reverse(),
-        (_, SortOrder::None | SortOrder::Ascend) => found.sort_by(by),
-        (_, SortOrder::Descend) => found.sort_by(|one, other| by(other, one)),
-    }
+    SortValue::Number(if descends { !number } else { number })
+}
+
+/// The bytes that placing a version in the heap may compare.
+fn compared_bytes(range: &Range, found: &VersionRef<'_>) -> usize {
+    if range.target == SortTarget::Value { found.record.len() * 16 } else { 0 }
 }

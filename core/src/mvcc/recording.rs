@@ -20,11 +20,12 @@ impl Deferred for super::KvView {
 impl State {
     /// Encodes the state and passes the bytes to `each` in pieces.
     fn pieces<E>(&self, each: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let State { tree: _, history, revision, compacted, hashes, unfinished: _ } = self;
+        let State { tree: _, history, revision, compacted, hashes, leases, .. } = self;
         let mut out = Writer::new();
         revision.encode(&mut out);
         compacted.encode(&mut out);
         hashes.encode(&mut out);
+        leases.encode(&mut out);
         out.pieces(each)?;
         history.pieces(each)
     }
@@ -49,8 +50,10 @@ impl Code for Store {
             revision = i64::decode(from)?;
         }
         let (compacted, hashes) = (i64::decode(from)?, <Vec<Hash>>::decode(from)?);
+        let leases = u64::from(u32::try_from(u64::decode(from)?).ok()?);
         let mut store = Store::from_recording(History::decode(from)?, revision, compacted, hashes)?;
         store.state.unfinished = compactions.unfinished();
+        store.state.leases = leases;
         store.compactions = compactions;
         Some(store)
     }

@@ -2,10 +2,11 @@
 
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
-use super::newest::newest;
+use super::newest::Survey;
 use super::state::State;
 use super::store::Store;
 use super::tree::Tree;
+use crate::types::LeaseId;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -49,8 +50,7 @@ impl Store {
             history.restore_dead(&at.dead)?;
         }
         let mut store = Store::from_history(history, at.revision, at.compacted);
-        store.index()?;
-        store.trim_compacted(unfinished.map_or(at.compacted, |it| it.previous));
+        store.index(unfinished.map_or(at.compacted, |it| it.previous))?;
         if let Some(unfinished) = unfinished {
             store.compactions = CompactionQueue::resume(unfinished, &store.state);
             store.state.unfinished = Some(unfinished);
@@ -67,19 +67,32 @@ impl Store {
     ) -> Option<Store> {
         let mut store = Store::from_history(history, revision, compacted);
         store.state.hashes = hashes;
-        store.index().ok()?;
+        store.index(-1).ok()?;
+        store.restored_leased = None;
         Some(store)
     }
 
-    /// Builds the index of a restored history.
-    fn index(&mut self) -> Result<(), &'static str> {
+    /// Builds the index of a restored history, and removes the versions that compactions up to a revision
+    /// have made dead.
+    fn index(&mut self, compacted: i64) -> Result<(), &'static str> {
         let State { tree, history, revision, .. } = &mut self.state;
-        *tree = Tree::of(&newest(history, *revision)?);
+        let survey = Survey::of(history, *revision, compacted)?;
+        let newest = survey.newest();
+        *tree = Tree::of(&newest);
         if mutant!(RestoreLosesRevision) {
-            let last = (0..history.end()).rev().find_map(|at| history.get(at));
-            *revision = last.map_or(1, |found| found.link.main.max(1));
+            *revision = history.scan_back().next().map_or(1, |found| found.link.main.max(1));
         }
+        for at in survey.untrimmed.iter().rev() {
+            trim(tree, history, *at, compacted);
+        }
+        self.restored_leased = Some(survey.leased(&newest));
         Ok(())
+    }
+
+    /// The keys that are attached to leases, with their leases. A store that was just restored knows them
+    /// without reading its history again.
+    pub(crate) fn take_leased(&mut self) -> Vec<(LeaseId, Bytes)> {
+        self.restored_leased.take().unwrap_or_else(|| self.view().leased().collect())
     }
 
     /// Removes all versions that compactions up to a revision have made dead.

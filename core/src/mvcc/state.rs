@@ -1,9 +1,10 @@
 //! The key space at one moment, as the store and its views hold it.
 
 use super::history::{History, VersionRef};
-use super::record;
 use super::tree::Tree;
+use super::visit::Moment;
 use crate::command::{Keys, Put, Refusal};
+use crate::limits::LEASE_BYTES;
 use crate::types::LeaseId;
 use alloc::vec::Vec;
 
@@ -23,6 +24,10 @@ pub(crate) struct State {
     pub(super) hashes: Vec<super::Hash>,
     /// The oldest compaction that has not removed all dead versions yet.
     pub(super) unfinished: Option<super::UnfinishedCompaction>,
+    /// The revision before the last [`LargeWrite`](super::LargeWrite).
+    pub(super) large_write_from: i64,
+    /// The number of leases, where a node has said so.
+    pub(super) leases: u64,
 }
 
 /// The size of a store.
@@ -44,13 +49,7 @@ impl State {
         &'a self,
         keys: &'a Keys,
     ) -> impl Iterator<Item = VersionRef<'a>> {
-        self.tree
-            .iter(&self.history, keys.start())
-            .map(|slot| {
-                self.history.get(slot.position).expect("the index points at living records")
-            })
-            .take_while(move |found| !is_past_end(keys, record::key_of(found.record)))
-            .filter(|found| !found.link.tombstone)
+        self.visit(keys, &[], Moment::Now).filter_map(|key| key.version)
     }
 
     /// Checks the lease and the options of a put.
@@ -78,6 +77,11 @@ impl State {
             keys: self.tree.live(),
             records: self.history.live_records,
         }
+    }
+
+    pub(super) fn database_usage(&self) -> Usage {
+        let (usage, leases) = (self.usage(), self.leases.cast_signed() * LEASE_BYTES);
+        Usage { total: usage.total + leases, in_use: usage.in_use + leases, ..usage }
     }
 }
 

@@ -9,7 +9,9 @@ use super::state::{State, Usage};
 use super::tree::Tree;
 use super::view::KvView;
 use crate::command::Event;
+use crate::types::LeaseId;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// The key space.
 #[derive(Clone, Debug)]
@@ -23,6 +25,8 @@ pub struct Store {
     pub(super) txn_changes: i64,
     /// The operations since [`take_operations`](Store::take_operations).
     pub(super) operations: OperationCounter,
+    /// The keys with leases in a restored store, until its first change.
+    pub(super) restored_leased: Option<Vec<(LeaseId, Bytes)>>,
 }
 
 impl Default for Store {
@@ -41,10 +45,19 @@ impl Store {
     pub(super) fn from_history(history: History, revision: i64, compacted: i64) -> Store {
         let next_event = history.end();
         let (hashes, unfinished) = (Vec::new(), None);
-        let state = State { tree: Tree::new(), history, revision, compacted, hashes, unfinished };
+        let state = State {
+            tree: Tree::new(),
+            history,
+            revision,
+            compacted,
+            hashes,
+            unfinished,
+            large_write_from: revision,
+            leases: 0,
+        };
         let operations = OperationCounter::default();
         let compactions = CompactionQueue::default();
-        Store { state, compactions, next_event, txn_changes: 0, operations }
+        Store { state, compactions, next_event, txn_changes: 0, operations, restored_leased: None }
     }
 
     /// Whether there is no transaction in progress, no pending event and no hash in progress.
@@ -76,6 +89,16 @@ impl Store {
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.state.usage()
+    }
+
+    /// Notes the number of leases, which count towards the size of the database.
+    pub(crate) fn set_leases(&mut self, leases: usize) {
+        self.state.leases = leases as u64;
+    }
+
+    /// The size of the database: that of the store and of the leases.
+    pub(crate) fn database_usage(&self) -> Usage {
+        self.state.database_usage()
     }
 
     /// A cheap digest that differs between most stores with different contents.

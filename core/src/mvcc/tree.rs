@@ -156,7 +156,7 @@ impl Tree {
                 }
                 TreeNode::Leaf(leaf) => {
                     let nth = leaf.search(history, start).unwrap_or_else(|nth| nth);
-                    return Iter { ancestors: above, leaf, nth };
+                    return Iter { ancestors: above, leaf, nth, skips_tombstones: false };
                 }
             }
         }
@@ -368,31 +368,48 @@ pub(super) struct Iter<'a> {
     ancestors: Vec<(&'a Inner, usize)>,
     leaf: &'a Leaf,
     nth: usize,
+    skips_tombstones: bool,
+}
+
+impl Iter<'_> {
+    /// The same without tombstones. Parts of the index that have only those cost no time.
+    pub(super) fn without_tombstones(self) -> Self {
+        Iter { skips_tombstones: true, ..self }
+    }
+
+    /// Moves to the beginning of the next leaf.
+    fn next_leaf(&mut self) -> Option<()> {
+        loop {
+            let (inner, nth) = self.ancestors.pop()?;
+            if nth == inner.len {
+                continue;
+            }
+            self.ancestors.push((inner, nth + 1));
+            match inner.child(nth) {
+                _ if self.skips_tombstones && inner.live[nth] == 0 => {}
+                TreeNode::Inner(inner) => self.ancestors.push((inner, 0)),
+                TreeNode::Leaf(leaf) => {
+                    (self.leaf, self.nth) = (leaf, 0);
+                    return Some(());
+                }
+            }
+        }
+    }
 }
 
 impl Iterator for Iter<'_> {
     type Item = Slot;
 
     fn next(&mut self) -> Option<Slot> {
-        while self.nth == self.leaf.len() {
-            let (inner, nth) = self.ancestors.pop()?;
-            if nth == inner.len {
-                continue;
+        loop {
+            while self.nth == self.leaf.len() {
+                self.next_leaf()?;
             }
-            self.ancestors.push((inner, nth + 1));
-            let mut node = inner.child(nth);
-            self.leaf = loop {
-                match node {
-                    TreeNode::Leaf(leaf) => break leaf,
-                    TreeNode::Inner(inner) => {
-                        self.ancestors.push((inner, 1));
-                        node = inner.child(0);
-                    }
-                }
-            };
-            self.nth = 0;
+            let slot = self.leaf.slot(self.nth);
+            self.nth += 1;
+            if !(slot.tombstone && self.skips_tombstones) {
+                return Some(slot);
+            }
         }
-        self.nth += 1;
-        Some(self.leaf.slot(self.nth - 1))
     }
 }

@@ -3,27 +3,30 @@
 //! The branches of all nested transactions are chosen and checked against the state before the
 //! first change, so a transaction is executed completely or not at all.
 
-use super::operations::{OperationCounter, Operations, reads_previous};
+use super::operations::reads_previous;
 use super::record::{self, Fields};
 use super::state::State;
 use super::store::Store;
+use super::visit::{Moment, Present};
 use crate::command::{
     Compare, Keys, Op, OpReply, Operand, Range, RangeReply, Refusal, Relation, Txn, TxnReply,
 };
+use crate::steps::{Pace, Recursive, at_once};
 use crate::types::LeaseId;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 /// The branch that a transaction takes, and those of its nested transactions in order.
-struct BranchPath {
-    succeeded: bool,
-    inner: Vec<BranchPath>,
+pub(super) struct BranchPath {
+    pub(super) succeeded: bool,
+    pub(super) inner: Vec<BranchPath>,
     /// The reads that the choice and the checks take: evaluated compares and previous versions.
-    reads: u64,
+    pub(super) reads: u64,
 }
 
 impl BranchPath {
-    fn branch<'a>(&self, txn: &'a Txn) -> &'a [Op] {
+    pub(super) fn branch<'a>(&self, txn: &'a Txn) -> &'a [Op] {
         if self.succeeded { &txn.success } else { &txn.failure }
     }
 }
@@ -35,14 +38,24 @@ impl Store {
         txn: &Txn,
         lease_known: &dyn Fn(LeaseId) -> bool,
     ) -> Result<TxnReply, Refusal> {
-        let path = self.state.choose_branches(txn);
-        self.operations.add_ranges(path.reads);
-        self.operations.end_txn();
-        self.state.check(txn, &path, lease_known)?;
+        let path = at_once(async |pace| self.state.choose_branches(txn, Moment::Now, pace).await);
+        self.begin_txn(txn, &path, lease_known)?;
         let mut reply = self.run(txn, &path);
         self.finish();
         reply.revision = self.revision();
         Ok(reply)
+    }
+
+    /// Counts the reads that have chosen the branches, and checks their operations.
+    pub(super) fn begin_txn(
+        &mut self,
+        txn: &Txn,
+        path: &BranchPath,
+        lease_known: &dyn Fn(LeaseId) -> bool,
+    ) -> Result<(), Refusal> {
+        self.operations.add_ranges(path.reads);
+        self.operations.end_txn();
+        self.state.check(txn, path, lease_known)
     }
 
     fn run(&mut self, txn: &Txn, path: &BranchPath) -> TxnReply {
@@ -65,54 +78,32 @@ impl Store {
     /// Reads a range within a transaction, including its earlier changes.
     fn range_in_txn(&mut self, range: &Range) -> RangeReply {
         self.operations.add_ranges(1);
-        let now = self.revision_in_txn();
-        let reply = self.state.range(range, now);
+        let present = Present { revision: self.revision_in_txn(), moment: Moment::Now };
+        let reply = self.state.range(range, present);
         reply.expect("reads were checked before the transaction began")
     }
 }
 
 impl State {
-    /// Executes a read-only transaction, and counts its operations.
-    pub(super) fn txn(&self, txn: &Txn) -> (Result<TxnReply, Refusal>, Operations) {
-        let path = self.choose_branches(txn);
-        let mut operations = OperationCounter::default();
-        operations.add_ranges(path.reads);
-        let reply = self.read(txn, &path, &mut operations);
-        operations.end_txn();
-        (reply, operations.take())
-    }
-
-    fn read(
+    /// Evaluates the compares of a transaction and of the nested ones that it executes.
+    pub(super) async fn choose_branches(
         &self,
         txn: &Txn,
-        path: &BranchPath,
-        operations: &mut OperationCounter,
-    ) -> Result<TxnReply, Refusal> {
-        self.check(txn, path, &|_| false)?;
-        let replies = path.branch(txn).iter().map(|op| match op {
-            Op::Range(range) => {
-                operations.add_ranges(1);
-                self.range(range, self.revision).map(OpReply::Range)
+        moment: Moment,
+        pace: &mut Pace,
+    ) -> BranchPath {
+        let mut path = BranchPath { succeeded: true, inner: Vec::new(), reads: 0 };
+        for compare in &txn.compares {
+            path.reads += 1;
+            if !self.is_satisfied(compare, moment, pace).await {
+                path.succeeded = mutant!(TxnAlwaysSucceeds);
+                break;
             }
-            Op::Put(_) | Op::Delete(_) | Op::Txn(_) => {
-                unreachable!("a transaction that writes goes through the log")
-            }
-        });
-        let replies = replies.collect::<Result<Vec<_>, Refusal>>()?;
-        Ok(TxnReply { revision: self.revision, succeeded: path.succeeded, replies })
-    }
-
-    fn choose_branches(&self, txn: &Txn) -> BranchPath {
-        let (mut compares, mut reads) = (txn.compares.iter(), 0);
-        let succeeded = compares.all(|compare| {
-            reads += 1;
-            self.is_satisfied(compare)
-        }) || mutant!(TxnAlwaysSucceeds);
-        let mut path = BranchPath { succeeded, inner: Vec::new(), reads };
+        }
         for op in path.branch(txn) {
             match op {
                 Op::Txn(inner) => {
-                    let inner = self.choose_branches(inner);
+                    let inner = self.choose_inner_branches(inner, moment, pace).await;
                     path.reads += inner.reads;
                     path.inner.push(inner);
                 }
@@ -123,8 +114,17 @@ impl State {
         path
     }
 
+    fn choose_inner_branches<'a>(
+        &'a self,
+        txn: &'a Txn,
+        moment: Moment,
+        pace: &'a mut Pace,
+    ) -> Recursive<'a, BranchPath> {
+        Box::pin(self.choose_branches(txn, moment, pace))
+    }
+
     /// Checks the operations of the chosen branches, in order.
-    fn check(
+    pub(super) fn check(
         &self,
         txn: &Txn,
         path: &BranchPath,
@@ -158,19 +158,29 @@ impl State {
 
     /// Whether all keys of a compare satisfy it. If no key exists, the operand is compared with
     /// zero, and a compare of values fails.
-    fn is_satisfied(&self, compare: &Compare) -> bool {
-        let keys: &Keys = &compare.keys;
-        let mut some = false;
-        for found in self.live_versions(keys) {
-            some = true;
+    async fn is_satisfied(&self, compare: &Compare, moment: Moment, pace: &mut Pace) -> bool {
+        let compared = match &compare.operand {
+            Operand::Value(value) => Some(value.len()),
+            _ => None,
+        };
+        let if_absent = || compared.is_none() && is_match(compare, &Fields::default());
+        if let Keys::One(key) = &compare.keys {
+            pace.visit(compared.unwrap_or(0)).await;
+            let found = self.version(key, moment);
+            return found
+                .map_or_else(if_absent, |it| is_match(compare, &record::fields(it.record)));
+        }
+        let mut has_keys = false;
+        for key in self.visit(&compare.keys, &[], moment) {
+            pace.visit(compared.unwrap_or(0)).await;
+            let Some(found) = key.version else { continue };
             if !is_match(compare, &record::fields(found.record)) {
                 return false;
             }
+            has_keys = true;
         }
-        if some {
-            return true;
-        }
-        !matches!(compare.operand, Operand::Value(_)) && is_match(compare, &Fields::default())
+        pace.visit(0).await;
+        has_keys || if_absent()
     }
 }
 

@@ -9,6 +9,7 @@ use super::range::Page;
 use super::record;
 use super::state::{State, Usage};
 use crate::command::{Keys, Range, RangeReply, Record, Refusal, Txn, TxnReply};
+use crate::steps::at_once;
 use crate::types::{LeaseId, Revision};
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -70,9 +71,15 @@ impl KvView {
         self.0.usage()
     }
 
-    /// Reads a range.
+    /// The size of the database, which the quota limits: that of the store and of its node's leases.
+    #[must_use]
+    pub fn database_usage(&self) -> Usage {
+        self.0.database_usage()
+    }
+
+    /// Reads a range at once; see [`outline_range`](KvView::outline_range) for large ones.
     pub fn range(&self, range: &Range) -> Result<RangeReply, Refusal> {
-        self.0.range(range, self.0.revision)
+        self.0.range(range, self.0.present())
     }
 
     /// Up to `limit` keys of a range after `after`, in key order. Sort options, filters and limit
@@ -83,8 +90,9 @@ impl KvView {
 
     /// The number of keys in a range at a revision; in O(log n) at the view's own.
     pub fn count(&self, keys: &Keys, revision: i64) -> Result<i64, Refusal> {
-        let revision = self.0.resolve_revision(revision, self.0.revision)?;
-        Ok(self.0.count(keys, revision, self.0.revision))
+        let moment = self.0.moment_of(revision, self.0.present())?;
+        let count = at_once(async |pace| self.0.count(keys, moment, pace).await);
+        Ok(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
     /// The current version of a key, if it exists.
@@ -102,7 +110,8 @@ impl KvView {
 
     /// Executes a read-only transaction, and counts its operations.
     pub fn count_txn(&self, txn: &Txn) -> (Result<TxnReply, Refusal>, Operations) {
-        self.0.txn(txn)
+        let (outline, operations) = at_once(async |pace| self.read_txn(txn, pace).await);
+        (outline.map(|outline| outline.whole()), operations)
     }
 
     /// The changes from a main revision on. Versions before the compacted revision may be missing,

@@ -107,20 +107,25 @@ impl Store {
                 let found = self.state.history.get(at).expect("the version was found above");
                 reply.prevs.push(self.state.history.share(&found));
             }
-            let revision = self.next();
-            let State { tree, history, .. } = &mut self.state;
-            let fields = Fields { key: &key, ..Fields::default() };
-            let prev = history.get(at).map(|found| (at, found.link));
-            tree.set(history, &key, Slot { position: history.end(), tombstone: true });
-            history.append(revision, true, prev, &fields);
+            self.write_tombstone(&key, at);
         }
         reply.revision = self.revision_in_txn();
         reply
     }
 
+    /// Deletes a key whose current version is at `at`.
+    pub(super) fn write_tombstone(&mut self, key: &[u8], at: u64) {
+        let revision = self.next();
+        let State { tree, history, .. } = &mut self.state;
+        let prev = history.get(at).map(|found| (at, found.link));
+        tree.set(history, key, Slot { position: history.end(), tombstone: true });
+        history.append(revision, true, prev, &Fields { key, ..Fields::default() });
+    }
+
     fn next(&mut self) -> Revision {
         let revision = Revision { main: self.state.revision + 1, sub: self.txn_changes };
         self.txn_changes += 1;
+        self.restored_leased = None;
         revision
     }
 }

@@ -9,7 +9,7 @@ use crate::auth::Request;
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
-use crate::limits::{APPLY_LAG_MAX, NAME_BYTES_MAX};
+use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::types::{LeaseId, Ticket};
 
 /// A lease request that must see everything that was committed before it.
@@ -81,7 +81,7 @@ impl Node {
     fn admit_proposal(&mut self, proposal: Proposal) {
         let ticket = proposal.ticket;
         self.tickets.open(self.now, ticket);
-        if !is_storable(&proposal.command) {
+        if !is_storable(&proposal.command) || proposal.bytes.len() > ENTRY_BYTES_MAX {
             self.send_reply(ticket, Err(Refusal::TooLarge));
             return;
         }

@@ -5,13 +5,12 @@ use super::quota;
 use crate::command::{AlarmKind, Command, Refusal, Reply};
 use crate::entry::{Entry, Payload, Proposal};
 use crate::limits::APPLY_MAX;
-use crate::mvcc::record;
 use crate::note::{Note, Work};
 use crate::types::{LeaseId, Term, Ticket};
 use alloc::sync::Arc;
 
 impl Node {
-    /// Applies committed entries, at most [`APPLY_MAX`] of them.
+    /// Applies committed entries, until they have visited [`APPLY_MAX`] keys or one needs more steps.
     pub(super) fn apply_committed(&mut self) {
         self.apply_committed_within(usize::MAX);
     }
@@ -20,17 +19,24 @@ impl Node {
     /// due at once.
     pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
         self.backlog.complete(self.raft.cluster_commit());
-        let entries = self.raft.next_committed_within(APPLY_MAX, large_bytes);
-        if entries.is_empty() {
-            return;
-        }
-        let before = self.applied.1;
-        let mut work = Work::default();
-        for entry in entries {
+        let most = if self.prepared.is_some() { 1 } else { APPLY_MAX };
+        let (first, before) = self.applied;
+        let (mut work, mut visited) = (Work::default(), 0);
+        for entry in self.raft.next_committed_within(most, large_bytes) {
             let (index, term) = (entry.index, entry.term);
             assert!(index == self.applied.0.next(), "entries are applied without a gap");
+            let keys = if visited < APPLY_MAX as u64 { self.prepare(&entry) } else { None };
+            let Some(keys) = keys else {
+                self.raft.put_back(index);
+                self.is_apply_behind = true;
+                break;
+            };
+            visited += keys;
             self.apply(entry, &mut work);
             self.applied = (index, term);
+        }
+        if self.applied.0 == first {
+            return;
         }
         work.set_operations(self.store.take_operations());
         self.changed = true;
@@ -99,14 +105,18 @@ impl Node {
     /// Applies one command. Returns `None` if its reply is sent later.
     fn apply_command(&mut self, proposal: &Proposal) -> Option<Result<Reply, Refusal>> {
         let (ticket, command) = (proposal.ticket, &*proposal.command);
-        if let Some(refusal) = self.alarm_refusal(command) {
+        // A large write was permitted when it began.
+        let prepared = self.prepared.take();
+        if prepared.is_none()
+            && let Err(refusal) = self.permit(proposal)
+        {
             return Some(Err(refusal));
         }
-        if let Err(denial) = self.auth.permit(proposal.by.as_deref(), command, &self.lessor) {
-            return Some(Err(denial.into()));
-        }
         let lacked_space = self.is_over_quota(quota::cost(command)) && !self.store.compacting();
-        let reply = self.execute(ticket, command);
+        let reply = match prepared {
+            Some(prepared) => self.finish_large_write(proposal, prepared),
+            None => self.execute(ticket, command),
+        };
         self.collect_events();
         if reply.is_ok() && lacked_space && self.tickets.is_open(ticket) {
             // Every member applies the change, whatever its own space usage. Only the client of the
@@ -118,6 +128,14 @@ impl Node {
             Command::Compact { physical: true, .. } => self.reply_after_compaction(ticket, reply),
             _ => Some(reply),
         }
+    }
+
+    /// Checks a proposal against alarms and permissions.
+    pub(super) fn permit(&self, proposal: &Proposal) -> Result<(), Refusal> {
+        if let Some(refusal) = self.alarm_refusal(&proposal.command) {
+            return Err(refusal);
+        }
+        Ok(self.auth.permit(proposal.by.as_deref(), &proposal.command, &self.lessor)?)
     }
 
     /// The error if a raised alarm forbids the command. An alarm of any member affects all members.
@@ -205,12 +223,14 @@ impl Node {
 
     fn grant(&mut self, lease: LeaseId, ttl: i64) -> Result<Reply, Refusal> {
         let ttl = self.lessor.grant(self.now, lease, ttl)?;
+        self.store.set_leases(self.lessor.len());
         self.note(Note::LeaseGranted { lease, ttl });
         Ok(Reply::Grant { lease, ttl, revision: self.store.revision() })
     }
 
-    fn revoke(&mut self, lease: LeaseId) -> Result<Reply, Refusal> {
+    pub(super) fn revoke(&mut self, lease: LeaseId) -> Result<Reply, Refusal> {
         let keys = self.lessor.revoke(lease)?;
+        self.store.set_leases(self.lessor.len());
         let revision = self.store.remove(if mutant!(RevokeKeepsKeys) { &[] } else { &keys });
         if mutant!(RevokesInSilence) {
             self.store.take_events();
@@ -224,16 +244,7 @@ impl Node {
     /// Takes the store's changes: updates the keys of leases and collects the events for watchers.
     fn collect_events(&mut self) {
         for event in self.store.take_events() {
-            let before = event.lease_before;
-            let after = if event.tombstone { LeaseId::NONE } else { record::lease(&event.record) };
-            if before != after {
-                if before != LeaseId::NONE && !mutant!(DetachForgotten) {
-                    self.lessor.detach(before, &event.key);
-                }
-                if after != LeaseId::NONE && !mutant!(AttachForgotten) {
-                    self.lessor.attach(after, &event.key);
-                }
-            }
+            self.lessor.follow(&event);
             self.events.push(event);
         }
     }

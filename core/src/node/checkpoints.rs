@@ -47,6 +47,11 @@ impl CheckpointSchedule {
         self.required = index;
     }
 
+    /// The bytes of log entries that wait for the next checkpoint while the last one is still written.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        if self.under_way.is_some() { self.logged } else { 0 }
+    }
+
     /// Counts the bytes of a log write.
     pub(super) fn count_logged(&mut self, write: &Write) {
         let bytes: usize = write.entries.iter().map(|entry| entry.payload.bytes().len()).sum();
@@ -121,6 +126,9 @@ impl Node {
         if self.lineage.is_current(mark) {
             for chunk in chunks {
                 self.store.adopt(chunk);
+            }
+            if let Some(prepared) = &mut self.prepared {
+                prepared.adopt(chunks);
             }
             self.changed |= !chunks.is_empty();
         }

@@ -18,6 +18,7 @@ mod config;
 mod defragment;
 mod digest;
 mod internal;
+mod large_write;
 mod leadership;
 mod learner_limit;
 mod members;
@@ -44,7 +45,9 @@ use crate::command::{Event, Refusal, Reply};
 use crate::entry::Proposal;
 use crate::input::Input;
 use crate::lease::Lessor;
-use crate::limits::APPLY_LARGE_BYTES;
+use crate::limits::{
+    APPLY_LARGE_BYTES, CHECKPOINT_LOG_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
+};
 use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::note::Note;
@@ -64,6 +67,7 @@ use compaction::CompactionPace;
 use compactor::Compactor;
 use defragment::Defragmentation;
 use digest::DecisionDigest;
+use large_write::PreparedWrite;
 use members::PeerLinks;
 use proposals::InternalProposal;
 use quota::Shortage;
@@ -98,6 +102,13 @@ pub struct Node {
     transfers: Vec<(Ticket, NodeId)>,
     /// The last applied entry.
     applied: (Index, Term),
+    /// The next one, if it is a large write that has begun.
+    prepared: Option<PreparedWrite>,
+    /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
+    /// tick, so that the many inputs of one turn do not add up to a long one.
+    is_apply_behind: bool,
+    /// See [`reply_with_views`](Node::reply_with_views).
+    replies_with_views: bool,
     tickets: PendingTickets,
     /// Proposals of the node itself that are pending, and their purpose.
     own: BTreeMap<Ticket, InternalProposal>,
@@ -162,6 +173,9 @@ impl Node {
             lineage: Lineage::default(),
             transfers: Vec::new(),
             applied: start.applied,
+            prepared: None,
+            is_apply_behind: false,
+            replies_with_views: false,
             tickets: PendingTickets::new(start::request_timeout(&config)),
             own: BTreeMap::new(),
             reads: PendingReads::default(),
@@ -206,8 +220,11 @@ impl Node {
         self.now = now;
         self.raft.tick(now);
         self.run_due_timers();
+        self.is_apply_behind &= !matches!(input, Input::Tick);
         self.process_input(input);
-        self.apply_committed_within(APPLY_LARGE_BYTES);
+        if !self.is_apply_behind {
+            self.apply_committed_within(APPLY_LARGE_BYTES);
+        }
         self.review_shortage();
         if core::mem::take(&mut self.versions_moved) {
             self.update_cluster_version();
@@ -219,6 +236,7 @@ impl Node {
 
     /// The next output. The driver must poll until `None` before it waits.
     pub fn poll(&mut self) -> Option<Output> {
+        self.is_apply_behind = false;
         if self.outputs.is_empty() {
             self.collect_outputs();
         }
@@ -269,6 +287,19 @@ impl Node {
             commit: self.raft.commit(),
             applied: self.applied.0,
             alone: self.leads && self.raft.config().only_voter_is(self.config.id),
+        }
+    }
+
+    /// How many bytes of proposals this member's clients may have in flight. It falls while the disk or the
+    /// store cannot follow the log, since the memory and the files of what waits for them would grow without
+    /// a bound.
+    #[must_use]
+    pub fn proposal_allowance(&self) -> usize {
+        let waiting = self.checkpoints.backlog_bytes().max(self.raft.surplus_bytes());
+        match waiting / CHECKPOINT_LOG_BYTES {
+            0 => PROPOSED_BYTES,
+            1 => PROPOSED_BYTES_LAGGING,
+            _ => 0,
         }
     }
 

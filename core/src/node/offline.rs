@@ -84,7 +84,9 @@ impl EntryReplay {
     pub fn apply(&mut self, entry: Entry) -> Vec<Event> {
         let node = &mut self.0;
         node.raft.push_committed(entry);
-        node.apply_committed();
+        while node.raft.has_committed() {
+            node.apply_committed();
+        }
         while node.store.compacting() {
             node.store.compact_step(COMPACT_MAX);
         }

@@ -8,14 +8,13 @@
 use super::Node;
 use super::proposals::InternalProposal;
 use crate::command::{AlarmAction, AlarmKind, Command, Op, Txn};
+use crate::limits::LEASE_BYTES;
 use crate::mvcc::Usage;
 use crate::types::{Index, Ticket};
 use alloc::vec::Vec;
 
 /// The bytes that a put costs besides its key and value, as in etcd.
 const PUT_OVERHEAD: i64 = 256;
-/// The bytes that a lease costs, as in etcd.
-const LEASE_COST: i64 = 64;
 
 /// The result of a quota check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +65,7 @@ impl Node {
 
     /// Whether `cost` more bytes would exceed the quota at the moment. If so, a shortage begins.
     pub(super) fn is_over_quota(&mut self, cost: i64) -> bool {
-        let space = check_space(self.store.usage(), cost, self.config.quota_bytes);
+        let space = check_space(self.store.database_usage(), cost, self.config.quota_bytes);
         match space {
             SpaceCheck::Enough => {}
             SpaceCheck::NeedsDefragmentation => self.defragment(None),
@@ -81,7 +80,7 @@ impl Node {
             return;
         }
         self.shortage = None;
-        let is_full = self.store.usage().in_use >= self.config.quota_bytes;
+        let is_full = self.store.database_usage().in_use >= self.config.quota_bytes;
         if is_full && !self.alarms.is_raised(AlarmKind::NoSpace) {
             self.raise_no_space(None);
         }
@@ -130,7 +129,7 @@ pub fn cost(command: &Command) -> i64 {
     match command {
         Command::Put(put) => put_cost(put.key.len(), put.value.len()),
         Command::Txn(txn) => txn_cost(txn),
-        Command::Grant { .. } => LEASE_COST,
+        Command::Grant { .. } => LEASE_BYTES,
         _ => 0,
     }
 }

@@ -38,11 +38,21 @@ crate::code::code!(struct Node {
     before,
     retry,
     compaction_pace,
-} with nothing in arrived, compacting, defragmentation, events, replies, outputs);
+} with nothing in
+    arrived,
+    compacting,
+    defragmentation,
+    prepared,
+    is_apply_behind,
+    replies_with_views,
+    events,
+    replies,
+    outputs
+);
 
 impl Node {
-    /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot or
-    /// defragmentation is in progress, and no request waits for a compaction.
+    /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot, large write
+    /// or defragmentation is in progress, and no request waits for a compaction.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.outputs.is_empty()
@@ -51,6 +61,8 @@ impl Node {
             && self.arrived.is_none()
             && self.compacting.is_empty()
             && self.defragmentation.is_none()
+            && self.prepared.is_none()
+            && !self.is_apply_behind
             && self.raft.is_polled()
             && self.store.is_at_rest()
     }

@@ -82,6 +82,7 @@ impl Node {
         let (index, term) = start.applied;
         assert!(index > self.applied.0, "an installed snapshot is ahead of the applied index");
         self.raft.restored(index, term, start.raft.config);
+        self.prepared = None;
         self.store = start.store;
         self.lessor = start.lessor;
         self.alarms = start.alarms;

@@ -69,10 +69,12 @@ pub(super) fn initial_state(config: &Config, boot: Boot) -> StartState {
         let (store, auth) = (Store::new(), Auth::default());
         return StartState { raft, store, lessor, alarms, cluster, auth, applied };
     };
-    let Restored { index, term, store, leases, alarms, cluster, auth, config: voting } = restored;
+    let Restored { index, term, mut store, leases, alarms, cluster, auth, config: voting } =
+        restored;
     // The keys of a lease are not stored with it: the records of the keys name their lease.
-    let leased = if leases.is_empty() { Vec::new() } else { store.view().leased().collect() };
+    let leased = if leases.is_empty() { Vec::new() } else { store.take_leased() };
     lessor.restore(&leases, leased.into_iter());
+    store.set_leases(lessor.len());
     let raft =
         raft::Start { hard, config: voting, snapshot: (index, term), entries, applied: index };
     let alarms = Alarms::restore(alarms);

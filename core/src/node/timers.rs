@@ -17,8 +17,10 @@ impl Node {
         if self.leads || mutant!(OldLeaderExpires) {
             self.expire_leases();
         }
-        self.run_compact_step();
-        self.run_defragment_step();
+        if self.prepared.is_none() {
+            self.run_compact_step();
+            self.run_defragment_step();
+        }
         let revision = self.store.revision();
         if let Some(revision) = self.compactor.tick(self.now, revision, self.leads) {
             let command = Command::Compact { revision, physical: false };

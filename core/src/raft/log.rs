@@ -219,6 +219,11 @@ impl RaftLog {
         entries
     }
 
+    pub(super) fn surplus_bytes(&self) -> usize {
+        let is_waiting = self.handed.min(self.durable) < self.last();
+        if is_waiting { self.weight.saturating_sub(self.weight_max) } else { 0 }
+    }
+
     pub(super) fn has_committed(&self) -> bool {
         self.nth(self.handed.next()).is_some_and(|entry| self.can_apply(entry))
     }

@@ -448,6 +448,18 @@ impl Raft {
         self.log.next_committed(max, large_bytes)
     }
 
+    /// Takes back the entries from `index` on that were just handed out, and are not applied yet.
+    pub(crate) fn put_back(&mut self, index: Index) {
+        assert!(self.applied < index && index <= self.log.handed, "only unapplied entries go back");
+        self.log.handed = index.prev();
+    }
+
+    /// The bytes of entries that are only in memory because they are not applied or not durable yet, as
+    /// far as they exceed what the log keeps anyway.
+    pub(crate) fn surplus_bytes(&self) -> usize {
+        self.log.surplus_bytes()
+    }
+
     /// Whether there are committed entries to apply.
     #[must_use]
     pub fn has_committed(&self) -> bool {

@@ -128,6 +128,21 @@ impl Hub {
         self.catch_up();
     }
 
+    /// Passes over batches that were not sent, because they have no event for any watch: see
+    /// [`Router`](super::Router). The last of them ended at this revision. A batch must follow at once.
+    pub fn skip_to(&mut self, revision: i64) {
+        self.revision = self.revision.max(revision);
+    }
+
+    /// Takes credit from a stream, for a time in which its responses have no room. The driver returns it with
+    /// [`HubInput::Credit`].
+    pub fn withdraw_credit(&mut self, stream: StreamId, bytes: usize) {
+        self.with_stream(stream, |hub, slot| {
+            hub.streams.get_mut(slot).spend(bytes);
+            hub.update_ready(slot);
+        });
+    }
+
     /// The next response. The driver must poll until `None` before it waits.
     pub fn poll(&mut self) -> Option<Delivery> {
         self.queue.pop_front()

@@ -17,7 +17,7 @@ struct Interest {
 }
 
 /// The position of a watch in the index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexSlot {
     interest: u32,
     position: u32,

@@ -18,6 +18,7 @@ mod hub;
 mod index;
 mod intervals;
 mod permit;
+mod router;
 mod slab;
 mod split;
 mod stream;
@@ -25,6 +26,7 @@ mod stream;
 pub use config::HubConfig;
 pub use hub::{Counts, Hub};
 pub use permit::WatchPermit;
+pub use router::{Coverage, Router};
 
 use crate::command::{Event, Keys};
 use crate::output::Batch;

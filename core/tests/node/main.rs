@@ -3,6 +3,7 @@
 mod alone;
 mod among_peers;
 mod handover;
+mod large;
 mod lone_member;
 mod replay;
 

@@ -83,6 +83,8 @@ pub struct Knobs {
     pub variety: Duration,
     /// The most bytes of a large key or value in those requests.
     pub large: u64,
+    /// Per mille of their writes that are about more keys than one step handles.
+    pub bulk: u64,
     /// The quota in bytes; zero means none.
     pub quota: u64,
     /// The history that periodic auto-compaction keeps; zero means that there is none.
@@ -137,6 +139,7 @@ impl Default for Knobs {
             batch: 0,
             variety: Duration::ZERO,
             large: 0,
+            bulk: 0,
             quota: 0,
             retention: Duration::ZERO,
             lease_ttl: Duration::from_secs(3),
@@ -157,7 +160,7 @@ pub enum KnobRef<'a> {
 
 impl Knobs {
     /// The names of all knobs.
-    pub const NAMES: [&'static str; 43] = [
+    pub const NAMES: [&'static str; 44] = [
         "seed",
         "network",
         "members",
@@ -195,6 +198,7 @@ impl Knobs {
         "batch",
         "variety",
         "large",
+        "bulk",
         "quota",
         "retention",
         "lease-ttl",
@@ -242,6 +246,7 @@ impl Knobs {
             "refuse" => KnobRef::Count(&mut self.refuse),
             "batch" => KnobRef::Count(&mut self.batch),
             "variety" => KnobRef::Span(&mut self.variety),
+            "bulk" => KnobRef::Count(&mut self.bulk),
             "large" => KnobRef::Count(&mut self.large),
             "quota" => KnobRef::Count(&mut self.quota),
             "retention" => KnobRef::Span(&mut self.retention),

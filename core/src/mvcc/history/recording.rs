@@ -3,7 +3,7 @@
 
 use super::super::chunk::{ChunkRecords, RecordLink, set_bits};
 use super::super::record;
-use super::{CHUNK_POSITIONS, History, HistoryTail, chunk_record_bytes, group_and_index};
+use super::{CHUNK_POSITIONS, History, HistoryTail, chunk_record_bytes};
 use crate::code::{Code, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -18,18 +18,17 @@ impl History {
         each: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut out = Writer::new();
-        out.u64(self.sealed);
-        for chunk in 0..self.sealed {
-            let (mid, nth) = group_and_index(chunk);
-            let mid = &self.groups[mid];
-            mid.first[nth].encode(&mut out);
-            out.fixed(mid.live[nth]);
-            mid.chunk_records[nth].as_ref().map(ChunkRecords::to_bytes).encode(&mut out);
+        out.u64(self.sealed_chunks().count() as u64);
+        for (number, records, live) in self.sealed_chunks() {
+            out.u64(number);
+            out.fixed(live);
+            records.to_bytes().encode(&mut out);
             if out.len() > PIECE {
                 core::mem::take(&mut out).pieces(each)?;
             }
         }
         let HistoryTail { base, records, live, .. } = &self.tail;
+        out.u64(self.sealed);
         base.encode(&mut out);
         out.fixed(*live);
         records.encode(&mut out);
@@ -40,22 +39,17 @@ impl History {
     pub(in crate::mvcc) fn decode(from: &mut Reader) -> Option<History> {
         let mut history = History::default();
         for _ in 0..from.count()? {
-            let first = i64::decode(from)?;
+            history.decode_number(from)?;
             let live = from.fixed()?;
-            let segment = match Code::decode(from)? {
-                Some(bytes) => Some(ChunkRecords::from_bytes(bytes)?),
-                None => None,
-            };
-            let present = segment.as_ref().map_or(0, |segment| segment.present);
-            if live & !present != 0 || segment.is_some() && live == 0 {
+            let records = ChunkRecords::from_bytes(Code::decode(from)?)?;
+            if live & !records.present != 0 || live == 0 {
                 return None;
             }
-            if let Some(segment) = &segment {
-                history.total_bytes += chunk_record_bytes(segment) as u64;
-                history.count_live(live, |slot| segment.get(slot));
-            }
-            history.push_chunk(segment, live, first);
+            history.total_bytes += chunk_record_bytes(&records) as u64;
+            history.count_live(live, |slot| records.get(slot));
+            history.push_chunk(records, live);
         }
+        history.decode_number(from)?;
         let base = i64::decode(from)?;
         let live = from.fixed()?;
         let records = <Vec<Bytes>>::decode(from)?;
@@ -74,6 +68,12 @@ impl History {
         let records = records.iter().map(|raw| Bytes::copy_from_slice(raw)).collect();
         history.tail = HistoryTail::new(base, records, live);
         Some(history)
+    }
+
+    /// Reads the number of the next chunk, or of the tail.
+    fn decode_number(&mut self, from: &mut Reader) -> Option<()> {
+        let number = from.u64().filter(|number| *number >= self.sealed)?;
+        self.skip_to(number, u64::MAX).ok()
     }
 
     fn count_live<'a>(&mut self, live: u64, get: impl Fn(u32) -> Option<&'a [u8]>) {

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::mvcc::history::History;
     use crate::mvcc::leaf::Slot;
-    use crate::mvcc::newest::newest;
+    use crate::mvcc::newest::Survey;
     use crate::mvcc::record::Fields;
     use crate::types::Revision;
     use std::collections::BTreeMap;
@@ -100,6 +100,10 @@ mod tests {
             self.history.append(Revision { main, sub: 0 }, tombstone, prev, &fields);
             self.model.insert(key, slot);
             slot
+        }
+
+        fn survey(&self) -> Survey {
+            Survey::of(&self.history, i64::MAX, -1).expect("a history in order")
         }
 
         fn compare(&self, tree: &Tree) {
@@ -137,7 +141,7 @@ mod tests {
         let inner = leaf * FANOUT_FILLED;
         for keys in [0, 1, 2, leaf, leaf + 1, inner, inner + 1, inner * FANOUT_FILLED + 1] {
             let both = load_keys(keys);
-            let tree = Tree::of(&newest(&both.history, i64::MAX).expect("a history in order"));
+            let tree = Tree::of(&both.survey().newest());
             both.compare(&tree);
         }
     }
@@ -145,7 +149,7 @@ mod tests {
     #[test]
     fn it_takes_and_loses_keys_as_any_index() {
         let mut both = load_keys(3_000);
-        let mut tree = Tree::of(&newest(&both.history, i64::MAX).expect("a history in order"));
+        let mut tree = Tree::of(&both.survey().newest());
         for nth in 0..3_000 {
             let key = format!("/pods/{}/new-{}", nth % 5, nth * 31 % 3_000);
             let slot = both.write(key.clone(), nth % 9 == 0);
@@ -171,8 +175,7 @@ mod tests {
         let tombstone = both.write(String::from("a"), true);
         let newest_one = both.write(String::from("a"), false);
         both.history.mark_dead(tombstone.position);
-        let keys = newest(&both.history, i64::MAX).expect("a history in order");
-        let slots: Vec<Slot> = keys.iter().map(|one| one.slot).collect();
+        let slots: Vec<Slot> = both.survey().newest().iter().map(|one| one.slot).collect();
         assert_eq!(slots, [newest_one]);
     }
 
@@ -180,7 +183,7 @@ mod tests {
     fn a_history_beyond_its_revision_is_refused() {
         let both = load_keys(10);
         let last = 1 + i64::try_from(both.history.end()).expect("a small history");
-        assert!(newest(&both.history, last).is_ok());
-        assert!(newest(&both.history, last - 1).is_err());
+        assert!(Survey::of(&both.history, last, -1).is_ok());
+        assert!(Survey::of(&both.history, last - 1, -1).is_err());
     }
 }

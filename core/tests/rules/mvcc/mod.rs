@@ -36,9 +36,41 @@ fn a_history_that_is_compacted_beyond_its_end_is_refused() {
     assert_eq!(restore(6), Err("the history is compacted beyond its end"));
 }
 
-/// Chunks without live records are missing from a file, but still take memory when it is read.
+/// Anything that took time or memory for each of these positions would never end.
 #[test]
-fn a_chunk_that_no_history_comes_to_is_refused_before_its_place_is_made() {
+fn a_store_costs_what_it_holds_however_much_was_written_before() {
+    use keel_core::command::{Keys, Put, Range};
+    use keel_core::mvcc::{Compaction, RestoredStore, Store};
+    const WRITES: i64 = 1 << 50;
+    let put = |store: &mut Store, key: i64| {
+        let put = Put { key: key.to_string().into(), ..Put::default() };
+        store.put(&put, &|_| false).expect("a plain put");
+    };
+    let mut young = Store::new();
+    (0..64).for_each(|key| put(&mut young, key));
+    let mut tail = young.view().tail().to_vec();
+    tail[..8].copy_from_slice(&(WRITES / 64).to_le_bytes());
+    let chunks = young.view().chunks().map(|chunk| (chunk.number, chunk.bytes)).collect();
+    let at = RestoredStore {
+        chunks,
+        tail: tail.into(),
+        revision: WRITES,
+        compacted: 2,
+        ..Default::default()
+    };
+    let mut old = Store::restore(at).expect("a store");
+    (32..160).for_each(|key| put(&mut old, key));
+    old.compact(old.revision()).expect("it is there");
+    while old.compact_step(256) != Compaction::Idle {}
+    assert_eq!(old.defragment_step(0, 128), None);
+    let view = old.view();
+    assert_eq!(view.range(&Range::of(Keys::All)).map(|all| all.count), Ok(160));
+    assert_eq!((view.records().count(), view.chunks().count()), (160, 3));
+    assert!(view.hash(0).is_ok() && view.dead().is_empty());
+}
+
+#[test]
+fn a_chunk_that_no_history_comes_to_is_refused() {
     let restore = |number: u64| {
         let mut tail = keel_core::mvcc::Store::new().view().tail().to_vec();
         tail[..8].copy_from_slice(&number.to_le_bytes());
@@ -217,7 +249,8 @@ fn a_compaction_goes_on_after_a_restart() {
     let expected = compact(usize::MAX);
     assert_eq!((expected.0.len(), expected.4), (2, None));
     assert_eq!(expected.2.expect("it is kept").compacted, 40);
-    for restart_after in 0..16 {
+    // Both end within 12 steps. The hash of one that has ended is in memory only, as in etcd.
+    for restart_after in 0..12 {
         assert_eq!(compact(restart_after), expected, "after {restart_after} steps");
     }
 }

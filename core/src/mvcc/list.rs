@@ -1,0 +1,269 @@
+//! The records of a response, which are read from a view as its client takes them. So a response costs
+//! the memory of one piece, whatever its size.
+
+use super::history::VersionRef;
+use super::range::{keeps_lease, passes_filters};
+use super::record;
+use super::state::State;
+use super::view::KvView;
+use super::visit::Moment;
+use crate::command::{Keys, OpReply, Range, RangeReply, Record, Reply, TxnReply};
+use crate::limits::{LARGE_ENTRY_BYTES, STEP_KEYS};
+use crate::varint;
+use alloc::boxed::Box;
+use alloc::vec::{self, Vec};
+use bytes::Bytes;
+
+/// A response without the records of its ranges and the previous versions of its deletions.
+#[derive(Clone, Debug)]
+pub struct Outline<T> {
+    /// The response.
+    pub reply: T,
+    /// The records of each range and each deletion, in the order in which the response has these.
+    pub lists: Vec<RecordList>,
+}
+
+/// Records that were not read yet.
+#[derive(Clone, Debug)]
+pub struct RecordList(Stock);
+
+#[derive(Clone, Debug)]
+enum Stock {
+    Selected(KvView, Box<Selection>),
+    Shared(vec::IntoIter<Record>),
+}
+
+/// Versions of some state.
+#[derive(Clone, Debug)]
+pub(super) struct Selection {
+    range: Range,
+    pub(super) source: Source,
+    /// How many are left.
+    len: usize,
+    /// The size of all their fields in a response.
+    bytes: u64,
+    /// The last key, if they are in key order and the limit has left out some.
+    pub(super) last_key: Option<Bytes>,
+}
+
+/// Where the versions of a selection are.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    /// They are the next ones in key order that pass the range's filters.
+    Index { moment: Moment, after: Option<Bytes> },
+    /// At these positions, the next one last.
+    Positions(Vec<u64>),
+}
+
+impl Default for Source {
+    fn default() -> Source {
+        Source::Positions(Vec::new())
+    }
+}
+
+impl Default for Selection {
+    fn default() -> Selection {
+        Selection::of(&Range::of(Keys::All), Source::default())
+    }
+}
+
+impl Selection {
+    /// An empty selection.
+    pub(super) fn of(range: &Range, source: Source) -> Selection {
+        Selection { range: range.clone(), source, len: 0, bytes: 0, last_key: None }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Counts a version that the source has.
+    pub(super) fn add(&mut self, found: &VersionRef<'_>) {
+        self.len += 1;
+        self.bytes += field_bytes(match self.range.keys_only {
+            true => record::without_value(found.record, keeps_lease(&self.range)).len(),
+            false => found.record.len(),
+        });
+    }
+
+    /// Passes on the next versions until `each` returns `false`, or a step's keys are visited.
+    fn read(&mut self, state: &State, mut each: impl FnMut(&Range, &VersionRef<'_>) -> bool) {
+        let Selection { range, source, len, .. } = self;
+        match source {
+            _ if *len == 0 => {}
+            Source::Positions(positions) => {
+                for _ in 0..STEP_KEYS.min(*len) {
+                    let found = positions.pop().and_then(|at| state.history.get(at));
+                    *len -= 1;
+                    if !each(range, &found.expect("a view does not change")) {
+                        break;
+                    }
+                }
+            }
+            Source::Index { moment, after } => {
+                let (read, mut last) = (after.as_deref(), None);
+                let unread = state.visit(&range.keys, read.unwrap_or(&[]), *moment);
+                for key in unread.filter(|key| Some(key.key) != read).take(STEP_KEYS) {
+                    last = Some(key.key);
+                    let Some(found) = key.version.filter(|it| passes_filters(range, it)) else {
+                        continue;
+                    };
+                    *len -= 1;
+                    if !each(range, &found) || *len == 0 {
+                        break;
+                    }
+                }
+                *after = Some(Bytes::copy_from_slice(last.expect("a view does not change")));
+            }
+        }
+    }
+
+    /// All records at once.
+    pub(super) fn into_records(mut self, state: &State) -> Vec<Record> {
+        let mut records = Vec::with_capacity(self.len);
+        while self.len > 0 {
+            self.read(state, |range, found| {
+                records.push(state.response_record(range, found));
+                true
+            });
+        }
+        records
+    }
+}
+
+impl RecordList {
+    /// A list of records that were read already.
+    #[must_use]
+    pub fn of(records: Vec<Record>) -> RecordList {
+        RecordList(Stock::Shared(records.into_iter()))
+    }
+
+    pub(super) fn selected(view: &KvView, selection: Selection) -> RecordList {
+        RecordList(Stock::Selected(view.clone(), Box::new(selection)))
+    }
+
+    /// The number of records that are left.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        match &self.0 {
+            Stock::Selected(_, selection) => selection.len,
+            Stock::Shared(records) => records.len(),
+        }
+    }
+
+    /// Whether all records were read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The size of the records as a repeated field, before any of them is read.
+    #[must_use]
+    pub fn encoded_len(&self) -> u64 {
+        match &self.0 {
+            Stock::Selected(_, selection) => selection.bytes,
+            Stock::Shared(records) => {
+                records.as_slice().iter().map(|it| field_bytes(it.len())).sum()
+            }
+        }
+    }
+
+    /// The last key, if the records are in key order and a limit has left out some.
+    #[must_use]
+    pub fn last_key(&self) -> Option<&Bytes> {
+        match &self.0 {
+            Stock::Selected(_, selection) => selection.last_key.as_ref(),
+            Stock::Shared(_) => None,
+        }
+    }
+
+    /// Appends the next records as a repeated field with this number, which is below 16. It stops when `out`
+    /// has `enough` bytes, or after one step. A large record is not copied but returned: it follows `out`.
+    pub fn encode(&mut self, number: u8, out: &mut Vec<u8>, enough: usize) -> Option<Record> {
+        let mut large = None;
+        let mut append = |record: &[u8], share: &dyn Fn() -> Record| {
+            out.push(number << 3 | 2);
+            varint::put(out, record.len() as u64);
+            match record.len() < LARGE_ENTRY_BYTES {
+                true => out.extend_from_slice(record),
+                false => large = Some(share()),
+            }
+            large.is_none() && out.len() < enough
+        };
+        match &mut self.0 {
+            Stock::Shared(records) => _ = records.all(|record| append(&record, &|| record.clone())),
+            Stock::Selected(view, selection) => {
+                let state = view.state();
+                selection.read(state, |range, found| match range.keys_only {
+                    true => {
+                        let record = state.response_record(range, found);
+                        append(&record, &|| record.clone())
+                    }
+                    false => append(found.record, &|| state.history.share(found)),
+                });
+            }
+        }
+        large
+    }
+
+    /// All records that are left, at once.
+    #[must_use]
+    pub fn into_records(self) -> Vec<Record> {
+        match self.0 {
+            Stock::Selected(view, selection) => selection.into_records(view.state()),
+            Stock::Shared(records) => records.collect(),
+        }
+    }
+}
+
+/// The size of a record as a field with a number below 16.
+fn field_bytes(record: usize) -> u64 {
+    let length = (record | 1).ilog2() / 7 + 1;
+    1 + u64::from(length) + record as u64
+}
+
+impl Outline<RangeReply> {
+    /// The response with all its records.
+    #[must_use]
+    pub fn whole(self) -> RangeReply {
+        RangeReply { records: next_records(&mut self.lists.into_iter()), ..self.reply }
+    }
+}
+
+impl Outline<TxnReply> {
+    /// The response with all its records.
+    #[must_use]
+    pub fn whole(mut self) -> TxnReply {
+        fill(&mut self.reply, &mut self.lists.into_iter());
+        self.reply
+    }
+}
+
+impl Outline<Reply> {
+    /// The response with all its records.
+    #[must_use]
+    pub fn whole(mut self) -> Reply {
+        let lists = &mut self.lists.into_iter();
+        match &mut self.reply {
+            Reply::Txn(reply) => fill(reply, lists),
+            Reply::Delete(reply) => reply.prevs = next_records(lists),
+            _ => {}
+        }
+        self.reply
+    }
+}
+
+fn fill(reply: &mut TxnReply, lists: &mut vec::IntoIter<RecordList>) {
+    for reply in &mut reply.replies {
+        match reply {
+            OpReply::Range(reply) => reply.records = next_records(lists),
+            OpReply::Delete(reply) => reply.prevs = next_records(lists),
+            OpReply::Txn(reply) => fill(reply, lists),
+            OpReply::Put(_) => {}
+        }
+    }
+}
+
+fn next_records(lists: &mut vec::IntoIter<RecordList>) -> Vec<Record> {
+    lists.next().expect("a list for each range and each deletion").into_records()
+}

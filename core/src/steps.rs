@@ -1,0 +1,115 @@
+//! Work that is too long for one step, such as reading a million keys.
+//!
+//! It is written as an `async` function, which the compiler turns into a state machine. No executor
+//! is involved: the only thing that it ever waits for is its next step.
+
+use crate::limits::{STEP_BYTES_PER_KEY, STEP_KEYS};
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use core::pin::{Pin, pin};
+use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use core::task::{Context, Poll, Waker};
+
+/// An `async` function that calls itself.
+pub(crate) type Recursive<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
+
+/// Work in progress, whose steps each visit about [`STEP_KEYS`] keys.
+pub struct Steps<T> {
+    work: Recursive<'static, T>,
+    memory: Arc<AtomicUsize>,
+}
+
+impl<T> Steps<T> {
+    pub(crate) fn of<F>(work: impl FnOnce(Pace) -> F) -> Steps<T>
+    where
+        F: Future<Output = T> + Send + Sync + 'static,
+    {
+        let memory = Arc::new(AtomicUsize::new(0));
+        let pace = Pace { left: STEP_KEYS, memory: Some(Arc::clone(&memory)) };
+        Steps { work: Box::pin(work(pace)), memory }
+    }
+
+    /// Runs one step. Returns the result after the last one, which no further step may follow.
+    pub fn step(&mut self) -> Option<T> {
+        match self.work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => Some(result),
+            Poll::Pending => None,
+        }
+    }
+
+    /// Runs all remaining steps.
+    pub fn finish(mut self) -> T {
+        loop {
+            if let Some(result) = self.step() {
+                return result;
+            }
+        }
+    }
+
+    /// The bytes that the work and its result hold after the next step, as far as they grow with
+    /// the number of keys. Whoever lacks them can wait, or drop the work.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.memory.load(Relaxed)
+    }
+}
+
+impl<T> core::fmt::Debug for Steps<T> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("Steps")
+    }
+}
+
+/// Runs work in one step.
+pub(crate) fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
+    let mut pace = Pace { left: usize::MAX, memory: None };
+    match pin!(work(&mut pace)).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("its step has no end"),
+    }
+}
+
+/// Ends a step when it has done its share.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    /// The keys that this step may still visit.
+    left: usize,
+    /// `None` if there is only one step.
+    memory: Option<Arc<AtomicUsize>>,
+}
+
+impl Pace {
+    /// Counts a key, of whose version so many bytes are read or written.
+    pub(crate) async fn visit(&mut self, bytes: usize) {
+        self.left = self.left.saturating_sub(1 + bytes / STEP_BYTES_PER_KEY);
+        if self.left == 0 {
+            self.end_step().await;
+        }
+    }
+
+    /// Announces memory before it is allocated. Less than a step's keys take goes without saying.
+    pub(crate) async fn allocate(&mut self, bytes: usize) {
+        let Some(memory) = &self.memory else { return };
+        memory.fetch_add(bytes, Relaxed);
+        if bytes > STEP_KEYS * 64 {
+            self.end_step().await;
+        }
+    }
+
+    /// Notes that announced memory is free again.
+    pub(crate) fn free(&self, bytes: usize) {
+        if let Some(memory) = &self.memory {
+            memory.fetch_sub(bytes, Relaxed);
+        }
+    }
+
+    async fn end_step(&mut self) {
+        let mut has_paused = false;
+        core::future::poll_fn(|_| match core::mem::replace(&mut has_paused, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
+        self.left = STEP_KEYS;
+    }
+}
