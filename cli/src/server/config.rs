@@ -54,8 +54,10 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
     let (cluster, id) = cluster(settings, &name, &peer_urls)?;
     let (log, audit) = logs(settings)?;
     let data_dir = settings.data_dir();
+    let request_bytes = settings.parsed(flag!("max-request-bytes"))?;
     let limits = Limits {
-        request_bytes: settings.parsed(flag!("max-request-bytes"))?,
+        request_bytes,
+        memory_bytes: super::memory::client_memory(settings, request_bytes)?,
         txn_ops: settings.parsed(flag!("max-txn-ops"))?,
         concurrent_streams: settings.parsed(flag!("max-concurrent-streams"))?,
         keepalive_interval: settings.duration(flag!("grpc-keepalive-interval"))?,

@@ -16,6 +16,7 @@ mod discovery;
 mod file;
 pub mod gates;
 mod log;
+mod memory;
 mod remarks;
 mod runtime;
 mod settings;

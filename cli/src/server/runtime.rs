@@ -44,6 +44,7 @@ impl Runtime {
         let mut show = |key: &str, value: Value| config.shown.push((key.into(), value));
         show("max-cpu-set", config.shards.get().into());
         show("max-cpu-available", cores.get().into());
+        show("client-memory-bytes", config.limits.memory_bytes.into());
         show("runtime", runtime.name().into());
         if let Some(why) = why {
             show("runtime-reason", why.into());

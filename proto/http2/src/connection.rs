@@ -12,11 +12,11 @@ use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-/// The flow-control window of a stream, in bytes: the largest request needs two windows.
-pub const STREAM_WINDOW: u32 = 1024 * 1024;
+/// The flow-control window of a stream, in bytes: what a call may send before the server has agreed to more.
+pub const STREAM_WINDOW: u32 = 128 * 1024;
 
-/// The flow-control window of a connection, in bytes. It bounds what the server holds for calls that do
-/// not read.
+/// The flow-control window of a connection, in bytes. It opens again as data arrives, read or not, so that
+/// no stream holds up another (RFC 9113, 5.2.2).
 const CONNECTION_WINDOW: u32 = 64 * 1024 * 1024;
 
 /// The streams that were ended here before the client's end, whose late frames are ignored: a client
@@ -91,7 +91,7 @@ pub struct Http2Connection<H> {
     has_settings: bool,
     /// How many bytes of data the client may send.
     window: i64,
-    /// Bytes that were processed since the last update of that window.
+    /// Bytes that have arrived since the last update of that window.
     released: u32,
     output: Output,
     /// The window of new streams for the server's data.
@@ -203,7 +203,8 @@ impl<H> Http2Connection<H> {
     }
 
     fn remove(&mut self, key: StreamKey) -> Http2Stream {
-        let stream = self.streams.remove(key);
+        let mut stream = self.streams.remove(key);
+        stream.outbox.discard(&mut self.output);
         self.keys.remove(&stream.id);
         stream
     }
@@ -216,20 +217,33 @@ impl<H> Http2Connection<H> {
 
     /// Lets the client send as many bytes more as were processed.
     pub fn release(&mut self, key: StreamKey, bytes: u32) {
-        self.release_connection(bytes);
-        let Some(stream) = self.streams.get_mut(key).filter(|stream| !stream.is_ended) else {
-            return;
-        };
+        let Some(stream) = self.streams.get_mut(key) else { return };
         stream.released += bytes;
         if stream.released >= STREAM_WINDOW / 2 {
-            stream.window += i64::from(stream.released);
             let more = std::mem::take(&mut stream.released);
-            frame::number(&mut self.output.bytes, kind::WINDOW_UPDATE, stream.id, more);
+            self.widen(key, more);
         }
     }
 
-    /// The same for a stream that has ended meanwhile.
-    pub fn release_connection(&mut self, bytes: u32) {
+    /// Lets the client send more bytes on a stream, at once.
+    pub fn widen(&mut self, key: StreamKey, bytes: u32) {
+        let Some(stream) = self.streams.get_mut(key).filter(|stream| !stream.is_ended) else {
+            return;
+        };
+        let more = i64::from(bytes).min(WINDOW_MAX - stream.window);
+        if more > 0 {
+            stream.window += more;
+            frame::number(&mut self.output.bytes, kind::WINDOW_UPDATE, stream.id, more as u32);
+        }
+    }
+
+    /// Does nothing.
+    #[deprecated(note = "the connection's window opens by itself")]
+    #[doc(hidden)]
+    pub fn release_connection(&mut self, _: u32) {}
+
+    /// Returns bytes that have arrived to the connection's window.
+    fn reopen_window(&mut self, bytes: u32) {
         self.released += bytes;
         if self.released >= CONNECTION_WINDOW / 2 {
             self.window += i64::from(self.released);
@@ -250,18 +264,18 @@ impl<H> Http2Connection<H> {
     ) {
         let Http2Stream { id, outbox, .. } = &mut self.streams[key];
         let out = &mut self.output;
-        frame::headers(&mut out.bytes, 0, *id, head);
+        out.headers(0, *id, head);
         if outbox.room(out) < length {
             let mut data = Vec::with_capacity(length);
             write(&mut data);
-            outbox.put(data.into());
+            outbox.put(data.into(), out);
             outbox.finish(End::Trailers(trailers.to_vec()));
             return self.advance(key);
         }
         frame::begin(&mut out.bytes, kind::DATA, 0, *id, length);
         write(&mut out.bytes);
         out.window -= length as i64;
-        frame::headers(&mut out.bytes, flag::END_STREAM, *id, trailers);
+        out.headers(flag::END_STREAM, *id, trailers);
         self.complete(key);
     }
 
@@ -269,7 +283,7 @@ impl<H> Http2Connection<H> {
     pub fn respond(&mut self, key: StreamKey, status: StatusCode, headers: &HeaderMap, ends: bool) {
         let block = head::response(status, headers);
         let flags = if ends { flag::END_STREAM } else { 0 };
-        frame::headers(&mut self.output.bytes, flags, self.streams[key].id, &block);
+        self.output.headers(flags, self.streams[key].id, &block);
         if ends {
             self.complete(key);
         }
@@ -283,7 +297,7 @@ impl<H> Http2Connection<H> {
     /// Sends data of a response, when the earlier data is sent. It may be the last.
     pub fn send(&mut self, key: StreamKey, data: Bytes, ends: bool) {
         let outbox = &mut self.streams[key].outbox;
-        outbox.put(data);
+        outbox.put(data, &mut self.output);
         if ends {
             outbox.finish(End::Data);
         }
@@ -361,6 +375,11 @@ impl<H> Http2Connection<H> {
     /// Whether the client has left more output unread than one that is blocked in writing does.
     pub fn is_congested(&self) -> bool {
         self.output.bytes.len() > CONGESTED_BYTES || self.output.waiting.len() > CONGESTED_STREAMS
+    }
+
+    /// The bytes of responses that wait for the client's windows, or for their turn.
+    pub fn unsent(&self) -> usize {
+        self.output.unsent
     }
 
     /// The bytes to write. The caller removes what it has written.

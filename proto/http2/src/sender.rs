@@ -13,6 +13,9 @@ pub(super) const WINDOW_MAX: i64 = 0x7fff_ffff;
 /// Bytes that may wait to be written before streams with more data have to wait.
 const OUTPUT_BYTES: usize = 64 * 1024;
 
+/// Sets the size of the client's table of headers to zero (RFC 7541, 6.3): the server uses none.
+const EMPTY_TABLE: u8 = 0x20;
+
 /// The bytes for the client.
 #[derive(Debug)]
 pub(super) struct Output {
@@ -21,6 +24,10 @@ pub(super) struct Output {
     pub(super) window: i64,
     /// Streams with data, whose own windows are open, in the order of their turns.
     pub(super) waiting: VecDeque<usize>,
+    /// The data of all streams that is not in `bytes` yet.
+    pub(super) unsent: usize,
+    /// Whether the client has made its table of headers smaller, which the next block must confirm.
+    pub(super) owes_table_size: bool,
 }
 
 /// What one stream has to send.
@@ -55,7 +62,21 @@ pub(super) enum Sent {
 
 impl Output {
     pub(super) fn new() -> Output {
-        Output { bytes: Vec::new(), window: WINDOW, waiting: VecDeque::new() }
+        Output {
+            bytes: Vec::new(),
+            window: WINDOW,
+            waiting: VecDeque::new(),
+            unsent: 0,
+            owes_table_size: false,
+        }
+    }
+
+    /// Appends a header block.
+    pub(super) fn headers(&mut self, flags: u8, id: u32, block: &[u8]) {
+        if std::mem::take(&mut self.owes_table_size) {
+            return frame::headers(&mut self.bytes, flags, id, &[&[EMPTY_TABLE], block].concat());
+        }
+        frame::headers(&mut self.bytes, flags, id, block);
     }
 
     /// Whether a stream may send now: there is room, and none that came first waits.
@@ -81,9 +102,15 @@ impl Outbox {
     }
 
     /// Adds data. The earlier data has been sent.
-    pub(super) fn put(&mut self, data: Bytes) {
-        debug_assert!(self.data.is_empty(), "the caller waits until it is sent");
+    pub(super) fn put(&mut self, data: Bytes, output: &mut Output) {
+        assert!(self.data.is_empty(), "the caller waits until it is sent");
+        output.unsent += data.len();
         self.data = data;
+    }
+
+    /// Drops what was not sent.
+    pub(super) fn discard(&mut self, output: &mut Output) {
+        output.unsent -= std::mem::take(&mut self.data).len();
     }
 
     pub(super) fn finish(&mut self, end: End) {
@@ -116,15 +143,18 @@ impl Outbox {
             output.bytes.extend_from_slice(&now);
             self.window -= now.len() as i64;
             output.window -= now.len() as i64;
+            output.unsent -= now.len();
         }
         if !self.data.is_empty() {
             return Sent::Partly;
         }
+        // An empty slice would keep the whole buffer.
+        self.data = Bytes::new();
         match self.end.take() {
             None => Sent::All,
             Some(End::Data) => Sent::Finished,
             Some(End::Trailers(block)) => {
-                frame::headers(&mut output.bytes, flag::END_STREAM, id, &block);
+                output.headers(flag::END_STREAM, id, &block);
                 Sent::Finished
             }
         }

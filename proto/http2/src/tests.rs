@@ -122,6 +122,44 @@ fn broken_rules_have_their_codes() {
 }
 
 #[test]
+fn a_smaller_table_of_headers_is_confirmed_in_the_next_block() {
+    for (size, expected) in [(0, [0x20, 0x88]), (4095, [0x20, 0x88]), (4096, [0x88, 0x88])] {
+        let mut server = server();
+        let requests = [1, 3].map(|id| frame(kind::HEADERS, LAST_HEAD, id, GET));
+        receive(
+            &mut server,
+            &[settings(&[(1, size)]), requests.concat()].concat(),
+            |server, event| {
+                let Event::Head { key, .. } = event else { panic!("a request has no other event") };
+                server.respond_whole(key, b"\x88", 0, |_| {}, b"\x99");
+            },
+        )
+        .expect("valid requests");
+        let heads =
+            sent(&mut server).into_iter().filter(|it| (it.0, it.1) == (kind::HEADERS, HEAD));
+        assert_eq!(heads.map(|(.., block)| block[0]).collect::<Vec<_>>(), expected, "{size}");
+    }
+}
+
+#[test]
+fn streams_that_nobody_reads_leave_the_window_of_the_connection_open() {
+    let mut server = Http2Connection::new(None, |request| request);
+    let (mut window, piece) = (65_535, [0; 16 * 1024]);
+    receive(&mut server, &settings(&[]), |_, _| {}).expect("valid settings");
+    for id in (1..2000).step_by(2) {
+        let updates =
+            sent(&mut server).into_iter().filter(|it| (it.0, it.2) == (kind::WINDOW_UPDATE, 0));
+        window +=
+            updates.map(|it| u32::from_be_bytes(it.3.try_into().expect("a number"))).sum::<u32>();
+        window = window.checked_sub(super::STREAM_WINDOW).expect("the client may send");
+        let data =
+            frame(kind::DATA, 0, id, &piece).repeat(super::STREAM_WINDOW as usize / piece.len());
+        receive(&mut server, &[frame(kind::HEADERS, HEAD, id, POST), data].concat(), |_, _| {})
+            .expect("valid frames");
+    }
+}
+
+#[test]
 fn any_authority_is_taken() {
     for authority in ["127.0.0.1:2379,127.0.0.1:22379", "#initially=[127.0.0.1:2379]", "a b", ""] {
         let block = [&b"\x82\x86\x84\x01"[..], &[authority.len() as u8], authority.as_bytes()];
@@ -170,7 +208,7 @@ fn what_arrives_after_an_early_response_is_ignored() {
     receive(&mut server, &bytes, respond).expect("a valid request");
     assert_eq!(refusal(&mut server), None);
     let data = frame(kind::DATA, 0, 1, &[7; 16 * 1024]);
-    receive(&mut server, &data.repeat(31), respond).expect("it did not know");
+    receive(&mut server, &data.repeat(3), respond).expect("it did not know");
     assert_eq!(refusal(&mut server), None);
     receive(&mut server, &data, respond).expect("it does not look");
     assert_eq!(refusal(&mut server), Some((1, ErrorCode::No as u8)));

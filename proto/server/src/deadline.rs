@@ -40,6 +40,7 @@ where
     }
     let text = value.to_str().unwrap_or_default();
     match parse(text, DIGITS) {
+        Some(Duration::ZERO) => exceeded().into_http(),
         Some(span) => within(time, span, answer(request)).await,
         None => Status::internal(format!("malformed grpc-timeout: {text:?}")).into_http(),
     }
@@ -49,6 +50,11 @@ where
 pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Malformed> {
     let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
     value.to_str().ok().and_then(|text| parse(text, DIGITS)).map(Some).ok_or(Malformed)
+}
+
+/// The error of a call whose deadline has passed.
+pub(crate) fn exceeded() -> Status {
+    Status::deadline_exceeded(OVER)
 }
 
 /// A timeout that is none.
@@ -61,15 +67,9 @@ pub(crate) fn call_within<T: Time, R: 'static>(
     span: Duration,
     call: Pin<Box<dyn Future<Output = Result<R, Status>>>>,
 ) -> Pin<Box<dyn Future<Output = Result<R, Status>>>> {
-    // A deadline beyond the clock's range is none.
-    if u64::try_from(span.as_nanos()).is_err() {
-        return call;
-    }
-    Box::pin(async move {
-        time.within(span, call)
-            .await
-            .unwrap_or_else(|TimedOut| Err(Status::deadline_exceeded(OVER)))
-    })
+    Box::pin(
+        async move { time.within(span, call).await.unwrap_or_else(|TimedOut| Err(exceeded())) },
+    )
 }
 
 /// The timeout of a JSON call, which may have any number of digits; zero is no timeout.
@@ -96,7 +96,7 @@ pub(crate) async fn within<T: Time>(
     match time.within(span, call).await {
         Ok(response) => response
             .map(|body| Body::new(DeadlineBody { time, body, end, sleep: None, over: false })),
-        Err(TimedOut) => Status::deadline_exceeded(OVER).into_http(),
+        Err(TimedOut) => exceeded().into_http(),
     }
 }
 

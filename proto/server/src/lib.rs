@@ -18,6 +18,7 @@
 //! Nothing here opens a socket or a file, reads the clock or starts a thread: a runtime provides that as a
 //! [`ServerRuntime`] and a [`keel_host::disk::Disk`], and calls [`start`].
 
+mod admission;
 pub mod api;
 mod deadline;
 pub mod identity;

@@ -13,8 +13,12 @@ mod big;
 mod calls;
 mod failover;
 mod interleave;
+mod kubernetes;
+mod large_store;
+mod neighbour;
 mod options;
 mod rows;
+mod secure;
 mod soak;
 mod stats;
 mod table;
@@ -23,11 +27,13 @@ use awake::Awake;
 use keel_load::cluster::Cluster;
 use keel_load::process::Server;
 use keel_tools::exit::{ExitError, exit_code};
-use options::{BenchArgs, Program};
+use kubernetes::ApiServer;
+use options::{BenchArgs, Program, SECURE_ROWS};
 use rows::{Figure, Turn};
 use rustix::thread::{CpuSet, sched_setaffinity};
+use secure::SecureMember;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use table::Table;
@@ -129,7 +135,55 @@ async fn run_in(args: &BenchArgs, base: &Path) -> io::Result<(Table, Vec<String>
             table.add("soak", name, soak::run(&server, span).await?);
         }
     }
+    for row in SECURE_ROWS.into_iter().filter(|row| args.names(row)) {
+        for one in &args.servers {
+            eprintln!("{row}: {}", one.name);
+            let dir = base.join(format!("{}-{row}", one.name));
+            for figures in run_secure(args, row, &dir, one).await? {
+                table.add(row, &one.name, figures);
+            }
+            std::fs::remove_dir_all(dir)?;
+        }
+    }
     Ok((table, names))
+}
+
+/// Runs a row with mutual TLS on a member of its own. Returns the figures of each turn.
+async fn run_secure(
+    args: &BenchArgs,
+    row: &str,
+    dir: &Path,
+    program: &Program,
+) -> io::Result<Vec<Vec<Figure>>> {
+    let enter = |cgroup: &PathBuf| {
+        let (script, procs) = (r#"echo $$ >"$0" && exec "$@""#, cgroup.join("cgroup.procs"));
+        ["sh", "-c", script, &procs.display().to_string()].map(String::from).to_vec()
+    };
+    let under = args.cgroup.as_ref().map(enter).unwrap_or_default();
+    let command = (program.path.clone(), flags(args, program));
+    let mut member = SecureMember::start(dir, command, args.server_core.as_deref(), under).await?;
+    let turn = Turn { span: Duration::from_secs(args.seconds), pace: args.pace };
+    let mut turns = Vec::new();
+    match row {
+        "kubernetes" => {
+            let mut load = ApiServer::new(&member);
+            // Creates the objects.
+            load.run(Turn { pace: None, ..turn }).await?;
+            for _ in 0..args.rounds {
+                turns.push(load.run(turn).await?);
+            }
+        }
+        "connections" => {
+            for _ in 0..args.rounds {
+                turns.push(secure::connections(&member, turn.span).await?);
+            }
+        }
+        "neighbour" => turns.push(neighbour::run(&member, turn.span).await?),
+        "join" => turns.push(large_store::join(&mut member, args.megabytes).await?),
+        "tight" => turns.push(large_store::tight(&mut member, args.megabytes).await?),
+        other => unreachable!("{other} is no row with TLS"),
+    }
+    Ok(turns)
 }
 
 /// One turn of each server. Returns the figures of each.

@@ -13,8 +13,12 @@ use std::{env, fs};
 
 /// Rows that run only if they are named.
 const ROWS_ON_REQUEST: [&str; 3] = ["no-leader", "big", "soak"];
+/// More of those: with one member, mutual TLS and deadlines.
+pub(crate) const SECURE_ROWS: [&str; 5] =
+    ["kubernetes", "connections", "neighbour", "join", "tight"];
 /// Rows whose load has no rate that could be limited.
-const ROWS_WITHOUT_PACE: [&str; 5] = ["keepalive", "watch", "no-leader", "big", "soak"];
+const ROWS_WITHOUT_PACE: [&str; 9] =
+    ["keepalive", "watch", "no-leader", "big", "soak", "connections", "neighbour", "join", "tight"];
 /// The smallest cluster that elects a leader while one member is down.
 const MEMBERS_TO_LOSE_ONE: usize = 3;
 
@@ -26,13 +30,13 @@ pub(crate) struct BenchArgs {
     /// compared with each of the others
     #[arg(long = "server", required = true, value_parser = program)]
     pub(crate) servers: Vec<Program>,
-    /// Rows of the table to run; all but `big`, `no-leader` and `soak` if none is named
-    #[arg(value_parser = PossibleValuesParser::new(ROWS.into_iter().chain(ROWS_ON_REQUEST)))]
+    /// Rows of the table to run; those before `no-leader` if none is named
+    #[arg(value_parser = PossibleValuesParser::new(ROWS.into_iter().chain(ROWS_ON_REQUEST).chain(SECURE_ROWS)))]
     pub(crate) rows: Vec<String>,
-    /// Number of members in each server's cluster; `big` and `soak` run with one
+    /// Number of members in each server's cluster; the rows from `big` on run with one
     #[arg(long, default_value_t = 1, value_parser = at_least_one::<usize>())]
     pub(crate) members: usize,
-    /// Number of turns per server in each row; `big` and `soak` run once
+    /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join` and `tight` run once
     #[arg(long, default_value_t = 3, value_parser = at_least_one::<usize>())]
     pub(crate) rounds: usize,
     /// Duration of one turn, in seconds
@@ -49,6 +53,12 @@ pub(crate) struct BenchArgs {
     /// Number of keys in the row `big`
     #[arg(long, default_value_t = 1_000_000, value_parser = at_least_one::<usize>())]
     pub(crate) keys: usize,
+    /// Size of the store in the rows `join` and `tight`
+    #[arg(long, default_value_t = 1200, value_parser = at_least_one::<usize>())]
+    pub(crate) megabytes: usize,
+    /// Directory of a cgroup with a memory limit, for the servers of the rows from `kubernetes` on
+    #[arg(long)]
+    pub(crate) cgroup: Option<PathBuf>,
     /// Cores to pin the servers to, in taskset's format (`0`, `0,1`); leave one for this tool
     #[arg(long)]
     pub(crate) server_core: Option<String>,
@@ -124,6 +134,9 @@ impl BenchArgs {
                 "--interleave requires --members=1: suspended members would elect",
             ));
         }
+        if self.names("tight") && self.cgroup.is_none() {
+            return Err(String::from("the row tight requires --cgroup"));
+        }
         if self.names("soak") && self.seconds < soak::SECONDS_MIN {
             return Err(format!("the row soak requires --seconds={}", soak::SECONDS_MIN));
         }
@@ -195,9 +208,9 @@ mod tests {
     #[test]
     fn what_cannot_be_measured_is_refused_in_one_line() {
         let rows = "put, put-1, put-1000, range-lin, range-ser, txn, get-while-put, keepalive, \
-                    watch, put-large, no-leader, big, soak";
+                    watch, put-large, no-leader, big, soak, kubernetes, connections, neighbour, join, tight";
         let options = "--server, --members, --rounds, --seconds, --interleave, --pace, --keys, \
-                       --server-core, --client-core, --awake, --dir, --server-arg";
+                       --megabytes, --cgroup, --server-core, --client-core, --awake, --dir, --server-arg";
         let server = "for '--server <SERVERS>'";
         let cases = [
             ("bigg", format!("invalid value 'bigg' for '[ROWS]...' [possible values: {rows}]")),
@@ -224,6 +237,7 @@ mod tests {
                 "--interleave --members=3",
                 "--interleave requires --members=1: suspended members would elect".into(),
             ),
+            ("tight", "the row tight requires --cgroup".into()),
             ("soak", "the row soak requires --seconds=120".into()),
             ("--pace=9", "--pace does not apply to keepalive, watch: name the rows to run".into()),
             ("--pace=9 put big", "--pace does not apply to big: name the rows to run".into()),

@@ -463,6 +463,11 @@ const OWN: &[Flag] = &[
         "Where the audit log goes: stderr, stdout and files, separated by commas. Log rotation counts \
          for its files, too.",
     ),
+    count(
+        "client-memory-bytes",
+        "0",
+        "Memory for the requests, responses and watches of all clients; 0 is a quarter of the process's limit.",
+    ),
     text("recorder-dir", "", "Directory in which the flight recorder keeps this member's inputs."),
     count("recorder-size", "1073741824", "Most bytes that the recording takes."),
     text("runtime", "tokio", "Runtime of the server: tokio, glommio (io_uring) or auto."),

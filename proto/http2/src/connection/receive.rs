@@ -12,8 +12,12 @@ use http::{HeaderMap, StatusCode};
 use std::rc::Rc;
 
 /// Names of settings that a client sends.
+const HEADER_TABLE_SIZE: u16 = 1;
 const ENABLE_PUSH: u16 = 2;
 const MAX_FRAME_SIZE: u16 = 5;
+
+/// The size of a client's table of headers before its settings.
+const TABLE_BYTES: u32 = 4096;
 
 /// A request's head and the length of its body, if it has said that.
 type PreparedHead<H> = (Rc<H>, Option<u64>);
@@ -57,8 +61,8 @@ impl<H> Http2Connection<H> {
         if self.window < 0 {
             return Err(ErrorCode::FlowControl);
         }
+        self.reopen_window(size);
         let Some(key) = self.find(frame.stream)? else {
-            self.release_connection(size);
             self.late(frame.stream);
             return Ok(None);
         };
@@ -75,7 +79,6 @@ impl<H> Http2Connection<H> {
             None
         };
         if let Some(wrong) = wrong {
-            self.release_connection(size);
             return Ok(Some(self.refuse(key, wrong)));
         }
         stream.is_ended = ends;
@@ -83,7 +86,6 @@ impl<H> Http2Connection<H> {
             stream.released += size;
             // It gets no other window, but is told to stop.
             let is_enough = stream.released >= STREAM_WINDOW / 2;
-            self.release_connection(size);
             if ends {
                 self.remove(key);
             } else if is_enough {
@@ -194,7 +196,7 @@ impl<H> Http2Connection<H> {
             Err(BadHead::TooLarge) => {
                 let block =
                     head::response(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, &HeaderMap::new());
-                frame::headers(&mut self.output.bytes, flag::END_STREAM, id, &block);
+                self.output.headers(flag::END_STREAM, id, &block);
                 self.refuse_early(id, ErrorCode::No);
                 return Ok(None);
             }
@@ -281,13 +283,13 @@ impl<H> Http2Connection<H> {
         for [high, low, value @ ..] in settings {
             let value = u32::from_be_bytes(*value);
             match u16::from_be_bytes([*high, *low]) {
+                HEADER_TABLE_SIZE if value < TABLE_BYTES => self.output.owes_table_size = true,
                 ENABLE_PUSH if value > 1 => return Err(ErrorCode::Protocol),
                 MAX_FRAME_SIZE if !(16_384..=16_777_215).contains(&value) => {
                     return Err(ErrorCode::Protocol);
                 }
                 INITIAL_WINDOW_SIZE => self.set_initial_window(i64::from(value))?,
-                // No table is used for the server's headers, and no frame is longer than any client
-                // takes.
+                // No frame is longer than any client takes.
                 _ => {}
             }
         }

@@ -10,9 +10,11 @@
 //! Messages are converted by reflection on the schema, so nothing here depends on any of them.
 
 use super::pages::text;
+use super::pieces::PIECE_BYTES;
 use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
+use crate::admission::{Account, Charge};
 use crate::deadline;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use conversion::{CUT_OFF, FRAME, body_error, error, frame, is_refusal, parse_whole_body, to_json};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -20,8 +22,9 @@ use http_body::Body as HttpBody;
 use http_body_util::{BodyExt, Limited};
 use keel_host::AnyTime;
 use keel_host::tls::CommonName;
+use large::JsonConverter;
 use lines::ResponseLines;
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use requests::RequestMessages;
 use routes::{OLD_ROOT, ROOT, route};
 use std::time::Duration;
@@ -31,6 +34,7 @@ use tonic::{Code, Status};
 
 mod conversion;
 mod json;
+mod large;
 mod lines;
 mod requests;
 mod routes;
@@ -113,12 +117,36 @@ where
             return error_response(&status, false);
         }
     };
+    let _memory = match reserve_for(services, &method, &head, body.size_hint().upper()).await {
+        Ok(memory) => memory,
+        Err(status) => return error_response(&status, false),
+    };
     let messages = match messages(services, &method, body).await {
         Ok(messages) => messages,
         Err(status) => return error_response(&status, false),
     };
     let answered = call_and_encode(services, &method, &head, messages, granted).await;
     answered.unwrap_or_else(|status| error_response(&status, method.is_server_streaming()))
+}
+
+/// Waits for the memory to read and convert a request of this length.
+async fn reserve_for(
+    services: &Services,
+    method: &MethodDescriptor,
+    head: &Parts,
+    len: Option<u64>,
+) -> Result<Charge, Status> {
+    let most = request_limit(services);
+    let len = len.and_then(|len| usize::try_from(len).ok()).map_or(most, |len| len.min(most));
+    if method.is_client_streaming() || len <= PIECE_BYTES {
+        return Ok(Charge::default());
+    }
+    // The text, its values and the message.
+    Ok(account(head).reserve(3 * len).await?)
+}
+
+fn account(head: &Parts) -> Account {
+    head.extensions.get().cloned().unwrap_or_default()
 }
 
 /// Converts the request's JSON to the call's messages.
@@ -158,6 +186,8 @@ async fn call_and_encode(
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     *request.uri_mut() = path.parse().expect("names are words");
     *request.headers_mut() = metadata(&head.headers);
+    let account = account(head);
+    request.extensions_mut().insert(account.clone());
     let call = services.call(request);
     let answer = match granted {
         Some((time, span)) => deadline::within(time, span, call).await,
@@ -174,21 +204,41 @@ async fn call_and_encode(
             None => return Ok(Response::new(Body::empty())),
         }
     } else {
-        let answer = body.collect().await?;
-        let status = answer.trailers().and_then(Status::from_header_map);
-        // A response that was cut off must not look like an empty one.
-        let status = status.ok_or_else(|| Status::internal(CUT_OFF))?;
-        if is_refusal(&status) {
-            return Err(status);
-        }
-        let mut message = answer.to_bytes();
-        message.advance(FRAME.min(message.len()));
-        Body::new(http_body_util::Full::new(Bytes::from(to_json(&output, message)?)))
+        single_value(body, output, account).await?
     };
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
     response.headers_mut().insert(CALL_TYPE, GRPC);
     Ok(response)
+}
+
+/// Converts the one message of a response. A large one is converted as the client takes it.
+async fn single_value(
+    mut body: Body,
+    kind: MessageDescriptor,
+    account: Account,
+) -> Result<Body, Status> {
+    let mut received = Vec::new();
+    let status = loop {
+        match body.frame().await.transpose()?.map(|frame| frame.into_data()) {
+            Some(Ok(data)) => received.extend_from_slice(&data),
+            Some(Err(frame)) => break frame.trailers_ref().and_then(Status::from_header_map),
+            None => break None,
+        }
+        if let Some(([_, len @ ..], first)) = received.split_first_chunk::<FRAME>()
+            && let len = u32::from_be_bytes(*len) as usize
+            && len > PIECE_BYTES
+        {
+            return Ok(JsonConverter::new(kind, len, first).into_body(body, account));
+        }
+    };
+    // A response that was cut off must not look like an empty one.
+    let status = status.ok_or_else(|| Status::internal(CUT_OFF))?;
+    if is_refusal(&status) {
+        return Err(status);
+    }
+    let message = Bytes::from(received.split_off(FRAME.min(received.len())));
+    Ok(Body::new(http_body_util::Full::new(Bytes::from(to_json(&kind, message)?))))
 }
 
 /// The metadata of the call, from a request's headers.

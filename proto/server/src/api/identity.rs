@@ -2,6 +2,7 @@
 //! the log.
 
 use super::ServiceContext;
+use crate::admission::Account;
 use crate::identity::TokenKind;
 use crate::telemetry::audit::CallRecord;
 use crate::telemetry::spans::Span;
@@ -22,6 +23,8 @@ pub(crate) struct CallerIdentity {
     name: Option<CommonName>,
     pub(super) span: Span,
     pub(super) record: CallRecord,
+    /// That of its connection.
+    pub(super) account: Account,
 }
 
 impl CallerIdentity {
@@ -32,7 +35,8 @@ impl CallerIdentity {
         let name = extensions.get::<CommonName>();
         // The gateway's certificate does not identify the clients behind it.
         let name = name.filter(|_| !headers.contains_key("grpcgateway-accept")).cloned();
-        CallerIdentity { token, name, ..CallerIdentity::default() }
+        let account = extensions.get::<Account>().cloned().unwrap_or_default();
+        CallerIdentity { token, name, account, ..CallerIdentity::default() }
     }
 
     /// The credentials of a client whose request a peer has forwarded. The peer's certificate names
@@ -100,10 +104,10 @@ impl ServiceContext {
     ) -> Result<Option<Identity>, Status> {
         let identity = self.authenticated(shown).await?;
         if let Some(identity) = &identity
-            && shown.record.is_active()
             && self.handle.is_auth_enabled()
         {
             shown.record.set_user(&identity.user);
+            shown.account.set_user(&identity.user);
         }
         Ok(identity)
     }

@@ -93,9 +93,9 @@ impl KeepAliveCall {
         self.renewals.requests.take_read()
     }
 
-    /// How many bytes were not yet returned by `take_read`.
-    pub(crate) fn held(&self) -> u32 {
-        self.renewals.requests.held
+    /// The bytes of its requests that wait.
+    pub(crate) fn memory(&self) -> usize {
+        self.renewals.requests.data.len()
     }
 }
 

@@ -2,28 +2,25 @@
 
 use super::ServiceContext;
 use super::identity::CallerIdentity;
-use crate::telemetry::metrics::InProgress;
-use bytes::Bytes;
+use super::pieces::{LargeResponse, Outlined, WithRecords};
+use super::range_stream::RangeStream;
+use crate::admission::{Account, Charge};
 use keel_core::command::{
-    Command, DeleteReply, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn,
-    TxnReply,
+    Command, DeleteReply, Kind, Op, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget,
+    Txn, TxnReply,
 };
-use keel_host::yield_to_sockets;
+use keel_core::limits::SMALL_REQUEST_KEYS;
+use keel_core::node::put_cost;
+use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_wire::messages::convert::{Operation, propose, request};
 use keel_wire::messages::refusal::{self, BadRequest};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
-
-use keel_core::node::put_cost;
-use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use pb::response_op::Response as Inner;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// The keys in the first response of a stream.
-const FIRST_KEYS: usize = 10;
-/// Keys that are read between two yields: see `runtime/yielding.rs`.
-const KEYS_AT_ONCE: usize = 64;
+/// The memory of one operation or compare of a transaction, with its part of the response.
+const OP_BYTES: usize = 1024;
 
 #[tonic::async_trait]
 impl pb::KvService for ServiceContext {
@@ -31,16 +28,16 @@ impl pb::KvService for ServiceContext {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        let by = self.extract_caller(&request);
-        self.serve_range(by, request.into_inner()).await.map(Response::new)
+        self.serve_for_tonic(request, |by, request| self.serve_range(by, request)).await
     }
 
-    type RangeStreamStream = RangeStream;
+    type RangeStreamStream = tokio_stream::Empty<Result<pb::RangeStreamResponse, Status>>;
 
     async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
-    ) -> Result<Response<RangeStream>, Status> {
+    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        let large = LargeResponse::of(&request).expect("no other service calls it");
         let by = self.extract_caller(&request).streaming(request.get_ref());
         let request = request.into_inner();
         let serializable = request.serializable;
@@ -54,31 +51,29 @@ impl pb::KvService for ServiceContext {
         }
         let view = self.read_view(serializable).await?;
         self.authorize_read(&by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
-        Ok(Response::new(RangeStream::new(self.clone(), view, range)))
+        large.send(RangeStream::new(self.clone(), by.account.clone(), view, range).into_messages());
+        Ok(Response::new(tokio_stream::empty()))
     }
 
     async fn put(
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        let by = self.extract_caller(&request);
-        self.serve_put(by, request.into_inner()).await.map(Response::new)
+        self.serve_for_tonic(request, |by, request| self.serve_put(by, request)).await
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let by = self.extract_caller(&request);
-        self.serve_delete(by, request.into_inner()).await.map(Response::new)
+        self.serve_for_tonic(request, |by, request| self.serve_delete(by, request)).await
     }
 
     async fn txn(
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let by = self.extract_caller(&request);
-        self.serve_txn(by, request.into_inner()).await.map(Response::new)
+        self.serve_for_tonic(request, |by, request| self.serve_txn(by, request)).await
     }
 
     async fn compact(
@@ -96,11 +91,21 @@ impl pb::KvService for ServiceContext {
 }
 
 impl ServiceContext {
+    async fn serve_for_tonic<Q, R: WithRecords, F: Future<Output = Result<Outlined<R>, Status>>>(
+        &self,
+        request: Request<Q>,
+        serve: impl FnOnce(CallerIdentity, Q) -> F,
+    ) -> Result<Response<R>, Status> {
+        let (by, large) = (self.extract_caller(&request), LargeResponse::of(&request));
+        let account = by.account.clone();
+        serve(by, request.into_inner()).await?.for_tonic(large, &account).map(Response::new)
+    }
+
     pub(super) async fn serve_range(
         &self,
         by: CallerIdentity,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, Status> {
+    ) -> Result<Outlined<pb::RangeResponse>, Status> {
         let by = by.ranging(&request);
         let range = request::range(request.clone())?;
         let begun = self.info.timing.now();
@@ -113,7 +118,7 @@ impl ServiceContext {
         &self,
         by: CallerIdentity,
         request: pb::PutRequest,
-    ) -> Result<pb::PutResponse, Status> {
+    ) -> Result<Outlined<pb::PutResponse>, Status> {
         let by = by.putting(&request);
         by.record.add_put(&request.key, LeaseId(request.lease), request.value.len());
         let command = match request::put(request.clone()) {
@@ -127,7 +132,7 @@ impl ServiceContext {
         match self.propose_and_wait(&by, command, operation).await? {
             Reply::Put(reply) => {
                 let header = self.header_now(reply.revision);
-                Ok(put_response(header, reply))
+                Ok(Outlined::whole(put_response(header, reply)))
             }
             other => unreachable!("a put is not answered with {other:?}"),
         }
@@ -137,25 +142,24 @@ impl ServiceContext {
         &self,
         by: CallerIdentity,
         request: pb::DeleteRangeRequest,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
+    ) -> Result<Outlined<pb::DeleteRangeResponse>, Status> {
         let by = by.deleting(&request);
         let command = Command::Delete(request::delete(request.clone())?);
         let operation =
             pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, command, operation).await? {
-            Reply::Delete(reply) => {
-                let header = self.header_now(reply.revision);
-                Ok(delete_response(header, reply))
-            }
-            other => unreachable!("a delete is not answered with {other:?}"),
-        }
+        Ok(self.propose_and_answer(&by, command, operation.into()).await?.map(
+            |reply| match reply {
+                Reply::Delete(reply) => delete_response(self.header_now(reply.revision), reply),
+                other => unreachable!("a delete is not answered with {other:?}"),
+            },
+        ))
     }
 
     pub(super) async fn serve_txn(
         &self,
         by: CallerIdentity,
         request: pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, Status> {
+    ) -> Result<Outlined<pb::TxnResponse>, Status> {
         let by = by.transacting(&request);
         let read_only = request::is_read_only(&request);
         if read_only {
@@ -166,20 +170,19 @@ impl ServiceContext {
             Ok(txn) => txn,
             Err(bad) => return Err(self.reject_bad_request(txn_cost(&request), bad).await),
         };
+        let memory = charge_ops(&by.account, &txn)?;
         if read_only {
             let begun = self.info.timing.now();
-            let answer = self.read_txn(&by, serializable, &txn).await;
+            let answer = self.read_txn(&by, serializable, txn).await;
             self.record_read_txn(&request, begun, &answer);
-            return answer;
+            return Ok(answer?.holding(memory));
         }
         let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
-        match self.propose_and_wait(&by, Command::Txn(txn), operation).await? {
-            Reply::Txn(reply) => {
-                let header = self.header_now(reply.revision);
-                Ok(txn_response(header, reply))
-            }
+        let answer = self.propose_and_answer(&by, Command::Txn(txn), operation.into()).await?;
+        Ok(answer.holding(memory).map(|reply| match reply {
+            Reply::Txn(reply) => txn_response(self.header_now(reply.revision), reply),
             other => unreachable!("a transaction is not answered with {other:?}"),
-        }
+        }))
     }
 
     /// The state for a read: confirmed by a quorum round, or the newest local one if it is
@@ -202,32 +205,58 @@ impl ServiceContext {
         by: &CallerIdentity,
         serializable: bool,
         range: &Range,
-    ) -> Result<pb::RangeResponse, Status> {
+    ) -> Result<Outlined<pb::RangeResponse>, Status> {
         let view = self.read_view(serializable).await?;
         self.authorize_read(by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
         let begun = self.info.timing.now();
-        let reply = whole_range(&view, range).await;
-        self.metrics.range(reply.is_ok(), self.info.timing.since(begun));
-        let reply = reply.map_err(refusal::status)?;
-        by.record.add_range(&reply);
-        let header = self.header_at(&view, reply.revision);
-        Ok(range_response(header, reply))
+        let answer = self.read_range_at(&by.account, &view, range).await;
+        self.metrics.range(answer.is_ok(), self.info.timing.since(begun));
+        let answer = answer?;
+        let volume = || {
+            answer.listed_bytes() + answer.message.kvs.iter().map(|kv| kv.0.len()).sum::<usize>()
+        };
+        by.record.add_range(view.kv.revision(), volume);
+        Ok(answer)
+    }
+
+    /// Reads a small range at once, and a large one in turns.
+    pub(super) async fn read_range_at(
+        &self,
+        account: &Account,
+        view: &View,
+        range: &Range,
+    ) -> Result<Outlined<pb::RangeResponse>, Status> {
+        let response =
+            |reply: RangeReply| range_response(self.header_at(view, reply.revision), reply);
+        if view.kv.is_small_range(range) {
+            return Ok(Outlined::whole(response(view.kv.range(range).map_err(refusal::status)?)));
+        }
+        // Boxed, since every call would have room for it otherwise.
+        let (outline, memory) = Box::pin(account.run(view.kv.outline_range(range.clone()))).await?;
+        Ok(Outlined::of((outline.map_err(refusal::status)?, memory), response))
     }
 
     async fn read_txn(
         &self,
         by: &CallerIdentity,
         serializable: bool,
-        txn: &Txn,
-    ) -> Result<pb::TxnResponse, Status> {
+        txn: Txn,
+    ) -> Result<Outlined<pb::TxnResponse>, Status> {
         let view = self.read_view(serializable).await?;
-        self.authorize_read(by, &view, |auth, by| auth.permit_reads(by, txn)).await?;
-        let (reply, operations) = view.kv.count_txn(txn);
+        self.authorize_read(by, &view, |auth, by| auth.permit_reads(by, &txn)).await?;
+        let txn = Arc::new(txn);
+        let (answer, operations) = if view.kv.is_small_txn(&txn) {
+            let (reply, operations) = view.kv.count_txn(&txn);
+            (reply.map(Outlined::whole), operations)
+        } else {
+            let steps = view.kv.outline_txn(Arc::clone(&txn));
+            let ((outline, operations), memory) = Box::pin(by.account.run(steps)).await?;
+            (outline.map(|outline| Outlined::of((outline, memory), |reply| reply)), operations)
+        };
         self.metrics.operations(operations);
-        let reply = reply.map_err(refusal::status)?;
-        by.record.add_read_txn(txn, &reply);
-        let header = self.header_at(&view, reply.revision);
-        Ok(txn_response(header, reply))
+        let answer = answer.map_err(refusal::status)?;
+        by.record.add_read_txn(&txn, &answer.message);
+        Ok(answer.map(|reply| txn_response(self.header_at(&view, reply.revision), reply)))
     }
 
     /// The error for an invalid request: if it does not fit the quota either, that error takes
@@ -246,8 +275,17 @@ impl ServiceContext {
         command: Command,
         operation: impl Into<Operation>,
     ) -> Result<Reply, Status> {
-        let operation = operation.into();
-        let CallerIdentity { span, record, .. } = by;
+        Ok(self.propose_and_answer(by, command, operation.into()).await?.message)
+    }
+
+    /// The same for a command whose response may be large.
+    async fn propose_and_answer(
+        &self,
+        by: &CallerIdentity,
+        command: Command,
+        operation: Operation,
+    ) -> Result<Outlined<Reply>, Status> {
+        let CallerIdentity { span, record, account, .. } = by;
         // A request for a token is not authenticated yet.
         let by = match operation.authenticates() {
             false => self.identify(by).await.inspect_err(|_| record.refused(&command))?,
@@ -259,11 +297,15 @@ impl ServiceContext {
         let most = self.info.request_bytes;
         let proposal: Proposal = propose(ticket, command, operation, by, most)?;
         record.proposed(&proposal.command);
-        let entry = proposal.bytes.clone();
+        let (entry, command) = (proposal.bytes.clone(), Arc::clone(&proposal.command));
         let _pending = self.metrics.proposal();
         span.event("Send raft proposal");
-        let reply = self.handle.propose(proposal).await;
-        record.answered(&reply);
+        let reply = match kind {
+            Kind::Put | Kind::Delete | Kind::Txn => {
+                self.handle.write(proposal, account.clone()).await
+            }
+            _ => self.handle.propose(proposal).await,
+        };
         // As in etcd, an error of the state machine is a result like any other.
         let answered = !reply.as_ref().is_err_and(|refusal| is_lost(*refusal));
         self.record_change(kind, &entry, self.info.timing.since(begun), answered);
@@ -271,8 +313,39 @@ impl ServiceContext {
             Err(refusal) if is_lost(*refusal) => self.metrics.proposal_failed(),
             _ => span.event("Receive raft result"),
         }
-        reply.map_err(refusal::status)
+        let answer = match reply {
+            Ok(Reply::Point(view)) => Ok(Box::pin(read_written(account, view, command)).await?),
+            reply => reply.map(Outlined::whole),
+        };
+        record.answered(answer.as_ref().ok().map(|answer| &answer.message));
+        answer.map_err(refusal::status)
     }
+}
+
+/// Reads the response to a large write from the state after it.
+async fn read_written(
+    account: &Account,
+    view: View,
+    command: Arc<Command>,
+) -> Result<Outlined<Reply>, Status> {
+    // "Too many requests" would tell the client that nothing was written.
+    let why = "the transaction was executed, but there is no memory for its response";
+    let read = account.run(view.kv.outline_written(command)).await;
+    Ok(Outlined::of(read.map_err(|_| Status::resource_exhausted(why))?, |reply| reply))
+}
+
+/// Counts the memory of a transaction with many operations, which is far more than its request's.
+fn charge_ops(account: &Account, txn: &Txn) -> Result<Charge, Status> {
+    fn count(txn: &Txn) -> usize {
+        let inside = |op: &Op| if let Op::Txn(inner) = op { 1 + count(inner) } else { 1 };
+        txn.compares.len() + txn.success.iter().chain(&txn.failure).map(inside).sum::<usize>()
+    }
+    let ops = count(txn);
+    if ops as u64 <= SMALL_REQUEST_KEYS / 8 {
+        return Ok(Charge::default());
+    }
+    account.check_limit()?;
+    Ok(account.charge(ops * OP_BYTES))
 }
 
 /// The bytes that a transaction may add to the database, even if it is invalid: those of its more
@@ -351,150 +424,4 @@ fn is_plain(range: &Range) -> bool {
 
 fn is_filtered(range: &Range) -> bool {
     [range.min_mod, range.max_mod, range.min_create, range.max_create].iter().any(|f| *f != 0)
-}
-
-/// Reads a range without blocking the shard: a large one in pieces, with a yield after each.
-async fn whole_range(view: &View, range: &Range) -> Result<RangeReply, Refusal> {
-    let simple = is_plain(range) && !is_filtered(range) && !range.count_only;
-    let small = range.limit > 0 && range.limit <= KEYS_AT_ONCE as i64;
-    let one = matches!(range.keys, keel_core::Keys::One(_));
-    if !simple || small || one {
-        return view.kv.range(range);
-    }
-    let limit = if range.limit > 0 { usize::try_from(range.limit).ok() } else { None };
-    let mut reply = RangeReply { revision: view.kv.revision(), ..RangeReply::default() };
-    let mut after: Option<Bytes> = None;
-    loop {
-        let left =
-            limit.map_or(KEYS_AT_ONCE, |limit| (limit - reply.records.len()).min(KEYS_AT_ONCE));
-        let page = view.kv.page(range, after.as_deref(), left)?;
-        reply.records.extend(page.records);
-        let full = limit.is_some_and(|limit| reply.records.len() >= limit);
-        reply.more = page.last.is_some() && full;
-        after = page.last;
-        if full || after.is_none() {
-            break;
-        }
-        yield_to_sockets().await;
-    }
-    reply.count = if reply.more {
-        view.kv.count(&range.keys, range.revision)?
-    } else {
-        i64::try_from(reply.records.len()).unwrap_or(i64::MAX)
-    };
-    Ok(reply)
-}
-
-/// The stream of `RangeStream`: a range in pieces, all at the same revision.
-pub(crate) struct RangeStream {
-    context: ServiceContext,
-    view: View,
-    range: Range,
-    after: Option<Bytes>,
-    /// The number of keys in the next piece.
-    keys: usize,
-    sent: i64,
-    done: bool,
-    /// Whether the stream has yielded since the last piece.
-    rested: bool,
-    /// Counts the stream as a reader of its state.
-    _reading: InProgress,
-}
-
-impl RangeStream {
-    fn new(context: ServiceContext, view: View, range: Range) -> RangeStream {
-        RangeStream {
-            _reading: context.metrics.long_read(),
-            context,
-            view,
-            range,
-            after: None,
-            keys: FIRST_KEYS,
-            sent: 0,
-            done: false,
-            rested: true,
-        }
-    }
-
-    /// Reads the next piece. As in etcd, each one counts as a range.
-    fn measured_piece(&mut self) -> Result<pb::RangeStreamResponse, Refusal> {
-        let begun = self.context.info.timing.now();
-        let piece = self.piece();
-        self.context.metrics.range(piece.is_ok(), self.context.info.timing.since(begun));
-        piece
-    }
-
-    fn piece(&mut self) -> Result<pb::RangeStreamResponse, Refusal> {
-        if self.range.count_only {
-            self.done = true;
-            let count = self.view.kv.count(&self.range.keys, self.range.revision)?;
-            let response = pb::RangeResponse { header: self.header(), count, ..Default::default() };
-            return Ok(pb::RangeStreamResponse { range_response: Some(response) });
-        }
-        if self.range.target != SortTarget::Key {
-            // It sorts in ascending order, for which all keys are needed at once.
-            self.done = true;
-            let reply = self.view.kv.range(&self.range)?;
-            let response = range_response(self.header(), reply);
-            return Ok(pb::RangeStreamResponse { range_response: Some(response) });
-        }
-        let left = match self.range.limit {
-            limit if limit > 0 => usize::try_from(limit - self.sent).unwrap_or(usize::MAX),
-            _ => usize::MAX,
-        };
-        let wanted = self.keys.min(left);
-        let page = self.view.kv.page(&self.range, self.after.as_deref(), wanted)?;
-        let bytes: usize = page.records.iter().map(Bytes::len).sum();
-        self.adapt(bytes);
-        self.sent += i64::try_from(page.records.len()).unwrap_or(0);
-        let limited = wanted == left && page.last.is_some();
-        self.done = page.last.is_none() || limited;
-        let mut response = pb::RangeResponse {
-            kvs: page.records.into_iter().map(Stored).collect(),
-            ..Default::default()
-        };
-        if self.done {
-            response.header = self.header();
-            response.more = limited;
-            response.count = if limited {
-                self.view.kv.count(&self.range.keys, self.range.revision)?
-            } else {
-                self.sent
-            };
-        }
-        self.after = page.last;
-        Ok(pb::RangeStreamResponse { range_response: Some(response) })
-    }
-
-    /// Doubles the number of keys after a small piece, and halves it after a large one.
-    fn adapt(&mut self, bytes: usize) {
-        let aim = self.context.info.request_bytes;
-        if bytes < aim / 2 {
-            self.keys = self.keys.saturating_mul(2);
-        } else if bytes > aim.saturating_mul(2) {
-            self.keys = (self.keys / 2).max(1);
-        }
-    }
-
-    fn header(&self) -> Option<pb::ResponseHeader> {
-        self.context.header_at(&self.view, self.view.kv.revision())
-    }
-}
-
-impl tokio_stream::Stream for RangeStream {
-    type Item = Result<pb::RangeStreamResponse, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.done {
-            return Poll::Ready(None);
-        }
-        self.rested = !self.rested;
-        if self.rested {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        let piece = self.measured_piece().map_err(refusal::status);
-        self.done |= piece.is_err();
-        Poll::Ready(Some(piece))
-    }
 }

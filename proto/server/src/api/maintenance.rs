@@ -66,7 +66,7 @@ impl pb::MaintenanceService for ServiceContext {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         self.admit_known(&request).await?;
         let (view, status) = (self.handle.latest(), self.handle.status());
-        let usage = view.kv.usage();
+        let usage = view.kv.database_usage();
         let mut errors: Vec<String> = Vec::new();
         if status.leader == NodeId::NONE {
             errors.push(String::from("etcdserver: no leader"));

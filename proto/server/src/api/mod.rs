@@ -23,6 +23,8 @@ mod maintenance;
 mod open_streams;
 mod pages;
 mod paths;
+mod pieces;
+mod range_stream;
 mod slow_requests;
 mod span_attributes;
 mod top;
@@ -34,8 +36,9 @@ pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
 pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
 pub use paths::redirect;
-pub(crate) use unary::{KvCall, KvMethod, KvResponse};
+pub(crate) use unary::{KvCall, KvMethod, KvOutput};
 
+use crate::admission::Admission;
 use crate::identity::Authentication;
 use crate::node::LeaderClient;
 use crate::node::handle::Handle;
@@ -57,6 +60,7 @@ use keel_wire::messages::grpc_call::{GrpcCall, GrpcResponse, is_grpc};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{etcdserverpb as pb, tree};
 use open_streams::OpenStreams;
+use pieces::LargeResponse;
 use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -134,6 +138,7 @@ pub(crate) struct ServiceContext {
     pub(crate) metrics: Metrics,
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
+    admission: Admission,
 }
 
 impl Services {
@@ -153,7 +158,17 @@ impl Services {
             metrics,
             open_streams: leaderless,
             cleanups,
+            admission: Admission::default(),
         })
+    }
+
+    /// The same services, for clients that share the member with those of other shards.
+    pub(crate) fn with_admission(&self, admission: Admission) -> Services {
+        Services::of(ServiceContext { admission, ..ServiceContext::clone(&self.context) })
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.context.admission
     }
 
     fn of(context: ServiceContext) -> Services {
@@ -179,6 +194,7 @@ impl Services {
     pub fn on_shard<H: Host>(&self, host: &H, shards: NonZeroUsize) -> Services {
         let mut context = ServiceContext::clone(&self.context);
         context.cleanups = Cleanups::run_by(host);
+        context.admission = context.admission.on_shard(host);
         if shards.get() > 1 {
             context.handle = context.handle.with_batched_reads(host);
         }
@@ -195,6 +211,12 @@ impl Services {
     pub fn look_for_leader(&self) {
         let context = &self.context;
         context.open_streams.record_leader_check(context.handle.status().leader != NodeId::NONE);
+    }
+
+    /// Ends the wait of calls for memory that does not come, and keeps the shard's hub from holding an old state.
+    pub(crate) fn tick(&self, now: Instant) {
+        self.context.admission.tick(now);
+        self.context.hub.advance();
     }
 
     /// Ends all clients' streams because the member stops, so that they continue at another one.
@@ -293,6 +315,11 @@ impl Services {
         if record.is_active() {
             request.extensions_mut().insert(record);
         }
+        let large =
+            rpc.filter(|at| RPCS[*at].service == rpcs::KV).map(|_| LargeResponse::default());
+        if let Some(large) = &large {
+            request.extensions_mut().insert(large.clone());
+        }
         let timing = &context.info.timing;
         let checked = context.check_call(&request, done.is_unary());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
@@ -306,7 +333,10 @@ impl Services {
         if let Some(path) = done.unary().filter(|path| !path.starts_with("/etcdserverpb.KV/")) {
             timing.request(path, timing.since(begun), || None);
         }
-        done.answered(to_etcd_error(response))
+        done.answered(match large {
+            Some(large) => large.complete(to_etcd_error(response)),
+            None => to_etcd_error(response),
+        })
     }
 }
 

@@ -224,6 +224,7 @@ impl ServiceContext {
 
     fn exposition(&self) -> String {
         let (view, status) = (self.handle.latest(), self.handle.status());
+        self.admission.show_in(&self.metrics);
         self.metrics.exposition(&view, &status, self.info.quota_bytes)
     }
 }

@@ -1,6 +1,7 @@
 //! Records the duration of requests of the service `KV`, and reports slow ones.
 
 use super::ServiceContext;
+use super::pieces::Outlined;
 use crate::telemetry::metrics::RequestKind;
 use crate::telemetry::timing::{self, RequestSummary};
 use bytes::Bytes;
@@ -17,14 +18,14 @@ impl ServiceContext {
         &self,
         request: &pb::RangeRequest,
         begun: Instant,
-        answer: &Result<pb::RangeResponse, Status>,
+        answer: &Result<Outlined<pb::RangeResponse>, Status>,
     ) {
         let timing = &self.info.timing;
         let took = timing.since(begun);
         self.metrics.request(RequestKind::Range, answer.is_ok(), took);
         let slow = timing.read("read-only range ", took, || {
             let response = answer.as_ref().map(|answer| {
-                let (count, size) = (answer.kvs.len(), answer.encoded_len());
+                let (count, size) = (records(answer, 0, &answer.message), size(answer));
                 format!("range_response_count:{count} size:{size}")
             });
             (timing::range(request), response.unwrap_or_default(), error_message(answer))
@@ -37,8 +38,8 @@ impl ServiceContext {
             Some(RequestSummary {
                 request_count: 0,
                 request_bytes: request.encoded_len(),
-                response_count: answer.map_or(0, |answer| answer.count),
-                response_bytes: answer.map_or(0, Message::encoded_len),
+                response_count: answer.map_or(0, |answer| answer.message.count),
+                response_bytes: answer.map_or(0, size),
                 content: timing::range(request),
             })
         });
@@ -49,21 +50,23 @@ impl ServiceContext {
         &self,
         request: &pb::TxnRequest,
         begun: Instant,
-        answer: &Result<pb::TxnResponse, Status>,
+        answer: &Result<Outlined<pb::TxnResponse>, Status>,
     ) {
         let timing = &self.info.timing;
         let took = timing.since(begun);
         self.metrics.request(RequestKind::ReadonlyTxn, answer.is_ok(), took);
         let slow = timing.read("read-only txn ", took, || {
             let response = answer.as_ref().map(|answer| {
-                let counts = answer.responses.iter().filter_map(|op| match &op.response {
-                    Some(pb::response_op::Response::ResponseRange(range)) => {
-                        Some(format!("range_response_count:{}", range.kvs.len()))
+                let counts = answer.message.responses.iter().enumerate().filter_map(|(nth, op)| {
+                    match &op.response {
+                        Some(pb::response_op::Response::ResponseRange(range)) => {
+                            Some(format!("range_response_count:{}", records(answer, nth, range)))
+                        }
+                        _ => None,
                     }
-                    _ => None,
                 });
                 let counts = counts.collect::<Vec<_>>().join(" ");
-                format!("responses:<{counts}> size:{}", answer.encoded_len())
+                format!("responses:<{counts}> size:{}", size(answer))
             });
             (timing::txn(request), response.unwrap_or_default(), error_message(answer))
         });
@@ -71,7 +74,7 @@ impl ServiceContext {
             self.metrics.slow_apply();
         }
         timing.request("/etcdserverpb.KV/Txn", took, || {
-            let ops = match answer.as_ref().is_ok_and(|answer| answer.succeeded) {
+            let ops = match answer.as_ref().is_ok_and(|answer| answer.message.succeeded) {
                 true => &request.success,
                 false => &request.failure,
             };
@@ -79,7 +82,7 @@ impl ServiceContext {
                 request_count: i64::try_from(ops.len()).unwrap_or(i64::MAX),
                 request_bytes: ops.iter().map(Message::encoded_len).sum(),
                 response_count: 0,
-                response_bytes: answer.as_ref().map_or(0, Message::encoded_len),
+                response_bytes: answer.as_ref().map_or(0, size),
                 content: timing::txn(request),
             })
         });
@@ -98,6 +101,15 @@ impl ServiceContext {
         };
         self.info.timing.request(method, took, || timing::change(entry));
     }
+}
+
+/// The number of records in the `nth` range of a response.
+fn records<T>(answer: &Outlined<T>, nth: usize, range: &pb::RangeResponse) -> usize {
+    answer.lists.get(nth).map_or(range.kvs.len(), |list| list.len())
+}
+
+fn size<T: Message>(answer: &Outlined<T>) -> usize {
+    answer.message.encoded_len() + answer.listed_bytes()
 }
 
 fn error_message<T>(answer: &Result<T, Status>) -> String {

@@ -11,6 +11,14 @@ impl pb::LoadService for ServiceContext {
         request: Request<pb::TopRequest>,
     ) -> Result<Response<pb::TopResponse>, Status> {
         self.admit_root(&request).await?;
-        Ok(Response::new(self.info.counts.look(self.info.timing.now())))
+        let held_back = self.admission.held_back().into_iter().map(|client| pb::HeldBack {
+            address: client.host.to_string(),
+            user: client.user.to_string(),
+            resource: client.resource.name().into(),
+            waited: client.waited,
+            refused: client.refused,
+        });
+        let counts = self.info.counts.look(self.info.timing.now());
+        Ok(Response::new(pb::TopResponse { held_back: held_back.collect(), ..counts }))
     }
 }

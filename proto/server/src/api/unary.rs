@@ -1,11 +1,13 @@
 //! Answers the calls of the service `KV` that clients make all the time, without HTTP's types or
-//! streams: the request is whole, and the response is encoded into the connection's output.
+//! streams: the request is whole, and a small response is encoded into the connection's output.
 //!
 //! tonic answers every other call, also of these methods: those with compressed messages, and with
 //! invalid ones.
 
 use super::identity::CallerIdentity;
+use super::pieces::{Outlined, WithRecords};
 use super::{GRPC_OVERHEAD, Services};
+use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
 use crate::telemetry::audit::ClientInfo;
 use bytes::{BufMut, Bytes};
@@ -14,6 +16,7 @@ use keel_wire::messages::wire::etcdserverpb as pb;
 use prost::{DecodeError, Message};
 use std::pin::Pin;
 use std::sync::Arc;
+use tonic::body::Body;
 use tonic::{Code, Status};
 
 /// A message's length and whether it is compressed precede it.
@@ -45,8 +48,17 @@ pub(crate) enum KvResponse {
     DeleteRange(pb::DeleteRangeResponse),
 }
 
+/// What is sent for it.
+#[derive(Debug)]
+pub(crate) enum KvOutput {
+    /// A message, and its length with the prefix.
+    Small(KvResponse, usize),
+    /// A message in pieces, and the trailers.
+    Large(Body),
+}
+
 /// A call in progress.
-pub(crate) type KvCall = Pin<Box<dyn Future<Output = Result<KvResponse, Status>>>>;
+pub(crate) type KvCall = Pin<Box<dyn Future<Output = Result<KvOutput, Status>>>>;
 
 impl KvMethod {
     /// The method that a request calls, if it is one of these.
@@ -84,17 +96,6 @@ fn decode<M: Message + Default>(
 }
 
 impl KvResponse {
-    /// The length of the message with its prefix.
-    pub(crate) fn framed_len(&self) -> usize {
-        PREFIX
-            + match self {
-                KvResponse::Range(response) => response.encoded_len(),
-                KvResponse::Put(response) => response.encoded_len(),
-                KvResponse::Txn(response) => response.encoded_len(),
-                KvResponse::DeleteRange(response) => response.encoded_len(),
-            }
-    }
-
     /// Appends the message with its prefix, which have this length together.
     pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
         write_prefix(framed_len, out);
@@ -120,7 +121,7 @@ impl Services {
         method: KvMethod,
         request: &Request<B>,
         body: &Bytes,
-        client: &Arc<ClientInfo>,
+        (client, account): (&Arc<ClientInfo>, &Account),
     ) -> Option<KvCall> {
         let message = whole_message(body, self.framed_max())?;
         let message = (method.decode)(message).ok()?;
@@ -133,15 +134,16 @@ impl Services {
         }
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
+        let account = account.clone();
         macro_rules! call {
             ($response:path, $served:expr) => {
                 Box::pin(async move {
-                    let result = $served;
+                    let result = $served.and_then(|answer| output(answer, $response, &account));
                     match &result {
                         Ok(_) => done.end_unary(Code::Ok, ""),
                         Err(status) => done.end_unary(status.code(), status.message()),
                     }
-                    result.map($response)
+                    result
                 })
             };
         }
@@ -160,6 +162,17 @@ impl Services {
             }
         })
     }
+}
+
+fn output<T: WithRecords>(
+    answer: Outlined<T>,
+    small: fn(T) -> KvResponse,
+    account: &Account,
+) -> Result<KvOutput, Status> {
+    Ok(match answer.small_len() {
+        Some(len) => KvOutput::Small(small(answer.message), PREFIX + len),
+        None => KvOutput::Large(answer.into_pieces(account)?.into_body()),
+    })
 }
 
 /// Appends the prefix of an uncompressed message; both have this length together.

@@ -3,6 +3,7 @@
 use super::ServiceContext;
 use super::identity::CallerIdentity;
 use super::open_streams::StreamEnd;
+use crate::admission::Charge;
 use crate::node::hub;
 use crate::telemetry::audit::KeyAction;
 use crate::telemetry::metrics::SentTogether;
@@ -21,6 +22,13 @@ use std::task::{Context, Poll};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
+/// The watches that a stream may ask for before it has read the responses. Further requests wait in its
+/// window.
+const UNANSWERED_MAX: usize = 256;
+
+/// The memory of a watch besides its keys.
+const WATCH_BYTES: usize = 512;
+
 #[tonic::async_trait]
 impl pb::WatchService for ServiceContext {
     type WatchStream = WatchStream;
@@ -29,12 +37,12 @@ impl pb::WatchService for ServiceContext {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<WatchStream>, Status> {
-        let stream = self.hub.open();
-        let stream_end = self.open_streams.register_watch_stream(request.metadata());
         let by = self.extract_caller(&request);
+        let stream = self.hub.open_for(&by.account);
+        let stream_end = self.open_streams.register_watch_stream(request.metadata());
         let requests = Some(request.into_inner());
         let context = self.clone();
-        let (permission_check, encoded, spans) = (None, None, WatchSpans::default());
+        let (permission_check, encoded, watches) = (None, None, StreamWatches::default());
         let received = self.metrics.received_messages("etcdserverpb.Watch", "Watch");
         Ok(Response::new(WatchStream {
             context,
@@ -46,7 +54,7 @@ impl pb::WatchService for ServiceContext {
             stream_end,
             stream,
             encoded,
-            spans,
+            watches,
             sent: SentTogether::default(),
         }))
     }
@@ -68,29 +76,42 @@ pub(crate) struct WatchStream {
     stream: hub::HubStream,
     /// The newest encoded events: many watches get the same ones.
     encoded: Option<EncodedResponse>,
-    spans: WatchSpans,
+    watches: StreamWatches,
     /// The responses since the stream last had nothing to send.
     sent: SentTogether,
 }
 
-/// The trace spans of watches, each from creation to end.
+/// A stream's watches, each from creation to end.
 #[derive(Debug, Default)]
-struct WatchSpans {
+struct StreamWatches {
     /// Those without a response from the hub yet, in order.
-    pending: VecDeque<Span>,
-    begun: BTreeMap<i64, Span>,
+    pending: VecDeque<OpenWatch>,
+    begun: BTreeMap<i64, OpenWatch>,
 }
 
-impl WatchSpans {
-    /// Assigns a span to its watch. The hub answers requests in order.
+/// What lasts as long as a watch.
+#[derive(Debug, Default)]
+struct OpenWatch {
+    _span: Span,
+    _memory: Charge,
+}
+
+impl StreamWatches {
+    /// Follows the responses of the hub, which answers requests in order.
     fn record_response(&mut self, id: i64, answer: &WatchResponse) {
         match answer {
             WatchResponse::Created => {
-                let span = self.pending.pop_front();
-                self.begun.extend(span.map(|span| (id, span)));
+                let watch = self.pending.pop_front();
+                self.begun.extend(watch.map(|watch| (id, watch)));
             }
             WatchResponse::Refused { .. } => drop(self.pending.pop_front()),
-            WatchResponse::Canceled { .. } => drop(self.begun.remove(&id)),
+            WatchResponse::Canceled { compacted: 0, .. } => drop(self.begun.remove(&id)),
+            // It stays in the hub until the client cancels it.
+            WatchResponse::Canceled { .. } => {
+                if let Some(watch) = self.begun.get_mut(&id) {
+                    watch._span = Span::default();
+                }
+            }
             WatchResponse::Events { .. } | WatchResponse::Progress => {}
         }
     }
@@ -121,6 +142,9 @@ impl WatchStream {
 
     /// Creates a watch, or begins the check of its permission.
     fn begin_creation(&mut self, create: pb::WatchCreateRequest) {
+        if let Err(overloaded) = self.by.account.check_limit() {
+            return self.refuse(&overloaded.into());
+        }
         let view = self.context.handle.latest();
         // The hub refuses a negative start revision without a permission check.
         if view.auth.is_enabled() && create.start_revision >= 0 {
@@ -133,10 +157,19 @@ impl WatchStream {
 
     fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
         self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
-        if self.by.span.is_recorded() {
-            self.spans.pending.push_back(self.by.watch(&create));
-        }
+        let span =
+            if self.by.span.is_recorded() { self.by.watch(&create) } else { Span::default() };
+        let memory =
+            self.by.account.charge(WATCH_BYTES + 3 * (create.key.len() + create.range_end.len()));
+        self.watches.pending.push_back(OpenWatch { _span: span, _memory: memory });
         self.stream.create_permitted(watch(create), permit);
+    }
+
+    /// Tells the client why a watch is not created.
+    fn refuse(&mut self, why: &Status) {
+        self.watches.pending.push_back(OpenWatch::default());
+        // The form in which Go prints a status.
+        self.stream.refuse(format!("rpc error: code = {:?} desc = {}", why.code(), why.message()));
     }
 
     /// Completes a pending permission check: creates the watch, or tells the client why not.
@@ -146,22 +179,13 @@ impl WatchStream {
         self.permission_check = None;
         match judged {
             Ok((create, permit)) => self.create(create, permit),
-            Err(why) => {
-                if self.by.span.is_recorded() {
-                    self.spans.pending.push_back(Span::default());
-                }
-                // The form in which Go prints a status.
-                let (code, why) = (why.code(), why.message());
-                self.stream.refuse(format!("rpc error: code = {code:?} desc = {why}"));
-            }
+            Err(why) => self.refuse(&why),
         }
         Poll::Ready(())
     }
 
     fn answer(&mut self, delivery: Delivery) -> pb::WatchResponse {
-        if self.by.span.is_recorded() {
-            self.spans.record_response(delivery.id, &delivery.answer);
-        }
+        self.watches.record_response(delivery.id, &delivery.answer);
         let mut response = pb::WatchResponse {
             header: self.context.header_now(delivery.revision),
             watch_id: delivery.id,
@@ -233,7 +257,11 @@ fn watch(create: pb::WatchCreateRequest) -> Watch {
 /// The keys of a watch: an empty key is the first possible one, and a range end that is not after
 /// it is refused.
 fn watched_keys(key: bytes::Bytes, range_end: bytes::Bytes) -> Option<keel_core::Keys> {
-    let keys = keys(first(&key), range_end);
+    // Copies, since slices would keep the buffer of all requests that came with this one.
+    let keys = keys(
+        bytes::Bytes::copy_from_slice(&first(&key)),
+        bytes::Bytes::copy_from_slice(&range_end),
+    );
     match &keys {
         keel_core::Keys::Span { from, to } if to <= from => None,
         _ => Some(keys),
@@ -252,7 +280,9 @@ impl Stream for WatchStream {
             return Poll::Ready(None);
         }
         loop {
-            if self.poll_permission_check(cx).is_pending() {
+            if self.poll_permission_check(cx).is_pending()
+                || self.watches.pending.len() >= UNANSWERED_MAX
+            {
                 break;
             }
             let Some(requests) = &mut self.requests else { break };
@@ -283,6 +313,7 @@ impl Stream for WatchStream {
                 Poll::Ready(Some(Err(refusal::status(Refusal::Stopped))))
             }
             Poll::Pending => {
+                this.encoded = None;
                 this.sent.finish(&this.context.info.timing, &this.context.metrics);
                 Poll::Pending
             }

@@ -379,6 +379,9 @@ pub struct Limits {
     pub watch_progress: Duration,
     /// The most requests that wait for the driver; more are refused as in etcd.
     pub inbox: usize,
+    /// The memory that the requests, responses and watches of all clients may take, in bytes
+    /// (`--client-memory-bytes`).
+    pub memory_bytes: usize,
     /// The durations from which on requests are logged as slow.
     pub slow: SlowThresholds,
     /// Whether the duration of calls is recorded by method (`--metrics=extensive`).
@@ -397,6 +400,7 @@ impl Default for Limits {
             keepalive_timeout: Duration::from_secs(20),
             watch_progress: keel_core::limits::WATCH_PROGRESS_INTERVAL,
             inbox: 8192,
+            memory_bytes: 1 << 30,
             slow: SlowThresholds {
                 unary: Duration::from_millis(300),
                 apply: Duration::from_millis(100),

@@ -10,6 +10,7 @@ use super::deferred::DeferredInputs;
 use super::links::{PeerLinks, take_state};
 use super::recovery::log_lost;
 use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
+use super::write_gate::{Pipeline, WriteGate};
 use super::{Notes, RecordedNode, StatePublisher};
 use crate::peer::{Channel, PeerInput};
 use crate::{DriverCall, PendingRequests};
@@ -50,6 +51,8 @@ pub(super) struct Driver<H, D> {
     pub(super) disk: D,
     /// The requests that wait for a reply.
     pub(super) pending: PendingRequests,
+    /// The writes that wait for room in the log.
+    pub(super) writes: WriteGate,
     /// Publishes the state to its readers.
     pub(super) publisher: StatePublisher,
     /// Turns the node's notes into log lines and metrics.
@@ -151,6 +154,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// `Break` at its end.
     fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
         self.drain();
+        while self.admit_waiting_writes() {
+            self.drain();
+        }
         if self.shutdown == ShutdownPhase::Done {
             self.planner.seal();
         }
@@ -163,7 +169,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
             return ControlFlow::Break(());
         }
         let at_once = self.failure.is_some().then_some(now);
-        let due = [self.node.deadline(), self.shutdown_deadline, gathers, seals, stays, at_once];
+        let (node, refuses) = (self.node.deadline(), self.writes.expire(now));
+        let due = [node, self.shutdown_deadline, gathers, seals, stays, refuses, at_once];
         ControlFlow::Continue(due.into_iter().flatten().min())
     }
 
@@ -253,16 +260,36 @@ impl<H: Host, D: Disk> Driver<H, D> {
         let mut call = first.or_else(|| next(self));
         for fed in 1.. {
             let Some(taken) = call else { return };
-            let input = self.pending.admit(taken);
-            if let Input::Propose { proposal } = &input
-                && let Some(refusal) = self.planner.refusal(&proposal.command)
-            {
-                self.pending.deliver_reply(proposal.ticket, Err(refusal));
-            } else {
-                self.node.step(now, input);
+            if let Some(admitted) = self.writes.admit(now, taken, self.pipeline()) {
+                self.step_call(now, admitted);
             }
             call = if fed < BATCH_MAX { next(self) } else { None };
         }
+    }
+
+    fn step_call(&mut self, now: Instant, call: DriverCall) {
+        let input = self.pending.admit(call);
+        if let Input::Propose { proposal } = &input
+            && let Some(refusal) = self.planner.refusal(&proposal.command)
+        {
+            self.pending.deliver_reply(proposal.ticket, Err(refusal));
+        } else {
+            self.node.step(now, input);
+        }
+    }
+
+    /// Passes the waiting writes to the node as far as there is room. Returns whether there were any.
+    fn admit_waiting_writes(&mut self) -> bool {
+        let mut has_admitted = false;
+        while let Some(write) = self.writes.next(self.pipeline()) {
+            self.step_call(self.now(), write);
+            has_admitted = true;
+        }
+        has_admitted
+    }
+
+    fn pipeline(&self) -> Pipeline {
+        Pipeline { in_flight: self.pending.written(), allowance: self.node.proposal_allowance() }
     }
 
     /// Passes events from peers to the node: this one, and those queued behind it. Events of

@@ -9,6 +9,7 @@ use super::links::PeerLinks;
 use super::peers::PeerServices;
 use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
+use super::write_gate::WriteGate;
 use super::{
     Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, initial_state,
     lifecycle_log,
@@ -77,6 +78,7 @@ impl Engine {
         let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
         let mut node = RecordedNode::new(mine.clone(), boot, seed, now, recorder);
+        node.reply_with_views();
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {
             node.step(now, Input::CompactionPace { versions, pause });
         }
@@ -153,6 +155,7 @@ impl Engine {
             failure: None,
             archive: turn.map(|turn| (turn, log_bytes_max(config))),
             pending: PendingRequests::new(),
+            writes: WriteGate::default(),
             node,
             planner,
             disk,

@@ -5,6 +5,7 @@ use super::http2;
 use super::listener::{HEAD_TIMEOUT, Transport};
 use super::shared_stream::SharedStream;
 use crate::Services;
+use crate::admission::Admission;
 use crate::api::{OverTls, RequestBody, WebSocketCall};
 use crate::deadline::respond_within_timeout;
 use crate::telemetry::audit::ClientInfo;
@@ -86,6 +87,12 @@ pub trait Answer: Clone + 'static {
     fn services(&self) -> Option<&Services> {
         None
     }
+
+    /// What its clients share with others.
+    #[doc(hidden)]
+    fn admission(&self) -> Admission {
+        Admission::default()
+    }
 }
 
 impl<A, F> Answer for A
@@ -159,12 +166,22 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         peer: String,
         mut turned: impl FnMut(&mut Context<'_>),
     ) {
+        let account = self.answer.admission().open(&peer);
+        if self.tls.is_some() {
+            // A handshake takes as long as a step of a large read.
+            account.turn().await;
+        }
         let Some((stream, who, first)) = self.secure(stream, &peer, &mut turned).await else {
             return;
         };
         let secure = matches!(stream, Stream::Tls(_));
         let client = Arc::new(ClientInfo::new(&peer, who.as_ref().map(|name| name.0.as_str())));
+        if let Some(name) = &who {
+            account.set_user(&name.0);
+        }
+        let marked = account.clone();
         let mark = move |extensions: &mut Extensions| {
+            extensions.insert(marked.clone());
             if secure {
                 extensions.insert(OverTls);
             }
@@ -182,7 +199,8 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         let result = match read {
             Err(error) => Err(error.to_string()),
             Ok(read) if read == PREFACE => {
-                let (caller, time) = ((self.answer.clone(), client), self.host.time().clone());
+                let (caller, time) =
+                    ((self.answer.clone(), client, account), self.host.time().clone());
                 let served =
                     http2::serve(&transport, stream, caller, mark, time, &self.stop, turned);
                 Box::pin(served).await.map_err(|error| error.to_string())

@@ -4,6 +4,7 @@ use super::config::{Limits, Listen, ListenAddress};
 use super::http_server::Answer;
 use super::http2::InputBuffer;
 use crate::Services;
+use crate::admission::Admission;
 use crate::api::RequestBody;
 use crate::telemetry::audit::ClientInfo;
 use http::{Request, Response, StatusCode};
@@ -112,6 +113,10 @@ impl Answer for ClientTraffic {
 
     fn services(&self) -> Option<&Services> {
         matches!(self.traffic, Traffic::Both | Traffic::Grpc).then_some(&self.services)
+    }
+
+    fn admission(&self) -> Admission {
+        self.services.admission().clone()
     }
 }
 

@@ -45,6 +45,7 @@ mod slow_log;
 mod socket_file;
 mod start;
 mod write_batch;
+mod write_gate;
 
 pub use acceptor::serve_alone;
 pub use config::Config;

@@ -48,9 +48,7 @@ impl StatePublisher {
         self.status = status;
         self.taken = false;
         self.shared.publish(batch.view.clone(), status);
-        for hub in &self.hubs {
-            hub.applied(batch);
-        }
+        HubHandle::apply_to_all(&self.hubs, batch);
     }
 
     /// Notes that the member list shows this member.

@@ -48,6 +48,11 @@ impl RecordedNode {
         RecordedNode { node: Node::new(config, boot, seed, now), recorder }
     }
 
+    /// [`Node::reply_with_views`], which decides nothing and so is not recorded.
+    pub(super) fn reply_with_views(&mut self) {
+        self.node.reply_with_views();
+    }
+
     /// [`Node::step`].
     pub fn step(&mut self, now: Instant, input: Input) {
         if let Some(recorder) = &mut self.recorder {

@@ -171,10 +171,11 @@ async fn is_ready(handle: &Handle, clock: &impl Time, stop: &Stop) -> bool {
 }
 
 /// Checks for a leader every election timeout; streams that require one end after too long without
-/// it. When the member stops, all clients' streams end.
+/// it. It also does what else is due about once a second. When the member stops, all clients' streams end.
 async fn supervise_streams(clock: impl Time, stop: Stop, services: Services, election: Duration) {
     while clock.within(election, stop.triggered()).await.is_err() {
         services.look_for_leader();
+        services.tick(clock.now());
     }
     services.end_streams();
 }

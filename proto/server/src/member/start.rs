@@ -14,6 +14,7 @@ use super::engine::Engine;
 use super::runtime::ServerRuntime;
 use super::shard::{Ready, Shard, ShardResults};
 use super::{Config, Corruption, OpenRecorder};
+use crate::admission::Admission;
 use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
 use keel_host::disk::Disk;
@@ -76,8 +77,7 @@ pub async fn start<R: ServerRuntime, D: Disk>(
 ) -> Result<RunningServer<R, D>, Failure> {
     let ServerParts { host, disk, seed, logger, metrics, recorder, descriptors, .. } = parts;
     let (stop, cut) = (parts.stop, parts.cut);
-    let (hubs, calls): (Vec<_>, Vec<_>) =
-        (0..config.shards.get()).map(|_| HubHandle::new()).unzip();
+    let (hubs, calls): (Vec<_>, Vec<_>) = HubHandle::for_shards(config.shards).into_iter().unzip();
     let engine = Engine::make(
         config,
         host.clone(),
@@ -91,7 +91,11 @@ pub async fn start<R: ServerRuntime, D: Disk>(
     );
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
-    let services = |hub| Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone());
+    let admission = Admission::new(config.limits.memory_bytes, &metrics);
+    let services = |hub| {
+        Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone())
+            .with_admission(admission.clone())
+    };
     let first = services(hubs[0].clone());
     let checks = || Corruption { host: host.clone(), me: peers.me.clone(), logger: logger.clone() };
     host.spawn(checks().check_divergence(first.clone()));

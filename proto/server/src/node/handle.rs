@@ -1,6 +1,8 @@
 //! The handle with which services send requests to the node.
 
+use super::client_write::ClientWrite;
 use super::renewals::{BatchedRenewal, RenewalQueue};
+use crate::admission::Account;
 use bytes::Bytes;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
@@ -24,6 +26,8 @@ pub enum DriverCall {
         /// Where the reply is sent.
         answer: oneshot::Sender<Result<Reply, Refusal>>,
     },
+    /// A write that may have to wait for its turn.
+    Write(ClientWrite),
     /// A batch of renewals, which grows until the driver takes it.
     Renewals {
         /// The ticket of its input.
@@ -212,6 +216,17 @@ impl Handle {
         self.submit_and_wait(proposal.ticket, Input::Propose { proposal }).await
     }
 
+    /// The same for a client's write, which shares the log with those of other clients.
+    pub(crate) async fn write(
+        &self,
+        proposal: Proposal,
+        account: Account,
+    ) -> Result<Reply, Refusal> {
+        let ticket = proposal.ticket;
+        let call = |answer| DriverCall::Write(ClientWrite { proposal, account, answer });
+        self.submit(&self.inbox, ticket, call)?.await
+    }
+
     /// Proposes a command and does not wait; it is lost if the inbox is full.
     pub fn propose_detached(&self, proposal: Proposal) {
         let (answer, _nobody) = oneshot::channel();
@@ -306,14 +321,23 @@ impl Handle {
         ticket: Ticket,
         input: Input,
     ) -> Result<PendingReply, Refusal> {
-        let (answer, reply) = oneshot::channel();
         let way = match input {
             Input::Read { .. } | Input::Renew { .. } | Input::RenewAll { .. } => {
                 &self.priority_inbox
             }
             _ => &self.inbox,
         };
-        match way.try_send(DriverCall::Request { ticket, input, answer }) {
+        self.submit(way, ticket, |answer| DriverCall::Request { ticket, input, answer })
+    }
+
+    fn submit(
+        &self,
+        way: &mpsc::Sender<DriverCall>,
+        ticket: Ticket,
+        call: impl FnOnce(oneshot::Sender<Result<Reply, Refusal>>) -> DriverCall,
+    ) -> Result<PendingReply, Refusal> {
+        let (answer, reply) = oneshot::channel();
+        match way.try_send(call(answer)) {
             Ok(()) => Ok(PendingReply { inbox: self.inbox.clone(), ticket, reply, done: false }),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::TooManyRequests),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Refusal::Stopped),

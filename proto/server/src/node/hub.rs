@@ -9,20 +9,26 @@
 //! checks for streams, and a stream is counted before its hub reads the state. The lock around the
 //! newest state orders the two, so the counter itself need not.
 
+use crate::admission::Account;
 use crate::node::handle::Handle;
 use crate::telemetry::metrics::{HubCounts, Metrics, events};
 use keel_core::Instant;
 use keel_core::output::Batch;
-use keel_core::watch::{Counts, Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchPermit};
+use keel_core::watch::{
+    Counts, Coverage, Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchPermit,
+};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
 mod mailbox;
+mod routes;
 
 use mailbox::{MailboxReceiver, MailboxSender, mailbox};
+use routes::{HubRoute, RoutedBatch};
 
 /// Bytes of responses that may be in flight to a stream.
 const WINDOW: usize = 1024 * 1024;
@@ -31,6 +37,9 @@ const WINDOW: usize = 1024 * 1024;
 /// the response itself. A stream that has consumed everything still has most of its window.
 const CREDIT_BATCH_BYTES: usize = WINDOW / 16;
 
+/// What is taken from the credit of a stream while its connection has no memory for more responses.
+const WITHDRAWN: usize = 2 * WINDOW;
+
 /// A message to a hub.
 #[derive(Debug)]
 pub enum HubCall {
@@ -38,6 +47,10 @@ pub enum HubCall {
     Tick,
     /// A batch was applied.
     Applied(Arc<Batch>),
+    /// The same, and the batches that were left out before it concern no watch.
+    Routed(RoutedBatch),
+    /// Batches were left out because too many waited: the hub asks for the newest state.
+    Missed(HubRoute),
     /// A client has opened a stream; its responses go into the mailbox.
     Open(StreamId, MailboxSender),
     /// A client creates a watch.
@@ -53,6 +66,8 @@ pub struct HubHandle {
     streams: Arc<AtomicU64>,
     /// The number of open streams.
     open: Arc<AtomicUsize>,
+    /// Its place among the hubs, if there are several.
+    route: Option<HubRoute>,
 }
 
 impl HubHandle {
@@ -60,19 +75,55 @@ impl HubHandle {
     #[must_use]
     pub fn new() -> (HubHandle, mpsc::UnboundedReceiver<HubCall>) {
         let (calls, out) = mpsc::unbounded_channel();
-        (HubHandle { calls, streams: Arc::default(), open: Arc::default() }, out)
+        (HubHandle { calls, streams: Arc::default(), open: Arc::default(), route: None }, out)
+    }
+
+    /// The same for each shard of a member.
+    pub(crate) fn for_shards(
+        shards: NonZeroUsize,
+    ) -> Vec<(HubHandle, mpsc::UnboundedReceiver<HubCall>)> {
+        let mut hubs: Vec<_> = (0..shards.get()).map(|_| HubHandle::new()).collect();
+        // A single hub is on the driver's thread.
+        if hubs.len() > 1 {
+            let calls: Vec<_> = hubs.iter().map(|(hub, _)| hub.calls.clone()).collect();
+            for ((hub, _), route) in hubs.iter_mut().zip(HubRoute::of(&calls)) {
+                hub.route = Some(route);
+            }
+        }
+        hubs
     }
 
     /// Opens a stream. Dropping it ends it.
     #[must_use]
     pub fn open(&self) -> HubStream {
+        self.open_for(&Account::default())
+    }
+
+    /// Opens a stream whose waiting responses count for a connection.
+    pub(crate) fn open_for(&self, account: &Account) -> HubStream {
         let id = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
         // The hub's own window limits what can be queued here.
-        let (answers, deliveries) = mailbox();
+        let (answers, deliveries) = mailbox(account);
         self.open.fetch_add(1, Ordering::Relaxed);
-        let stream = HubStream { id, hub: self.clone(), deliveries, taken: 0 };
+        let stream =
+            HubStream { id, hub: self.clone(), deliveries, taken: 0, coverage: Mutex::default() };
         self.call(HubCall::Open(id, answers));
         stream
+    }
+
+    /// Passes an applied batch to those of a member's hubs that need it.
+    pub(crate) fn apply_to_all(hubs: &[HubHandle], batch: &Arc<Batch>) {
+        match hubs.first().and_then(|hub| hub.route.as_ref()) {
+            Some(route) => route.applied(batch),
+            None => hubs.iter().for_each(|hub| hub.applied(batch)),
+        }
+    }
+
+    /// Brings a hub with streams to the newest state, if it gets only some batches.
+    pub(crate) fn advance(&self) {
+        if let Some(route) = self.route.as_ref().filter(|_| self.open.load(Ordering::Relaxed) > 0) {
+            route.advance();
+        }
     }
 
     /// Passes on an applied batch if there are streams. The new state must be published before.
@@ -96,37 +147,57 @@ pub struct HubStream {
     deliveries: MailboxReceiver,
     /// Consumed bytes that are not yet reported to the hub.
     taken: usize,
+    /// The keys that its hub gets the batches of, if it gets only some.
+    coverage: Mutex<Option<Coverage>>,
 }
 
 impl HubStream {
     /// Creates a watch that users and roles do not affect.
     pub fn create(&self, watch: Watch) {
+        self.cover(&watch);
         self.send_input(HubInput::Create { stream: self.id, watch });
     }
 
     /// Creates a watch that ends with its user's permission.
     pub fn create_permitted(&self, watch: Watch, permit: WatchPermit) {
+        self.cover(&watch);
         self.hub.call(HubCall::Create(self.id, watch, permit));
+    }
+
+    /// Makes sure that the hub is at the newest state, and gets the later events of a watch.
+    fn cover(&self, watch: &Watch) {
+        let (Some(route), Some(keys)) = (&self.hub.route, &watch.keys) else {
+            return self.hub.advance();
+        };
+        let mut coverage = self.coverage.lock().unwrap_or_else(PoisonError::into_inner);
+        let wider = Coverage::of(keys, coverage.as_ref());
+        route.cover(coverage.take(), Some(&wider));
+        *coverage = Some(wider);
     }
 
     /// Refuses a watch, after the responses to all earlier requests.
     pub fn refuse(&self, reason: String) {
+        self.hub.advance();
         self.send_input(HubInput::Refuse { stream: self.id, reason });
     }
 
     /// Cancels a watch.
     pub fn cancel(&self, id: i64) {
+        self.hub.advance();
         self.send_input(HubInput::Cancel { stream: self.id, id });
     }
 
     /// Requests a progress notification.
     pub fn progress(&self) {
+        self.hub.advance();
         self.send_input(HubInput::Progress { stream: self.id });
     }
 
     /// The next response, if there is one. Its bytes are soon returned to the window.
     pub fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
-        let polled = self.deliveries.poll(cx);
+        let polled = self.deliveries.poll(cx, || {
+            self.send_input(HubInput::Credit { stream: self.id, bytes: WITHDRAWN });
+        });
         if let Poll::Ready(Some(delivery)) = &polled {
             self.taken += delivery.cost;
             if self.taken >= CREDIT_BATCH_BYTES {
@@ -146,6 +217,12 @@ impl Drop for HubStream {
     fn drop(&mut self) {
         self.send_input(HubInput::Close { stream: self.id });
         self.hub.open.fetch_sub(1, Ordering::Relaxed);
+        if let Some(route) = &self.hub.route {
+            route.cover(
+                self.coverage.get_mut().unwrap_or_else(PoisonError::into_inner).take(),
+                None,
+            );
+        }
     }
 }
 
@@ -178,6 +255,13 @@ impl HubRunner {
         let input = match call {
             HubCall::Tick => HubInput::Tick,
             HubCall::Applied(batch) => HubInput::Applied(batch),
+            HubCall::Routed(RoutedBatch { batch, .. }) => {
+                if let Some(hub) = &mut self.hub {
+                    hub.skip_to(batch.before);
+                }
+                HubInput::Applied(batch)
+            }
+            HubCall::Missed(route) => return route.advance(),
             HubCall::Open(stream, answers) => {
                 if let Some(counts) = &self.counts {
                     answers.count_events(counts.queue());
@@ -208,10 +292,13 @@ impl HubRunner {
     /// Delivers all responses. Returns when the next [`HubCall::Tick`] is due at the latest.
     pub fn settle(&mut self) -> Option<Instant> {
         let mut events_sent = 0;
-        while let Some(delivery) = self.hub.as_mut().and_then(Hub::poll) {
-            if let Some(answers) = self.streams.get(&delivery.stream) {
+        while let Some(hub) = &mut self.hub
+            && let Some(delivery) = hub.poll()
+        {
+            let stream = delivery.stream;
+            if let Some(answers) = self.streams.get(&stream) {
                 events_sent += events(&delivery.answer);
-                answers.send(delivery);
+                answers.send(delivery, || hub.withdraw_credit(stream, WITHDRAWN));
             }
         }
         if let Some(counts) = &mut self.counts {
@@ -242,6 +329,7 @@ pub(crate) mod tests {
     /// The driver and the clients of one hub, in any order that threads can cause.
     struct Interleaving {
         store: Store,
+        auth: Arc<keel_core::auth::Auth>,
         shared: Arc<PublishedState>,
         hub: HubHandle,
         calls: mpsc::UnboundedReceiver<HubCall>,
@@ -253,6 +341,10 @@ pub(crate) mod tests {
 
     impl Interleaving {
         fn new() -> Interleaving {
+            Interleaving::among(NonZeroUsize::MIN)
+        }
+
+        fn among(shards: NonZeroUsize) -> Interleaving {
             let store = Store::new();
             let (inbox, _) = mpsc::channel(1);
             let shared = PublishedState::new(
@@ -262,10 +354,11 @@ pub(crate) mod tests {
                 Tokens::new(std::time::Duration::ZERO),
             );
             let handle = Handle::new(inbox.clone(), inbox, Arc::clone(&shared));
-            let (hub, calls) = HubHandle::new();
+            let (hub, calls) = HubHandle::for_shards(shards).swap_remove(0);
             let runner = HubRunner::new(HubConfig::default(), handle);
             Interleaving {
                 store,
+                auth: Arc::default(),
                 shared,
                 hub,
                 calls,
@@ -277,10 +370,15 @@ pub(crate) mod tests {
 
         /// The driver changes a key and publishes the new state.
         fn put(&mut self, value: Vec<u8>) {
+            self.put_key("a", value);
+        }
+
+        fn put_key(&mut self, key: &'static str, value: Vec<u8>) {
             let before = self.store.revision();
-            let put = Put { key: "a".into(), value: value.into(), ..Put::default() };
+            let put = Put { key: key.into(), value: value.into(), ..Put::default() };
             self.store.put(&put, &|_| false).expect("a plain put");
-            let batch = Batch { view: view(&self.store), before, events: self.store.take_events() };
+            let view = View { auth: Arc::clone(&self.auth), ..view(&self.store) };
+            let batch = Batch { view, before, events: self.store.take_events() };
             self.shared.publish(batch.view.clone(), status());
             self.shown.push(Arc::new(batch));
         }
@@ -288,7 +386,7 @@ pub(crate) mod tests {
         /// The driver sends the published batches to the hub.
         fn publish(&mut self) {
             for batch in self.shown.drain(..) {
-                self.hub.applied(&batch);
+                HubHandle::apply_to_all(std::slice::from_ref(&self.hub), &batch);
             }
         }
 
@@ -354,23 +452,43 @@ pub(crate) mod tests {
         /// Streams may open and close between the publication of a batch and its arrival at the
         /// hub.
         #[test]
-        fn a_watch_gets_every_change_after_its_start(steps in prop::collection::vec(0..6, 1..80)) {
-            let mut world = Interleaving::new();
+        fn a_watch_gets_every_change_after_its_start(
+            steps in prop::collection::vec(0..9, 1..80),
+            shards in 1..3_usize,
+        ) {
+            let mut world = Interleaving::among(NonZeroUsize::new(shards).expect("from one on"));
             for step in steps {
                 match step {
                     0 => world.put(vec![b'1']),
-                    1 => world.publish(),
-                    2 => world.open(),
-                    3 => world.close(),
+                    1 => world.put_key("other", vec![b'1']),
+                    // More than may wait for a hub.
+                    2 => (0..70).for_each(|_| world.put(vec![b'1'])),
+                    3 => world.publish(),
+                    4 => world.open(),
+                    5 => world.close(),
+                    6 => world.hub.advance(),
                     _ => drop(world.turn()),
                 }
             }
             world.publish();
             while world.turn() {}
             for (_, received) in &world.streams {
-                let all: Vec<i64> = (received[0]..=world.store.revision()).collect();
-                prop_assert_eq!(received, &all);
+                let changes = world.store.view().history(received[0] + 1).expect("none is compacted");
+                let changes = changes.filter(|event| event.key == "a").map(|event| event.revision.main);
+                prop_assert_eq!(&received[1..], changes.collect::<Vec<_>>());
             }
+        }
+    }
+
+    #[test]
+    fn one_of_several_hubs_is_woken_only_for_its_keys() {
+        let mut world = Interleaving::among(NonZeroUsize::new(2).expect("it is two"));
+        world.open();
+        for (key, wakes) in [("a", true), ("other", false), ("a", true)] {
+            while world.turn() {}
+            world.put_key(key, vec![b'1']);
+            world.publish();
+            assert_eq!(world.turn(), wakes, "{key}");
         }
     }
 

@@ -1,12 +1,14 @@
 //! The way from services to the node and back: requests, replies, watch events, calls to the
 //! leader.
 
+mod client_write;
 pub mod handle;
 pub mod hub;
 pub mod leader_call;
 pub mod pending;
 pub mod renewals;
 
+pub use client_write::ClientWrite;
 pub use handle::{DriverCall, Handle, PublishedState};
 pub use hub::{HubCall, HubHandle, HubRunner};
 pub use leader_call::{LeaderCall, LeaderClient, LeaderRequest, LeaderResponse, ReplyTo};

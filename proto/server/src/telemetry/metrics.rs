@@ -20,6 +20,7 @@ macro_rules! metric {
 }
 
 mod absent;
+mod admission;
 mod archive;
 mod calls;
 mod checkpoints;
@@ -44,6 +45,7 @@ pub use watches::HubCounts;
 pub(crate) use watches::{QueuedEvents, SentTogether, events};
 
 use crate::telemetry::timing::Timing;
+use admission::AdmissionMetrics;
 use archive::ArchiveCounters;
 use checkpoints::Checkpoints;
 use clients::Clients;
@@ -119,6 +121,7 @@ struct MetricFamilies {
     gauges: Gauges,
     gates: IntGaugeVec,
     audit_lines_lost: IntCounter,
+    admission: AdmissionMetrics,
     archive: ArchiveCounters,
 }
 
@@ -314,6 +317,7 @@ impl Metrics {
                 "keel_audit_lost_lines_total",
                 "Lines that an output of the audit log did not get, because it was full or too slow."
             ),
+            admission: AdmissionMetrics::new(&registry),
             archive: ArchiveCounters::new(&registry),
             gauges: Gauges::new(&registry),
             registry,

@@ -30,6 +30,8 @@ pub(super) struct LoadReport {
     prefixes: Vec<(Vec<u8>, (u64, u64))>,
     clients: Vec<(ClientName, (u64, u64))>,
     slowest: Vec<keelpb::SlowCall>,
+    /// The clients that had to wait or were refused within the last minute.
+    held_back: Vec<keelpb::HeldBack>,
 }
 
 /// The state of a member, and its load.
@@ -57,7 +59,7 @@ impl LoadReport {
         most: usize,
     ) -> LoadReport {
         let (mut methods, mut prefixes, mut clients) = (Tallies::new(), written, Tallies::new());
-        let mut slowest = Vec::new();
+        let (mut slowest, mut held_back) = (Vec::new(), Vec::new());
         for member in &now.members {
             let earlier = before.members.iter().find(|other| other.endpoint == member.endpoint);
             match &member.counts {
@@ -72,6 +74,7 @@ impl LoadReport {
                     add_growth(&mut prefixes, of(counts), earlier.map(of));
                     add_growth(&mut clients, by_client(counts), earlier.map(by_client));
                     slowest.extend(counts.slowest.iter().cloned());
+                    held_back.extend(counts.held_back.iter().cloned());
                 }
                 None => {
                     let calls = |one: &MemberSample| {
@@ -84,6 +87,8 @@ impl LoadReport {
         }
         slowest.sort_by_key(|call| Reverse(call.microseconds));
         slowest.truncate(most);
+        held_back.sort_by_key(|client| Reverse((client.refused, client.waited)));
+        held_back.truncate(most);
         let newest = now.members.iter().filter_map(|member| member.status.as_ref().ok());
         let newest = newest.map(|status| status.raft_index).max().unwrap_or_default();
         let seconds = now.at.duration_since(before.at).as_secs_f64();
@@ -100,6 +105,7 @@ impl LoadReport {
             prefixes: heaviest(prefixes, most),
             clients: heaviest(clients, most),
             slowest,
+            held_back,
         }
     }
 
@@ -146,6 +152,12 @@ impl LoadReport {
             vec![calls(tally.0), bytes(tally.1), address, user, certificate]
         });
         add(&["CALLS/S", "BYTES/S", "CLIENT", "USER", "CERTIFICATE"], rows.collect());
+        let rows = self.held_back.iter().map(|client| {
+            let [address, user, resource] =
+                [&client.address, &client.user, &client.resource].map(|text| name(text));
+            vec![client.waited.to_string(), client.refused.to_string(), resource, address, user]
+        });
+        add(&["HELD BACK", "REFUSED", "SHORT OF", "CLIENT", "USER"], rows.collect());
         let rows = self.slowest.iter().map(|call| {
             let took = format!("{:.1}ms", call.microseconds as f64 / 1000.0);
             let key = shown(&call.key);
@@ -182,6 +194,10 @@ impl LoadReport {
                 "milliseconds": call.microseconds as f64 / 1000.0,
             })
         });
+        let held_back = self.held_back.iter().map(|client| {
+            let keelpb::HeldBack { address, user, resource, waited, refused } = client;
+            json!({"address": address, "user": user, "resource": resource, "waited": waited, "refused": refused})
+        });
         json!({
             "seconds": rounded(self.seconds),
             "leases": self.leases,
@@ -190,6 +206,7 @@ impl LoadReport {
             "prefixes": prefixes.collect::<Vec<_>>(),
             "clients": clients.collect::<Vec<_>>(),
             "slowest": slowest.collect::<Vec<_>>(),
+            "heldBack": held_back.collect::<Vec<_>>(),
         })
     }
 
@@ -374,6 +391,7 @@ mod tests {
             prefixes: vec![tally("/registry/pods/"), tally("\u{9b}2J")],
             clients: vec![client],
             slowest: Vec::new(),
+            held_back: Vec::new(),
         });
         let header = Some(pb::ResponseHeader { member_id: 0x1f, ..Default::default() });
         let status = pb::StatusResponse {

@@ -15,6 +15,9 @@ const COPY_BYTES_MAX: usize = 4096;
 /// Bytes read elsewhere after which the connection is woken: a part of the stream's window.
 const REPORT_BYTES: u32 = STREAM_WINDOW / 4;
 
+/// About the largest value that a reader accepts, with the default limit for requests.
+const COLLECTED_MAX: usize = 4 * 1024 * 1024;
+
 /// A request's body, for the service that reads it.
 #[derive(Debug)]
 pub(super) struct ReceivedBody(Arc<Mutex<BodyState>>);
@@ -34,17 +37,51 @@ struct BodyState {
     reader: Option<Waker>,
     /// Bytes that were read, and that the client does not know of.
     read: u32,
-    /// Bytes that have arrived, and that the client does not know to be read.
-    held: u32,
+    /// What its reader may have collected.
+    collected: Collected,
     /// Wakes the call on the connection when the client should be told.
     call: Waker,
 }
 
+/// The most bytes that a reader collects before it uses them.
+#[derive(Debug, Default)]
+struct Collected {
+    /// Whether the body consists of gRPC messages. Any other may be one value.
+    has_messages: bool,
+    /// What has arrived of the last message, and the beginning of that.
+    last: usize,
+    prefix: [u8; 5],
+    most: usize,
+}
+
+impl Collected {
+    fn add(&mut self, mut data: &[u8]) {
+        while !data.is_empty() {
+            let [_, length @ ..] = self.prefix;
+            let mut taken = data.len();
+            if self.has_messages && self.last < self.prefix.len() {
+                (self.prefix[self.last], taken) = (data[0], 1);
+            } else if self.has_messages {
+                taken =
+                    taken.min(self.prefix.len() + u32::from_be_bytes(length) as usize - self.last);
+            }
+            data = &data[taken..];
+            self.last = if taken == 0 { 0 } else { self.last + taken };
+            self.most = self.most.max(self.last).min(COLLECTED_MAX);
+        }
+    }
+}
+
 /// Both ends of a body. The call that `waker` wakes asks for what was read.
-pub(super) fn request_body(length: Option<u64>, waker: &Waker) -> (BodySender, ReceivedBody) {
+pub(super) fn request_body(
+    length: Option<u64>,
+    has_messages: bool,
+    waker: &Waker,
+) -> (BodySender, ReceivedBody) {
     let call = waker.clone();
     let data = Vec::new();
-    let state = BodyState { data, length, end: None, reader: None, read: 0, held: 0, call };
+    let collected = Collected { has_messages, ..Collected::default() };
+    let state = BodyState { data, length, end: None, reader: None, read: 0, collected, call };
     let state = Arc::new(Mutex::new(state));
     (BodySender(Arc::clone(&state)), ReceivedBody(state))
 }
@@ -57,12 +94,12 @@ impl BodySender {
     /// Adds data, and the end of the body.
     pub(super) fn send(&self, data: &[u8], ends: bool) {
         let mut state = lock(&self.0);
-        state.held += data.len() as u32;
         if Arc::strong_count(&self.0) == 1 {
             // Nobody will read it.
             state.read += data.len() as u32;
         } else {
             state.data.extend_from_slice(data);
+            state.collected.add(data);
         }
         if ends {
             state.end = Some(Ok(()));
@@ -76,15 +113,13 @@ impl BodySender {
 
     /// How many bytes were read since the last call.
     pub(super) fn take_read(&self) -> u32 {
-        let mut state = lock(&self.0);
-        let read = mem::take(&mut state.read);
-        state.held -= read;
-        read
+        mem::take(&mut lock(&self.0).read)
     }
 
-    /// How many bytes were not yet returned by `take_read`.
-    pub(super) fn held(&self) -> u32 {
-        lock(&self.0).held
+    /// The memory that the body may take, here and in its reader.
+    pub(super) fn memory(&self) -> usize {
+        let state = lock(&self.0);
+        state.data.len() + state.collected.most
     }
 }
 

@@ -1,12 +1,14 @@
 //! The calls of a connection.
 
 use super::body::{BodySender, request_body};
+use super::collect::{ArrivingRequest, COPIES};
 use super::io::{ConnectionError, ConnectionIo, INPUT_BYTES};
 use super::respond::{
     HttpResponse, begin_messages, complete_headers, refuse, respond, respond_keep_alives,
     respond_kv, without_body,
 };
 use super::wakers::CallWakers;
+use crate::admission::{Account, Charge, Outcome, Resource};
 use crate::api::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod, RequestBody};
 use crate::deadline::{self, respond_within_timeout};
 use crate::member::http_server::Answer;
@@ -16,8 +18,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Extensions, Method, Request, header};
 use http_body_util::Full;
+use keel_core::Instant;
 use keel_host::Time;
-use keel_http2::{Event, Http2Connection, StreamKey};
+use keel_http2::{ErrorCode, Event, Http2Connection, STREAM_WINDOW, StreamKey};
+use keel_wire::messages::grpc_call::is_grpc;
+use std::collections::VecDeque;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -26,8 +32,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 use tonic::body::Body;
 
-/// A request's buffer has room for at most this many times the bytes that have arrived.
-const RESERVE_FACTOR: usize = 8;
+/// The memory of any call.
+const CALL_BYTES: usize = 2 * 1024;
+
+/// The large responses that a client may leave unread before its further frequent calls wait. Each keeps a
+/// state in memory.
+const UNREAD_MAX: usize = 1024;
+
+/// The window of a stream that is no frequent call, once it has sent much.
+const WIDE_WINDOW: u32 = 1024 * 1024;
 
 /// The head of a request, and what follows from it.
 pub(super) struct CallHead {
@@ -40,27 +53,47 @@ pub(super) struct CallHead {
 }
 
 /// A call in progress.
-enum ConnectionCall {
-    /// Its request has not arrived completely.
-    Collecting { head: Rc<CallHead>, body: Vec<u8> },
+struct OpenCall<T: Time> {
+    call: ConnectionCall<T>,
+    /// What it and its request take.
+    memory: Charge,
+    /// Whether it is in one of the lists of those that wait for the client to read.
+    is_parked: bool,
+}
+
+enum ConnectionCall<T: Time> {
+    /// A frequent one whose request has not arrived completely.
+    Collecting(ArrivingRequest<T>),
     /// A frequent one.
     Kv(KvCall),
+    /// The large response to a frequent one, which the second field counts.
+    Unread(HttpResponse, Rc<()>),
     /// A stream of keep-alives.
     KeepAlives(Box<KeepAliveCall>),
     /// Any other.
-    Http { request: Option<BodySender>, response: HttpResponse },
+    Http { request: Option<BodySender>, response: HttpResponse, is_wide: bool },
 }
 
 /// The calls of a connection.
-pub(super) struct Http2Calls<A, T> {
+pub(super) struct Http2Calls<A, T: Time> {
     connection: Http2Connection<CallHead>,
     /// By the keys of their streams.
-    calls: Vec<Option<ConnectionCall>>,
+    calls: Vec<Option<OpenCall<T>>>,
     wakers: CallWakers,
     /// Those that can go on.
     woken: Vec<StreamKey>,
+    /// Those whose request had begun to arrive in the last read.
+    arriving: Vec<StreamKey>,
+    /// Those that wait because unsent responses take too much memory, and because too many are unread.
+    parked: [VecDeque<StreamKey>; 2],
+    unread: Rc<()>,
+    /// What the unsent responses take.
+    unsent: Charge,
+    /// The next read, of a client that sends more than a turn takes.
+    next_read: Option<Pin<Box<dyn Future<Output = ()>>>>,
     answer: A,
     client: Arc<ClientInfo>,
+    account: Account,
     time: T,
     sends_dates: bool,
 }
@@ -68,7 +101,7 @@ pub(super) struct Http2Calls<A, T> {
 impl<A: Answer, T: Time> Http2Calls<A, T> {
     pub(super) fn new(
         answer: A,
-        client: Arc<ClientInfo>,
+        (client, account): (Arc<ClientInfo>, Account),
         time: T,
         transport: &Transport,
         mark: impl Fn(&mut Extensions) + 'static,
@@ -81,9 +114,22 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             let keep_alives = KeepAliveMethod::of(&request).filter(|_| matches!(timeout, Ok(None)));
             CallHead { frequent, keep_alives, timeout: timeout.unwrap_or_default(), request }
         });
-        let (calls, wakers) = (Vec::new(), CallWakers::default());
-        let woken = Vec::new();
-        Http2Calls { connection, calls, wakers, woken, answer, client, time, sends_dates }
+        Http2Calls {
+            connection,
+            calls: Vec::new(),
+            wakers: CallWakers::default(),
+            woken: Vec::new(),
+            arriving: Vec::new(),
+            parked: Default::default(),
+            unread: Rc::default(),
+            unsent: account.charge(0),
+            next_read: None,
+            answer,
+            client,
+            account,
+            time,
+            sends_dates,
+        }
     }
 
     fn handle(&mut self, event: Event<'_, CallHead>) {
@@ -92,90 +138,134 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 if self.calls.len() <= key {
                     self.calls.resize_with(key + 1, || None);
                 }
-                if ends {
-                    self.begin(key, &head, Bytes::new());
-                } else if head.frequent.is_some() && self.answer.services().is_some() {
-                    self.calls[key] = Some(ConnectionCall::Collecting { head, body: Vec::new() });
-                } else if let Some((method, services)) =
-                    head.keep_alives.zip(self.answer.services())
-                {
-                    let call = services.begin_keep_alives(method, &head.request, &self.client);
-                    self.begin_keep_alives(key, call);
-                } else {
-                    self.begin_http(key, &head);
+                match self.account.check_limit() {
+                    Ok(()) => self.open(key, head, ends),
+                    Err(overloaded) => refuse(&mut self.connection, key, overloaded.into()),
                 }
             }
             Event::Data { key, data, ends } => self.receive_data(key, data, ends),
-            Event::Reset { key } => self.end(key),
+            Event::Reset { key } => self.calls[key] = None,
+        }
+    }
+
+    fn open(&mut self, key: StreamKey, head: Rc<CallHead>, ends: bool) {
+        let call = match (self.answer.services(), head.frequent, head.keep_alives) {
+            _ if ends => self.http_call(&head, None, Body::empty()),
+            (Some(_), Some(_), _) => {
+                // A deadline beyond the clock's range is none.
+                let timeout = head.timeout.filter(|span| u64::try_from(span.as_nanos()).is_ok());
+                let due = timeout.map(|span| self.time.now().after(span));
+                self.arriving.push(key);
+                ConnectionCall::Collecting(ArrivingRequest::new(head, due))
+            }
+            (Some(services), _, Some(method)) => {
+                match services.begin_keep_alives(method, &head.request, &self.client) {
+                    Ok(call) => {
+                        begin_messages(&mut self.connection, key);
+                        ConnectionCall::KeepAlives(Box::new(call))
+                    }
+                    Err(status) => return refuse(&mut self.connection, key, status),
+                }
+            }
+            _ => self.streaming_http_call(key, &head),
+        };
+        let runs_now = ends || matches!(call, ConnectionCall::KeepAlives(_));
+        self.calls[key] =
+            Some(OpenCall { call, memory: self.account.charge(CALL_BYTES), is_parked: false });
+        if runs_now {
+            self.advance(key);
         }
     }
 
     fn receive_data(&mut self, key: StreamKey, data: &[u8], ends: bool) {
-        match &mut self.calls[key] {
-            Some(ConnectionCall::Collecting { head, body }) => {
-                let head = Rc::clone(head);
+        let Some(OpenCall { call, memory, .. }) = &mut self.calls[key] else {
+            return self.connection.release(key, data.len() as u32);
+        };
+        let before = memory.bytes();
+        match call {
+            ConnectionCall::Collecting(request) => {
                 let most = self.answer.services().map_or(0, |services| services.framed_max());
-                self.connection.release(key, data.len() as u32);
-                if ends && body.is_empty() {
-                    return self.begin(key, &head, Bytes::copy_from_slice(data));
+                if let Some(body) = request.receive(data, ends, most) {
+                    return self.begin(key, body);
                 }
-                reserve_for(body, data);
-                body.extend_from_slice(data);
-                // The beginning of a message that is too long suffices to refuse it.
-                if ends || body.len() > most {
-                    let body = Bytes::from(std::mem::take(body));
-                    self.begin(key, &head, body);
-                }
+                memory.set(CALL_BYTES + request.unreserved_memory());
+                self.arriving.push(key);
             }
-            Some(ConnectionCall::KeepAlives(call)) => {
+            ConnectionCall::KeepAlives(call) => {
                 call.receive(data, ends);
-                self.advance(key);
+                memory.set(CALL_BYTES + call.memory());
             }
-            Some(ConnectionCall::Http { request: Some(request), .. }) => request.send(data, ends),
-            // The service has answered without it.
+            ConnectionCall::Http { request: Some(request), is_wide, .. } => {
+                request.send(data, ends);
+                memory.set(CALL_BYTES + request.memory());
+                let has_sent_much = memory.bytes() > STREAM_WINDOW as usize / 2;
+                if has_sent_much && !*is_wide && !self.account.is_near_limit() {
+                    *is_wide = true;
+                    self.connection.widen(key, WIDE_WINDOW - STREAM_WINDOW);
+                }
+            }
+            // The call has begun without it.
             _ => self.connection.release(key, data.len() as u32),
+        }
+        if memory.bytes() > before
+            && let Err(overloaded) = self.account.check_limit()
+        {
+            self.fail(key, overloaded.into());
+        } else if matches!(call, ConnectionCall::KeepAlives(_)) {
+            self.advance(key);
         }
     }
 
-    /// Begins a call whose request is complete, or too long.
-    fn begin(&mut self, key: StreamKey, head: &CallHead, body: Bytes) {
-        let kv = head.frequent.zip(self.answer.services()).and_then(|(method, services)| {
-            services.begin_kv(method, &head.request, &body, &self.client)
-        });
-        let call = match kv {
-            Some(call) => {
-                // The call may write to the buffer if it is its only owner.
-                drop(body);
-                ConnectionCall::Kv(match head.timeout {
-                    Some(span) => deadline::call_within(self.time.clone(), span, call),
-                    None => call,
-                })
-            }
-            None if body.is_empty() => self.http_call(head, None, Body::empty()),
-            None => self.http_call(head, None, Body::new(Full::new(body))),
+    /// Begins a frequent call whose request is complete, or too long.
+    fn begin(&mut self, key: StreamKey, body: Bytes) {
+        let Some(OpenCall { call: ConnectionCall::Collecting(mut request), mut memory, is_parked }) =
+            self.calls[key].take()
+        else {
+            unreachable!("its request has arrived")
         };
-        self.calls[key] = Some(call);
+        match request.take_reservation() {
+            Some(reserved) => memory = reserved,
+            None => memory.set(CALL_BYTES + COPIES * body.len()),
+        }
+        let call = match self.begin_call(&request.head, request.due, body) {
+            Ok(call) => call,
+            Err(status) => return refuse(&mut self.connection, key, status),
+        };
+        self.calls[key] = Some(OpenCall { call, memory, is_parked });
         self.advance(key);
     }
 
-    fn begin_keep_alives(&mut self, key: StreamKey, call: Result<KeepAliveCall, Status>) {
-        match call {
-            Ok(call) => {
-                begin_messages(&mut self.connection, key);
-                self.calls[key] = Some(ConnectionCall::KeepAlives(Box::new(call)));
-                self.advance(key);
-            }
-            Err(status) => refuse(&mut self.connection, key, status),
+    fn begin_call(
+        &self,
+        head: &CallHead,
+        due: Option<Instant>,
+        body: Bytes,
+    ) -> Result<ConnectionCall<T>, Status> {
+        let left = due.map(|due| due.since(self.time.now()));
+        if left == Some(Duration::ZERO) {
+            return Err(deadline::exceeded());
         }
+        let kv = head.frequent.zip(self.answer.services()).and_then(|(method, services)| {
+            services.begin_kv(method, &head.request, &body, (&self.client, &self.account))
+        });
+        Ok(match (kv, left) {
+            (Some(call), Some(left)) => {
+                ConnectionCall::Kv(deadline::call_within(self.time.clone(), left, call))
+            }
+            (Some(call), None) => ConnectionCall::Kv(call),
+            (None, _) if body.is_empty() => self.http_call(head, None, Body::empty()),
+            (None, _) => self.http_call(head, None, Body::new(Full::new(body))),
+        })
     }
 
-    /// Begins any other call whose request goes on.
-    fn begin_http(&mut self, key: StreamKey, head: &CallHead) {
+    /// Any other call whose request goes on.
+    fn streaming_http_call(&mut self, key: StreamKey, head: &CallHead) -> ConnectionCall<T> {
         let length = head.request.headers().get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        let (sender, body) = request_body(length, self.wakers.of(key));
-        self.calls[key] = Some(self.http_call(head, Some(sender), Body::new(body)));
+        let (sender, body) =
+            request_body(length, is_grpc(head.request.headers()), self.wakers.of(key));
         self.wakers.of(key).wake_by_ref();
+        self.http_call(head, Some(sender), Body::new(body))
     }
 
     fn http_call(
@@ -183,7 +273,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         head: &CallHead,
         request: Option<BodySender>,
         body: Body,
-    ) -> ConnectionCall {
+    ) -> ConnectionCall<T> {
         let (answer, client) = (self.answer.clone(), Arc::clone(&self.client));
         let answer = async move |request| answer.answer(request, client).await;
         let received = head.request.clone().map(|()| RequestBody::Right(body));
@@ -192,47 +282,107 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             Method::HEAD => HttpResponse::Awaited(Box::pin(response.map(without_body))),
             _ => HttpResponse::Awaited(Box::pin(response)),
         };
-        ConnectionCall::Http { request, response }
+        ConnectionCall::Http { request, response, is_wide: false }
     }
 
-    /// Drops a call, and lets the client send what that has not read.
-    fn end(&mut self, key: StreamKey) {
-        let held = match self.calls[key].take() {
-            Some(ConnectionCall::KeepAlives(call)) => call.held(),
-            Some(ConnectionCall::Http { request: Some(request), .. }) => request.held(),
-            _ => return,
-        };
-        self.connection.release_connection(held);
+    /// Ends a call with an error, or its stream if the response has begun.
+    fn fail(&mut self, key: StreamKey, status: Status) {
+        match self.calls[key].take().map(|open| open.call) {
+            Some(
+                ConnectionCall::Collecting(_)
+                | ConnectionCall::Http { response: HttpResponse::Awaited(_), .. },
+            ) => {
+                refuse(&mut self.connection, key, status);
+            }
+            _ => self.connection.reset(key, ErrorCode::EnhanceYourCalm),
+        }
     }
 
-    /// Runs a call as far as it gets.
+    /// For each list of parked calls, whether they have to go on waiting.
+    fn are_parked(&mut self) -> [bool; 2] {
+        self.unsent.set(self.connection.unsent());
+        let lacks_memory = self.unsent.bytes() >= INPUT_BYTES && self.account.is_near_limit();
+        [lacks_memory, Rc::strong_count(&self.unread) > UNREAD_MAX]
+    }
+
+    /// Runs a call as far as it gets, unless its client has to read first.
     fn advance(&mut self, key: StreamKey) {
-        let Some(call) = self.calls.get_mut(key).and_then(Option::as_mut) else { return };
-        let cx = &mut Context::from_waker(self.wakers.of(key));
-        let (request, response) = match call {
-            ConnectionCall::Collecting { .. } => return,
-            ConnectionCall::Kv(call) => {
-                if let Poll::Ready(result) = call.as_mut().poll(cx) {
-                    self.calls[key] = None;
-                    respond_kv(&mut self.connection, key, &result);
+        let [lacks_memory, has_unread] = self.are_parked();
+        let Some(open) = self.calls.get_mut(key).and_then(Option::as_mut) else { return };
+        let list = match open.call {
+            ConnectionCall::Kv(_) if has_unread => 1,
+            // These add little, and must not wait.
+            ConnectionCall::Collecting(_) | ConnectionCall::KeepAlives(_) => return self.run(key),
+            _ if lacks_memory => 0,
+            _ => return self.run(key),
+        };
+        if !std::mem::replace(&mut open.is_parked, true) {
+            self.account.count_held_back(Resource::Memory, Outcome::Waited);
+            self.parked[list].push_back(key);
+        }
+    }
+
+    /// Runs parked calls for as long as they need not wait. Returns whether there were any.
+    fn advance_parked(&mut self) -> bool {
+        let mut has_advanced = false;
+        for list in 0..self.parked.len() {
+            while !self.are_parked()[list]
+                && let Some(key) = self.parked[list].pop_front()
+            {
+                if let Some(open) = &mut self.calls[key] {
+                    open.is_parked = false;
                 }
-                return;
+                self.advance(key);
+                has_advanced = true;
+            }
+        }
+        has_advanced
+    }
+
+    fn run(&mut self, key: StreamKey) {
+        let Some(OpenCall { call, memory, .. }) = &mut self.calls[key] else { return };
+        let cx = &mut Context::from_waker(self.wakers.of(key));
+        let connection = &mut self.connection;
+        let is_over = match call {
+            ConnectionCall::Collecting(request) => {
+                match request.poll(cx, &self.time, &self.account) {
+                    Ok(more) => return connection.widen(key, more),
+                    Err(status) => return self.fail(key, status),
+                }
+            }
+            ConnectionCall::Kv(kv) => {
+                let Poll::Ready(result) = kv.as_mut().poll(cx) else { return };
+                if let Some(body) = respond_kv(connection, key, result) {
+                    *call =
+                        ConnectionCall::Unread(HttpResponse::Begun(body), Rc::clone(&self.unread));
+                    return self.run(key);
+                }
+                true
+            }
+            ConnectionCall::Unread(response, _counted) => {
+                respond(connection, key, response, cx, |_| {})
             }
             ConnectionCall::KeepAlives(call) => {
-                return match respond_keep_alives(&mut self.connection, key, call, cx) {
-                    true => self.end(key),
-                    false => self.connection.release(key, call.take_read()),
-                };
+                let is_over = respond_keep_alives(connection, key, call, cx);
+                if !is_over {
+                    connection.release(key, call.take_read());
+                    memory.set(CALL_BYTES + call.memory());
+                }
+                is_over
             }
-            ConnectionCall::Http { request, response } => (request, response),
+            ConnectionCall::Http { request, response, .. } => {
+                let is_over = respond(connection, key, response, cx, |response| {
+                    complete_headers(response, self.sends_dates.then(|| self.time.unix()));
+                });
+                if let Some(request) = request.as_ref().filter(|_| !is_over) {
+                    connection.release(key, request.take_read());
+                    memory.set(CALL_BYTES + request.memory());
+                }
+                is_over
+            }
         };
-        let is_over = respond(&mut self.connection, key, response, cx, |response| {
-            complete_headers(response, self.sends_dates.then(|| self.time.unix()));
-        });
         if is_over {
-            self.end(key);
-        } else if let Some(request) = request {
-            self.connection.release(key, request.take_read());
+            self.calls[key] = None;
         }
     }
 
@@ -257,18 +407,15 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 }
             }
             if came >= INPUT_BYTES {
+                let account = self.account.clone();
+                self.next_read = Some(Box::pin(async move { account.turn().await }));
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             // A call that begins before its request is complete runs in the next turn: the client may
             // say more about it.
             self.wakers.take(cx, &mut self.woken);
-            let read = io.read(cx, |input| {
-                while let Some(event) = self.connection.receive(input)? {
-                    self.handle(event);
-                }
-                Ok(())
-            });
+            let read = self.read(cx, io);
             match read {
                 Poll::Pending => {
                     self.advance_woken();
@@ -278,7 +425,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                     }
                     // Those that were woken meanwhile have woken the task. It returns in any case: tokio
                     // lets calls wait that it finds ready too often in one turn.
-                    if !self.woken.is_empty() {
+                    if self.advance_parked() || !self.woken.is_empty() {
                         cx.waker().wake_by_ref();
                     }
                     return Poll::Pending;
@@ -293,6 +440,32 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             }
             self.advance_woken();
         }
+    }
+
+    /// Reads and handles what the client has sent, if it is its turn. Returns the number of bytes.
+    fn read<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut ConnectionIo<S>,
+    ) -> Poll<Result<usize, ConnectionError>> {
+        if let Some(turn) = &mut self.next_read {
+            ready!(turn.as_mut().poll(cx));
+            self.next_read = None;
+        }
+        let read = io.read(cx, |input| {
+            while let Some(event) = self.connection.receive(input)? {
+                self.handle(event);
+            }
+            Ok(())
+        });
+        // Most requests are complete by now, and need neither a timer nor a reservation.
+        while let Some(key) = self.arriving.pop() {
+            if matches!(self.calls[key], Some(OpenCall { call: ConnectionCall::Collecting(_), .. }))
+            {
+                self.run(key);
+            }
+        }
+        read
     }
 
     fn advance_woken(&mut self) {
@@ -327,24 +500,5 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 
     pub(super) fn ping_client(&mut self) {
         self.connection.ping_client();
-    }
-}
-
-/// Makes room for the next data of a message, and for the rest that it announces. A client may announce
-/// more than it sends, so that counts only up to a multiple of what has arrived.
-fn reserve_for(body: &mut Vec<u8>, data: &[u8]) {
-    let arrived = body.len() + data.len();
-    let announced = framed_len(if body.is_empty() { data } else { body });
-    if arrived > body.capacity() && arrived <= announced {
-        let room = announced.min(RESERVE_FACTOR * arrived);
-        body.reserve_exact(room - body.len());
-    }
-}
-
-/// The length of a message that begins with `data`, together with its prefix.
-fn framed_len(data: &[u8]) -> usize {
-    match data {
-        [_, a, b, c, d, ..] => u32::from_be_bytes([*a, *b, *c, *d]) as usize + 5,
-        _ => 0,
     }
 }

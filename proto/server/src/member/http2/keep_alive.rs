@@ -29,7 +29,7 @@ impl<T: Time> KeepAlive<T> {
         KeepAlive { time, interval, timeout, last_received, is_asked: false, sleep }
     }
 
-    /// Called in each turn of the connection; `has_heard` says whether the last one has read something.
+    /// Called after each turn of the connection, which may have received something.
     /// `Ready` if the client has gone.
     pub(in crate::member) fn poll(
         &mut self,

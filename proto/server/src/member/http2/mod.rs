@@ -8,6 +8,7 @@
 
 mod body;
 mod calls;
+mod collect;
 mod io;
 mod keep_alive;
 mod respond;
@@ -15,6 +16,7 @@ mod wakers;
 
 use super::http_server::Answer;
 use super::listener::Transport;
+use crate::admission::Account;
 use crate::telemetry::audit::ClientInfo;
 use calls::Http2Calls;
 use http::Extensions;
@@ -25,7 +27,7 @@ use keep_alive::KeepAlive;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Context;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves a connection whose preface was read, until one side ends it. After `stop` it completes the
@@ -33,7 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) async fn serve(
     transport: &Transport,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    (answer, client): (impl Answer, Arc<ClientInfo>),
+    (answer, client, account): (impl Answer, Arc<ClientInfo>, Account),
     mark: impl Fn(&mut Extensions) + 'static,
     time: impl Time,
     stop: &Stop,
@@ -41,7 +43,7 @@ pub(super) async fn serve(
 ) -> Result<(), ConnectionError> {
     let mut io = ConnectionIo::new(stream, transport.input.clone());
     let mut keep_alive = transport.keep_alive.map(|spans| KeepAlive::new(time.clone(), spans));
-    let mut calls = Http2Calls::new(answer, client, time, transport, mark);
+    let mut calls = Http2Calls::new(answer, (client, account), time, transport, mark);
     let mut asked = pin!(stop.triggered());
     let mut is_closing = false;
     let result = poll_fn(|cx| {
@@ -49,12 +51,9 @@ pub(super) async fn serve(
             is_closing = true;
             calls.shut_down();
         }
-        let mut end = match &mut keep_alive {
-            Some(keep_alive) => keep_alive.poll(cx, io.take_received(), || calls.ping_client()),
-            None => Poll::Pending,
-        };
-        if end.is_pending() {
-            end = calls.poll(cx, &mut io);
+        let mut end = calls.poll(cx, &mut io);
+        if let Some(keep_alive) = keep_alive.as_mut().filter(|_| end.is_pending()) {
+            end = keep_alive.poll(cx, io.take_received(), || calls.ping_client());
         }
         turned(cx);
         end

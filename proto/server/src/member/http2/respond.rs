@@ -1,7 +1,7 @@
 //! Sends the responses of calls.
 
 use super::calls::CallHead;
-use crate::api::{KeepAliveCall, KvResponse};
+use crate::api::{KeepAliveCall, KvOutput};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use keel_host::http_date;
@@ -23,19 +23,24 @@ pub(super) enum HttpResponse {
     Begun(Body),
 }
 
-/// Sends the response of a frequent call.
+/// Sends the response of a frequent call. Returns the body of a large one, of which it has sent the headers.
 pub(super) fn respond_kv(
     connection: &mut Http2Connection<CallHead>,
     key: StreamKey,
-    result: &Result<KvResponse, Status>,
-) {
-    let response = match result {
-        Ok(response) => response,
-        Err(status) => return refuse(connection, key, status.clone()),
-    };
-    let length = response.framed_len();
-    let write = |out: &mut Vec<u8>| response.write(length, out);
-    connection.respond_whole(key, MESSAGE_HEAD, length, write, MESSAGE_TRAILERS);
+    result: Result<KvOutput, Status>,
+) -> Option<Body> {
+    match result {
+        Ok(KvOutput::Small(response, length)) => {
+            let write = |out: &mut Vec<u8>| response.write(length, out);
+            connection.respond_whole(key, MESSAGE_HEAD, length, write, MESSAGE_TRAILERS);
+        }
+        Ok(KvOutput::Large(body)) => {
+            begin_messages(connection, key);
+            return Some(body);
+        }
+        Err(status) => refuse(connection, key, status),
+    }
+    None
 }
 
 /// Sends a response that has only a status.

@@ -4,8 +4,10 @@
 //! tokio's channels cycle through blocks of 32 items, which makes events to so many watchers
 //! notably more expensive.
 
+use crate::admission::{Account, Charge, Outcome, Resource};
 use crate::telemetry::metrics::QueuedEvents;
-use keel_core::watch::Delivery;
+use keel_core::Event;
+use keel_core::watch::{Delivery, WatchResponse};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -30,14 +32,28 @@ struct MailboxState {
     /// The task that found the mailbox empty last.
     waker: Option<Waker>,
     over: bool,
+    /// What the waiting responses take.
+    memory: Charge,
+    /// Whether the hub sends no events until the mailbox is empty.
+    is_paused: bool,
     /// Takes the events that leave the mailbox out of the metric of pending ones.
     events: Option<QueuedEvents>,
 }
 
 /// Both sides of a mailbox.
-pub(super) fn mailbox() -> (MailboxSender, MailboxReceiver) {
+pub(super) fn mailbox(account: &Account) -> (MailboxSender, MailboxReceiver) {
     let mailbox = Arc::new(Mailbox::default());
+    mailbox.lock_state().memory = account.charge(0);
     (MailboxSender(Arc::clone(&mailbox)), MailboxReceiver(mailbox))
+}
+
+/// The memory of a response, which may be the last to refer to its versions.
+fn memory_of(delivery: &Delivery) -> usize {
+    let events = match &delivery.answer {
+        WatchResponse::Events { events, .. } => events.len(),
+        _ => 0,
+    };
+    2 * size_of::<Delivery>() + events * size_of::<Event>() + delivery.cost
 }
 
 impl Mailbox {
@@ -71,8 +87,16 @@ impl MailboxSender {
         self.0.lock_state().events = Some(events);
     }
 
-    pub(super) fn send(&self, delivery: Delivery) {
+    /// Queues a response. `pause` is called if the connection has no memory for more.
+    pub(super) fn send(&self, delivery: Delivery, pause: impl FnOnce()) {
         let mut inner = self.0.lock_state();
+        let bytes = inner.memory.bytes() + memory_of(&delivery);
+        inner.memory.set(bytes);
+        if !inner.is_paused && inner.memory.account().is_near_limit() {
+            inner.memory.account().count_held_back(Resource::Memory, Outcome::Waited);
+            inner.is_paused = true;
+            pause();
+        }
         inner.waiting.push_back(delivery);
         if inner.waiting.len() == 1 {
             inner.wake();
@@ -89,9 +113,16 @@ impl Drop for MailboxSender {
 }
 
 impl MailboxReceiver {
-    pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+    /// The next response. `resume` is called when the last one is gone after a pause.
+    pub(super) fn poll(
+        &self,
+        cx: &mut Context<'_>,
+        resume: impl FnOnce(),
+    ) -> Poll<Option<Delivery>> {
         let mut inner = self.0.lock_state();
         if let Some(delivery) = inner.waiting.pop_front() {
+            let bytes = inner.memory.bytes() - memory_of(&delivery);
+            inner.memory.set(bytes);
             if let Some(events) = &mut inner.events {
                 events.take(&delivery.answer);
             }
@@ -102,6 +133,9 @@ impl MailboxReceiver {
         }
         if inner.over {
             return Poll::Ready(None);
+        }
+        if std::mem::take(&mut inner.is_paused) {
+            resume();
         }
         inner.waiting.shrink_to(KEPT);
         match &mut inner.waker {
@@ -115,7 +149,7 @@ impl MailboxReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::watch::{StreamId, WatchResponse};
+    use keel_core::watch::StreamId;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::Wake;
 
@@ -134,7 +168,7 @@ mod tests {
 
     /// The next response; `None` if the stream has to wait.
     fn take(deliveries: &MailboxReceiver, waker: &Waker) -> Option<Option<i64>> {
-        match deliveries.poll(&mut Context::from_waker(waker)) {
+        match deliveries.poll(&mut Context::from_waker(waker), || ()) {
             Poll::Ready(delivery) => Some(delivery.map(|delivery| delivery.id)),
             Poll::Pending => None,
         }
@@ -144,7 +178,7 @@ mod tests {
     fn waiting() -> (Arc<Woken>, Waker, MailboxSender, MailboxReceiver) {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
-        let (answers, deliveries) = mailbox();
+        let (answers, deliveries) = mailbox(&Account::default());
         assert_eq!(take(&deliveries, &waker), None);
         (woken, waker, answers, deliveries)
     }
@@ -152,20 +186,20 @@ mod tests {
     #[test]
     fn whoever_waits_is_woken_once_and_finds_all_answers_in_order() {
         let (woken, waker, answers, deliveries) = waiting();
-        (1..=100).for_each(|id| answers.send(answer(id)));
+        (1..=100).for_each(|id| answers.send(answer(id), || ()));
         assert_eq!(woken.0.load(Ordering::Relaxed), 1);
         for id in 1..=100 {
             assert_eq!(take(&deliveries, &waker), Some(Some(id)));
         }
         assert_eq!(take(&deliveries, &waker), None);
-        answers.send(answer(101));
+        answers.send(answer(101), || ());
         assert_eq!(woken.0.load(Ordering::Relaxed), 2);
     }
 
     #[test]
     fn a_stream_ends_behind_the_last_answer_of_its_hub() {
         let (_, waker, answers, deliveries) = waiting();
-        answers.send(answer(1));
+        answers.send(answer(1), || ());
         drop(answers);
         assert_eq!(take(&deliveries, &waker), Some(Some(1)));
         assert_eq!(take(&deliveries, &waker), Some(None));

@@ -7,9 +7,8 @@ use super::{AuditLevel, AuditLog, AuditState, ClientInfo};
 use crate::rpcs::{Kind, RPCS};
 use crate::telemetry::timing::Timing;
 use crate::telemetry::top::{CallCounts, CountedCall};
-use bytes::Bytes;
-use keel_core::command::{Command, RangeReply, Reply, Txn, TxnReply};
-use keel_core::{Instant, LeaseId, NodeId, Refusal};
+use keel_core::command::{Command, Reply, Txn, TxnReply};
+use keel_core::{Instant, LeaseId, NodeId};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Request};
@@ -142,10 +141,10 @@ impl CallRecord {
     }
 
     /// Describes the response to a read.
-    pub(crate) fn add_range(&self, reply: &RangeReply) {
+    pub(crate) fn add_range(&self, revision: i64, volume: impl FnOnce() -> usize) {
         self.update(|RecordState { entry, .. }| {
-            entry.revision = reply.revision;
-            entry.keys.add_volume(reply.records.iter().map(Bytes::len).sum());
+            entry.revision = revision;
+            entry.keys.add_volume(volume());
         });
     }
 
@@ -184,10 +183,10 @@ impl CallRecord {
     }
 
     /// Describes the proposed command by its reply.
-    pub(crate) fn answered(&self, reply: &Result<Reply, Refusal>) {
+    pub(crate) fn answered(&self, reply: Option<&Reply>) {
         self.update(|state| match (state.proposed.take(), reply) {
-            (Some(command), reply) => state.entry.describe(&command, reply.as_ref().ok()),
-            (None, Ok(Reply::Put(reply))) => state.entry.revision = reply.revision,
+            (Some(command), reply) => state.entry.describe(&command, reply),
+            (None, Some(Reply::Put(reply))) => state.entry.revision = reply.revision,
             (None, _) => {}
         });
     }

@@ -130,7 +130,7 @@ impl Gauges {
     pub(super) fn set(&self, view: &View, status: &NodeStatus, quota: i64) {
         let index = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
         let one = |gauge: Gauge| gauge.set(1.0);
-        let usage = view.kv.usage();
+        let usage = view.kv.database_usage();
         let learner = view.cluster.members.get(&status.id).is_some_and(|member| member.learner);
         self.has_leader.set(i64::from(status.leader != NodeId::NONE));
         self.is_leader.set(i64::from(status.leader == status.id));

@@ -179,6 +179,7 @@ impl LiveCounts {
             prefixes: prefixes.collect(),
             clients: clients.collect(),
             slowest: recent.map(|(_, call)| call.clone()).collect(),
+            held_back: Vec::new(),
         }
     }
 }

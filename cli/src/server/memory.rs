@@ -1,0 +1,97 @@
+//! The budget for the memory of clients, and the process's own limit from which it follows.
+
+use super::settings::Settings;
+use keel_tools::exit::ExitError;
+use std::path::Path;
+
+/// The part of the process's memory that clients get. The rest is for the index, the newest changes and the
+/// cache of the state files.
+const SHARE: u64 = 4;
+
+/// The least budget, in bytes and in largest requests.
+const BYTES_MIN: usize = 16 << 20;
+const REQUESTS_MIN: usize = 8;
+
+/// The value of `--client-memory-bytes`.
+pub(super) fn client_memory(settings: &Settings, request_bytes: usize) -> Result<usize, ExitError> {
+    let least = BYTES_MIN.max(request_bytes.min(keel_core::limits::ENTRY_BYTES_MAX) * REQUESTS_MIN);
+    match settings.parsed(flag!("client-memory-bytes"))? {
+        0 => {
+            let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
+            Ok(usize::try_from(limit / SHARE).unwrap_or(usize::MAX).max(least))
+        }
+        bytes if bytes >= least => Ok(bytes),
+        bytes => Err(ExitError::new(format!(
+            "--client-memory-bytes[{bytes}] is too small, and should be at least {least} bytes"
+        ))),
+    }
+}
+
+/// The least of the machine's memory, the limit of the process's data, and those of its cgroups.
+fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
+    let number_after = |file: &str, name: &str| {
+        let text = read(Path::new(file))?;
+        text.lines().find_map(|line| {
+            line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok()
+        })
+    };
+    let machine = number_after("/proc/meminfo", "MemTotal:").map(|kib| kib.saturating_mul(1024));
+    let mut limits = vec![machine, number_after("/proc/self/limits", "Max data size")];
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, controllers, group] if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group)
+            }
+            _ => continue,
+        };
+        // A container may see its own group as the root.
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            limits.push(
+                read(&Path::new(root).join(group).join(file))
+                    .and_then(|text| text.trim().parse().ok()),
+            );
+        }
+    }
+    limits.into_iter().flatten().min().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_counts() {
+        let machine = ("/proc/meminfo", "MemTotal:  1000 kB\nMemFree: 1 kB\n");
+        let (v2, v1) = (
+            ("/proc/self/cgroup", "0::/pod/etcd\n"),
+            ("/proc/self/cgroup", "3:cpu:/\n4:memory:/x\n"),
+        );
+        let table: [(&[(&str, &str)], u64); 6] = [
+            (&[], u64::MAX),
+            (&[machine, v2, ("/sys/fs/cgroup/pod/etcd/memory.max", "max\n")], 1_024_000),
+            (&[machine, v2, ("/sys/fs/cgroup/pod/memory.max", "500\n")], 500),
+            (&[machine, v1, ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "600\n")], 600),
+            (
+                &[machine, ("/proc/self/limits", "Max data size    700    unlimited    bytes\n")],
+                700,
+            ),
+            (
+                &[
+                    machine,
+                    ("/proc/self/limits", "Max data size    unlimited    unlimited    bytes\n"),
+                ],
+                1_024_000,
+            ),
+        ];
+        for (files, expected) in table {
+            let read = |path: &Path| {
+                files
+                    .iter()
+                    .find(|(name, _)| path == Path::new(name))
+                    .map(|(_, text)| (*text).into())
+            };
+            assert_eq!(memory_limit(read), expected, "{files:?}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Shares a member among its clients. Nothing here holds anybody back while there is enough for all.
+//!
+//! | what is short | who waits | where |
+//! |---|---|---|
+//! | memory | a connection that holds more than its share of one budget | `memory` |
+//! | a shard's time | large reads, whose steps take turns between everything else | `turns` |
+//! | the log | writes beyond what the node allows in flight | `member/write_gate.rs` |
+//!
+//! Those who wait are served by `queue`: fairly by user and connection, and by cost.
+
+mod held_back;
+mod memory;
+mod queue;
+mod turns;
+mod waiters;
+
+pub(crate) use held_back::{HeldBack, Outcome, Resource};
+pub(crate) use memory::{Charge, Overloaded};
+pub(crate) use queue::{FairQueue, Flow, Place};
+
+use crate::telemetry::metrics::Metrics;
+use held_back::HeldBackClients;
+use keel_core::Instant;
+use keel_host::Host;
+use memory::{ConnectionMemory, MemoryBudget};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use turns::Turns;
+
+/// What the clients of a member share; clones share it. The default one limits nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Admission {
+    member: Option<Arc<MemberShares>>,
+    /// Those of one shard.
+    turns: Option<Turns>,
+}
+
+#[derive(Debug)]
+struct MemberShares {
+    memory: MemoryBudget,
+    held_back: HeldBackClients,
+    connections: AtomicU64,
+}
+
+/// What one connection holds and waits for; clones share it. The default one has no limits.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Account(Option<Arc<AccountState>>);
+
+#[derive(Debug)]
+struct AccountState {
+    member: Arc<MemberShares>,
+    turns: Option<Turns>,
+    memory: ConnectionMemory,
+    number: u64,
+    /// The client's address without its port.
+    host: Arc<str>,
+    /// The user of its last call; empty if there is none.
+    user: Mutex<Arc<str>>,
+}
+
+impl Admission {
+    /// For a member whose clients may make it hold so many bytes.
+    pub(crate) fn new(memory_bytes: usize, metrics: &Metrics) -> Admission {
+        let member = MemberShares {
+            memory: MemoryBudget::new(memory_bytes),
+            held_back: HeldBackClients::new(metrics.clone()),
+            connections: AtomicU64::new(1),
+        };
+        Admission { member: Some(Arc::new(member)), turns: None }
+    }
+
+    /// The same for one shard, on whose thread this is called.
+    pub(crate) fn on_shard(&self, host: &impl Host) -> Admission {
+        Admission { member: self.member.clone(), turns: Some(Turns::run_by(host)) }
+    }
+
+    /// The account of a new connection from an address.
+    pub(crate) fn open(&self, address: &str) -> Account {
+        Account(self.member.as_ref().map(|member| {
+            Arc::new(AccountState {
+                member: Arc::clone(member),
+                turns: self.turns.clone(),
+                memory: ConnectionMemory::default(),
+                number: member.connections.fetch_add(1, Ordering::Relaxed),
+                host: address.rsplit_once(':').map_or(address, |(host, _)| host).into(),
+                user: Mutex::default(),
+            })
+        }))
+    }
+
+    /// Refuses those who have waited too long for memory. To be called about once a second.
+    pub(crate) fn tick(&self, now: Instant) {
+        if let Some(member) = &self.member {
+            member.memory.tick(now);
+            member.held_back.tick(now);
+        }
+    }
+
+    /// The bytes that clients hold, and their limit.
+    pub(crate) fn memory(&self) -> (usize, usize) {
+        self.member.as_ref().map_or((0, 0), |member| member.memory.usage())
+    }
+
+    /// Sets the gauges before a scrape.
+    pub(crate) fn show_in(&self, metrics: &Metrics) {
+        let (used, limit) = self.memory();
+        metrics.show_client_memory(used, limit);
+        if let Some(member) = &self.member {
+            member.held_back.show_in(metrics);
+        }
+    }
+
+    /// The clients that were held back lately.
+    pub(crate) fn held_back(&self) -> Vec<HeldBack> {
+        self.member.as_ref().map(|member| member.held_back.list()).unwrap_or_default()
+    }
+}
+
+impl Account {
+    /// Notes whose calls the connection carries.
+    pub(crate) fn set_user(&self, name: &str) {
+        let Some(account) = &self.0 else { return };
+        let mut user = lock(&account.user);
+        if **user != *name {
+            *user = name.into();
+        }
+    }
+
+    /// Its name in a queue.
+    pub(crate) fn flow(&self) -> Flow {
+        let flow = |account: &Arc<AccountState>| Flow {
+            connection: account.number,
+            user: Arc::clone(&lock(&account.user)),
+        };
+        self.0.as_ref().map(flow).unwrap_or_default()
+    }
+
+    /// Counts a call that had to wait, or was refused.
+    pub(crate) fn count_held_back(&self, resource: Resource, outcome: Outcome) {
+        if let Some(account) = &self.0 {
+            let client = (Arc::clone(&account.host), self.flow().user);
+            account.member.held_back.count(client, resource, outcome);
+        }
+    }
+}
+
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing under these locks can panic halfway.
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}

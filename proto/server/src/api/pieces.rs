@@ -1,0 +1,438 @@
+//! Sends a large response of the service `KV` in pieces, each encoded when the client has taken the one
+//! before. So it costs the memory of one piece, and no long step.
+
+use super::ENCODING;
+use super::unary::PREFIX;
+use crate::admission::{Account, Charge};
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures_util::stream::{self, Stream, StreamExt};
+use http::{HeaderMap, Response};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use keel_core::mvcc::{Outline, RecordList};
+use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
+use pb::response_op::Response as OpResponse;
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use std::collections::VecDeque;
+use std::io::Write;
+use std::mem::take;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::vec::IntoIter;
+use tonic::body::Body;
+use tonic::{Request, Status};
+
+/// The size of a piece, and of the largest response that is encoded at once.
+pub(super) const PIECE_BYTES: usize = 32 * 1024;
+
+/// The pieces that are encoded in one turn.
+const PIECES_PER_TURN: usize = 4;
+
+/// The largest message, as in etcd.
+const MESSAGE_MAX: u64 = i32::MAX as u64;
+
+/// A response whose records may still be in a view.
+#[derive(Debug)]
+pub(super) struct Outlined<T> {
+    pub(super) message: T,
+    /// The records of its ranges and deletions, in their order; none if the message has them.
+    pub(super) lists: Vec<RecordList>,
+    /// What it takes.
+    memory: Vec<Charge>,
+}
+
+/// A message with records.
+pub(super) trait WithRecords: Message + Default {
+    /// Passes on the records of each range and each deletion.
+    fn each_list(&mut self, each: &mut dyn FnMut(&mut Vec<Stored>));
+
+    /// Its encoding, with these records in place of its own if there are any.
+    fn encoding(self, lists: &mut IntoIter<RecordList>) -> Encoding;
+}
+
+/// What is left to send of a message.
+#[derive(Debug, Default)]
+pub(super) struct Encoding {
+    parts: VecDeque<Part>,
+    len: u64,
+}
+
+#[derive(Debug)]
+enum Part {
+    /// Fields without records.
+    Fields(Vec<u8>),
+    /// Bytes that are a piece as they are.
+    Piece(Bytes),
+    /// The records of a field with this number.
+    Records(u8, RecordList),
+}
+
+/// A message with its prefix, which is being sent.
+#[derive(Debug)]
+pub(super) struct Pieces {
+    encoding: Encoding,
+    account: Account,
+    sent: usize,
+    _memory: Vec<Charge>,
+}
+
+/// The messages of a response.
+type Messages = Pin<Box<dyn Stream<Item = Result<Pieces, Status>> + Send>>;
+
+/// Takes a large response past tonic, which would encode all of it at once. It is an extension of the
+/// request; a method that fills it returns an empty message.
+#[derive(Clone, Default)]
+pub(super) struct LargeResponse(Arc<Mutex<Option<Messages>>>);
+
+impl<T> Outlined<T> {
+    /// A response that has its records.
+    pub(super) fn whole(message: T) -> Outlined<T> {
+        Outlined { message, lists: Vec::new(), memory: Vec::new() }
+    }
+
+    /// A response from the result of work in steps.
+    pub(super) fn of<R>(
+        (outline, memory): (Outline<R>, Charge),
+        message: impl FnOnce(R) -> T,
+    ) -> Outlined<T> {
+        Outlined { message: message(outline.reply), lists: outline.lists, memory: vec![memory] }
+    }
+
+    /// The same, and it keeps more memory until it is sent.
+    pub(super) fn holding(mut self, memory: Charge) -> Outlined<T> {
+        self.memory.extend((memory.bytes() > 0).then_some(memory));
+        self
+    }
+
+    /// The same with another message, which has the same ranges and deletions.
+    pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outlined<U> {
+        Outlined { message: convert(self.message), lists: self.lists, memory: self.memory }
+    }
+
+    /// The size of the records that the message lacks.
+    pub(super) fn listed_bytes(&self) -> usize {
+        let bytes: u64 = self.lists.iter().map(RecordList::encoded_len).sum();
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+}
+
+impl<T: WithRecords> Outlined<T> {
+    /// The size of the message, if it is encoded at once.
+    pub(super) fn small_len(&self) -> Option<usize> {
+        self.lists.is_empty().then(|| self.message.encoded_len()).filter(|len| *len <= PIECE_BYTES)
+    }
+
+    pub(super) fn into_pieces(self, account: &Account) -> Result<Pieces, Status> {
+        let encoding = self.message.encoding(&mut self.lists.into_iter());
+        Pieces::new(encoding, false, account, self.memory)
+    }
+
+    /// The message for tonic: an empty one if `large` takes the response. A call of another service has
+    /// no such extension, and asks for few records.
+    pub(super) fn for_tonic(
+        mut self,
+        large: Option<LargeResponse>,
+        account: &Account,
+    ) -> Result<T, Status> {
+        if let Some(large) = large.filter(|_| self.small_len().is_none()) {
+            large.send(stream::iter([Ok(self.into_pieces(account)?)]));
+            return Ok(T::default());
+        }
+        let mut lists = self.lists.into_iter();
+        self.message.each_list(&mut |records| {
+            records.extend(lists.next().into_iter().flat_map(RecordList::into_records).map(Stored));
+        });
+        Ok(self.message)
+    }
+}
+
+impl LargeResponse {
+    pub(super) fn of<T>(request: &Request<T>) -> Option<LargeResponse> {
+        request.extensions().get().cloned()
+    }
+
+    pub(super) fn send(
+        &self,
+        messages: impl Stream<Item = Result<Pieces, Status>> + Send + 'static,
+    ) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(messages));
+    }
+
+    /// Replaces the body of tonic's response, if the method has sent its messages here.
+    pub(super) fn complete(self, response: Response<Body>) -> Response<Body> {
+        let Some(messages) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() else {
+            return response;
+        };
+        match response.headers().contains_key(ENCODING) {
+            true => {
+                response.map(|_| body(Box::pin(messages.then(async |it| it?.compressed().await))))
+            }
+            false => response.map(|_| body(messages)),
+        }
+    }
+}
+
+/// The pieces of some messages, and then the trailers.
+fn body(messages: Messages) -> Body {
+    let frames = stream::unfold(Some((messages, None::<Pieces>)), |state| async move {
+        let (mut messages, mut current) = state?;
+        let status = loop {
+            if let Some(pieces) = &mut current
+                && let Some(piece) = pieces.next().await
+            {
+                return Some((Ok(Frame::data(piece)), Some((messages, current))));
+            }
+            drop(current.take());
+            match messages.next().await {
+                Some(Ok(next)) => current = Some(next),
+                Some(Err(status)) => break status,
+                None => break Status::ok(""),
+            }
+        };
+        let mut trailers = HeaderMap::new();
+        Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+    });
+    Body::new(StreamBody::new(frames))
+}
+
+impl Pieces {
+    fn new(
+        mut encoding: Encoding,
+        is_compressed: bool,
+        account: &Account,
+        memory: Vec<Charge>,
+    ) -> Result<Pieces, Status> {
+        let len = encoding.len;
+        if len > MESSAGE_MAX {
+            let why = format!("trying to send message larger than max ({len} vs. {MESSAGE_MAX})");
+            return Err(Status::resource_exhausted(why));
+        }
+        let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
+        encoding.parts.push_front(Part::Fields(prefix));
+        Ok(Pieces { encoding, account: account.clone(), sent: 0, _memory: memory })
+    }
+
+    pub(super) fn into_body(self) -> Body {
+        body(Box::pin(stream::iter([Ok(self)])))
+    }
+
+    /// The next piece, which is not empty; `None` after the last one.
+    async fn next(&mut self) -> Option<Bytes> {
+        while !self.encoding.parts.is_empty() {
+            self.sent += 1;
+            if self.sent.is_multiple_of(PIECES_PER_TURN) {
+                self.account.turn().await;
+            }
+            let piece = self.encoding.next_piece();
+            if !piece.is_empty() {
+                return Some(piece);
+            }
+        }
+        None
+    }
+
+    /// The message compressed, which has to be in memory because its length comes first.
+    async fn compressed(mut self) -> Result<Pieces, Status> {
+        let mut memory = self.account.reserve(0).await?;
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        let mut skipped = PREFIX;
+        while let Some(piece) = self.next().await {
+            for part in piece[take(&mut skipped)..].chunks(PIECE_BYTES) {
+                self.account.turn().await;
+                encoder.write_all(part)?;
+                memory.resize(encoder.get_ref().capacity()).await?;
+            }
+        }
+        let bytes = Bytes::from(encoder.finish()?);
+        let pieces = (0..bytes.len()).step_by(PIECE_BYTES);
+        let pieces =
+            pieces.map(|at| Part::Piece(bytes.slice(at..bytes.len().min(at + PIECE_BYTES))));
+        let encoding = Encoding { parts: pieces.collect(), len: bytes.len() as u64 };
+        Pieces::new(encoding, true, &self.account, vec![memory])
+    }
+}
+
+impl Encoding {
+    fn of(fields: &impl Message) -> Encoding {
+        Encoding::default().fields(fields.encode_to_vec())
+    }
+
+    fn fields(mut self, bytes: Vec<u8>) -> Encoding {
+        self.len += bytes.len() as u64;
+        match self.parts.back_mut() {
+            Some(Part::Fields(last)) if last.len() < PIECE_BYTES => last.extend(bytes),
+            _ => self.parts.push_back(Part::Fields(bytes)),
+        }
+        self
+    }
+
+    /// Appends the next list, or else the message's own records.
+    fn records(mut self, number: u8, list: Option<RecordList>, own: Vec<Stored>) -> Encoding {
+        let list = list.unwrap_or_else(|| RecordList::of(own.into_iter().map(|it| it.0).collect()));
+        if !list.is_empty() {
+            self.len += list.encoded_len();
+            self.parts.push_back(Part::Records(number, list));
+        }
+        self
+    }
+
+    fn message(self, number: u32, mut inner: Encoding) -> Encoding {
+        let mut front = Vec::new();
+        encode_key(number, WireType::LengthDelimited, &mut front);
+        encode_varint(inner.len, &mut front);
+        let mut all = self.fields(front);
+        all.len += inner.len;
+        all.parts.append(&mut inner.parts);
+        all
+    }
+
+    /// Encodes about [`PIECE_BYTES`], or what one step of a list yields.
+    fn next_piece(&mut self) -> Bytes {
+        let mut out = Vec::new();
+        while out.len() < PIECE_BYTES {
+            match self.parts.pop_front() {
+                None => break,
+                Some(Part::Fields(bytes)) => out.extend(bytes),
+                Some(Part::Piece(piece)) if out.is_empty() => return piece,
+                Some(Part::Piece(piece)) => {
+                    self.parts.push_front(Part::Piece(piece));
+                    break;
+                }
+                Some(Part::Records(number, mut list)) => {
+                    let left = usize::try_from(list.encoded_len()).unwrap_or(usize::MAX);
+                    out.reserve(left.min(PIECE_BYTES * 3 / 2));
+                    let large = list.encode(number, &mut out, PIECE_BYTES);
+                    if !list.is_empty() {
+                        self.parts.push_front(Part::Records(number, list));
+                    }
+                    if let Some(large) = large {
+                        self.parts.push_front(Part::Piece(large));
+                    }
+                    break;
+                }
+            }
+        }
+        out.into()
+    }
+}
+
+impl WithRecords for pb::RangeResponse {
+    fn each_list(&mut self, each: &mut dyn FnMut(&mut Vec<Stored>)) {
+        each(&mut self.kvs);
+    }
+
+    fn encoding(mut self, lists: &mut IntoIter<RecordList>) -> Encoding {
+        let front = pb::RangeResponse { header: self.header.take(), ..Default::default() };
+        Encoding::of(&front)
+            .records(2, lists.next(), take(&mut self.kvs))
+            .fields(self.encode_to_vec())
+    }
+}
+
+impl WithRecords for pb::RangeStreamResponse {
+    fn each_list(&mut self, each: &mut dyn FnMut(&mut Vec<Stored>)) {
+        self.range_response.get_or_insert_default().each_list(each);
+    }
+
+    fn encoding(self, lists: &mut IntoIter<RecordList>) -> Encoding {
+        Encoding::default().message(1, self.range_response.unwrap_or_default().encoding(lists))
+    }
+}
+
+impl WithRecords for pb::PutResponse {
+    fn each_list(&mut self, _: &mut dyn FnMut(&mut Vec<Stored>)) {}
+
+    fn encoding(mut self, _: &mut IntoIter<RecordList>) -> Encoding {
+        let prev = self.prev_kv.take();
+        Encoding::of(&self).records(2, None, Vec::from_iter(prev))
+    }
+}
+
+impl WithRecords for pb::DeleteRangeResponse {
+    fn each_list(&mut self, each: &mut dyn FnMut(&mut Vec<Stored>)) {
+        each(&mut self.prev_kvs);
+    }
+
+    fn encoding(mut self, lists: &mut IntoIter<RecordList>) -> Encoding {
+        let prevs = take(&mut self.prev_kvs);
+        Encoding::of(&self).records(3, lists.next(), prevs)
+    }
+}
+
+impl WithRecords for pb::TxnResponse {
+    fn each_list(&mut self, each: &mut dyn FnMut(&mut Vec<Stored>)) {
+        for op in &mut self.responses {
+            match &mut op.response {
+                Some(OpResponse::ResponseRange(range)) => range.each_list(each),
+                Some(OpResponse::ResponseDeleteRange(delete)) => delete.each_list(each),
+                Some(OpResponse::ResponseTxn(txn)) => txn.each_list(each),
+                Some(OpResponse::ResponsePut(_)) | None => {}
+            }
+        }
+    }
+
+    fn encoding(mut self, lists: &mut IntoIter<RecordList>) -> Encoding {
+        let ops = take(&mut self.responses).into_iter().filter_map(|op| op.response);
+        ops.fold(Encoding::of(&self), |txn, op| {
+            let (number, response) = match op {
+                OpResponse::ResponseRange(range) => (1, range.encoding(lists)),
+                OpResponse::ResponsePut(put) => (2, put.encoding(lists)),
+                OpResponse::ResponseDeleteRange(delete) => (3, delete.encoding(lists)),
+                OpResponse::ResponseTxn(inner) => (4, inner.encoding(lists)),
+            };
+            txn.message(3, Encoding::default().message(number, response))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pieces_of_a_response_are_the_bytes_of_the_whole() {
+        let header = Some(pb::ResponseHeader { revision: 7, ..Default::default() });
+        let records =
+            |sizes: &[usize]| sizes.iter().map(|size| Stored(vec![9; *size].into())).collect();
+        let op = |response| pb::ResponseOp { response: Some(response) };
+        let range = |kvs| {
+            OpResponse::ResponseRange(pb::RangeResponse { header, kvs, more: true, count: 3 })
+        };
+        let delete = pb::DeleteRangeResponse { header, deleted: 2, prev_kvs: records(&[127, 128]) };
+        let put = pb::PutResponse { header, prev_kv: Some(Stored(vec![1; 70_000].into())) };
+        let inner = vec![op(range(records(&[300; 500]))), op(OpResponse::ResponsePut(put))];
+        let responses = vec![
+            op(range(records(&[5, 100_000, 16_383, 16_384, 5]))),
+            op(range(Vec::new())),
+            op(OpResponse::ResponseTxn(pb::TxnResponse {
+                header,
+                succeeded: false,
+                responses: inner,
+            })),
+            op(OpResponse::ResponseDeleteRange(delete)),
+        ];
+        let txn = pb::TxnResponse { header, succeeded: true, responses };
+        let (whole, mut encoding) =
+            (txn.encode_to_vec(), txn.encoding(&mut Vec::new().into_iter()));
+        assert_eq!(encoding.len, whole.len() as u64);
+        let mut sent = Vec::new();
+        while !encoding.parts.is_empty() {
+            sent.extend(encoding.next_piece());
+        }
+        assert!(sent == whole);
+    }
+
+    #[test]
+    fn a_message_beyond_2_gib_is_refused_as_by_etcd() {
+        let kvs = vec![Stored(vec![0; 1 << 20].into()); 4096];
+        let answer = Outlined::whole(pb::RangeResponse { kvs, ..Default::default() });
+        let refused = answer.into_pieces(&Account::default()).expect_err("it has 4 GiB");
+        assert_eq!(
+            refused.message(),
+            "trying to send message larger than max (4294983680 vs. 2147483647)"
+        );
+    }
+}

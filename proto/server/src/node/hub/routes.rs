@@ -1,0 +1,153 @@
+//! Sends each batch only to the hubs that it concerns, where there are several: each is on a thread of its
+//! own, and waking one costs more than a put.
+//!
+//! A stream enters its keys here before its hub creates a watch, and under the same lock the hub is sent the
+//! newest state. From then on it gets every batch with an event for these keys. So whatever it was not sent,
+//! it may skip. A hub that is too slow gets no batches for a while, and reads the history instead.
+
+use super::HubCall;
+use keel_core::View;
+use keel_core::output::Batch;
+use keel_core::watch::{Coverage, Router};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc;
+
+/// The batches that may wait for a hub. Each keeps a state and its events in memory.
+const QUEUED_MAX: usize = 64;
+
+/// A hub's place among those of a member.
+#[derive(Clone, Debug)]
+pub struct HubRoute {
+    routes: Arc<Mutex<Routes>>,
+    hub: usize,
+}
+
+/// A batch after which nothing is missing for a hub, although it may not have got the ones before.
+#[derive(Debug)]
+pub struct RoutedBatch {
+    pub(super) batch: Arc<Batch>,
+    /// Counts the batches that wait.
+    _queued: Arc<()>,
+}
+
+#[derive(Debug)]
+struct Routes {
+    router: Router,
+    hubs: Vec<RoutedHub>,
+    /// The state after the last batch.
+    view: Option<View>,
+    batches: u64,
+}
+
+#[derive(Debug)]
+struct RoutedHub {
+    /// It must not keep the channel open, in which this may wait.
+    calls: mpsc::WeakUnboundedSender<HubCall>,
+    queued: Arc<()>,
+    /// The number of the last batch that it was sent, or whose state.
+    sent: u64,
+    /// Whether it has missed a batch that concerned it.
+    has_missed: bool,
+}
+
+impl HubRoute {
+    /// The places of hubs with these queues.
+    pub(super) fn of(calls: &[mpsc::UnboundedSender<HubCall>]) -> Vec<HubRoute> {
+        let hub = |calls: &mpsc::UnboundedSender<HubCall>| RoutedHub {
+            calls: calls.downgrade(),
+            queued: Arc::default(),
+            sent: 0,
+            has_missed: false,
+        };
+        let hubs = calls.iter().map(hub).collect();
+        let routes = Arc::new(Mutex::new(Routes {
+            router: Router::default(),
+            hubs,
+            view: None,
+            batches: 0,
+        }));
+        (0..calls.len()).map(|hub| HubRoute { routes: Arc::clone(&routes), hub }).collect()
+    }
+
+    /// Sends a batch to all hubs that it concerns.
+    pub(super) fn applied(&self, batch: &Arc<Batch>) {
+        let mut guard = self.lock();
+        let Routes { router, hubs, view, batches } = &mut *guard;
+        *batches += 1;
+        let before = view.replace(batch.view.clone());
+        let mut send = |hub: usize| {
+            let route = || HubRoute { routes: Arc::clone(&self.routes), hub };
+            hubs[hub].send(*batches, batch, route);
+        };
+        let revision = batch.events.last().map_or(batch.before, |event| event.revision.main);
+        let keeps_users = before.as_ref().is_some_and(|it| Arc::ptr_eq(&it.auth, &batch.view.auth));
+        // A snapshot has no events, and a change of users may end any watch.
+        match keeps_users && revision == batch.view.kv.revision() {
+            true => router.route(&batch.events, send),
+            false => router.hubs().for_each(&mut send),
+        }
+        // Outside of the lock: this frees what only the old state held.
+        drop(guard);
+        drop(before);
+    }
+
+    /// Replaces the keys of one of this hub's streams, and sends it the newest state.
+    pub(super) fn cover(&self, before: Option<Coverage>, after: Option<&Coverage>) {
+        let mut routes = self.lock();
+        if let Some(before) = before {
+            routes.router.remove(before, self.hub);
+        }
+        if let Some(after) = after {
+            routes.router.add(after, self.hub);
+            routes.advance(self.hub);
+        }
+    }
+
+    /// Sends this hub the newest state, unless it has that.
+    pub(super) fn advance(&self) {
+        self.lock().advance(self.hub);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Routes {
+    fn advance(&mut self, hub: usize) {
+        let hub = &mut self.hubs[hub];
+        let Some(view) = self.view.as_ref().filter(|_| hub.sent < self.batches) else { return };
+        hub.sent = self.batches;
+        let batch =
+            Arc::new(Batch { before: view.kv.revision(), view: view.clone(), events: Vec::new() });
+        match std::mem::take(&mut hub.has_missed) {
+            // The hub finds the gap.
+            true => hub.call(HubCall::Applied(batch)),
+            false => {
+                hub.call(HubCall::Routed(RoutedBatch { batch, _queued: Arc::clone(&hub.queued) }))
+            }
+        }
+    }
+}
+
+impl RoutedHub {
+    fn send(&mut self, number: u64, batch: &Arc<Batch>, route: impl FnOnce() -> HubRoute) {
+        if self.sent == number || self.has_missed {
+            return;
+        }
+        if Arc::strong_count(&self.queued) > QUEUED_MAX {
+            self.has_missed = true;
+            return self.call(HubCall::Missed(route()));
+        }
+        self.sent = number;
+        let routed = RoutedBatch { batch: Arc::clone(batch), _queued: Arc::clone(&self.queued) };
+        self.call(HubCall::Routed(routed));
+    }
+
+    fn call(&self, call: HubCall) {
+        // If the hub is gone, its streams end by themselves.
+        if let Some(calls) = self.calls.upgrade() {
+            let _ = calls.send(call);
+        }
+    }
+}

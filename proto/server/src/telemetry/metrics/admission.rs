@@ -1,0 +1,66 @@
+//! Metrics of the clients' memory and of those who are held back, which etcd does not have.
+
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+
+#[derive(Debug)]
+pub(super) struct AdmissionMetrics {
+    memory: IntGauge,
+    limit: IntGauge,
+    total: IntCounterVec,
+    clients: IntGaugeVec,
+}
+
+impl AdmissionMetrics {
+    pub(super) fn new(registry: &Registry) -> AdmissionMetrics {
+        AdmissionMetrics {
+            memory: metric!(
+                registry,
+                IntGauge,
+                "keel_client_memory_bytes",
+                "Memory for the requests, responses and watches of clients."
+            ),
+            limit: metric!(
+                registry,
+                IntGauge,
+                "keel_client_memory_limit_bytes",
+                "The budget for that memory."
+            ),
+            total: metric!(
+                registry,
+                IntCounterVec,
+                "keel_held_back_total",
+                "Times that a call waited or was refused, by what was short.",
+                ["resource", "outcome"]
+            ),
+            clients: metric!(
+                registry,
+                IntGaugeVec,
+                "keel_held_back_client",
+                "The same for each client that was held back within the last minute.",
+                ["resource", "outcome", "address", "user"]
+            ),
+        }
+    }
+}
+
+impl super::Metrics {
+    /// Counts a call that had to wait, or was refused.
+    pub(crate) fn held_back(&self, resource: &str, outcome: &str) {
+        self.0.admission.total.with_label_values(&[resource, outcome]).inc();
+    }
+
+    /// Sets the gauges of the clients' memory before a scrape.
+    pub(crate) fn show_client_memory(&self, used: usize, limit: usize) {
+        self.0.admission.memory.set(i64::try_from(used).unwrap_or(i64::MAX));
+        self.0.admission.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
+    }
+
+    /// Replaces the counts by resource, outcome, address and user before a scrape.
+    pub(crate) fn show_held_back<'a>(&self, counts: impl Iterator<Item = ([&'a str; 4], u64)>) {
+        let clients = &self.0.admission.clients;
+        clients.reset();
+        for (labels, count) in counts {
+            clients.with_label_values(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+    }
+}
