@@ -172,3 +172,78 @@ fn who_reads_slowly_misses_nothing_and_keeps_nobody_waiting() {
         assert_eq!(slow.revisions(PUTS).await, due);
     });
 }
+
+async fn put(client: &Client, key: String, size: usize) {
+    let put =
+        pb::PutRequest { key: key.into(), value: vec![b'v'; size].into(), ..Default::default() };
+    client.unary("/etcdserverpb.KV/Put", put.encode_to_vec()).await.expect("a put");
+}
+
+#[test]
+fn more_watches_than_a_member_allows_streams_keep_no_call_waiting() {
+    let server = Server::start_with(&ours(), &["--max-concurrent-streams=5"]);
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+    block_on(async {
+        let client = Client::connect(&proxy.endpoint).await;
+        let mut watchers = Vec::new();
+        for nth in 0..12 {
+            watchers.push(Watcher::of(&client, &nth.to_string(), 0).await);
+        }
+        put(&client, "11".into(), 1).await;
+        assert_eq!(watchers[11].revisions(1).await, [2]);
+    });
+}
+
+#[test]
+fn a_client_that_reads_nothing_holds_no_watch_at_the_cluster_and_goes_on_later() {
+    let server = Server::start(&ours());
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+    block_on(async {
+        let mut slow = Slow::watch(&proxy.endpoint, "a").await;
+        let client = Client::connect(&proxy.endpoint).await;
+        for _ in 0..200 {
+            put(&client, "a".into(), 100_000).await;
+        }
+        shows(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total 0").await;
+        let mut next = 2;
+        while next < 202 {
+            let answer = slow.receive().await;
+            assert!(!answer.created, "it is created once");
+            for event in answer.events {
+                assert_eq!(event.kv.map(|kv| kv.mod_revision), Some(next));
+                next += 1;
+            }
+        }
+    });
+}
+
+#[test]
+fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
+    let server = Server::start(&ours());
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+    block_on(async {
+        let client = Client::connect(&proxy.endpoint).await;
+        for _ in 0..100 {
+            put(&client, "old".into(), 100_000).await;
+        }
+        let progress = || RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        // The cluster does not answer for a watch of the next revision.
+        let mut asker = Watcher::of(&client, "quiet", 102).await;
+        asker.say(progress());
+        put(&client, "x".into(), 1).await;
+        let other = Watcher::of(&client, "quiet", 0).await;
+        let old =
+            pb::WatchCreateRequest { key: "old".into(), start_revision: 1, ..Default::default() };
+        asker.say(RequestUnion::CreateRequest(old));
+        let mut events = 0;
+        while events < 100 {
+            let answer = asker.receive().await;
+            assert!(answer.created || !answer.events.is_empty(), "progress after {events} events");
+            events += answer.events.len();
+            other.say(progress());
+        }
+        asker.say(progress());
+        let answer = asker.receive().await;
+        assert_eq!((answer.watch_id, answer.header.map(|header| header.revision)), (-1, Some(102)));
+    });
+}

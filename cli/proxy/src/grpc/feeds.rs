@@ -5,14 +5,16 @@
 //! ```
 //!
 //! So each watcher starts at its own revision and gets no event twice. A watcher that is slower
-//! than the others gets a feed of its own again, which waits for it. After a broken connection a
+//! than the others gets a feed of its own again, which waits for it, and ends its watch at the cluster
+//! while the client reads nothing. After a broken connection a
 //! feed resumes at the next revision, and watchers do not notice.
 
+use super::client_stream::StreamSender;
 use super::message::{FramedMessages, framed, read, streaming_body};
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::Upstream;
-use super::watcher::{ProxyWatcher, SendWindow, WatcherKey};
+use super::watcher::{ProxyWatcher, WatcherKey};
 use bytes::Bytes;
 use keel_tools::connection::goes_on;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -29,6 +31,8 @@ use tonic::codegen::http::HeaderMap;
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Delay before a broken feed is resumed.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a feed keeps its stream while its client reads nothing. The stream holds a window of responses.
+const STALL: Duration = Duration::from_secs(1);
 
 /// What watches that share a feed have in common: the keys, and all that affects the responses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,9 +66,9 @@ struct Feed {
     watchers: RefCell<BTreeMap<WatcherKey, ProxyWatcher>>,
     /// The revision to resume at. Zero means the latest, until the watch is created.
     next: Cell<i64>,
-    begun: Cell<bool>,
-    /// Whether it waits for a slow watcher.
-    waits: Cell<bool>,
+    /// Whether it has all events that the cluster had at its last response, and waits for no watcher. Only
+    /// then may others join it.
+    is_current: Cell<bool>,
     /// Sends requests to the cluster, while there is a stream.
     requests: RefCell<Option<mpsc::UnboundedSender<Bytes>>>,
     task: RefCell<Option<AbortHandle>>,
@@ -92,8 +96,7 @@ impl Feeds {
             subject: subject.clone(),
             next: Cell::new(watcher.next),
             watchers: RefCell::new([(place, watcher)].into()),
-            begun: Cell::default(),
-            waits: Cell::default(),
+            is_current: Cell::default(),
             requests: RefCell::default(),
             task: RefCell::default(),
         });
@@ -121,34 +124,42 @@ impl Feeds {
         self.count();
     }
 
-    /// Requests the progress of a watcher's feed, which the watcher will get; returns whether it
-    /// had no such request pending. The cluster may not have responded to that one, so it always
-    /// gets another.
-    pub(super) fn ask_progress(&self, subject: &Subject, place: WatcherKey) -> bool {
-        let Some(feed) = self.find(subject, place) else { return false };
+    /// Requests the progress of a watcher's feed, which the watcher will get. The cluster may not have
+    /// responded to an earlier request, so it always gets another.
+    pub(super) fn ask_progress(&self, subject: &Subject, place: WatcherKey) {
+        let Some(feed) = self.find(subject, place) else { return };
         feed.ask_progress();
-        let mut watchers = feed.watchers.borrow_mut();
-        let watcher = watchers.get_mut(&place).expect("the watcher is in the map");
-        !std::mem::replace(&mut watcher.asks, true)
+        feed.watchers
+            .borrow_mut()
+            .get_mut(&place)
+            .expect("the watcher is in the map")
+            .ask_progress();
     }
 
     /// Runs a feed until it has no watchers.
     async fn follow(self: Rc<Self>, feed: Rc<Feed>) {
-        while let Err(status) = self.listen(&feed).await {
-            if !goes_on(&status) {
-                let watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
-                watchers.into_values().for_each(|watcher| watcher.fail(&status));
-                break;
+        loop {
+            let end = self.listen(&feed).await;
+            feed.is_current.set(false);
+            feed.requests.replace(None);
+            match end {
+                Ok(None) => break,
+                Ok(Some(stalled)) => stalled.is_drained().await,
+                Err(status) if goes_on(&status) => tokio::time::sleep(PAUSE).await,
+                Err(status) => {
+                    let watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
+                    watchers.into_values().for_each(|watcher| watcher.client.fail(status.clone()));
+                    break;
+                }
             }
-            tokio::time::sleep(PAUSE).await;
         }
         self.forget(&feed);
         self.count();
     }
 
-    /// Runs one stream of a feed. Returns `Ok` when the watchers have moved to another feed or have
-    /// ended.
-    async fn listen(self: &Rc<Self>, feed: &Rc<Feed>) -> Result<(), Status> {
+    /// Runs one stream of a feed, until the watchers have moved to another feed or have ended. Returns the
+    /// client of the only watcher if that has stalled.
+    async fn listen(self: &Rc<Self>, feed: &Rc<Feed>) -> Result<Option<Rc<StreamSender>>, Status> {
         let mut answers = self.open(feed).await?;
         while let Some(answer) = answers.next().await? {
             let mut answer: pb::WatchResponse = read(answer)?;
@@ -158,14 +169,15 @@ impl Feeds {
             {
                 self.header.replace(*header);
             }
-            let slow = feed.broadcast(&answer).await;
+            let leaving = feed.broadcast(&answer).await;
+            let Ok(leaving) = leaving else { return Ok(leaving.err()) };
             self.metrics.count_coalesced(feed.watchers.borrow().len());
-            for (place, watcher) in slow {
+            for (place, watcher) in leaving {
                 self.add(feed.subject.clone(), place, watcher);
             }
             let nobody = feed.watchers.borrow().is_empty();
             if nobody || answer.canceled || self.joins(feed) {
-                return Ok(());
+                return Ok(None);
             }
         }
         Err(Status::unavailable("the watch stream has ended"))
@@ -192,7 +204,7 @@ impl Feeds {
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(framed(&request)).expect("the stream was just opened");
         feed.requests.replace(Some(requests));
-        if feed.watchers.borrow().values().any(|watcher| watcher.asks) {
+        if feed.watchers.borrow().values().any(ProxyWatcher::asks_progress) {
             feed.ask_progress();
         }
         let mut asked = HeaderMap::new();
@@ -209,17 +221,16 @@ impl Feeds {
         let feeds = self.feeds.borrow();
         let others = feeds.get(&feed.subject).into_iter().flatten();
         let behind = |other: &&Rc<Feed>| {
-            let there = other.begun.get() && !other.waits.get();
             !feed.subject.fragment
                 && !Rc::ptr_eq(other, feed)
-                && there
+                && other.is_current.get()
                 && other.next.get() <= feed.next.get()
         };
         let Some(other) = others.filter(behind).max_by_key(|other| other.next.get()) else {
             return false;
         };
         let mut watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
-        if watchers.values().any(|watcher| watcher.asks) {
+        if watchers.values().any(ProxyWatcher::asks_progress) {
             other.ask_progress();
         }
         other.watchers.borrow_mut().append(&mut watchers);
@@ -260,11 +271,14 @@ impl Feed {
         }
     }
 
-    /// Passes a response to all watchers. Returns those without room for it, unless there is only
-    /// one watcher: then it waits.
-    async fn broadcast(&self, answer: &pb::WatchResponse) -> Vec<(WatcherKey, ProxyWatcher)> {
+    /// Passes a response to all watchers. Returns those that need a feed of their own: they have no room
+    /// for it, or need none of the revisions for which this feed is canceled. It waits for the only watcher;
+    /// the error is that one's client if it has stalled.
+    async fn broadcast(
+        &self,
+        answer: &pb::WatchResponse,
+    ) -> Result<Vec<(WatcherKey, ProxyWatcher)>, Rc<StreamSender>> {
         let header = answer.header.unwrap_or_default();
-        let again = answer.created && self.begun.replace(true) && !answer.canceled;
         let from = self.next.get();
         match answer.events.last().and_then(|event| event.kv.as_ref()) {
             // After a fragment, the rest of the revision is still to come.
@@ -272,25 +286,36 @@ impl Feed {
             None if answer.created && from > 0 => {}
             None => self.next.set(from.max(header.revision + 1)),
         }
-        if again {
-            return Vec::new();
+        let is_spared = |watcher: &ProxyWatcher| {
+            answer.compact_revision > 0 && watcher.next >= answer.compact_revision
+        };
+        let is_shared = self.watchers.borrow().len() > 1;
+        let leaves = |_: &WatcherKey, watcher: &mut ProxyWatcher| {
+            is_spared(watcher) || is_shared && !watcher.deliver(answer)
+        };
+        let leaving = self.watchers.borrow_mut().extract_if(.., leaves).collect();
+        self.is_current.set(false);
+        while !is_shared && let Some((client, resume)) = self.deliver_to_only(answer) {
+            if tokio::time::timeout(STALL, client.is_drained()).await.is_err()
+                && let Some(next) = resume
+            {
+                self.next.set(next);
+                return Err(client);
+            }
         }
-        if self.watchers.borrow().len() > 1 {
-            let mut watchers = self.watchers.borrow_mut();
-            return watchers.extract_if(.., |_, watcher| !watcher.deliver(answer)).collect();
-        }
-        while let Some(room) = self.deliver_to_last(answer) {
-            self.waits.set(true);
-            room.comes().await;
-            self.waits.set(false);
-        }
-        Vec::new()
+        self.is_current.set(self.next.get() > header.revision && !answer.canceled);
+        Ok(leaving)
     }
 
-    /// Passes a response to the only watcher, or returns the room to wait for.
-    fn deliver_to_last(&self, answer: &pb::WatchResponse) -> Option<SendWindow> {
+    /// Passes a response to the only watcher. If it has no room, returns its client, and the revision at
+    /// which another stream could continue.
+    fn deliver_to_only(
+        &self,
+        answer: &pb::WatchResponse,
+    ) -> Option<(Rc<StreamSender>, Option<i64>)> {
         let mut watchers = self.watchers.borrow_mut();
         let watcher = watchers.values_mut().next()?;
-        (!watcher.deliver(answer)).then(|| watcher.room())
+        let resume = (!watcher.is_within_revision).then_some(watcher.next);
+        (!watcher.deliver(answer)).then(|| (Rc::clone(&watcher.client), resume))
     }
 }

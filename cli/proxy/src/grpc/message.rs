@@ -1,9 +1,10 @@
 //! gRPC messages over HTTP/2: each in a frame with its length, and the status in the trailers.
 
+use super::connection::MemberBody;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::{Body as HttpBody, Frame, Incoming};
+use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -81,7 +82,7 @@ pub(super) fn read<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 }
 
 /// The messages that one side of a call sends.
-pub(super) struct FramedMessages<B = Incoming> {
+pub(super) struct FramedMessages<B = MemberBody> {
     body: B,
     rest: BytesMut,
     /// Maximum size of a message, in bytes.

@@ -10,7 +10,9 @@
 
 mod args;
 mod cache;
+mod client_stream;
 mod cluster;
+mod connection;
 mod feeds;
 mod kv;
 mod leasing;

@@ -1,17 +1,14 @@
-//! Connections to the cluster: one to each endpoint, with calls in turn.
+//! Connections to the cluster: as few to each endpoint as its calls need. The endpoints take turns.
 //!
 //! An unreachable endpoint is tried last for a second. A call that was sent is not retried, since
 //! it may have been executed: clients know which of their calls they can repeat.
 
+use super::connection::{CallSlot, MemberBody, MemberConnection};
 use super::message::{FramedMessages, GRPC, enframed, lost};
 use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::TokioTimer;
-use keel_host::Spawner;
-use keel_runtime_tokio::TokioHost;
+use hyper::client::conn::http1;
 use keel_tools::connection::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::authority;
@@ -30,11 +27,6 @@ use tonic::{Code, Status};
 
 /// How long an unreachable endpoint is tried last.
 const REST: Duration = Duration::from_secs(1);
-/// Flow control window of a call, in bytes.
-const STREAM_WINDOW: u32 = 4 << 20;
-/// Flow control window of a connection, in bytes. The library takes many small responses at once
-/// for an attack, and closes the connection: as many as would fill half of this window.
-const CONNECTION_WINDOW: u32 = 64 << 20;
 /// Timeout and maximum size of a page.
 const PAGE_PATIENCE: Duration = Duration::from_secs(5);
 const PAGE_MAX: usize = 64 << 20;
@@ -72,8 +64,9 @@ pub(super) struct Upstream {
 struct UpstreamMember {
     url: String,
     address: Address,
-    /// The connection. A call that finds none dials, while others wait for the lock.
-    open: Mutex<Option<http2::SendRequest<Body>>>,
+    open: RefCell<Vec<MemberConnection>>,
+    /// Held by the call that dials because no connection has room. Others like it wait.
+    dialing: Mutex<()>,
     /// When it was last unreachable, and the error.
     away: RefCell<Option<(Instant, String)>>,
 }
@@ -108,8 +101,8 @@ impl Upstream {
                 return Ok(Rc::clone(member));
             }
             let address = self.secure.address(url)?;
-            let (open, away) = (Mutex::default(), RefCell::default());
-            Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, away }))
+            let (open, dialing, away) = Default::default();
+            Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, dialing, away }))
         };
         let members = urls.iter().map(member).collect::<Result<Vec<_>, ExitError>>()?;
         self.members.replace(members);
@@ -138,7 +131,10 @@ impl Upstream {
     /// # Errors
     ///
     /// No endpoint is reachable, or the connection broke during the call.
-    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Status> {
+    pub(super) async fn send(
+        &self,
+        request: Request<Body>,
+    ) -> Result<Response<MemberBody>, Status> {
         let mut request = request;
         let path = request.uri().path().to_owned();
         for name in OWN {
@@ -148,16 +144,18 @@ impl Upstream {
         request.headers_mut().insert(header::CONTENT_TYPE, GRPC);
         let mut why = String::from("there is no endpoint");
         for member in self.in_turn() {
-            let mut sender = match member.sender(self.bounds).await {
-                Ok(sender) => sender,
+            let mut slot = match member.slot(self.bounds).await {
+                Ok(slot) => slot,
                 Err(error) => {
                     why = error;
                     continue;
                 }
             };
             *request.uri_mut() = member.uri(&path)?;
-            match sender.try_send_request(request).await {
-                Ok(response) if response.status() == StatusCode::OK => return Ok(response),
+            match slot.sender.try_send_request(request).await {
+                Ok(response) if response.status() == StatusCode::OK => {
+                    return Ok(response.map(|body| slot.into_body(body)));
+                }
                 Ok(response) => {
                     let code = response.status().as_u16();
                     let text = "unexpected HTTP status code received from server";
@@ -253,22 +251,33 @@ impl UpstreamMember {
         uri.parse().map_err(|error| Status::internal(format!("{uri}: {error}")))
     }
 
-    /// The connection; dials if there is none.
-    async fn sender(&self, bounds: Bounds) -> Result<http2::SendRequest<Body>, String> {
+    /// Room for a call on an open connection.
+    fn free_slot(&self) -> Option<CallSlot> {
+        let mut open = self.open.borrow_mut();
+        open.retain(|connection| !connection.is_closed());
+        open.iter().find(|connection| connection.has_room()).map(MemberConnection::slot)
+    }
+
+    /// Room for a call; dials if no connection has any.
+    async fn slot(&self, bounds: Bounds) -> Result<CallSlot, String> {
+        if let Some(slot) = self.free_slot() {
+            return Ok(slot);
+        }
         let asked = Instant::now();
-        let mut open = self.open.lock().await;
-        if let Some(sender) = open.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok(sender.clone());
+        let _dialing = self.dialing.lock().await;
+        if let Some(slot) = self.free_slot() {
+            return Ok(slot);
         }
         // If the attempt of another call failed meanwhile, it is not repeated.
         if let Some((_, why)) = self.away.borrow().as_ref().filter(|(since, _)| *since > asked) {
             return Err(why.clone());
         }
-        match self.dial(bounds).await {
-            Ok(sender) => {
+        match MemberConnection::dial(&self.address, bounds).await {
+            Ok(connection) => {
                 self.away.replace(None);
-                *open = Some(sender.clone());
-                Ok(sender)
+                let slot = connection.slot();
+                self.open.borrow_mut().push(connection);
+                Ok(slot)
             }
             Err(error) => {
                 let why = format!(
@@ -279,23 +288,6 @@ impl UpstreamMember {
                 Err(why)
             }
         }
-    }
-
-    async fn dial(&self, bounds: Bounds) -> io::Result<http2::SendRequest<Body>> {
-        let stream = connect(&self.address, Some(b"h2")).await?;
-        let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .keep_alive_interval(bounds.probe)
-            .keep_alive_timeout(bounds.patience)
-            .keep_alive_while_idle(bounds.idle)
-            .handshake(stream)
-            .await
-            .map_err(io::Error::other)?;
-        // Errors of the connection appear where the response is read.
-        spawn_local(async move { drop(connection.await) });
-        Ok(sender)
     }
 
     async fn page(&self, path: &str) -> io::Result<Bytes> {

@@ -1,8 +1,9 @@
 //! A client's watch stream: its requests and its watchers.
 
+use super::client_stream::{ALL, ProxyResponse, StreamSender};
 use super::feeds::{Feeds, Subject};
 use super::message::{FramedMessages, begun, end, read};
-use super::watcher::{ALL, ProxyResponse, ProxyWatcher, StreamSender};
+use super::watcher::ProxyWatcher;
 use bytes::Bytes;
 use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
@@ -15,13 +16,10 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-
-/// Number of responses buffered for a client, as in etcd.
-const ANSWERS_MAX: usize = 1024;
 
 /// The headers that decide at the cluster whether a watch is allowed and when it ends.
 const DECIDING: [&str; 3] = ["token", "authorization", "hasleader"];
@@ -43,7 +41,7 @@ where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin + 'static,
 {
     let (head, body) = request.into_parts();
-    let (out, responses) = mpsc::channel(ANSWERS_MAX);
+    let (out, responses) = mpsc::unbounded_channel();
     let stream = ClientStream {
         feeds: Rc::clone(feeds),
         number: feeds.number(),
@@ -54,11 +52,11 @@ where
     };
     spawn_local(stream.serve(FramedMessages::of(body, most)));
     let frame = |response| match response {
-        ProxyResponse::Answer(bytes) => Frame::data(bytes),
+        ProxyResponse::Answer(bytes, _room) => Frame::data(bytes),
         ProxyResponse::End(status) => Frame::trailers(end(&status)),
     };
-    let frames =
-        ReceiverStream::new(responses).map(move |response| Ok::<_, Infallible>(frame(response)));
+    let frames = UnboundedReceiverStream::new(responses)
+        .map(move |response| Ok::<_, Infallible>(frame(response)));
     begun(Body::new(StreamBody::new(frames)))
 }
 
@@ -77,13 +75,15 @@ impl ClientStream {
             let message = tokio::select! {
                 biased;
                 () = self.client.out.closed() => return,
-                message = asked.next(), if asks => message,
+                message = async {
+                    self.client.has_room().await;
+                    asked.next().await
+                }, if asks => message,
             };
             match message {
                 Ok(Some(message)) => {
                     if let Err(status) = self.take(message) {
-                        let _ = self.client.out.send(ProxyResponse::End(status)).await;
-                        return;
+                        return self.client.fail(status);
                     }
                 }
                 // A client without further requests still receives responses.
@@ -99,13 +99,10 @@ impl ClientStream {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => {
-                let (feeds, number) = (&self.feeds, self.number);
-                // Nothing awaits here, so no response arrives before all requests are counted.
-                let asked = self.subjects.iter();
-                let asked =
-                    asked.filter(|(id, subject)| feeds.ask_progress(subject, (number, **id)));
-                let asked = asked.count();
-                self.client.asked.set(self.client.asked.get() + asked);
+                // Nothing awaits here, so no response arrives before all watchers are asked.
+                for (id, subject) in &self.subjects {
+                    self.feeds.ask_progress(subject, (self.number, *id));
+                }
             }
             None => {}
         }
@@ -126,7 +123,7 @@ impl ClientStream {
             chosen => chosen,
         };
         if self.subjects.contains_key(&id) {
-            self.client.send(&pb::WatchResponse {
+            self.client.respond(&pb::WatchResponse {
                 header: self.feeds.header(),
                 watch_id: ALL,
                 created: true,
@@ -151,7 +148,7 @@ impl ClientStream {
     fn cancel(&mut self, id: i64) {
         let Some(subject) = self.subjects.remove(&id) else { return };
         self.feeds.remove(&subject, (self.number, id));
-        self.client.send(&pb::WatchResponse {
+        self.client.respond(&pb::WatchResponse {
             header: self.feeds.header(),
             watch_id: id,
             canceled: true,

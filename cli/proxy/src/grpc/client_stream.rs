@@ -1,0 +1,147 @@
+//! The responses to one watch stream of a proxy's client: how many may wait, and the answer to a request for
+//! progress, which all its watchers contribute to.
+
+use super::message::framed;
+use bytes::Bytes;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tonic::Status;
+
+/// The bytes of responses that may wait for a client, and what each takes besides its own.
+const ROOM_BYTES: u32 = 2 * 1024 * 1024;
+const RESPONSE_BYTES: usize = 256;
+
+/// The watch id in a response about all watchers of a stream, or about one that could not be
+/// created.
+pub(super) const ALL: i64 = -1;
+
+/// What is sent to a client.
+#[derive(Debug)]
+pub(super) enum ProxyResponse {
+    /// A response in its frame, and the room that it takes.
+    Answer(Bytes, Option<OwnedSemaphorePermit>),
+    /// Ends the stream with an error.
+    End(Status),
+}
+
+/// A client's stream, shared by all watchers on it.
+#[derive(Debug)]
+pub(super) struct StreamSender {
+    pub(super) out: mpsc::UnboundedSender<ProxyResponse>,
+    room: Arc<Semaphore>,
+    /// The revision of the newest event that was sent.
+    newest: Cell<i64>,
+    progress: RefCell<ProgressRequest>,
+    /// Ids of watchers that the cluster rejected: the ids are free again.
+    pub(super) refused: RefCell<Vec<i64>>,
+}
+
+/// A request for progress that is not answered yet.
+#[derive(Debug, Default)]
+struct ProgressRequest {
+    /// The number of watchers whose progress is not known.
+    unknown: usize,
+    /// The revision up to which each of the others has sent its events; `None` if it has not begun.
+    known: BTreeMap<i64, Option<pb::ResponseHeader>>,
+}
+
+impl StreamSender {
+    pub(super) fn new(out: mpsc::UnboundedSender<ProxyResponse>) -> StreamSender {
+        let room = Arc::new(Semaphore::new(ROOM_BYTES as usize));
+        let (newest, progress, refused) = Default::default();
+        StreamSender { out, room, newest, progress, refused }
+    }
+
+    /// Sends a response; returns whether there was room for it.
+    pub(super) fn try_send(&self, answer: &pb::WatchResponse) -> bool {
+        let bytes = prost::Message::encoded_len(answer) + RESPONSE_BYTES;
+        let bytes = u32::try_from(bytes).map_or(ROOM_BYTES, |bytes| bytes.min(ROOM_BYTES));
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else { return false };
+        // A client that has left needs no response.
+        let _ = self.out.send(ProxyResponse::Answer(framed(answer), Some(room)));
+        true
+    }
+
+    /// Sends the response to a request, which was read when there was room.
+    pub(super) fn respond(&self, answer: &pb::WatchResponse) {
+        if !self.try_send(answer) {
+            let _ = self.out.send(ProxyResponse::Answer(framed(answer), None));
+        }
+    }
+
+    /// Ends the stream with an error.
+    pub(super) fn fail(&self, status: Status) {
+        let _ = self.out.send(ProxyResponse::End(status));
+    }
+
+    /// Waits until a small response has room.
+    pub(super) async fn has_room(&self) {
+        let _ = self.room.acquire_many(2 * RESPONSE_BYTES as u32).await;
+    }
+
+    /// Waits until the client has taken all responses, or has left.
+    pub(super) async fn is_drained(&self) {
+        let _ = self.room.acquire_many(ROOM_BYTES).await;
+    }
+
+    /// Notes that a watcher has sent events up to a revision.
+    pub(super) fn sent_events(&self, id: i64, revision: i64) {
+        self.newest.set(self.newest.get().max(revision));
+        if let Some(Some(header)) = self.progress.borrow_mut().known.get_mut(&id) {
+            header.revision = header.revision.max(revision);
+        }
+    }
+
+    pub(super) fn awaits_progress(&self) -> bool {
+        self.progress.borrow().unknown > 0
+    }
+
+    /// Makes the answer about progress wait for a watcher.
+    pub(super) fn expect_progress(&self, id: i64) {
+        let mut progress = self.progress.borrow_mut();
+        progress.unknown += 1;
+        progress.known.remove(&id);
+    }
+
+    /// Records the progress of such a watcher; `None` if it starts at a future revision.
+    pub(super) fn reached(&self, id: i64, header: Option<pb::ResponseHeader>) {
+        self.progress.borrow_mut().known.insert(id, header);
+        self.count_known();
+    }
+
+    /// Forgets a watcher that has ended.
+    pub(super) fn forget(&self, id: i64, was_expected: bool) {
+        self.progress.borrow_mut().known.remove(&id);
+        if was_expected {
+            self.count_known();
+        }
+    }
+
+    /// Answers once the progress of all is known; if there is no room, the client has to ask again. As in
+    /// etcd there is no answer while a watcher has not begun.
+    fn count_known(&self) {
+        let mut progress = self.progress.borrow_mut();
+        progress.unknown -= 1;
+        if progress.unknown > 0 {
+            return;
+        }
+        let known =
+            std::mem::take(&mut progress.known).into_iter().map(|(id, header)| Some((id, header?)));
+        let Some(mut answers) = known.collect::<Option<Vec<_>>>() else { return };
+        // An answer for all must not take any watcher back to before its last event.
+        let lowest = answers.iter().map(|(_, header)| *header).min_by_key(|header| header.revision);
+        if let Some(lowest) = lowest.filter(|lowest| lowest.revision >= self.newest.get()) {
+            answers = vec![(ALL, lowest)];
+        }
+        for (watch_id, header) in answers {
+            self.try_send(&pb::WatchResponse {
+                header: Some(header),
+                watch_id,
+                ..Default::default()
+            });
+        }
+    }
+}

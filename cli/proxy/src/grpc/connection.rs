@@ -1,0 +1,118 @@
+//! One connection to a member. It takes only as many calls as can never hold up each other: a member limits
+//! the streams of a connection, and the responses that nobody reads share its window.
+
+use super::upstream::Bounds;
+use crate::endpoints::connect;
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, Incoming};
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioTimer;
+use keel_host::Spawner;
+use keel_runtime_tokio::TokioHost;
+use keel_tools::connection::Address;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+use tonic::body::Body;
+
+/// Flow control window of a call, in bytes.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// The most calls, whose windows together are that of the connection.
+const CALLS_MAX: u32 = 1024;
+/// How long a member may take to send its settings, and how often they are looked for.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTINGS_INTERVAL: Duration = Duration::from_millis(1);
+
+/// An open connection.
+pub(super) struct MemberConnection {
+    sender: http2::SendRequest<Body>,
+    /// The member's limit of streams.
+    streams_max: Box<dyn Fn() -> usize>,
+    /// Each call has a clone.
+    calls: Arc<()>,
+}
+
+/// The right to make one call.
+pub(super) struct CallSlot {
+    pub(super) sender: http2::SendRequest<Body>,
+    counted: Arc<()>,
+}
+
+/// The body of a response. Its call counts until this is dropped.
+pub(super) struct MemberBody {
+    body: Incoming,
+    _counted: Arc<()>,
+}
+
+impl MemberConnection {
+    pub(super) async fn dial(address: &Address, bounds: Bounds) -> io::Result<MemberConnection> {
+        let stream = connect(address, Some(b"h2")).await?;
+        let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
+            .timer(TokioTimer::new())
+            .initial_max_send_streams(0)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(STREAM_WINDOW * CALLS_MAX)
+            .keep_alive_interval(bounds.probe)
+            .keep_alive_timeout(bounds.patience)
+            .keep_alive_while_idle(bounds.idle)
+            .handshake(stream)
+            .await
+            .map_err(io::Error::other)?;
+        let connection = Rc::new(RefCell::new(connection));
+        let weak = Rc::downgrade(&connection);
+        // Errors of the connection appear where the response is read.
+        spawn_local(poll_fn(move |cx| Pin::new(&mut *connection.borrow_mut()).poll(cx).map(drop)));
+        let streams_max =
+            move || weak.upgrade().map_or(0, |it| it.borrow().current_max_send_streams());
+        // The library tells nobody when the settings arrive.
+        let settings = async {
+            while streams_max() == 0 && !sender.is_closed() {
+                sleep(SETTINGS_INTERVAL).await;
+            }
+        };
+        timeout(SETTINGS_TIMEOUT, settings).await?;
+        Ok(MemberConnection { sender, streams_max: Box::new(streams_max), calls: Arc::default() })
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Whether it can take another call.
+    pub(super) fn has_room(&self) -> bool {
+        Arc::strong_count(&self.calls) <= (self.streams_max)().min(CALLS_MAX as usize)
+    }
+
+    pub(super) fn slot(&self) -> CallSlot {
+        CallSlot { sender: self.sender.clone(), counted: Arc::clone(&self.calls) }
+    }
+}
+
+impl CallSlot {
+    pub(super) fn into_body(self, body: Incoming) -> MemberBody {
+        MemberBody { body, _counted: self.counted }
+    }
+}
+
+impl HttpBody for MemberBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
