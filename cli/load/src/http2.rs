@@ -10,7 +10,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -18,6 +19,9 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const RECEIVE_WINDOW: u32 = 1 << 30;
 const FRAME_HEADER: usize = 9;
 const FRAME_MAX: usize = 16_384;
+/// The windows for the client's data before the server has said anything.
+const FIRST_WINDOW: i64 = 65_535;
+const INITIAL_WINDOW_SIZE: u16 = 4;
 
 mod kind {
     pub(super) const DATA: u8 = 0;
@@ -54,6 +58,14 @@ impl Method {
         literal(&mut block, Name::Text("content-type"), "application/grpc");
         literal(&mut block, Name::Text("te"), "trailers");
         Method { path: path.into(), headers: block.freeze() }
+    }
+
+    /// The same method, whose calls have a deadline.
+    #[must_use]
+    pub fn within(self, timeout: Duration) -> Method {
+        let mut block = BytesMut::from(&self.headers[..]);
+        literal(&mut block, Name::Text("grpc-timeout"), &format!("{}m", timeout.as_millis()));
+        Method { headers: block.freeze(), ..self }
     }
 }
 
@@ -101,17 +113,33 @@ struct ReceivingStream {
     partial: BytesMut,
 }
 
+/// What a stream has sent, and still has to send.
+#[derive(Debug, Default)]
+struct SendingStream {
+    /// The bytes sent, less the server's window updates.
+    used: i64,
+    /// Messages that wait for a window, each with its flags.
+    held: VecDeque<(Bytes, u8)>,
+}
+
+/// A connection's bytes, with or without TLS.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + std::fmt::Debug {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + std::fmt::Debug> Socket for S {}
+
 /// One connection with any number of calls in flight.
 #[derive(Debug)]
 pub struct Conn {
-    socket: TcpStream,
+    socket: Box<dyn Socket>,
     input: BytesMut,
     output: BytesMut,
     next_stream: u32,
     /// How much the server's flow control window still allows on the connection, in bytes.
     send_window: i64,
-    /// Frames that wait for the send window.
-    held: VecDeque<Bytes>,
+    /// The same for each new stream.
+    stream_window: i64,
+    /// Streams that may send more.
+    sending: BTreeMap<u32, SendingStream>,
     /// Flow control window for the server's data, in bytes.
     receive_window: u32,
     /// Bytes received since the connection's last window update.
@@ -119,6 +147,8 @@ pub struct Conn {
     /// Streams on which data was received.
     receiving: BTreeMap<u32, ReceivingStream>,
     events: VecDeque<ConnectionEvent>,
+    /// Whether the data of responses is dropped.
+    discards: bool,
 }
 
 impl Conn {
@@ -127,28 +157,54 @@ impl Conn {
         Conn::with_receive_window(addr, RECEIVE_WINDOW).await
     }
 
-    async fn with_receive_window(addr: &str, receive_window: u32) -> io::Result<Conn> {
-        let socket = TcpStream::connect(addr).await?;
-        socket.set_nodelay(true)?;
+    /// The same with this flow control window for each stream. A small one keeps responses in the server.
+    pub async fn with_receive_window(addr: &str, receive_window: u32) -> io::Result<Conn> {
+        Ok(Conn::begin(Box::new(dial(addr).await?), receive_window))
+    }
+
+    /// Speaks HTTP/2 on a connection that is open.
+    pub fn over(socket: impl Socket + 'static) -> Conn {
+        Conn::begin(Box::new(socket), RECEIVE_WINDOW)
+    }
+
+    fn begin(socket: Box<dyn Socket>, receive_window: u32) -> Conn {
         let mut output = BytesMut::with_capacity(64 * 1024);
         output.put_slice(PREFACE);
         frame(&mut output, kind::SETTINGS, 0, 0, 6);
-        output.put_u16(4); // SETTINGS_INITIAL_WINDOW_SIZE
+        output.put_u16(INITIAL_WINDOW_SIZE);
         output.put_u32(receive_window);
         frame(&mut output, kind::WINDOW_UPDATE, 0, 0, 4);
-        output.put_u32(receive_window - 65_535);
-        Ok(Conn {
+        output.put_u32(RECEIVE_WINDOW - 65_535);
+        Conn {
             socket,
             input: BytesMut::with_capacity(64 * 1024),
             output,
             next_stream: 1,
-            send_window: 65_535,
-            held: VecDeque::new(),
+            send_window: FIRST_WINDOW,
+            stream_window: FIRST_WINDOW,
+            sending: BTreeMap::new(),
             receive_window,
             taken: 0,
             receiving: BTreeMap::new(),
             events: VecDeque::new(),
-        })
+            discards: false,
+        }
+    }
+
+    /// The same connection, which reads responses and reports only their ends: for those that no memory holds.
+    #[must_use]
+    pub fn discarding(self) -> Conn {
+        Conn { discards: true, ..self }
+    }
+
+    /// Makes a call while no other is in flight; returns its response.
+    pub async fn ask(&mut self, method: &Method, message: &[u8]) -> io::Result<Bytes> {
+        self.call(method, message);
+        let mut response = None;
+        while let ConnectionEvent::Message(_, message) = self.next().await? {
+            response = Some(message);
+        }
+        response.ok_or_else(|| io::Error::other(format!("{} failed", method.path)))
     }
 
     /// Starts a call with a single message; returns its stream.
@@ -178,35 +234,44 @@ impl Conn {
         body.put_u8(0);
         body.put_u32(u32::try_from(message.len()).expect("a message of this tool is small"));
         body.put_slice(message);
-        let mut body = body.freeze();
-        while !body.is_empty() {
-            let piece = body.split_to(body.len().min(FRAME_MAX));
-            let mut whole = BytesMut::with_capacity(FRAME_HEADER + piece.len());
-            let flags = if body.is_empty() { flags } else { 0 };
-            frame(&mut whole, kind::DATA, flags, stream, piece.len());
-            whole.put_slice(&piece);
-            self.held.push_back(whole.freeze());
-        }
-        self.release();
+        self.sending.entry(stream).or_default().held.push_back((body.freeze(), flags));
+        self.release(stream);
     }
 
-    /// Moves the frames that the window allows to the output.
-    fn release(&mut self) {
-        while let Some(next) = self.held.front() {
-            let size = i64::try_from(next.len() - FRAME_HEADER).unwrap_or(i64::MAX);
-            if size > self.send_window {
+    /// Moves as much of a stream's messages to the output as the windows allow.
+    fn release(&mut self, stream: u32) {
+        let Some(sending) = self.sending.get_mut(&stream) else { return };
+        while let Some((body, flags)) = sending.held.front_mut() {
+            let window = self.send_window.min(self.stream_window - sending.used);
+            let len = body.len().min(FRAME_MAX).min(usize::try_from(window).unwrap_or(0));
+            if len == 0 {
                 return;
             }
-            self.send_window -= size;
-            self.output.put_slice(next);
-            self.held.pop_front();
+            let (piece, flags) = (body.split_to(len), if body.is_empty() { *flags } else { 0 });
+            frame(&mut self.output, kind::DATA, flags, stream, len);
+            self.output.put_slice(&piece);
+            self.send_window -= len as i64;
+            sending.used += len as i64;
+            sending.held.pop_front_if(|(body, _)| body.is_empty());
+            if flags & flag::END_STREAM != 0 {
+                self.sending.remove(&stream);
+                return;
+            }
+        }
+    }
+
+    fn release_all(&mut self) {
+        let waiting = self.sending.iter().filter(|(_, sending)| !sending.held.is_empty());
+        for stream in waiting.map(|(stream, _)| *stream).collect::<Vec<_>>() {
+            self.release(stream);
         }
     }
 
     /// Writes the buffered output.
     pub async fn flush(&mut self) -> io::Result<()> {
         // What is written leaves the buffer at once, so the caller may cancel at any point.
-        self.socket.write_all_buf(&mut self.output).await
+        self.socket.write_all_buf(&mut self.output).await?;
+        self.socket.flush().await
     }
 
     /// The next event; writes the buffered output before it waits.
@@ -261,10 +326,16 @@ impl Conn {
             kind::HEADERS => self.on_end(flags, stream),
             // Without an error it follows the end of a response: etcd's library sends it if it has
             // not yet seen the end of the request.
-            kind::RST_STREAM if body[..] == NO_ERROR => {}
+            kind::RST_STREAM if body[..] == NO_ERROR => _ = self.sending.remove(&stream),
             kind::RST_STREAM => self.on_end(flag::END_STREAM, stream),
             kind::SETTINGS if flags & flag::ACK == 0 => {
                 frame(&mut self.output, kind::SETTINGS, flag::ACK, 0, 0);
+                while body.len() >= 6 {
+                    if let (INITIAL_WINDOW_SIZE, window) = (body.get_u16(), body.get_u32()) {
+                        self.stream_window = window.into();
+                    }
+                }
+                self.release_all();
             }
             kind::PING if flags & flag::ACK == 0 => {
                 frame(&mut self.output, kind::PING, flag::ACK, 0, 8);
@@ -272,7 +343,13 @@ impl Conn {
             }
             kind::WINDOW_UPDATE if stream == 0 && body.len() == 4 => {
                 self.send_window += i64::from(body.get_u32());
-                self.release();
+                self.release_all();
+            }
+            kind::WINDOW_UPDATE if body.len() == 4 => {
+                if let Some(sending) = self.sending.get_mut(&stream) {
+                    sending.used -= i64::from(body.get_u32());
+                }
+                self.release(stream);
             }
             kind::GOAWAY => return Err(io::Error::other("the server sent GOAWAY")),
             _ => {}
@@ -283,28 +360,35 @@ impl Conn {
     fn on_end(&mut self, flags: u8, stream: u32) {
         if flags & flag::END_STREAM != 0 {
             self.receiving.remove(&stream);
+            self.sending.remove(&stream);
             self.events.push_back(ConnectionEvent::End(stream));
         }
     }
 
     fn on_data(&mut self, stream: u32, mut body: Bytes) {
         let receiving = self.receiving.entry(stream).or_default();
-        for (id, taken) in [(0, &mut self.taken), (stream, &mut receiving.taken)] {
+        let windows = [
+            (0, &mut self.taken, RECEIVE_WINDOW),
+            (stream, &mut receiving.taken, self.receive_window),
+        ];
+        for (id, taken, window) in windows {
             *taken += u32::try_from(body.len()).unwrap_or(u32::MAX);
-            if *taken > self.receive_window / 2 {
+            if *taken > window / 2 {
                 frame(&mut self.output, kind::WINDOW_UPDATE, 0, id, 4);
                 self.output.put_u32(std::mem::take(taken));
             }
         }
+        if self.discards {
+            return;
+        }
         if !receiving.partial.is_empty() {
             receiving.partial.put_slice(&body);
+            if message_len(&receiving.partial).is_none() {
+                return;
+            }
             body = std::mem::take(&mut receiving.partial).freeze();
         }
-        while body.len() >= 5 {
-            let len = u32::from_be_bytes([body[1], body[2], body[3], body[4]]) as usize;
-            if body.len() < 5 + len {
-                break;
-            }
+        while let Some(len) = message_len(&body) {
             body.advance(5);
             self.events.push_back(ConnectionEvent::Message(stream, body.split_to(len)));
         }
@@ -312,6 +396,19 @@ impl Conn {
             receiving.partial = BytesMut::from(&body[..]);
         }
     }
+}
+
+/// The length of the first message, if it is complete.
+fn message_len(data: &[u8]) -> Option<usize> {
+    let ([_, len @ ..], rest) = data.split_first_chunk::<5>()?;
+    Some(u32::from_be_bytes(*len) as usize).filter(|len| *len <= rest.len())
+}
+
+/// Opens a TCP connection that sends without delay.
+pub async fn dial(addr: &str) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect(addr).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
 }
 
 fn frame(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, len: usize) {

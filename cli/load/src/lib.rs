@@ -5,3 +5,4 @@ pub mod cluster;
 pub mod http2;
 mod ports;
 pub mod process;
+pub mod tls;

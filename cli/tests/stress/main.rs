@@ -2,6 +2,7 @@
 
 mod garbage;
 mod load;
+mod neighbours;
 
 use keel_load::http2::{Method, once};
 use keel_load::process::Server;
@@ -13,9 +14,14 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Runs a test on a server of its own, which must still work afterwards.
 fn with_server<F: AsyncFnOnce(&Server)>(test: F) {
+    with_flags(&[], test);
+}
+
+fn with_flags<F: AsyncFnOnce(&Server)>(flags: &[&str], test: F) {
+    let flags: Vec<String> = flags.iter().map(|flag| flag.to_string()).collect();
     block_on(async {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let server = Server::start("keel", &ours(), dir.path(), None, &[]).await;
+        let server = Server::start("keel", &ours(), dir.path(), None, &flags).await;
         let server = server.expect("the server starts");
         test(&server).await;
         let all = pb::RangeRequest {
