@@ -122,6 +122,11 @@ impl History {
         record::key_of(RecordLink::skip(raw))
     }
 
+    /// The bytes of a live version. They are not read.
+    pub(super) fn bytes_at(&self, at: u64) -> Option<&[u8]> {
+        self.raw(at).map(|(_, raw)| raw)
+    }
+
     fn raw(&self, at: u64) -> Option<(i64, &[u8])> {
         let slot = slot(at);
         let chunk = at / CHUNK_POSITIONS;

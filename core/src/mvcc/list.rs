@@ -3,6 +3,7 @@
 
 use super::history::VersionRef;
 use super::range::{keeps_lease, passes_filters};
+use super::read_ahead::ReadWindow;
 use super::record;
 use super::state::State;
 use super::view::KvView;
@@ -44,6 +45,7 @@ pub(super) struct Selection {
     bytes: u64,
     /// The last key, if they are in key order and the limit has left out some.
     pub(super) last_key: Option<Bytes>,
+    window: ReadWindow,
 }
 
 /// Where the versions of a selection are.
@@ -70,7 +72,8 @@ impl Default for Selection {
 impl Selection {
     /// An empty selection.
     pub(super) fn of(range: &Range, source: Source) -> Selection {
-        Selection { range: range.clone(), source, len: 0, bytes: 0, last_key: None }
+        let window = ReadWindow::default();
+        Selection { range: range.clone(), source, len: 0, bytes: 0, last_key: None, window }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -88,11 +91,13 @@ impl Selection {
 
     /// Passes on the next versions until `each` returns `false`, or a step's keys are visited.
     fn read(&mut self, state: &State, mut each: impl FnMut(&Range, &VersionRef<'_>) -> bool) {
-        let Selection { range, source, len, .. } = self;
+        let Selection { range, source, len, window, .. } = self;
         match source {
             _ if *len == 0 => {}
             Source::Positions(positions) => {
                 for _ in 0..STEP_KEYS.min(*len) {
+                    let next = || positions.iter().rev().copied();
+                    window.advance(&state.history, state.read_ahead, next);
                     let found = positions.pop().and_then(|at| state.history.get(at));
                     *len -= 1;
                     if !each(range, &found.expect("a view does not change")) {
@@ -102,8 +107,9 @@ impl Selection {
             }
             Source::Index { moment, after } => {
                 let (read, mut last) = (after.as_deref(), None);
-                let unread = state.visit(&range.keys, read.unwrap_or(&[]), *moment);
-                for key in unread.filter(|key| Some(key.key) != read).take(STEP_KEYS) {
+                let mut unread = state.visit(&range.keys, read.unwrap_or(&[]), *moment);
+                unread.window = *window;
+                for key in unread.by_ref().filter(|key| Some(key.key) != read).take(STEP_KEYS) {
                     last = Some(key.key);
                     let Some(found) = key.version.filter(|it| passes_filters(range, it)) else {
                         continue;
@@ -113,6 +119,7 @@ impl Selection {
                         break;
                     }
                 }
+                *window = unread.window;
                 *after = Some(Bytes::copy_from_slice(last.expect("a view does not change")));
             }
         }

@@ -28,6 +28,7 @@ pub(crate) struct State {
     pub(super) large_write_from: i64,
     /// The number of leases, where a node has said so.
     pub(super) leases: u64,
+    pub(super) read_ahead: Option<super::ReadAhead>,
 }
 
 /// The size of a store.

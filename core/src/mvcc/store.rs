@@ -54,6 +54,7 @@ impl Store {
             unfinished,
             large_write_from: revision,
             leases: 0,
+            read_ahead: None,
         };
         let operations = OperationCounter::default();
         let compactions = CompactionQueue::default();
@@ -77,6 +78,15 @@ impl Store {
     #[must_use]
     pub fn compacted(&self) -> i64 {
         self.state.compacted
+    }
+
+    /// Announces the versions that ranges of this store, and of its later views, are about to read.
+    pub fn set_read_ahead(&mut self, read_ahead: Option<super::ReadAhead>) {
+        self.state.read_ahead = read_ahead;
+    }
+
+    pub(crate) fn read_ahead(&self) -> Option<super::ReadAhead> {
+        self.state.read_ahead
     }
 
     /// A view of the current state, in O(1).

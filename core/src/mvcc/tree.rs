@@ -364,6 +364,7 @@ impl Inner {
 }
 
 /// Iterates over the index in key order.
+#[derive(Clone)]
 pub(super) struct Iter<'a> {
     ancestors: Vec<(&'a Inner, usize)>,
     leaf: &'a Leaf,

@@ -1,6 +1,7 @@
 //! The keys of a range as they were at some moment, and their number.
 
 use super::history::{History, VersionRef};
+use super::read_ahead::{ReadAhead, ReadWindow};
 use super::record;
 use super::state::{State, is_past_end};
 use super::tree::Iter;
@@ -51,13 +52,18 @@ pub(super) struct Visit<'a> {
     slots: Option<Iter<'a>>,
     keys: &'a Keys,
     moment: Moment,
+    read_ahead: Option<ReadAhead>,
+    /// Whoever continues a visit with a new one carries this over.
+    pub(super) window: ReadWindow,
 }
 
 impl<'a> Iterator for Visit<'a> {
     type Item = VisitedKey<'a>;
 
     fn next(&mut self) -> Option<VisitedKey<'a>> {
-        let slot = self.slots.as_mut()?.next()?;
+        let slots = self.slots.as_mut()?;
+        self.window.advance(self.history, self.read_ahead, || slots.clone().map(|it| it.position));
+        let slot = slots.next()?;
         let newest = self.history.get(slot.position).expect("the index points at living records");
         let key = record::key_of(newest.record);
         if is_past_end(self.keys, key) {
@@ -103,7 +109,8 @@ impl State {
     pub(super) fn visit<'a>(&'a self, keys: &'a Keys, start: &[u8], moment: Moment) -> Visit<'a> {
         let slots = self.tree.iter(&self.history, start.max(keys.start()));
         let slots = if moment == Moment::Now { slots.without_tombstones() } else { slots };
-        Visit { history: &self.history, slots: Some(slots), keys, moment }
+        let (read_ahead, window) = (self.read_ahead, ReadWindow::default());
+        Visit { history: &self.history, slots: Some(slots), keys, moment, read_ahead, window }
     }
 
     /// The version of one key, if it existed at the moment.

@@ -264,6 +264,11 @@ impl Node {
         .min()
     }
 
+    /// [`Store::set_read_ahead`], also for the stores of later snapshots. No decision depends on this.
+    pub fn set_read_ahead(&mut self, read_ahead: Option<crate::mvcc::ReadAhead>) {
+        self.store.set_read_ahead(read_ahead);
+    }
+
     /// A view of the applied state, in O(1).
     #[must_use]
     pub fn view(&self) -> View {

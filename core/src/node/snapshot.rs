@@ -83,7 +83,9 @@ impl Node {
         assert!(index > self.applied.0, "an installed snapshot is ahead of the applied index");
         self.raft.restored(index, term, start.raft.config);
         self.prepared = None;
+        let read_ahead = self.store.read_ahead();
         self.store = start.store;
+        self.store.set_read_ahead(read_ahead);
         self.lessor = start.lessor;
         self.alarms = start.alarms;
         self.cluster = Arc::new(start.cluster);

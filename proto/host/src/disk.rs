@@ -3,6 +3,7 @@
 use crate::{Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
+use keel_core::mvcc::ReadAhead;
 use keel_core::{Plan, Planner};
 use keel_wire::files::{MemorySpill, Spill};
 use std::fmt;
@@ -72,6 +73,11 @@ pub trait Disk: 'static {
     ///
     /// Names the file that cannot be read, or that is shorter.
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure>;
+
+    /// What to tell of bytes from [`read`](Disk::read) that are needed soon, if they may have left memory.
+    fn read_ahead(&self) -> Option<ReadAhead> {
+        None
+    }
 
     /// Submits a plan. Returns at once: operations that can block run elsewhere.
     fn submit(&mut self, plan: Plan);
@@ -155,6 +161,10 @@ impl Disk for Box<dyn PolledDisk> {
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
         (**self).read(file, part)
+    }
+
+    fn read_ahead(&self) -> Option<ReadAhead> {
+        (**self).read_ahead()
     }
 
     fn submit(&mut self, plan: Plan) {

@@ -186,6 +186,10 @@ impl Disk for MapDisk {
         self.files.free_bytes()
     }
 
+    fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {
+        Some(map::read_ahead)
+    }
+
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
         if let Some(bytes) = self.mapped.get(&file).and_then(|source| source.slice_of(&part)) {
             return Ok(bytes);

@@ -254,3 +254,33 @@ fn a_compaction_goes_on_after_a_restart() {
         assert_eq!(compact(restart_after), expected, "after {restart_after} steps");
     }
 }
+
+#[test]
+fn a_range_announces_what_it_reads_and_little_more() {
+    use keel_core::command::{Keys, Put, Range, SortOrder};
+    use std::cell::RefCell;
+    thread_local!(static ANNOUNCED: RefCell<Vec<Vec<u8>>> = RefCell::default());
+    let mut store = keel_core::mvcc::Store::new();
+    store.set_read_ahead(Some(|versions| {
+        ANNOUNCED.with_borrow_mut(|all| all.extend(versions.map(<[u8]>::to_vec)));
+    }));
+    for nth in 0..2000 {
+        let key = bytes::Bytes::from(format!("{:04}", nth * 7 % 2000));
+        store.put(&Put { value: key.clone(), key, ..Put::default() }, &|_| true).expect("a put");
+    }
+    // The limit, the order, and the least and most versions. Each is visited to be measured and to be read.
+    for (limit, order, least, most) in [
+        (1, SortOrder::None, 0, 0),
+        (100, SortOrder::None, 2 * 96, 4 * 100),
+        (0, SortOrder::None, 2 * 1996, 2 * 2000),
+        (0, SortOrder::Descend, 2 * 1996, 2 * 2000),
+    ] {
+        let range = Range { limit, order, ..Range::of(Keys::All) };
+        let records = store.view().range(&range).expect("a range").records;
+        let announced = ANNOUNCED.take();
+        assert!((least..=most).contains(&announced.len()), "{range:?}: {}", announced.len());
+        for record in records.iter().skip(4) {
+            assert!(announced.iter().any(|version| version.ends_with(record)), "{range:?}");
+        }
+    }
+}

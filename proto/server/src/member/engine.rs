@@ -79,6 +79,7 @@ impl Engine {
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
         let mut node = RecordedNode::new(mine.clone(), boot, seed, now, recorder);
         node.reply_with_views();
+        node.set_read_ahead(disk.read_ahead());
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {
             node.step(now, Input::CompactionPace { versions, pause });
         }

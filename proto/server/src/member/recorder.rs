@@ -53,6 +53,11 @@ impl RecordedNode {
         self.node.reply_with_views();
     }
 
+    /// [`Node::set_read_ahead`], of which the same holds.
+    pub(super) fn set_read_ahead(&mut self, read_ahead: Option<keel_core::mvcc::ReadAhead>) {
+        self.node.set_read_ahead(read_ahead);
+    }
+
     /// [`Node::step`].
     pub fn step(&mut self, now: Instant, input: Input) {
         if let Some(recorder) = &mut self.recorder {

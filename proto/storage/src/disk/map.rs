@@ -11,6 +11,7 @@ use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::param::page_size;
+use std::cell::Cell;
 use std::fs;
 use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
@@ -97,13 +98,41 @@ impl MappedTail {
 
 /// The bytes that this thread has made dirty in the page cache; zero if the kernel does not count them.
 fn dirtied_bytes() -> usize {
+    usize::try_from(thread_usage().ru_oublock).unwrap_or(0).wrapping_mul(512)
+}
+
+fn thread_usage() -> libc::rusage {
     // SAFETY: zeros are a valid value of a structure of numbers, and the call writes only to it.
-    let usage = unsafe {
+    unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
         libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
         usage
-    };
-    usize::try_from(usage.ru_oublock).unwrap_or(0).wrapping_mul(512)
+    }
+}
+
+/// Starts to read the pages of all slices at once. A fault would wait for each of them, and push others out
+/// with the half megabyte around it.
+///
+/// That takes a system call for each slice, so it is done only if this thread has read from a device lately.
+pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
+    /// The calls without a read after which everything is taken to be in memory.
+    const QUIET_CALLS: u32 = 64;
+    thread_local! {
+        /// The blocks that the thread has read, and the calls since that number has changed.
+        static READ: Cell<(libc::c_long, u32)> = const { Cell::new((0, QUIET_CALLS)) };
+    }
+    let ((before, quiet), blocks) = (READ.get(), thread_usage().ru_inblock);
+    let quiet = if blocks == before { quiet.saturating_add(1) } else { 0 };
+    READ.set((blocks, quiet));
+    if quiet >= QUIET_CALLS {
+        return;
+    }
+    for slice in slices {
+        let in_page = slice.as_ptr().addr() % page_size();
+        let page = slice.as_ptr().wrapping_sub(in_page).cast_mut();
+        // SAFETY: this advice changes neither the content nor the rights of any memory.
+        unsafe { libc::madvise(page.cast(), in_page + slice.len(), libc::MADV_WILLNEED) };
+    }
 }
 
 /// A file that is read while it grows. It is mapped once, whole, for all slices: a process may have

@@ -1,0 +1,47 @@
+//! Tells a runtime which versions a read is about to visit.
+//!
+//! The history is in the order of revisions, so a range finds its versions all over the state files. If those
+//! are not in memory, a device delivers many at once several times faster than one after the other.
+
+use super::history::History;
+use crate::limits::STEP_KEYS;
+
+/// Gets the bytes that will be read soon. It returns nothing, so no result depends on it, and it need not
+/// take any item.
+pub type ReadAhead = fn(&mut dyn Iterator<Item = &[u8]>);
+
+/// The versions that a read visits before it announces any.
+const UNANNOUNCED: usize = 4;
+
+/// How far a read has announced its versions. The window doubles, so a read that ends early has announced at
+/// most twice as many as it has visited.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadWindow {
+    len: usize,
+    /// Those that were not visited yet.
+    left: usize,
+}
+
+impl Default for ReadWindow {
+    fn default() -> ReadWindow {
+        ReadWindow { len: UNANNOUNCED, left: UNANNOUNCED }
+    }
+}
+
+impl ReadWindow {
+    /// To be called before each version, with the positions from that one on.
+    pub(super) fn advance<I: Iterator<Item = u64>>(
+        &mut self,
+        history: &History,
+        read_ahead: Option<ReadAhead>,
+        positions: impl FnOnce() -> I,
+    ) {
+        let Some(read_ahead) = read_ahead else { return };
+        if self.left == 0 {
+            self.len = STEP_KEYS.min(self.len * 2);
+            self.left = self.len;
+            read_ahead(&mut positions().take(self.len).filter_map(|at| history.bytes_at(at)));
+        }
+        self.left -= 1;
+    }
+}
