@@ -121,6 +121,9 @@ pub const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 /// The maximum number of history records that unsynced watches read in one step.
 pub const WATCH_SCAN_MAX: usize = 1024;
 
+/// The events that one such step gives to equal watches together. The more they are, the less it reads.
+pub const WATCH_FAN_OUT_MAX: usize = 64 * 1024;
+
 /// The maximum number of unsynced watches that are processed together in one step.
 pub const WATCH_CATCH_UP_MAX: usize = 1024;
 

@@ -10,7 +10,8 @@ use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
 use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX};
-use crate::types::{LeaseId, Ticket};
+use crate::types::{Index, LeaseId, Ticket};
+use alloc::vec::Vec;
 
 /// A lease request that must see everything that was committed before it.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +23,17 @@ pub(super) enum LinearizableRequest {
 }
 
 crate::code::code!(enum LinearizableRequest { 1 Renew(lease), 2 TimeToLive { lease, keys } });
+
+/// Such a request while it waits.
+#[derive(Debug)]
+pub(super) struct BehindRequest {
+    ticket: Ticket,
+    request: LinearizableRequest,
+    /// The entry that has to be applied first; `None` until the commit index is known.
+    after: Option<Index>,
+}
+
+crate::code::code!(struct BehindRequest { ticket, request, after });
 
 impl Node {
     pub(super) fn process_input(&mut self, input: Input) {
@@ -141,7 +153,7 @@ impl Node {
     fn admit_order(&mut self, ticket: Ticket, order: Order) {
         match order {
             Order::TimeToLive { lease, keys } => {
-                self.behind.push((ticket, LinearizableRequest::TimeToLive { lease, keys }));
+                self.wait_for_committed(ticket, LinearizableRequest::TimeToLive { lease, keys });
             }
             Order::Leases => {
                 let leases = self.lessor.list();
@@ -154,6 +166,7 @@ impl Node {
             Order::MoveLeader { .. } | Order::HandOver => self.admit_transfer(ticket, &order),
             Order::Checkpoint => self.force_checkpoint(ticket),
             Order::Room { bytes } if self.lacks_space(bytes) => self.raise_no_space(Some(ticket)),
+            Order::Permit { .. } if self.is_revoking() => self.held_orders.push((ticket, order)),
             Order::Permit { by, what } => {
                 let permitted = self.auth.permit_use(by.as_ref(), what, &self.lessor);
                 self.send_reply(ticket, permitted.map(|()| Reply::Done).map_err(Refusal::from));
@@ -162,18 +175,38 @@ impl Node {
         }
     }
 
+    pub(super) fn wait_for_committed(&mut self, ticket: Ticket, request: LinearizableRequest) {
+        self.behind.push(BehindRequest { ticket, request, after: None });
+    }
+
+    /// Whether a request waits only for the end of this step.
+    pub(super) fn has_answerable_requests(&self) -> bool {
+        let is_reached = |it: &BehindRequest| it.after.is_some_and(|at| at <= self.applied.0);
+        !self.held_orders.is_empty() || self.behind.first().is_some_and(is_reached)
+    }
+
     /// Answers the requests that waited for committed entries to be applied.
     pub(super) fn answer_linearizable_requests(&mut self) {
-        // A committed membership change may wait for the disk, and so do the entries after it.
-        if self.behind.is_empty() || self.applied.0 < self.raft.commit() || self.raft.begins_term()
-        {
+        if !self.raft.begins_term() {
+            let new = self.behind.iter_mut().rev().take_while(|it| it.after.is_none());
+            new.for_each(|it| it.after = Some(self.raft.commit()));
+        }
+        // A large write changes the leases before its last step.
+        if self.prepared.is_some() || !self.has_answerable_requests() {
             return;
         }
-        for (ticket, question) in core::mem::take(&mut self.behind) {
-            match question {
-                LinearizableRequest::Renew(lease) => self.admit_renewal(ticket, lease),
+        for (ticket, order) in core::mem::take(&mut self.held_orders) {
+            self.admit_order(ticket, order);
+        }
+        let reached =
+            self.behind.partition_point(|it| it.after.is_some_and(|at| at <= self.applied.0));
+        for BehindRequest { ticket, request, .. } in
+            self.behind.drain(..reached).collect::<Vec<_>>()
+        {
+            match request {
+                LinearizableRequest::Renew(lease) => self.renew_after_wait(ticket, lease),
                 LinearizableRequest::TimeToLive { lease, keys } => {
-                    let reply = if self.leads {
+                    let reply = if self.leads && !self.raft.begins_term() {
                         Ok(Reply::TimeToLive(self.lessor.life(self.now, lease, keys)))
                     } else {
                         Err(Refusal::NotLeader)

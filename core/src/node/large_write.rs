@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct PreparedWrite {
     stage: Stage,
+    is_revocation: bool,
     /// Chunks that the store has adopted since it was copied.
     adopted: Vec<Chunk>,
 }
@@ -72,11 +73,21 @@ impl Node {
             if self.permit(proposal).is_err() {
                 return Some(1);
             }
+            // What cannot run beside a large write gets its turn between two.
+            if self.steps_owed > 0 || self.has_answerable_requests() {
+                return None;
+            }
             let stage = Stage::Writing(self.begin_large_write(proposal));
-            self.prepared = Some(PreparedWrite { stage, adopted: Vec::new() });
+            let is_revocation = matches!(*proposal.command, Command::Revoke { .. });
+            self.prepared = Some(PreparedWrite { stage, is_revocation, adopted: Vec::new() });
         }
         let is_complete = self.prepared.as_mut()?.step(&mut self.lessor);
         is_complete.then_some(STEP_KEYS as u64)
+    }
+
+    /// Whether a lease has lost its keys, which are still there, to a revocation in progress.
+    pub(super) fn is_revoking(&self) -> bool {
+        self.prepared.as_ref().is_some_and(|write| write.is_revocation)
     }
 
     fn small_write(&self, command: &Command) -> Option<u64> {
@@ -104,7 +115,7 @@ impl Node {
     pub(super) fn finish_large_write(
         &mut self,
         proposal: &Proposal,
-        PreparedWrite { stage, adopted }: PreparedWrite,
+        PreparedWrite { stage, adopted, .. }: PreparedWrite,
     ) -> Result<Reply, Refusal> {
         let Stage::Leasing(write, _) = stage else { unreachable!("the result is complete") };
         self.store = write.store;

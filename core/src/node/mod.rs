@@ -56,7 +56,7 @@ use crate::raft::{Body, Raft, Ready};
 use crate::rng::Rng;
 use crate::types::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
 use crate::view::View;
-use admit::LinearizableRequest;
+use admit::BehindRequest;
 use alarms::Alarms;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -123,7 +123,11 @@ pub struct Node {
     /// Keep-alives of expired leases. They are answered when the lease is revoked.
     renewals: BTreeMap<LeaseId, Vec<Ticket>>,
     /// Requests that wait until all entries committed before them are applied.
-    behind: Vec<(Ticket, LinearizableRequest)>,
+    behind: Vec<BehindRequest>,
+    /// Checks of permissions that wait for the end of a large revocation.
+    held_orders: Vec<(Ticket, crate::Order)>,
+    /// The steps that compaction and defragmentation have waited for large writes. The next one waits as long.
+    steps_owed: u64,
     compactor: Compactor,
     checkpoints: CheckpointSchedule,
     /// The leader as of the last step, and whether this member was leading.
@@ -186,6 +190,8 @@ impl Node {
             defragmentation: None,
             renewals: BTreeMap::new(),
             behind: Vec::new(),
+            held_orders: Vec::new(),
+            steps_owed: 0,
             compactor: Compactor::new(config.auto_compaction, now, revision),
             checkpoints: CheckpointSchedule::new(start.applied.0),
             leader: NodeId::NONE,

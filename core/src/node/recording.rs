@@ -27,6 +27,7 @@ crate::code::code!(struct Node {
     parked,
     renewals,
     behind,
+    steps_owed,
     compactor,
     checkpoints,
     leader,
@@ -43,6 +44,7 @@ crate::code::code!(struct Node {
     compacting,
     defragmentation,
     prepared,
+    held_orders,
     is_apply_behind,
     replies_with_views,
     events,
@@ -62,6 +64,7 @@ impl Node {
             && self.compacting.is_empty()
             && self.defragmentation.is_none()
             && self.prepared.is_none()
+            && self.held_orders.is_empty()
             && !self.is_apply_behind
             && self.raft.is_polled()
             && self.store.is_at_rest()

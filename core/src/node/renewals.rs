@@ -58,11 +58,20 @@ impl Node {
         }
     }
 
+    /// Processes a keep-alive of a lease that was unknown, now that all earlier entries are applied.
+    pub(super) fn renew_after_wait(&mut self, ticket: Ticket, lease: LeaseId) {
+        if self.is_confirmed_leader() && !self.lessor.knows(lease) {
+            let revision = self.store.revision();
+            return self.send_reply(ticket, Ok(Reply::Renew { lease, ttl: 0, revision }));
+        }
+        self.admit_renewal(ticket, lease);
+    }
+
     /// Renews a lease as the confirmed leader. If the lease is unknown, the entry that grants it
     /// may be committed but not applied yet.
     pub(super) fn renew(&mut self, ticket: Ticket, lease: LeaseId) {
         if !self.lessor.knows(lease) && self.applied.0 < self.raft.commit() {
-            self.behind.push((ticket, LinearizableRequest::Renew(lease)));
+            self.wait_for_committed(ticket, LinearizableRequest::Renew(lease));
             return;
         }
         let revision = self.store.revision();

@@ -21,6 +21,11 @@ impl Node {
             self.run_compact_step();
             self.run_defragment_step();
         }
+        self.steps_owed = match self.store.compacting() || self.defragmentation.is_some() {
+            true if self.prepared.is_some() => self.steps_owed + 1,
+            true => self.steps_owed.saturating_sub(1),
+            false => 0,
+        };
         let revision = self.store.revision();
         if let Some(revision) = self.compactor.tick(self.now, revision, self.leads) {
             let command = Command::Compact { revision, physical: false };

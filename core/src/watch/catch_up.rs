@@ -10,6 +10,7 @@ use super::index::WatchIndex;
 use super::stream::WatchState;
 use super::{WatchResponse, stream::Watcher};
 use crate::command::Event;
+use crate::limits::WATCH_FAN_OUT_MAX;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,11 +25,13 @@ impl Hub {
         }
         let members = self.members(lead, base);
         let mut index = WatchIndex::new(self.config.seed);
+        let mut fan_out = 1;
         for (_, slot) in &members {
             let keys = self.watchers.get(*slot).watch.keys.as_ref();
-            index.insert(keys.expect("a watch without keys is refused"), *slot);
+            let place = index.insert(keys.expect("a watch without keys is refused"), *slot);
+            fan_out = fan_out.max(place.group_len());
         }
-        let (events, next) = self.read(base, &index);
+        let (events, next) = self.read(base, &index, WATCH_FAN_OUT_MAX.div_ceil(fan_out));
         let withheld = self.send_events(&mut index, &events, HeaderRevision::OfStore);
         let withheld: BTreeMap<u32, i64> = withheld.into_iter().collect();
         for (from, slot) in members {
@@ -53,8 +56,8 @@ impl Hub {
     }
 
     /// Reads events that match `index` from revision `base` on. It stops at the end of the revision
-    /// in which the limit of records is reached, and returns the next revision to read.
-    fn read(&self, base: i64, index: &WatchIndex) -> (Vec<Event>, i64) {
+    /// in which a limit is reached, and returns the next revision to read.
+    fn read(&self, base: i64, index: &WatchIndex, events_max: usize) -> (Vec<Event>, i64) {
         let mut events = Vec::new();
         let mut last = 0;
         let mut history = self
@@ -64,7 +67,7 @@ impl Hub {
             .expect("watches behind the compacted revision were canceled");
         let mut count = 0;
         while let Some((main, event)) = history.next_where(|key| index.is_watched(key)) {
-            if count >= self.config.scan_max && main != last {
+            if (count >= self.config.scan_max || events.len() >= events_max) && main != last {
                 return (events, main);
             }
             last = main;

@@ -23,6 +23,13 @@ pub(super) struct IndexSlot {
     position: u32,
 }
 
+impl IndexSlot {
+    /// The size of the watch's group when it was inserted.
+    pub(super) fn group_len(self) -> usize {
+        self.position as usize + 1
+    }
+}
+
 /// A group of watches and its matching events.
 pub(super) struct MatchedInterest<'a> {
     /// The watches of the group.

@@ -44,7 +44,7 @@ impl Coverage {
 }
 
 /// The keys that the streams of all hubs watch.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Router {
     index: WatchIndex,
     routes: Slab<Route>,
@@ -59,6 +59,12 @@ struct Route {
 }
 
 impl Router {
+    /// A router without streams. The seed keeps clients from choosing keys that unbalance its index.
+    #[must_use]
+    pub fn new(seed: u64) -> Router {
+        Router { index: WatchIndex::new(seed), routes: Slab::default(), slots: BTreeMap::new() }
+    }
+
     /// Adds a stream of a hub.
     pub fn add(&mut self, coverage: &Coverage, hub: usize) {
         let (_, streams) = self.slots.entry((coverage.clone(), hub)).or_insert_with(|| {
@@ -124,7 +130,7 @@ mod tests {
         let one = Coverage::of(&Keys::One("b".into()), None);
         let two = Coverage::of(&Keys::One("d".into()), Some(&one));
         let rest = Coverage::of(&Keys::From("d".into()), None);
-        let mut router = Router::default();
+        let mut router = Router::new(1);
         for (coverage, hub) in [(&one, 0), (&one, 0), (&one, 1), (&two, 2), (&rest, 3)] {
             router.add(coverage, hub);
         }

@@ -161,6 +161,36 @@ fn nobody_sees_a_large_write_before_its_last_step() {
 }
 
 #[test]
+fn a_queue_of_large_writes_starves_neither_questions_about_leases_nor_a_compaction() {
+    const MANY: usize = 8 * STEP_KEYS;
+    let mut world = World::start(config());
+    for _ in 0..4 {
+        world.ask(Command::Txn(put_all(MANY, 0))).expect("plain puts");
+    }
+    let compare =
+        Compare { keys: Keys::All, relation: Relation::Greater, operand: Operand::Version(0) };
+    let large = || Command::Txn(Txn { compares: vec![compare.clone()], ..put_all(1, 0) });
+    let compaction = world.propose(Command::Compact { revision: 5, physical: true });
+    let mut writes = vec![world.propose(large()), world.propose(large())];
+    world.sync();
+    let (life, renewal) = (world.ticket(), world.ticket());
+    let order = Order::TimeToLive { lease: LeaseId(7), keys: false };
+    world.step(Input::Admin { ticket: life, order });
+    world.step(Input::Renew { ticket: renewal, lease: LeaseId(7) });
+    while [compaction, life, renewal].iter().any(|it| !world.replies.contains_key(it)) {
+        // Two clients, each of which waits for its response.
+        if world.replies.contains_key(&writes[writes.len() - 2]) {
+            writes.push(world.propose(large()));
+            world.sync();
+        }
+        world.step(Input::Tick);
+        assert!(writes.len() < 16, "they wait for the end of all writes");
+    }
+    assert_eq!(world.replies[&life], Ok(Reply::TimeToLive(None)));
+    assert!(matches!(world.replies[&renewal], Ok(Reply::Renew { ttl: 0, .. })));
+}
+
+#[test]
 fn a_replay_builds_no_response() {
     let mut world = World::start(config());
     world.node.reply_with_views();
