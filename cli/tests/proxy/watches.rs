@@ -247,3 +247,21 @@ fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
         assert_eq!((answer.watch_id, answer.header.map(|header| header.revision)), (-1, Some(102)));
     });
 }
+
+#[test]
+fn two_watches_that_each_fill_the_room_of_their_stream_both_go_on() {
+    let server = Server::start(&ours());
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+    block_on(async {
+        let client = Client::connect(&proxy.endpoint).await;
+        for key in ["a", "b"].repeat(20) {
+            put(&client, key.into(), 300_000).await;
+        }
+        let mut both = Watcher::of(&client, "a", 1).await;
+        let b = pb::WatchCreateRequest { key: "b".into(), start_revision: 1, ..Default::default() };
+        both.say(RequestUnion::CreateRequest(b));
+        let mut revisions = both.revisions(40).await;
+        revisions.sort_unstable();
+        assert_eq!(revisions, (2..42).collect::<Vec<i64>>());
+    });
+}

@@ -7,11 +7,12 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::sync::{Notify, mpsc};
 use tonic::Status;
 
-/// The bytes of responses that may wait for a client, and what each takes besides its own.
-const ROOM_BYTES: u32 = 2 * 1024 * 1024;
+/// The bytes of waiting responses at which a client gets no more, and what each takes besides its own.
+const ROOM_BYTES: usize = 2 * 1024 * 1024;
 const RESPONSE_BYTES: usize = 256;
 
 /// The watch id in a response about all watchers of a stream, or about one that could not be
@@ -22,16 +23,37 @@ pub(super) const ALL: i64 = -1;
 #[derive(Debug)]
 pub(super) enum ProxyResponse {
     /// A response in its frame, and the room that it takes.
-    Answer(Bytes, Option<OwnedSemaphorePermit>),
+    Answer(Bytes, TakenRoom),
     /// Ends the stream with an error.
     End(Status),
+}
+
+/// The bytes of the responses that wait for a client.
+#[derive(Debug, Default)]
+struct Room {
+    taken: AtomicUsize,
+    freed: Notify,
+}
+
+/// Bytes that count until this is dropped.
+#[derive(Debug)]
+pub(super) struct TakenRoom(Arc<Room>, usize);
+
+impl Drop for TakenRoom {
+    fn drop(&mut self) {
+        let TakenRoom(room, bytes) = self;
+        let before = room.taken.fetch_sub(*bytes, Relaxed);
+        if before >= ROOM_BYTES && before - *bytes < ROOM_BYTES {
+            room.freed.notify_waiters();
+        }
+    }
 }
 
 /// A client's stream, shared by all watchers on it.
 #[derive(Debug)]
 pub(super) struct StreamSender {
     pub(super) out: mpsc::UnboundedSender<ProxyResponse>,
-    room: Arc<Semaphore>,
+    room: Arc<Room>,
     /// The revision of the newest event that was sent.
     newest: Cell<i64>,
     progress: RefCell<ProgressRequest>,
@@ -50,26 +72,26 @@ struct ProgressRequest {
 
 impl StreamSender {
     pub(super) fn new(out: mpsc::UnboundedSender<ProxyResponse>) -> StreamSender {
-        let room = Arc::new(Semaphore::new(ROOM_BYTES as usize));
-        let (newest, progress, refused) = Default::default();
+        let (room, newest, progress, refused) = Default::default();
         StreamSender { out, room, newest, progress, refused }
     }
 
     /// Sends a response; returns whether there was room for it.
     pub(super) fn try_send(&self, answer: &pb::WatchResponse) -> bool {
-        let bytes = prost::Message::encoded_len(answer) + RESPONSE_BYTES;
-        let bytes = u32::try_from(bytes).map_or(ROOM_BYTES, |bytes| bytes.min(ROOM_BYTES));
-        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else { return false };
-        // A client that has left needs no response.
-        let _ = self.out.send(ProxyResponse::Answer(framed(answer), Some(room)));
-        true
+        let has_room = !self.is_full();
+        if has_room {
+            self.respond(answer);
+        }
+        has_room
     }
 
     /// Sends the response to a request, which was read when there was room.
     pub(super) fn respond(&self, answer: &pb::WatchResponse) {
-        if !self.try_send(answer) {
-            let _ = self.out.send(ProxyResponse::Answer(framed(answer), None));
-        }
+        let frame = framed(answer);
+        let room = TakenRoom(Arc::clone(&self.room), frame.len() + RESPONSE_BYTES);
+        self.room.taken.fetch_add(room.1, Relaxed);
+        // A client that has left needs no response.
+        let _ = self.out.send(ProxyResponse::Answer(frame, room));
     }
 
     /// Ends the stream with an error.
@@ -77,14 +99,19 @@ impl StreamSender {
         let _ = self.out.send(ProxyResponse::End(status));
     }
 
-    /// Waits until a small response has room.
-    pub(super) async fn has_room(&self) {
-        let _ = self.room.acquire_many(2 * RESPONSE_BYTES as u32).await;
+    fn is_full(&self) -> bool {
+        self.room.taken.load(Relaxed) >= ROOM_BYTES
     }
 
-    /// Waits until the client has taken all responses, or has left.
-    pub(super) async fn is_drained(&self) {
-        let _ = self.room.acquire_many(ROOM_BYTES).await;
+    /// Waits until there is room for a response, or the client has left.
+    pub(super) async fn has_room(&self) {
+        loop {
+            let freed = self.room.freed.notified();
+            if !self.is_full() {
+                return;
+            }
+            freed.await;
+        }
     }
 
     /// Notes that a watcher has sent events up to a revision.

@@ -144,8 +144,11 @@ impl Feeds {
             feed.requests.replace(None);
             match end {
                 Ok(None) => break,
-                Ok(Some(stalled)) => stalled.is_drained().await,
-                Err(status) if goes_on(&status) => tokio::time::sleep(PAUSE).await,
+                Ok(Some(stalled)) => stalled.has_room().await,
+                // Another stream would repeat the fragments that a client has.
+                Err(status) if goes_on(&status) && !feed.is_within_revision() => {
+                    tokio::time::sleep(PAUSE).await
+                }
                 Err(status) => {
                     let watchers = std::mem::take(&mut *feed.watchers.borrow_mut());
                     watchers.into_values().for_each(|watcher| watcher.client.fail(status.clone()));
@@ -262,6 +265,10 @@ impl Feed {
         }
     }
 
+    fn is_within_revision(&self) -> bool {
+        self.watchers.borrow().values().any(|watcher| watcher.is_within_revision)
+    }
+
     fn ask_progress(&self) {
         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let request = pb::WatchRequest { request_union: Some(progress) };
@@ -296,7 +303,7 @@ impl Feed {
         let leaving = self.watchers.borrow_mut().extract_if(.., leaves).collect();
         self.is_current.set(false);
         while !is_shared && let Some((client, resume)) = self.deliver_to_only(answer) {
-            if tokio::time::timeout(STALL, client.is_drained()).await.is_err()
+            if tokio::time::timeout(STALL, client.has_room()).await.is_err()
                 && let Some(next) = resume
             {
                 self.next.set(next);
@@ -315,7 +322,8 @@ impl Feed {
     ) -> Option<(Rc<StreamSender>, Option<i64>)> {
         let mut watchers = self.watchers.borrow_mut();
         let watcher = watchers.values_mut().next()?;
+        let is_sent = watcher.deliver(answer);
         let resume = (!watcher.is_within_revision).then_some(watcher.next);
-        (!watcher.deliver(answer)).then(|| (Rc::clone(&watcher.client), resume))
+        (!is_sent).then(|| (Rc::clone(&watcher.client), resume))
     }
 }

@@ -94,7 +94,11 @@ impl ProxyWatcher {
         let new = answer.events.iter().filter(|event| revision(event) >= self.next);
         let events: Vec<_> =
             new.filter(|event| !self.unwanted.contains(&event.r#type())).cloned().collect();
-        if let Some(newest) = events.last().map(revision) {
+        if let Some((oldest, newest)) =
+            events.first().map(revision).zip(events.last().map(revision))
+        {
+            // Whatever happens, it needs nothing before this, which may be compacted already.
+            self.next = oldest;
             if !self.send(answer, events) {
                 return false;
             }
