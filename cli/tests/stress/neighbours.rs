@@ -127,6 +127,23 @@ fn requests_that_never_end_are_refused_beyond_the_share_of_their_connection() {
 }
 
 #[test]
+fn requests_that_stop_halfway_lose_their_memory_to_those_who_wait() {
+    with_flags(&FLAGS, async |server| {
+        let before = server.usage().expect("it lives").anonymous;
+        let mut conns = Vec::new();
+        // They read nothing, so they never learn that they may send the rest.
+        for size in [[1_400_000; 8], [200_000; 8]].concat() {
+            let mut conn = Conn::connect(&server.addr).await.expect("a connection");
+            conn.call(&Method::new(PUT), &put("/large".into(), size).encode_to_vec());
+            conn.flush().await.expect("it is open");
+            conns.push(conn);
+        }
+        until_held_back(server, &mut conns[0], r#"resource="memory""#).await;
+        assert_others_are_served(server, before).await;
+    });
+}
+
+#[test]
 fn a_transaction_with_many_lists_is_read_from_the_state_at_each_of_them() {
     with_flags(&FLAGS, async |server| {
         fill(server, 1).await;

@@ -294,6 +294,12 @@ impl<H> Http2Connection<H> {
         self.streams[key].outbox.is_empty()
     }
 
+    /// Whether a stream could send so many bytes without waiting for the client.
+    #[must_use]
+    pub fn can_send(&self, key: StreamKey, bytes: usize) -> bool {
+        self.streams[key].outbox.can_send(bytes, &self.output)
+    }
+
     /// Sends data of a response, when the earlier data is sent. It may be the last.
     pub fn send(&mut self, key: StreamKey, data: Bytes, ends: bool) {
         let outbox = &mut self.streams[key].outbox;

@@ -123,6 +123,11 @@ impl Outbox {
         if output.is_free() && self.is_empty() { window } else { 0 }
     }
 
+    /// Whether both windows have room for so many bytes, and nothing has to leave before them.
+    pub(super) fn can_send(&self, bytes: usize, output: &Output) -> bool {
+        self.room(output) > 0 && self.window.min(output.window) >= bytes as i64
+    }
+
     /// Enters the queue of streams that wait for their turn, if the stream could use one.
     pub(super) fn queue(&mut self, key: usize, output: &mut Output) {
         if !self.is_waiting && !self.is_empty() && (self.window > 0 || self.data.is_empty()) {

@@ -33,11 +33,11 @@ where
     A: FnOnce(Request<B>) -> F,
     F: Future<Output = Response<Body>>,
 {
-    let Some(value) = request.headers().get(TIMEOUT) else { return answer(request).await };
     if !is_grpc(request.headers()) {
         request.extensions_mut().insert(AnyTime::of(time));
         return answer(request).await;
     }
+    let Some(value) = request.headers().get(TIMEOUT) else { return answer(request).await };
     let text = value.to_str().unwrap_or_default();
     match parse(text, DIGITS) {
         Some(Duration::ZERO) => exceeded().into_http(),

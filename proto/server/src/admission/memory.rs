@@ -16,10 +16,14 @@ use keel_core::limits::REQUEST_TIMEOUT_BASE;
 use keel_core::{Instant, Refusal};
 use keel_wire::messages::refusal;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::time::Duration;
 use tonic::Status;
 
 /// The unit in which the budget counts, so that shards seldom write to what they share.
 const BLOCK_BYTES: usize = 64 * 1024;
+
+/// How long a request may keep reserved memory that others wait for, while little or nothing of it arrives.
+pub(crate) const IDLE_RESERVATION: Duration = Duration::from_secs(1);
 
 /// The budget has no room, and will not have any soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +154,12 @@ impl Account {
     /// Refuses a connection that holds its whole share.
     pub(crate) fn check_limit(&self) -> Result<(), Overloaded> {
         if self.holds_more_than(MemoryBudget::free) { Err(self.refuse()) } else { Ok(()) }
+    }
+
+    /// Refuses a call that does not use its reservation, if others wait for memory.
+    pub(crate) fn check_idle(&self) -> Result<(), Overloaded> {
+        let is_wanted = self.0.as_ref().is_some_and(|it| it.member.memory.waiters.has_any());
+        if is_wanted { Err(self.refuse()) } else { Ok(()) }
     }
 
     fn holds_more_than(&self, share: impl FnOnce(&MemoryBudget) -> usize) -> bool {

@@ -15,7 +15,7 @@ mod turns;
 mod waiters;
 
 pub(crate) use held_back::{HeldBack, Outcome, Resource};
-pub(crate) use memory::{Charge, Overloaded};
+pub(crate) use memory::{Charge, IDLE_RESERVATION, Overloaded};
 pub(crate) use queue::{FairQueue, Flow, Place};
 
 use crate::telemetry::metrics::Metrics;

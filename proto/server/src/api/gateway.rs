@@ -12,7 +12,7 @@
 use super::pages::text;
 use super::pieces::PIECE_BYTES;
 use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
-use crate::admission::{Account, Charge};
+use crate::admission::{Account, Charge, IDLE_RESERVATION};
 use crate::deadline;
 use bytes::Bytes;
 use conversion::{CUT_OFF, FRAME, body_error, error, frame, is_refusal, parse_whole_body, to_json};
@@ -20,8 +20,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt, Limited};
-use keel_host::AnyTime;
 use keel_host::tls::CommonName;
+use keel_host::{AnyTime, Time};
 use large::JsonConverter;
 use lines::ResponseLines;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -42,6 +42,9 @@ mod websocket;
 
 pub(super) use routes::is_gateway_path;
 pub(crate) use websocket::WebSocketCall;
+
+/// The largest message that is converted to JSON, which is several times as long.
+const JSON_SOURCE_MAX: usize = 1 << 30;
 
 /// Headers with this prefix are passed to the call, without it.
 const METADATA: &str = "grpc-metadata-";
@@ -117,11 +120,16 @@ where
             return error_response(&status, false);
         }
     };
-    let _memory = match reserve_for(services, &method, &head, body.size_hint().upper()).await {
+    let memory = match reserve_for(services, &method, &head, body.size_hint().upper()).await {
         Ok(memory) => memory,
         Err(status) => return error_response(&status, false),
     };
-    let messages = match messages(services, &method, body).await {
+    let messages = tokio::select! {
+        biased;
+        messages = messages(services, &method, body) => messages,
+        refusal = until_wanted(&head, &memory) => Err(refusal),
+    };
+    let messages = match messages {
         Ok(messages) => messages,
         Err(status) => return error_response(&status, false),
     };
@@ -143,6 +151,20 @@ async fn reserve_for(
     }
     // The text, its values and the message.
     Ok(account(head).reserve(3 * len).await?)
+}
+
+/// Waits until a request has kept its reservation for too long, while others wait for memory.
+async fn until_wanted(head: &Parts, memory: &Charge) -> Status {
+    let Some(time) = head.extensions.get::<AnyTime>().filter(|_| memory.bytes() > 0) else {
+        return std::future::pending().await;
+    };
+    loop {
+        // It has to arrive and be converted.
+        time.sleep_until(time.now().after(3 * IDLE_RESERVATION)).await;
+        if let Err(overloaded) = memory.account().check_idle() {
+            return overloaded.into();
+        }
+    }
 }
 
 fn account(head: &Parts) -> Account {
@@ -229,6 +251,11 @@ async fn single_value(
             && let len = u32::from_be_bytes(*len) as usize
             && len > PIECE_BYTES
         {
+            if len > JSON_SOURCE_MAX {
+                let why =
+                    format!("the response is too large for JSON ({len} vs. {JSON_SOURCE_MAX})");
+                return Err(Status::resource_exhausted(why));
+            }
             return Ok(JsonConverter::new(kind, len, first).into_body(body, account));
         }
     };

@@ -36,6 +36,7 @@ pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
 pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
 pub use paths::redirect;
+pub(crate) use pieces::PIECE_BYTES;
 pub(crate) use unary::{KvCall, KvMethod, KvOutput};
 
 use crate::admission::Admission;

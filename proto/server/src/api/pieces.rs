@@ -26,7 +26,7 @@ use tonic::body::Body;
 use tonic::{Request, Status};
 
 /// The size of a piece, and of the largest response that is encoded at once.
-pub(super) const PIECE_BYTES: usize = 32 * 1024;
+pub(crate) const PIECE_BYTES: usize = 32 * 1024;
 
 /// The pieces that are encoded in one turn.
 const PIECES_PER_TURN: usize = 4;

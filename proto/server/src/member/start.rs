@@ -77,7 +77,8 @@ pub async fn start<R: ServerRuntime, D: Disk>(
 ) -> Result<RunningServer<R, D>, Failure> {
     let ServerParts { host, disk, seed, logger, metrics, recorder, descriptors, .. } = parts;
     let (stop, cut) = (parts.stop, parts.cut);
-    let (hubs, calls): (Vec<_>, Vec<_>) = HubHandle::for_shards(config.shards).into_iter().unzip();
+    let (hubs, calls): (Vec<_>, Vec<_>) =
+        HubHandle::for_shards(config.shards, seed).into_iter().unzip();
     let engine = Engine::make(
         config,
         host.clone(),

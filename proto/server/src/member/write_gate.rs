@@ -3,8 +3,8 @@
 
 use crate::admission::{FairQueue, Outcome, Place, Resource};
 use crate::node::{ClientWrite, DriverCall};
-use keel_core::limits::{PROPOSED_BYTES, REQUEST_TIMEOUT_BASE};
-use keel_core::{Instant, Refusal, Ticket};
+use keel_core::limits::{PROPOSED_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE};
+use keel_core::{Command, Instant, Refusal, Ticket};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,7 +25,16 @@ impl Pipeline {
     }
 
     fn has_room(self, write: &ClientWrite) -> bool {
-        self.in_flight + write.cost() <= self.allowance || self.in_flight == 0 && !self.is_lagging()
+        self.in_flight + write.cost() <= self.allowance_for(write)
+            || self.in_flight == 0 && !self.is_lagging()
+    }
+
+    /// Deletions are never stopped: the lag may be that of a full disk.
+    fn allowance_for(self, write: &ClientWrite) -> usize {
+        match *write.proposal.command {
+            Command::Delete(_) => self.allowance.max(PROPOSED_BYTES_LAGGING),
+            _ => self.allowance,
+        }
     }
 }
 
@@ -64,9 +73,10 @@ impl WriteGate {
 
     /// The next write for which there is room.
     pub(super) fn next(&mut self, pipeline: Pipeline) -> Option<DriverCall> {
-        let may_ever_fit =
-            |write: &ClientWrite| !pipeline.is_lagging() || write.cost() <= pipeline.allowance;
-        if pipeline.in_flight >= pipeline.allowance {
+        let may_ever_fit = |write: &ClientWrite| {
+            !pipeline.is_lagging() || write.cost() <= pipeline.allowance_for(write)
+        };
+        if pipeline.in_flight >= pipeline.allowance.max(PROPOSED_BYTES_LAGGING) {
             return None;
         }
         let (place, (write, _)) = self.queue.iter().find(|(_, (write, _))| may_ever_fit(write))?;
@@ -103,9 +113,7 @@ mod tests {
     use super::*;
     use crate::Metrics;
     use crate::admission::Admission;
-    use keel_core::Command;
     use keel_core::command::Put;
-    use keel_core::limits::PROPOSED_BYTES_LAGGING;
     use keel_core::{Proposal, Reply};
     use std::sync::Arc;
     use tokio::sync::oneshot;

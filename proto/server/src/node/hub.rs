@@ -81,12 +81,13 @@ impl HubHandle {
     /// The same for each shard of a member.
     pub(crate) fn for_shards(
         shards: NonZeroUsize,
+        seed: u64,
     ) -> Vec<(HubHandle, mpsc::UnboundedReceiver<HubCall>)> {
         let mut hubs: Vec<_> = (0..shards.get()).map(|_| HubHandle::new()).collect();
         // A single hub is on the driver's thread.
         if hubs.len() > 1 {
             let calls: Vec<_> = hubs.iter().map(|(hub, _)| hub.calls.clone()).collect();
-            for ((hub, _), route) in hubs.iter_mut().zip(HubRoute::of(&calls)) {
+            for ((hub, _), route) in hubs.iter_mut().zip(HubRoute::of(&calls, seed)) {
                 hub.route = Some(route);
             }
         }
@@ -354,7 +355,7 @@ pub(crate) mod tests {
                 Tokens::new(std::time::Duration::ZERO),
             );
             let handle = Handle::new(inbox.clone(), inbox, Arc::clone(&shared));
-            let (hub, calls) = HubHandle::for_shards(shards).swap_remove(0);
+            let (hub, calls) = HubHandle::for_shards(shards, 1).swap_remove(0);
             let runner = HubRunner::new(HubConfig::default(), handle);
             Interleaving {
                 store,

@@ -9,6 +9,7 @@ use super::respond::{
 };
 use super::wakers::CallWakers;
 use crate::admission::{Account, Charge, Outcome, Resource};
+use crate::api::PIECE_BYTES;
 use crate::api::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod, RequestBody};
 use crate::deadline::{self, respond_within_timeout};
 use crate::member::http_server::Answer;
@@ -39,6 +40,9 @@ const CALL_BYTES: usize = 2 * 1024;
 /// state in memory.
 const UNREAD_MAX: usize = 1024;
 
+/// How often parked calls are looked at: their deadlines pass, and other connections free memory.
+const PARKED_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The window of a stream that is no frequent call, once it has sent much.
 const WIDE_WINDOW: u32 = 1024 * 1024;
 
@@ -57,8 +61,11 @@ struct OpenCall<T: Time> {
     call: ConnectionCall<T>,
     /// What it and its request take.
     memory: Charge,
+    /// The deadline of a frequent one.
+    due: Option<Instant>,
     /// Whether it is in one of the lists of those that wait for the client to read.
     is_parked: bool,
+    has_waited: bool,
 }
 
 enum ConnectionCall<T: Time> {
@@ -86,6 +93,8 @@ pub(super) struct Http2Calls<A, T: Time> {
     arriving: Vec<StreamKey>,
     /// Those that wait because unsent responses take too much memory, and because too many are unread.
     parked: [VecDeque<StreamKey>; 2],
+    /// When they are looked at again.
+    review: Option<Pin<Box<T::Sleep>>>,
     unread: Rc<()>,
     /// What the unsent responses take.
     unsent: Charge,
@@ -121,6 +130,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             woken: Vec::new(),
             arriving: Vec::new(),
             parked: Default::default(),
+            review: None,
             unread: Rc::default(),
             unsent: account.charge(0),
             next_read: None,
@@ -170,8 +180,13 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             _ => self.streaming_http_call(key, &head),
         };
         let runs_now = ends || matches!(call, ConnectionCall::KeepAlives(_));
-        self.calls[key] =
-            Some(OpenCall { call, memory: self.account.charge(CALL_BYTES), is_parked: false });
+        self.calls[key] = Some(OpenCall {
+            call,
+            memory: self.account.charge(CALL_BYTES),
+            due: None,
+            is_parked: false,
+            has_waited: false,
+        });
         if runs_now {
             self.advance(key);
         }
@@ -218,8 +233,12 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
 
     /// Begins a frequent call whose request is complete, or too long.
     fn begin(&mut self, key: StreamKey, body: Bytes) {
-        let Some(OpenCall { call: ConnectionCall::Collecting(mut request), mut memory, is_parked }) =
-            self.calls[key].take()
+        let Some(OpenCall {
+            call: ConnectionCall::Collecting(mut request),
+            mut memory,
+            is_parked,
+            ..
+        }) = self.calls[key].take()
         else {
             unreachable!("its request has arrived")
         };
@@ -231,7 +250,8 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             Ok(call) => call,
             Err(status) => return refuse(&mut self.connection, key, status),
         };
-        self.calls[key] = Some(OpenCall { call, memory, is_parked });
+        self.calls[key] =
+            Some(OpenCall { call, memory, due: request.due, is_parked, has_waited: false });
         self.advance(key);
     }
 
@@ -290,6 +310,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         match self.calls[key].take().map(|open| open.call) {
             Some(
                 ConnectionCall::Collecting(_)
+                | ConnectionCall::Kv(_)
                 | ConnectionCall::Http { response: HttpResponse::Awaited(_), .. },
             ) => {
                 refuse(&mut self.connection, key, status);
@@ -313,30 +334,50 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             ConnectionCall::Kv(_) if has_unread => 1,
             // These add little, and must not wait.
             ConnectionCall::Collecting(_) | ConnectionCall::KeepAlives(_) => return self.run(key),
-            _ if lacks_memory => 0,
+            // The other streams may be those of other clients, behind a proxy.
+            _ if lacks_memory && !self.connection.can_send(key, PIECE_BYTES) => 0,
             _ => return self.run(key),
         };
         if !std::mem::replace(&mut open.is_parked, true) {
-            self.account.count_held_back(Resource::Memory, Outcome::Waited);
+            if !std::mem::replace(&mut open.has_waited, true) {
+                self.account.count_held_back(Resource::Memory, Outcome::Waited);
+            }
             self.parked[list].push_back(key);
         }
     }
 
     /// Runs parked calls for as long as they need not wait. Returns whether there were any.
-    fn advance_parked(&mut self) -> bool {
-        let mut has_advanced = false;
+    fn advance_parked(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_due = self.review.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready());
+        if is_due {
+            self.review = None;
+            std::mem::take(&mut self.parked).into_iter().flatten().for_each(|key| self.unpark(key));
+        }
+        let mut has_advanced = is_due;
         for list in 0..self.parked.len() {
             while !self.are_parked()[list]
                 && let Some(key) = self.parked[list].pop_front()
             {
-                if let Some(open) = &mut self.calls[key] {
-                    open.is_parked = false;
-                }
-                self.advance(key);
+                self.unpark(key);
                 has_advanced = true;
             }
         }
+        if self.review.is_none() && self.parked.iter().any(|list| !list.is_empty()) {
+            let next = self.time.now().after(PARKED_INTERVAL);
+            self.review = Some(Box::pin(self.time.sleep_until(next)));
+            // The timer has to be polled once.
+            return true;
+        }
         has_advanced
+    }
+
+    fn unpark(&mut self, key: StreamKey) {
+        let Some(open) = self.calls[key].as_mut().filter(|open| open.is_parked) else { return };
+        open.is_parked = false;
+        match open.due {
+            Some(due) if due <= self.time.now() => self.fail(key, deadline::exceeded()),
+            _ => self.advance(key),
+        }
     }
 
     fn run(&mut self, key: StreamKey) {
@@ -425,7 +466,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                     }
                     // Those that were woken meanwhile have woken the task. It returns in any case: tokio
                     // lets calls wait that it finds ready too often in one turn.
-                    if self.advance_parked() || !self.woken.is_empty() {
+                    if self.advance_parked(cx) || !self.woken.is_empty() {
                         cx.waker().wake_by_ref();
                     }
                     return Poll::Pending;

@@ -1,7 +1,7 @@
 //! The request of a frequent call, while it arrives.
 
 use super::calls::CallHead;
-use crate::admission::{Account, Charge, Overloaded};
+use crate::admission::{Account, Charge, IDLE_RESERVATION, Overloaded};
 use crate::deadline;
 use bytes::Bytes;
 use keel_core::Instant;
@@ -12,8 +12,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use tonic::Status;
 
-/// Without a reservation, a request's buffer has room for at most this many times the bytes that have arrived.
+/// Without a reservation, a request's buffer has room for at most this many times the bytes that have arrived,
+/// and for no more than the stream's window lets arrive.
 const RESERVE_FACTOR: usize = 2;
+
+/// What has to arrive before memory is reserved, and then within each [`IDLE_RESERVATION`].
+const PROGRESS_BYTES: usize = STREAM_WINDOW as usize / 4;
 
 /// A request that has not arrived completely.
 pub(super) struct ArrivingRequest<T: Time> {
@@ -23,6 +27,8 @@ pub(super) struct ArrivingRequest<T: Time> {
     body: Vec<u8>,
     timer: Option<Pin<Box<T::Sleep>>>,
     room: Room,
+    /// With a reservation: when its progress is checked, and the bytes at the last check.
+    progress: Option<(Pin<Box<T::Sleep>>, usize)>,
 }
 
 /// The memory for a request that needs more than the first window of its stream.
@@ -34,7 +40,14 @@ enum Room {
 
 impl<T: Time> ArrivingRequest<T> {
     pub(super) fn new(head: Rc<CallHead>, due: Option<Instant>) -> ArrivingRequest<T> {
-        ArrivingRequest { head, due, body: Vec::new(), timer: None, room: Room::NotAsked }
+        ArrivingRequest {
+            head,
+            due,
+            body: Vec::new(),
+            timer: None,
+            room: Room::NotAsked,
+            progress: None,
+        }
     }
 
     /// Adds data. Returns the body once the call can begin: its message is there, or it announces more than
@@ -45,7 +58,9 @@ impl<T: Time> ArrivingRequest<T> {
         if arrived > self.body.capacity() {
             let room = match self.room {
                 Room::Granted(_) => announced,
-                _ => announced.map(|announced| announced.min(RESERVE_FACTOR * arrived)),
+                _ => {
+                    announced.map(|it| it.min(RESERVE_FACTOR * arrived).min(STREAM_WINDOW as usize))
+                }
             };
             self.body.reserve_exact(room.unwrap_or(0).max(arrived) - self.body.len());
         }
@@ -80,18 +95,43 @@ impl<T: Time> ArrivingRequest<T> {
             }
         }
         // Half of the window may be padding that was not returned yet.
-        let Some(len) = framed_len(&self.body).filter(|len| *len > STREAM_WINDOW as usize / 2)
-        else {
-            return Ok(0);
-        };
-        if matches!(self.room, Room::NotAsked) {
+        let needs_room = |len: &usize| *len > STREAM_WINDOW as usize / 2;
+        let Some(len) = framed_len(&self.body).filter(needs_room) else { return Ok(0) };
+        if matches!(self.room, Room::NotAsked) && self.body.len() >= PROGRESS_BYTES {
             let account = account.clone();
             self.room = Room::Awaited(Box::pin(async move { account.reserve(COPIES * len).await }));
         }
-        let Room::Awaited(room) = &mut self.room else { return Ok(0) };
-        let Poll::Ready(room) = room.as_mut().poll(cx) else { return Ok(0) };
-        self.room = Room::Granted(room?);
-        Ok(u32::try_from(len).unwrap_or(u32::MAX))
+        let mut more = 0;
+        if let Room::Awaited(room) = &mut self.room
+            && let Poll::Ready(room) = room.as_mut().poll(cx)
+        {
+            self.room = Room::Granted(room?);
+            more = u32::try_from(len).unwrap_or(u32::MAX);
+        }
+        if matches!(self.room, Room::Granted(_)) {
+            self.check_progress(cx, time, account)?;
+        }
+        Ok(more)
+    }
+
+    fn check_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        time: &T,
+        account: &Account,
+    ) -> Result<(), Overloaded> {
+        loop {
+            let (timer, before) = self.progress.get_or_insert_with(|| {
+                (Box::pin(time.sleep_until(time.now().after(IDLE_RESERVATION))), self.body.len())
+            });
+            if timer.as_mut().poll(cx).is_pending() {
+                return Ok(());
+            }
+            if self.body.len() < *before + PROGRESS_BYTES {
+                account.check_idle()?;
+            }
+            self.progress = None;
+        }
     }
 }
 

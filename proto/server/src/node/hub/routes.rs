@@ -52,7 +52,7 @@ struct RoutedHub {
 
 impl HubRoute {
     /// The places of hubs with these queues.
-    pub(super) fn of(calls: &[mpsc::UnboundedSender<HubCall>]) -> Vec<HubRoute> {
+    pub(super) fn of(calls: &[mpsc::UnboundedSender<HubCall>], seed: u64) -> Vec<HubRoute> {
         let hub = |calls: &mpsc::UnboundedSender<HubCall>| RoutedHub {
             calls: calls.downgrade(),
             queued: Arc::default(),
@@ -61,7 +61,7 @@ impl HubRoute {
         };
         let hubs = calls.iter().map(hub).collect();
         let routes = Arc::new(Mutex::new(Routes {
-            router: Router::default(),
+            router: Router::new(seed),
             hubs,
             view: None,
             batches: 0,
