@@ -195,6 +195,12 @@ impl ChunkRecords {
         }
     }
 
+    /// The bytes before the records of a packed chunk.
+    pub(super) fn front(&self) -> Option<&[u8]> {
+        let ChunkBody::Packed(bytes) = &self.body else { return None };
+        bytes.get(..HEADER + 4 * self.present.count_ones() as usize)
+    }
+
     fn nth(&self, slot: u32) -> Option<usize> {
         let bit = 1_u64 << slot;
         (self.present & bit != 0).then(|| (self.present & (bit - 1)).count_ones() as usize)

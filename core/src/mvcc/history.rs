@@ -122,6 +122,11 @@ impl History {
         record::key_of(RecordLink::skip(raw))
     }
 
+    /// The bytes that finding a version reads, if they may be in a file.
+    pub(super) fn front_at(&self, at: u64) -> Option<&[u8]> {
+        self.chunks.get(at / CHUNK_POSITIONS)?.front()
+    }
+
     /// The bytes of a live version. They are not read.
     pub(super) fn bytes_at(&self, at: u64) -> Option<&[u8]> {
         self.raw(at).map(|(_, raw)| raw)

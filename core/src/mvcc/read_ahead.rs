@@ -34,12 +34,14 @@ impl ReadWindow {
         &mut self,
         history: &History,
         read_ahead: Option<ReadAhead>,
-        positions: impl FnOnce() -> I,
+        positions: impl Fn() -> I,
     ) {
         let Some(read_ahead) = read_ahead else { return };
         if self.left == 0 {
             self.len = STEP_KEYS.min(self.len * 2);
             self.left = self.len;
+            // Where a version is stands at the front of its chunk.
+            read_ahead(&mut positions().take(self.len).filter_map(|at| history.front_at(at)));
             read_ahead(&mut positions().take(self.len).filter_map(|at| history.bytes_at(at)));
         }
         self.left -= 1;

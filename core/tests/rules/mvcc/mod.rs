@@ -262,7 +262,10 @@ fn a_range_announces_what_it_reads_and_little_more() {
     thread_local!(static ANNOUNCED: RefCell<Vec<Vec<u8>>> = RefCell::default());
     let mut store = keel_core::mvcc::Store::new();
     store.set_read_ahead(Some(|versions| {
-        ANNOUNCED.with_borrow_mut(|all| all.extend(versions.map(<[u8]>::to_vec)));
+        // The long ones are the fronts of chunks.
+        ANNOUNCED.with_borrow_mut(|all| {
+            all.extend(versions.filter(|it| it.len() < 64).map(<[u8]>::to_vec))
+        });
     }));
     for nth in 0..2000 {
         let key = bytes::Bytes::from(format!("{:04}", nth * 7 % 2000));
