@@ -26,7 +26,8 @@ impl SecurePort {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         ca.distinguished_name.push(DnType::CommonName, "benchmark CA");
-        let new_key = || KeyPair::generate().map_err(io::Error::other);
+        let new_key =
+            || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other);
         let ca = CertifiedIssuer::self_signed(ca, new_key()?).map_err(io::Error::other)?;
         let key = new_key()?;
         let names = CertificateParams::new([Ipv4Addr::LOCALHOST.to_string()]);

@@ -72,6 +72,11 @@ impl<'a> ApiServer<'a> {
         ApiServer { member, epoch: Instant::now(), revisions, listed: None }
     }
 
+    /// Whether some object was not written yet. Until all are, a slower server has less to list.
+    pub(crate) fn lacks_objects(&self) -> bool {
+        self.revisions.iter().flatten().any(|revision| *revision == 0)
+    }
+
     pub(crate) async fn run(&mut self, turn: Turn) -> io::Result<Vec<Figure>> {
         let (port, epoch) = (&self.member.port, self.epoch);
         let before = self.member.server().usage()?.cpu;

@@ -167,8 +167,9 @@ async fn run_secure(
     match row {
         "kubernetes" => {
             let mut load = ApiServer::new(&member);
-            // Creates the objects.
-            load.run(Turn { pace: None, ..turn }).await?;
+            while load.lacks_objects() {
+                load.run(Turn { pace: None, ..turn }).await?;
+            }
             for _ in 0..args.rounds {
                 turns.push(load.run(turn).await?);
             }
