@@ -146,6 +146,11 @@ impl Account {
         })
     }
 
+    /// The bytes that the connection holds.
+    pub(crate) fn held(&self) -> usize {
+        self.0.as_ref().map_or(0, |account| account.memory.held.load(Relaxed))
+    }
+
     /// Whether the connection should be given nothing more to read until it has read some.
     pub(crate) fn is_near_limit(&self) -> bool {
         self.holds_more_than(|budget| budget.spare() / 2)

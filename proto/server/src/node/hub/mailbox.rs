@@ -15,6 +15,11 @@ use std::task::{Context, Poll, Waker};
 /// The capacity that an idle mailbox keeps.
 const KEPT: usize = 4;
 
+/// A stream with so many waiting responses falls behind if its connection holds so many bytes, however large
+/// the budget is. From the history it gets the same events in fewer responses.
+const BACKLOG_RESPONSES: usize = 16;
+const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
+
 /// The hub's side. Dropping it ends the stream after the queued responses.
 #[derive(Debug)]
 pub struct MailboxSender(Arc<Mailbox>);
@@ -92,8 +97,11 @@ impl MailboxSender {
         let mut inner = self.0.lock_state();
         let bytes = inner.memory.bytes() + memory_of(&delivery);
         inner.memory.set(bytes);
-        if !inner.is_paused && inner.memory.account().is_near_limit() {
-            inner.memory.account().count_held_back(Resource::Memory, Outcome::Waited);
+        let account = inner.memory.account();
+        let has_backlog =
+            inner.waiting.len() >= BACKLOG_RESPONSES && account.held() > BACKLOG_BYTES;
+        if !inner.is_paused && (has_backlog || account.is_near_limit()) {
+            account.count_held_back(Resource::Memory, Outcome::Waited);
             inner.is_paused = true;
             pause();
         }
