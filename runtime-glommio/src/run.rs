@@ -145,6 +145,13 @@ fn stop_on_signals(stop: Stop, logger: Logger) -> Result<(), Failure> {
     thread.map(drop).map_err(fail)
 }
 
+/// Runs a test on an executor like a shard's. A bare one may sleep for ever on a busy machine.
+#[cfg(test)]
+pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
+    let life = async { Ok(test.await) };
+    executor().and_then(|executor| heartbeat::run(&executor, life)).expect("there are rings")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,7 +172,7 @@ mod tests {
             return skipped(failure);
         }
         let ring = Ring::machine();
-        executor().expect("there are rings").run(async {
+        run_test(async {
             let any = ([127, 0, 0, 1], 0).into();
             let mut listener = RingListener::bind(any).expect("the loopback has ports");
             let addr = listener.addr().expect("it is bound").to_string();

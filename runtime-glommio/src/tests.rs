@@ -32,7 +32,7 @@ fn with_server<F: Future<Output = ()>>(client: impl FnOnce(Ring, SocketAddr, Sto
     if let Err(failure) = crate::probe() {
         return skipped(failure);
     }
-    glommio::LocalExecutor::default().run(async move {
+    crate::run::run_test(async move {
         let ring = Ring::machine();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = RingListener::bind(any).expect("the loopback has ports");

@@ -9,7 +9,7 @@ fn with_executor(test: impl Future<Output = ()>) {
     if let Err(failure) = crate::probe() {
         return skipped(failure);
     }
-    glommio::LocalExecutor::default().run(test);
+    crate::run::run_test(test);
 }
 
 fn listen() -> (RingListener, SocketAddr) {
