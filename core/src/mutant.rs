@@ -146,6 +146,7 @@ mutants! {
     AdoptsOldChunks: "Chunks of the replaced store are adopted into the received snapshot.",
     InstallsAtPoll: "Inputs that follow a snapshot in the same turn meet the state before it.",
     LearnerLimitOfToday: "A membership change is checked against the flags of the member that applies it.",
+    WritesAtOnce: "A write of any number of keys is applied in one step.",
     TicketsNeverExpire: "Pending requests never time out.",
 
     // Alarms and the quota.
@@ -219,6 +220,7 @@ mutants! {
     SealProvesNothing: "A seal does not say that the batch before it was synced.",
     CheckpointsSharePage: "A checkpoint ends within a page, which the next one writes again.",
     StateUnsynced: "A manifest is written before the files that it names are synced.",
+    ReceivedUnsynced: "The files of a received state are not synced before a manifest names them.",
     OneSlot: "Each manifest overwrites the previous one.",
     ThinnedChunkStays: "The state files keep the old version of a rewritten chunk.",
     OldLineageStays: "The state files keep chunks of a replaced store.",

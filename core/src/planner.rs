@@ -22,7 +22,7 @@ use crate::disk::{DiskOp, File, Lane};
 use crate::entry::Write;
 use crate::mvcc::Chunk;
 use crate::state::image::{CheckpointImage, Chunks};
-use crate::state::{Checkpoint, StateFiles};
+use crate::state::{Checkpoint, ReceivedChunk, Reception, Receptions, StateFiles};
 use crate::types::{Index, Instant, Mark};
 use crate::wal::LogPlanner;
 use alloc::collections::VecDeque;
@@ -60,6 +60,7 @@ pub struct Done {
 enum BulkJob {
     Spare,
     State,
+    Reception,
     Remove,
 }
 
@@ -69,6 +70,7 @@ enum BulkJob {
 pub struct Planner {
     log: LogPlanner,
     files: StateFiles,
+    receptions: Receptions,
     /// Files that are no longer needed.
     removals: VecDeque<File>,
     /// Log segments that are no longer needed since a newer one is durable.
@@ -95,6 +97,7 @@ impl Planner {
         Planner {
             log,
             files,
+            receptions: Receptions::default(),
             removals,
             obsolete_segments: spent,
             next_id: 1,
@@ -187,6 +190,41 @@ impl Planner {
         self.files.store_ahead(chunks)
     }
 
+    /// Begins to store the chunks of a state that a peer sends. An earlier reception ends.
+    pub fn begin_reception(&mut self) -> Reception {
+        let (reception, left) = self.receptions.begin(&self.files);
+        self.removals.extend(left);
+        reception
+    }
+
+    /// Whether a reception has not ended.
+    #[must_use]
+    pub fn is_receiving(&self, reception: Reception) -> bool {
+        self.receptions.is_open(reception)
+    }
+
+    /// Queues the next chunks of a reception that has not ended.
+    pub fn receive(&mut self, reception: Reception, chunks: Vec<ReceivedChunk>) {
+        assert!(self.is_receiving(reception), "only the newest reception stores chunks");
+        self.receptions.queue(chunks);
+    }
+
+    /// Where the chunks of one call of [`receive`](Planner::receive) are, once they are written, in the order
+    /// of the calls.
+    pub fn take_received(&mut self) -> Option<Vec<Placed>> {
+        self.receptions.take_stored()
+    }
+
+    /// Ends a reception. If the node has installed its state as a [lineage](Checkpoint::lineage), whose
+    /// checkpoint is not queued yet, that takes over the files. Otherwise they are removed.
+    pub fn end_reception(&mut self, reception: Reception, installed_as: Option<u64>) {
+        match (self.receptions.end(reception), installed_as) {
+            (Some(files), Some(lineage)) => self.files.adopt(lineage, files),
+            (Some(files), None) => self.removals.extend(files.all()),
+            (None, _) => {}
+        }
+    }
+
     /// Makes the next queued checkpoint remove nearly all dead bytes from the state files, and
     /// shortens the log.
     pub fn defragment(&mut self) {
@@ -245,7 +283,10 @@ impl Planner {
         if self.is_disk_full || !self.log.has_begun() {
             return None;
         }
-        Some((BulkJob::State, self.files.poll()?))
+        if let Some(ops) = self.files.poll() {
+            return Some((BulkJob::State, ops));
+        }
+        Some((BulkJob::Reception, self.receptions.poll(&mut self.files)?))
     }
 
     /// Reports that all operations of a plan were executed and its syncs succeeded.
@@ -260,6 +301,7 @@ impl Planner {
         let (_, bulk) = bulk.expect("only a plan in flight is done");
         match bulk {
             BulkJob::Spare => self.log.spare_done(),
+            BulkJob::Reception => self.receptions.done(),
             BulkJob::Remove => {}
             BulkJob::State => return self.state_done(),
         }

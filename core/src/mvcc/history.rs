@@ -19,6 +19,7 @@ use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
     append_packed, pack, set_bits, step_back,
 };
+use super::meter::VisitMeter;
 use super::record;
 use super::sparse::SparseMap;
 use crate::limits::CHANGES_MAX;
@@ -51,6 +52,7 @@ pub(super) struct History {
     pub(super) total_bytes: u64,
     /// The number of live records.
     pub(super) live_records: u64,
+    pub(super) meter: VisitMeter,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,6 +100,7 @@ impl History {
 
     /// The version at a position, if it is live.
     pub(super) fn get(&self, at: u64) -> Option<VersionRef<'_>> {
+        self.meter.count();
         let (base, raw) = self.raw(at)?;
         let mut rest = raw;
         let link =
@@ -210,6 +213,7 @@ impl History {
     }
 
     fn push(&mut self, raw: Bytes) {
+        self.meter.count();
         let weight = raw.len() as u64;
         self.live_bytes += weight;
         self.total_bytes += weight;

@@ -23,6 +23,7 @@ mod import;
 mod large;
 mod leaf;
 mod list;
+mod meter;
 mod newest;
 mod operations;
 mod outline;

@@ -60,8 +60,9 @@ impl CheckpointSchedule {
 }
 
 impl Node {
-    /// The state for a checkpoint or a snapshot.
-    pub(super) fn checkpoint(&self) -> Arc<Checkpoint> {
+    /// The applied state, for a checkpoint or a snapshot.
+    #[must_use]
+    pub fn checkpoint(&self) -> Arc<Checkpoint> {
         let index = match self.applied.0 {
             index if mutant!(CheckpointBehind) => index.prev(),
             index if mutant!(CheckpointAhead) => index.next(),

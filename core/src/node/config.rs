@@ -135,6 +135,22 @@ crate::code::code!(struct Restored {
 });
 
 impl Restored {
+    /// The state of a checkpoint that was read or received. It reads the whole history, and fails if that
+    /// is inconsistent.
+    pub fn of(image: RestoredImage) -> Result<Restored, &'static str> {
+        let chunks = image.chunks.into_iter().map(|chunk| (chunk.number, chunk.bytes));
+        let restored = mvcc::RestoredStore {
+            chunks: chunks.collect(),
+            tail: image.tail,
+            dead: image.dead,
+            revision: image.revision,
+            compacted: image.compacted,
+        };
+        let store = Store::resume(restored, image.compaction)?;
+        let RestoredImage { index, term, leases, alarms, cluster, auth, config, .. } = image;
+        Ok(Restored { index, term, store, leases, alarms, cluster, auth, config })
+    }
+
     /// Converts the state into a checkpoint to be written.
     #[must_use]
     pub fn checkpoint(self) -> Checkpoint {
@@ -157,20 +173,7 @@ impl Boot {
     /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's
     /// history is inconsistent.
     pub fn recovered(from: Recovered, entries: Vec<Entry>) -> Result<Boot, &'static str> {
-        let restore = |image: RestoredImage| -> Result<Restored, &'static str> {
-            let chunks = image.chunks.into_iter().map(|chunk| (chunk.number, chunk.bytes));
-            let restored = mvcc::RestoredStore {
-                chunks: chunks.collect(),
-                tail: image.tail,
-                dead: image.dead,
-                revision: image.revision,
-                compacted: image.compacted,
-            };
-            let store = Store::resume(restored, image.compaction)?;
-            let RestoredImage { index, term, leases, alarms, cluster, auth, config, .. } = image;
-            Ok(Restored { index, term, store, leases, alarms, cluster, auth, config })
-        };
-        let checkpoint = from.checkpoint.map(restore).transpose()?;
+        let checkpoint = from.checkpoint.map(Restored::of).transpose()?;
         Ok(Boot { hard: from.hard, checkpoint, entries, unwritten: None })
     }
 

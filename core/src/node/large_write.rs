@@ -67,7 +67,8 @@ impl Node {
     pub(super) fn prepare(&mut self, entry: &Entry) -> Option<u64> {
         let Payload::Command(proposal) = &entry.payload else { return Some(1) };
         if self.prepared.is_none() {
-            if let Some(keys) = self.small_write(&proposal.command) {
+            let small = self.small_write(&proposal.command);
+            if let Some(keys) = small.or(mutant!(WritesAtOnce).then_some(1)) {
                 return Some(keys);
             }
             if self.permit(proposal).is_err() {

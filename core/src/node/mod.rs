@@ -314,6 +314,13 @@ impl Node {
         }
     }
 
+    /// How many versions the store and its views have read and written since it was restored. Only builds
+    /// with debug assertions count them: the simulator takes this for the time that steps need.
+    #[must_use]
+    pub fn visits(&self) -> u64 {
+        self.store.visits()
+    }
+
     /// The number of log entries in memory, including those kept for slow followers.
     #[must_use]
     pub fn log_entries(&self) -> u64 {

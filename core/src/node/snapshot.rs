@@ -41,6 +41,13 @@ impl Lineage {
 }
 
 impl Node {
+    /// The [lineage](crate::state::Checkpoint::lineage) of the state. It changes in the step that installs a
+    /// snapshot.
+    #[must_use]
+    pub fn lineage(&self) -> u64 {
+        self.lineage.number
+    }
+
     /// Sends a snapshot to a peer that needs entries which the log no longer holds.
     pub(super) fn send_snapshot(&mut self, to: NodeId, term: Term) {
         let state = self.checkpoint();

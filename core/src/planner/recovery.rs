@@ -5,8 +5,8 @@ use super::layout::FileOptions;
 use crate::disk::{Damage, DiskOp, File};
 use crate::entry::{HardState, RawEntry};
 use crate::state::{
-    CheckpointScan, ManifestSlots, ReadCheckpoint, RestoredImage, ScannedFiles, StateFiles,
-    read_manifest, repair_manifest, resume,
+    CheckpointScan, ManifestSlots, ReadCheckpoint, RestoredImage, ScannedFile, ScannedFiles,
+    StateFiles, read_manifest, repair_manifest, resume,
 };
 use crate::types::{Index, NodeId, Term};
 use crate::wal::{LogPlanner, MISSING, RecoveredLog, replay};
@@ -85,7 +85,7 @@ impl Recovery {
                 self.manifest_repairs = repair_manifest(&bytes);
             }
             File::State(number) => {
-                self.states.insert(number, bytes);
+                self.states.insert(number, ScannedFile::of(&bytes));
             }
             File::Segment(number) => {
                 self.segments.insert(number, bytes);

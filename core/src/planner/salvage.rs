@@ -3,7 +3,7 @@
 use super::Recovered;
 use crate::disk::{Damage, File};
 use crate::entry::HardState;
-use crate::state::{CheckpointScan, ManifestSlots, read_manifest};
+use crate::state::{CheckpointScan, ManifestSlots, ScannedFile, read_manifest};
 use crate::types::{Index, NodeId, Term};
 use crate::wal::salvage_log;
 use alloc::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub fn salvage(files: &BTreeMap<File, Bytes>) -> Salvaged {
     for (file, bytes) in files {
         match *file {
             File::Segment(number) => drop(segments.insert(number, bytes.clone())),
-            File::State(number) => drop(states.insert(number, bytes.clone())),
+            File::State(number) => drop(states.insert(number, ScannedFile::of(bytes))),
             File::Manifest => match read_manifest(bytes, 0) {
                 Ok(ManifestSlots::Valid(all)) => scans = all,
                 Ok(ManifestSlots::Empty | ManifestSlots::Torn) => {}

@@ -21,6 +21,7 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::mem::swap;
 
 /// The most pieces of a large frame in one plan. With a turn of the event loop for each piece, the state
 /// files would fall behind a log of large values.
@@ -110,6 +111,8 @@ pub(crate) struct StateFiles {
     /// checkpoint refers to them.
     dropped: Vec<(u64, u64)>,
     retained: RetainedCheckpoints,
+    /// The files of received states, until the first checkpoint of their lineage or a later one.
+    received: Vec<(u64, StateFiles)>,
 }
 
 impl StateFiles {
@@ -132,6 +135,7 @@ impl StateFiles {
             job: None,
             flight: None,
             dropped: Vec::new(),
+            received: Vec::new(),
         }
     }
 
@@ -198,6 +202,7 @@ impl StateFiles {
         if let Some(of) = self.staged.take() {
             let replaced = of.image.lineage != self.lineage && !mutant!(OldLineageStays);
             self.lineage = of.image.lineage;
+            let replaced = !self.take_over_received() && replaced;
             self.start_job(of, ChunkSearch::for_changes(replaced), None);
             return Some(());
         }
@@ -210,6 +215,24 @@ impl StateFiles {
         };
         self.start_job(of, ChunkSearch::rewriting(victim, &self.usage), Some(victims));
         Some(())
+    }
+
+    /// Continues in the files of a received state if it is that of the current lineage. Returns whether
+    /// there is one.
+    fn take_over_received(&mut self) -> bool {
+        let mut is_taken = false;
+        for (lineage, mut other) in self.received.extract_if(.., |(it, _)| *it <= self.lineage) {
+            if lineage == self.lineage {
+                swap(&mut self.usage, &mut other.usage);
+                (self.open, self.dirty) = (other.open, other.dirty);
+                if mutant!(ReceivedUnsynced) {
+                    self.dirty.clear();
+                }
+                is_taken = true;
+            }
+            self.dropped.extend(other.usage.files.iter().map(|(file, usage)| (*file, usage.len)));
+        }
+        is_taken
     }
 
     fn start_job(&mut self, of: StagedCheckpoint, search: ChunkSearch, victims: Option<Vec<u64>>) {
@@ -268,10 +291,42 @@ impl StateFiles {
     /// Appends chunks of the next checkpoint before that is complete, and returns where they are. The
     /// search for changes finds them, so the checkpoint does not write them again.
     pub(crate) fn store_ahead(&mut self, chunks: Vec<Chunk>) -> (Vec<DiskOp>, Vec<Placed>) {
+        self.append_at_once(chunks.into_iter().map(|chunk| Frame::chunk(chunk.into())))
+    }
+
+    /// The planner of other files in the same directory, for a state that is received.
+    pub(super) fn sibling(&self) -> StateFiles {
+        StateFiles::create(self.options.clone())
+    }
+
+    /// Like [`store_ahead`](StateFiles::store_ahead), for the sibling of `first`.
+    pub(super) fn store_beside(
+        &mut self,
+        first: &mut StateFiles,
+        frames: impl Iterator<Item = Frame>,
+    ) -> (Vec<DiskOp>, Vec<Placed>) {
+        self.next_file = first.next_file;
+        let stored = self.append_at_once(frames);
+        first.next_file = self.next_file;
+        stored
+    }
+
+    /// Takes a sibling whose state the node has installed as this lineage.
+    pub(crate) fn adopt(&mut self, lineage: u64, sibling: StateFiles) {
+        self.received.push((lineage, sibling));
+    }
+
+    pub(crate) fn all(&self) -> Vec<File> {
+        self.usage.files.keys().copied().map(File::State).collect()
+    }
+
+    fn append_at_once(
+        &mut self,
+        frames: impl Iterator<Item = Frame>,
+    ) -> (Vec<DiskOp>, Vec<Placed>) {
         assert!(self.job.is_none() && self.flight.is_none(), "no checkpoint is being written");
         let (mut ops, mut placed) = (Vec::new(), Vec::new());
-        for chunk in chunks {
-            let frame = Frame::chunk(chunk.into());
+        for frame in frames {
             let needed = frame.bytes();
             if !self.open.as_ref().is_some_and(|open| open.has_room(needed)) {
                 ops.extend(self.write_all_pending());

@@ -113,7 +113,7 @@ impl Frame {
     }
 
     /// The encoded parts, and the chain after them. The body is shared, not copied.
-    pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes>, u32) {
+    pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes> + use<>, u32) {
         let len = self.body_bytes();
         let mut front = [0; FRAME_BYTES];
         front[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
@@ -126,11 +126,20 @@ impl Frame {
         front[..4].copy_from_slice(&crc.to_le_bytes());
         let fill = Bytes::from_static(&[0; 8]).slice(..len.next_multiple_of(8) - len);
         let begin = [Bytes::from(front.to_vec()), self.body.clone()];
-        (begin.into_iter().chain(self.records.iter().cloned()).chain([fill]), crc)
+        (begin.into_iter().chain(self.records.clone()).chain([fill]), crc)
     }
 }
 
+/// Reads a frame's header: its CRC, the frame without its body, and the length of that.
+pub(super) fn read_header(header: &[u8]) -> Option<(u32, Frame, usize)> {
+    let mut reader = FieldReader::new(header);
+    let (crc, kind) = (reader.u32()?, FrameKind::of_code(reader.u32()?)?);
+    let frame = Frame::new(kind, reader.u64()?, reader.u64()?, Bytes::new());
+    Some((crc, frame, usize::try_from(reader.u64()?).ok()?))
+}
+
 /// A frame that was read, and the offset of its body.
+#[derive(Debug)]
 pub(super) struct FrameRef {
     pub frame: Frame,
     pub body_at: u64,
@@ -166,27 +175,21 @@ impl<'a> Frames<'a> {
                 self.offset = (self.offset + 1).next_multiple_of(SECTOR);
                 continue;
             }
-            let found = self.frame(crc, code, reader).ok_or(bad)?;
+            let found = self.frame(rest).ok_or(bad)?;
             self.chain = crc;
             self.offset += usize::try_from(found.frame.bytes()).map_err(|_| bad)?;
             return Ok(Some(found));
         }
     }
 
-    fn frame(&self, crc: u32, code: u32, mut reader: FieldReader<'_>) -> Option<FrameRef> {
-        let kind = FrameKind::of_code(code)?;
-        let number = reader.u64()?;
-        let version = reader.u64()?;
-        let len = usize::try_from(reader.u64()?).ok()?;
-        let body = reader.take(len)?;
-        let front = self.bytes.get(self.offset + 4..self.offset + FRAME_BYTES)?;
-        if checksum(self.chain, &[front, body]) != crc {
+    fn frame(&self, rest: &[u8]) -> Option<FrameRef> {
+        let (crc, frame, len) = read_header(rest)?;
+        let body = rest[FRAME_BYTES..].get(..len)?;
+        if checksum(self.chain, &[&rest[4..FRAME_BYTES], body]) != crc {
             return None;
         }
-        let body_at = self.offset + FRAME_BYTES;
-        let body = self.bytes.slice(body_at..body_at + len);
-        let frame = Frame::new(kind, number, version, body);
-        Some(FrameRef { frame, body_at: body_at as u64 })
+        let frame = Frame { body: self.bytes.slice_ref(body), ..frame };
+        Some(FrameRef { frame, body_at: (self.offset + FRAME_BYTES) as u64 })
     }
 
     /// The chain after the last frame read.

@@ -20,7 +20,7 @@ pub(super) const MANIFEST_BYTES: u64 = 2 * PAGE as u64;
 /// file, whose last frame lists the others.
 pub(super) const LISTED_MAX: usize = 128;
 
-const MAGIC: &[u8; 8] = b"keel.man";
+pub(super) const MAGIC: &[u8; 8] = b"keel.man";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 96;
 

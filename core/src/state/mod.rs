@@ -11,18 +11,24 @@ mod files;
 mod frame;
 pub mod image;
 mod manifest;
+mod reception;
 mod recovery;
 mod retention;
+mod scan;
 mod search;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod usage;
 
 pub(crate) use files::StateFiles;
+pub use reception::Reception;
+pub(crate) use reception::Receptions;
 pub(crate) use recovery::{
-    CheckpointScan, ManifestSlots, ReadCheckpoint, ScannedFiles, read_manifest, repair_manifest,
-    resume,
+    CheckpointScan, ManifestSlots, ReadCheckpoint, read_manifest, repair_manifest, resume,
 };
+pub(crate) use scan::{ScannedFile, ScannedFiles};
+pub use transfer::{ReceivedChunk, StateDecoder, StateEncoder, TRANSFER_VERSION};
 
 use crate::auth::Auth;
 use crate::command::AlarmKind;

@@ -1,18 +1,17 @@
 //! Reads the checkpoint that the newest manifest refers to and detects damage.
 
+use super::RestoredImage;
 use super::codec::{decode_alarms, decode_auth, decode_cluster, decode_config, decode_leases};
 use super::files::StateFiles;
-use super::frame::{Frame, FrameKind, Frames, VERSION};
+use super::frame::{FrameKind, VERSION};
 use super::image::ImageChunk;
 use super::manifest::{ListedFile, MANIFEST_BYTES, Manifest, decode_list};
 use super::retention::{FIRST_SLOT, RetainedCheckpoint, RetainedCheckpoints};
+use super::scan::{ScannedFile, ScannedFiles};
 use super::usage::SpaceUsage;
-use super::{LeaseRecord, RestoredImage};
 use crate::auth::Auth;
-use crate::command::AlarmKind;
 use crate::disk::{Damage, DiskOp, File};
 use crate::limits::PAGE;
-use crate::members::Cluster;
 use crate::planner::layout::FileOptions;
 use crate::types::{Index, NodeId, Term};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -76,9 +75,6 @@ pub(crate) fn repair_manifest(bytes: &Bytes) -> Vec<DiskOp> {
     wipe.chain([DiskOp::Sync { file }]).collect()
 }
 
-/// The contents of the state files read so far, by number.
-pub(crate) type ScannedFiles = BTreeMap<u64, Bytes>;
-
 /// The result of reading one checkpoint.
 pub(crate) struct ReadCheckpoint {
     image: RestoredImage,
@@ -125,11 +121,11 @@ impl CheckpointScan {
         let Some(last) = files.last().copied().filter(|_| self.manifest.listing) else {
             return Ok(files);
         };
-        let Some(bytes) = fed.get(&last.number) else {
+        let Some(scanned) = fed.get(&last.number) else {
             return Ok(files);
         };
         let mut list = None;
-        read(last, bytes, |frame, _| {
+        scanned.read(last, |frame, _| {
             if frame.kind == FrameKind::Listing {
                 list = Some(decode_list(&frame.body)?);
             }
@@ -149,18 +145,21 @@ impl CheckpointScan {
         let mut open = None;
         for &file in &listed {
             let damage = |at, why| Damage { file: File::State(file.number), at, why };
-            let bytes = fed.get(&file.number);
-            let bytes =
-                bytes.ok_or(damage(0, "a state file that the manifest names is missing"))?;
-            let format = add_frames(&mut ledger, &mut bodies, file, bytes)?;
+            let scanned = fed.get(&file.number);
+            let scanned =
+                scanned.ok_or(damage(0, "a state file that the manifest names is missing"))?;
+            let format = add_frames(&mut ledger, &mut bodies, file, scanned)?;
             // The file's header holds its format. Files in an older format are not appended to, so
             // that older programs recognize a new format. Nor is one that ends within a page, since a
             // torn write there would damage this checkpoint.
             let is_appendable = format == VERSION && file.len.is_multiple_of(PAGE as u64);
-            open = is_appendable.then_some(bytes.len() as u64);
+            open = is_appendable.then_some(scanned.len);
         }
         let newest = listed.last().map(|file| File::State(file.number));
-        let image = restored(&self.manifest, &ledger, bodies).ok_or(Damage {
+        let chunks: Option<_> = ledger.live_from(0).map(|number| bodies.remove(&number)).collect();
+        let image =
+            chunks.and_then(|it| restored_image(&self.manifest, |kind| ledger.single(kind), it));
+        let image = image.ok_or(Damage {
             file: newest.unwrap_or(File::Manifest),
             at: 0,
             why: "the state lacks its tail, leases, alarms or members",
@@ -193,40 +192,10 @@ pub(crate) fn resume(
     let sequence = scans[0].manifest.sequence;
     // Files that only older checkpoints use are removed with them.
     let older = named.iter().filter(|number| !read.usage.files.contains_key(number));
-    let dropped = older.filter_map(|number| Some((*number, fed.get(number)?.len() as u64)));
+    let dropped = older.filter_map(|number| Some((*number, fed.get(number)?.len)));
     let kept = (kept, dropped.collect());
     let files = StateFiles::resume(options, read.usage, sequence, kept, next_file, open);
     (read.image, files, named.into_iter().map(File::State).collect())
-}
-
-/// Reads the frames of a file and returns the format's version. Fails if a frame is invalid.
-fn read(
-    file: ListedFile,
-    bytes: &Bytes,
-    mut each: impl FnMut(Frame, u64) -> Option<()>,
-) -> Result<u64, Damage> {
-    let damage = |at, why| Damage { file: File::State(file.number), at, why };
-    let frames = Frames::new(bytes, file.len);
-    let mut frames = frames.ok_or(damage(0, "the state file is too short"))?;
-    let (mut first, mut format) = (true, VERSION);
-    while let Some(found) = frames.next().map_err(|at| damage(at, "a bad frame"))? {
-        let head = found.frame.kind == FrameKind::Head;
-        if head != first || head && found.frame.number != file.number {
-            return Err(damage(found.body_at, "the state file has another file's header"));
-        }
-        if head {
-            format = found.frame.version;
-            if !(1..=VERSION).contains(&format) {
-                return Err(damage(0, "the state file has a format of another version"));
-            }
-        }
-        first = false;
-        each(found.frame, found.body_at).ok_or(damage(found.body_at, "an invalid frame"))?;
-    }
-    if frames.chain() != file.chain {
-        return Err(damage(file.len, "the file's frames differ from those in the manifest"));
-    }
-    Ok(format)
 }
 
 /// Adds all frames of a file to `ledger` and its chunks to `bodies`. Returns the format's version.
@@ -234,47 +203,39 @@ fn add_frames(
     ledger: &mut SpaceUsage,
     bodies: &mut BTreeMap<u64, ImageChunk>,
     file: ListedFile,
-    bytes: &Bytes,
+    scanned: &ScannedFile,
 ) -> Result<u64, Damage> {
-    let format = read(file, bytes, |frame, body_at| {
-        ledger.add_frame(file.number, &frame, body_at)?;
+    let format = scanned.read(file, |frame, body_at| {
+        ledger.add_frame(file.number, frame, body_at)?;
         if frame.kind == FrameKind::Chunk {
             let (number, version) = (frame.number, frame.version);
-            bodies.insert(number, ImageChunk { number, version, bytes: frame.body });
+            bodies.insert(number, ImageChunk { number, version, bytes: frame.body.clone() });
         }
         Some(())
     })?;
-    ledger.close(file, bytes.len() as u64);
+    ledger.close(file, scanned.len);
     Ok(format)
 }
 
-fn restored(
+/// Decodes the parts of a checkpoint. `single` finds the newest frame of a kind.
+pub(super) fn restored_image<'a>(
     manifest: &Manifest,
-    ledger: &SpaceUsage,
-    mut bodies: BTreeMap<u64, ImageChunk>,
+    single: impl Fn(FrameKind) -> Option<&'a Bytes>,
+    chunks: Vec<ImageChunk>,
 ) -> Option<RestoredImage> {
-    let leases: Vec<LeaseRecord> = decode_leases(ledger.single(FrameKind::Leases)?)?;
-    let alarms: Vec<(NodeId, AlarmKind)> = decode_alarms(ledger.single(FrameKind::Alarms)?)?;
-    let cluster: Cluster = decode_cluster(ledger.single(FrameKind::Cluster)?)?;
-    let auth = match ledger.single(FrameKind::Auth) {
-        Some(auth) => decode_auth(auth)?,
-        None => Auth::default(),
-    };
-    let config = decode_config(ledger.single(FrameKind::Config)?)?;
-    let chunks = ledger.live_from(0).map(|number| bodies.remove(&number));
     Some(RestoredImage {
         index: manifest.index,
         term: manifest.term,
         revision: manifest.revision,
         compacted: manifest.compacted,
-        chunks: chunks.collect::<Option<Vec<_>>>()?,
-        tail: ledger.single(FrameKind::Tail)?.clone(),
-        dead: ledger.single(FrameKind::Dead).cloned().unwrap_or_default(),
-        leases,
-        alarms,
-        cluster,
-        auth,
-        config,
+        chunks,
+        tail: single(FrameKind::Tail)?.clone(),
+        dead: single(FrameKind::Dead).cloned().unwrap_or_default(),
+        leases: decode_leases(single(FrameKind::Leases)?)?,
+        alarms: decode_alarms(single(FrameKind::Alarms)?)?,
+        cluster: decode_cluster(single(FrameKind::Cluster)?)?,
+        auth: single(FrameKind::Auth).map_or(Some(Auth::default()), |auth| decode_auth(auth))?,
+        config: decode_config(single(FrameKind::Config)?)?,
         compaction: manifest.compaction,
     })
 }

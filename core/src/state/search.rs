@@ -6,6 +6,7 @@ use super::image::{CheckpointImage, Chunks};
 use super::usage::SpaceUsage;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// The maximum number of chunks that one step examines.
 const CHUNKS_PER_STEP: usize = 512;
@@ -136,7 +137,17 @@ fn push_removed_chunks(todo: &mut VecDeque<Frame>, numbers: &[u64]) {
 }
 
 fn push_singles(todo: &mut VecDeque<Frame>, image: &CheckpointImage, ledger: &SpaceUsage) {
-    let singles = [
+    for (kind, body) in singles(image) {
+        if ledger.single(kind) != Some(body) {
+            todo.push_back(Frame::single(kind, body.clone()));
+        }
+    }
+}
+
+/// The parts of a checkpoint beside its chunks. The last one is required, so a transfer that lacks its
+/// end is refused.
+pub(super) fn singles(image: &CheckpointImage) -> [(FrameKind, &Bytes); 7] {
+    [
         (FrameKind::Tail, &image.tail),
         (FrameKind::Dead, &image.dead),
         (FrameKind::Leases, &image.leases),
@@ -144,10 +155,5 @@ fn push_singles(todo: &mut VecDeque<Frame>, image: &CheckpointImage, ledger: &Sp
         (FrameKind::Cluster, &image.cluster),
         (FrameKind::Auth, &image.auth),
         (FrameKind::Config, &image.config),
-    ];
-    for (kind, body) in singles {
-        if ledger.single(kind) != Some(body) {
-            todo.push_back(Frame::single(kind, body.clone()));
-        }
-    }
+    ]
 }

@@ -5,7 +5,8 @@ use super::files::StateFiles;
 use super::frame::{Frame, FrameKind, Frames, VERSION, encode_numbers};
 use super::image::{CheckpointImage, Chunks, ImageChunk};
 use super::manifest::{LISTED_MAX, ListedFile, Manifest, decode_list, encode_list};
-use super::recovery::{ManifestSlots, ScannedFiles, read_manifest, resume};
+use super::recovery::{ManifestSlots, read_manifest, resume};
+use super::scan::{ScannedFile, ScannedFiles};
 use super::usage::SpaceUsage;
 use crate::disk::{DiskOp, File};
 use crate::limits::PAGE;
@@ -87,7 +88,7 @@ fn a_slot_too_small_for_its_files_points_to_a_list() {
         let there = |number| disk.contains_key(&File::State(number));
         while let Some(number) = scans[0].wants(&fed, there) {
             first = first.or(Some(number));
-            fed.insert(number, Bytes::from(disk[&File::State(number)].clone()));
+            fed.insert(number, ScannedFile::of(&disk[&File::State(number)].clone().into()));
         }
         let read = scans[0].read(&fed).expect("nothing is wrong");
         let (restored, _, named) = resume(&scans, 0, read, &fed, options(), 1000);
@@ -164,7 +165,7 @@ fn a_file_says_its_format() {
         }
         bytes.resize(2 * PAGE, 0);
         scans[0].manifest.files = vec![ListedFile { number: 1, len: len as u64, chain }];
-        let fed = ScannedFiles::from([(1, Bytes::from(bytes))]);
+        let fed = ScannedFiles::from([(1, ScannedFile::of(&Bytes::from(bytes)))]);
         match scans[0].read(&fed) {
             Ok(read) => {
                 assert!(format <= VERSION);

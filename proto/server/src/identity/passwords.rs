@@ -95,7 +95,8 @@ impl Passwords {
         (self.threads.secret)().map_err(|error| Status::unknown(error.to_string()))
     }
 
-    async fn run_on_thread<T: Send + 'static>(
+    /// Runs work that takes much CPU time on one of the threads.
+    pub(crate) async fn run_on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {

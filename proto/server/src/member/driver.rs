@@ -5,9 +5,12 @@
 //! persists in order and reports what is durable, never lets time go back, carries out all outputs
 //! before it waits, and ends the process when a disk operation fails.
 
+mod snapshots;
+
 use super::archive::ArchiveTurn;
 use super::deferred::DeferredInputs;
-use super::links::{PeerLinks, take_state};
+use super::links::PeerLinks;
+use super::reception::{ReceptionCall, Receptions};
 use super::recovery::log_lost;
 use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
 use super::write_gate::{Pipeline, WriteGate};
@@ -63,6 +66,8 @@ pub(super) struct Driver<H, D> {
     pub(super) priority_inbox: mpsc::Receiver<DriverCall>,
     /// Events from peers.
     pub(super) peer_inputs: mpsc::Receiver<PeerInput>,
+    /// States that members of ours send.
+    pub(super) receptions: Receptions,
     /// Events that wait until the messages of linearizable reads are sent.
     pub(super) deferred: DeferredInputs,
     /// The links to the peers.
@@ -100,6 +105,8 @@ enum WakeReason {
     PriorityCall(DriverCall),
     /// An event from a peer.
     PeerInput(PeerInput),
+    /// A request of the task that receives a state.
+    Reception(ReceptionCall),
     /// The messages of linearizable reads are sent: the deferred events are next.
     Deferred,
     /// A plan is complete.
@@ -186,6 +193,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
             () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
             // Before clients, so that their load cannot silence a leader.
             Some(input) = self.peer_inputs.recv() => WakeReason::PeerInput(input),
+            Some(call) = self.receptions.calls.recv() => WakeReason::Reception(call),
             Some(call) = self.priority_inbox.recv() => WakeReason::PriorityCall(call),
             Some(call) = self.inbox.recv() => WakeReason::Call(call),
         }
@@ -212,6 +220,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 }
             }
             WakeReason::PeerInput(first) => self.step_peer_inputs(first)?,
+            WakeReason::Reception(call) => self.step_reception(begun, call)?,
             WakeReason::Deferred => {
                 self.deferred
                     .take()
@@ -332,20 +341,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Input::Tick
             }
             PeerInput::SnapshotStarted { announced, pieces, answer } => {
-                let (cluster, inputs_and_metrics) =
-                    (self.links.cluster(), self.links.inputs_and_metrics());
-                let host = self.links.host();
-                let spill = self.disk.spill();
-                let take = take_state(
-                    host.time().clone(),
-                    cluster,
-                    announced,
-                    pieces,
-                    spill,
-                    inputs_and_metrics,
-                    answer,
-                );
-                host.spawn(take);
+                self.receive_snapshot(announced, pieces, answer);
                 Input::Tick
             }
             PeerInput::SnapshotReceived { from, term, state, answer } => {
@@ -517,10 +513,14 @@ impl<H: Host, D: Disk> Driver<H, D> {
             self.planner.hold_log(turn.needed_after(), *log_bytes_max);
         }
         let done = self.planner.done(end.plan);
+        if let Some(placed) = self.planner.take_received() {
+            let chunks = self.chunks(placed)?;
+            self.receptions.stored(chunks);
+        }
         if let Some((mark, placed)) = done.stored {
             self.notes.checkpoint_synced(now.since(self.bulk));
-            let chunks: Result<_, Failure> = placed.into_iter().map(|p| self.chunk(p)).collect();
-            self.node.step(now, Input::Stored { mark, chunks: chunks? });
+            let chunks = self.chunks(placed)?;
+            self.node.step(now, Input::Stored { mark, chunks });
         }
         if let Some(mark) = done.persisted {
             // The disk writes a large commit while the one before it is applied.
@@ -533,11 +533,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
         Ok(())
     }
 
-    /// A stored chunk as a part of its file: memory that the kernel can drop and read again.
-    fn chunk(&mut self, placed: Placed) -> Result<Chunk, Failure> {
-        let Placed { number, version, file, at, len } = placed;
-        let bytes = self.disk.read(file, at..at + len)?;
-        Ok(Chunk { number, version, bytes })
+    /// Stored chunks as parts of their files: memory that the kernel can drop and read again.
+    fn chunks(&mut self, placed: Vec<Placed>) -> Result<Vec<Chunk>, Failure> {
+        let chunk = |Placed { number, version, file, at, len }| {
+            Ok(Chunk { number, version, bytes: self.disk.read(file, at..at + len)? })
+        };
+        placed.into_iter().map(chunk).collect()
     }
 }
 

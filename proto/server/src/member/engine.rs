@@ -7,6 +7,7 @@ use super::deferred::DeferredInputs;
 use super::driver::{Driver, ShutdownPhase};
 use super::links::PeerLinks;
 use super::peers::PeerServices;
+use super::reception::Receptions;
 use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
 use super::write_gate::WriteGate;
@@ -144,6 +145,7 @@ impl Engine {
         );
         let driver = Driver {
             deferred: DeferredInputs::default(),
+            receptions: Receptions::new(config.authentication.passwords),
             publisher: StatePublisher::new(shared, node.status(), hubs),
             notes: Notes::new(logger.clone(), metrics, id)
                 .warning_from(config.limits.slow.apply)

@@ -34,6 +34,7 @@ mod peer_reports;
 pub mod peers;
 mod publisher;
 mod read_batch;
+mod reception;
 mod recorder;
 mod recovery;
 pub mod registry;

@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderValue, StatusCode};
 use keel_core::NodeId;
 use keel_core::members::minor;
+use keel_core::state::TRANSFER_VERSION;
 use keel_wire::messages::VERSION;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ const PEER_URLS: &str = "x-peerurls";
 /// A header that only this server sends: the sender appends proposals that name a term in that term
 /// only. etcd's members and those of this server's first release neither send nor read it.
 const CHECKS_TERM: &str = "x-keel-checks-term";
+/// Another one, in responses: the version of the format in which the member takes a state as it lies in files.
+const TAKES_STATE: &str = "x-keel-takes-state";
 
 /// The oldest cluster version that this server supports.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
@@ -118,6 +121,16 @@ pub fn receiver_id(headers: &HeaderMap) -> Option<NodeId> {
 #[must_use]
 pub fn checks_term(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECKS_TERM)
+}
+
+/// Says in a response that this member takes a state without its conversion to etcd's database.
+pub(crate) fn offer_native_transfer(headers: &mut HeaderMap) {
+    headers.insert(TAKES_STATE, TRANSFER_VERSION.into());
+}
+
+/// Whether a response says so.
+pub(crate) fn offers_native_transfer(headers: &HeaderMap) -> bool {
+    headers.get(TAKES_STATE) == Some(&TRANSFER_VERSION.into())
 }
 
 /// The sender's version.

@@ -132,7 +132,9 @@ impl PeerServerState {
             }
             "/version" => {
                 method(&request, Method::GET)?;
-                Ok(self.shared.version())
+                let mut response = self.shared.version();
+                headers::offer_native_transfer(response.headers_mut());
+                Ok(response)
             }
             _ => redirect(&request)
                 .ok_or_else(|| RequestError::new(StatusCode::NOT_FOUND, "404 page not found")),

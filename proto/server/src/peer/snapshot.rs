@@ -1,11 +1,12 @@
-//! Snapshots between members: the message that announces one, followed by etcd's database.
+//! Snapshots between members: the message that announces one, followed by etcd's database, or between members
+//! of ours by the state as it lies in their files.
 
 use super::headers::PeerIdentity;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
-use keel_core::state::Checkpoint;
+use keel_core::state::{Checkpoint, StateEncoder};
 use keel_core::{Index, NodeId, Term};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{Contents, Export, survey};
@@ -15,6 +16,7 @@ use keel_wire::messages::pb::raftpb;
 use keel_wire::messages::raft::{decode, encode};
 use prost::Message as _;
 use std::convert::Infallible;
+use std::iter::Flatten;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -24,6 +26,8 @@ pub const PATH: &str = "/raft/snapshot";
 const MESSAGE_MAX: u64 = 64 * 1024 * 1024;
 /// The size of the database's pieces, in bytes.
 const PIECE: usize = 32 * 1024;
+/// Bytes that are sent between two yields if they need no conversion.
+const NATIVE_TURN: usize = 256 * 1024;
 /// Records that are read between two yields: see `runtime/yielding.rs`.
 const STEP: usize = 64;
 
@@ -31,32 +35,55 @@ const STEP: usize = 64;
 #[derive(Debug)]
 pub struct SnapshotBody {
     head: Option<Bytes>,
-    export: Export,
-    /// Whether the body has yielded since the last piece.
-    rested: bool,
+    content: Content,
+    /// The bytes since the body has yielded.
+    unrested: usize,
+}
+
+#[derive(Debug)]
+enum Content {
+    Database(Box<Export>),
+    Native(Box<Flatten<StateEncoder>>),
 }
 
 impl SnapshotBody {
-    /// Prepares a snapshot for a peer: measures it, and lets other tasks run meanwhile.
+    /// Prepares a snapshot for any peer: measures it, and lets other tasks run meanwhile.
     pub async fn prepare(
         me: &PeerIdentity,
         to: NodeId,
         message: &Message,
         state: &Checkpoint,
     ) -> SnapshotBody {
-        let mut message = encode(me.member, to, message);
-        if let Some(snapshot) = &mut message.snapshot {
-            snapshot.data = Some(keel_wire::messages::v2_store::store(&state.cluster).into());
-        }
-        let mut head = BytesMut::new();
-        head.put_u64(message.encoded_len() as u64);
-        message.encode(&mut head).expect("a buffer that grows has room");
         let mut survey = survey(Contents::of(state));
         while !survey.step(STEP) {
             yield_now().await;
         }
-        SnapshotBody { head: Some(head.freeze()), export: survey.finish(), rested: true }
+        let content = Content::Database(Box::new(survey.finish()));
+        SnapshotBody { head: Some(head(me, to, message, state)), content, unrested: 0 }
     }
+
+    /// A snapshot for a peer that takes the state as it is.
+    pub(crate) fn native(
+        me: &PeerIdentity,
+        to: NodeId,
+        message: &Message,
+        state: &Checkpoint,
+    ) -> SnapshotBody {
+        let content = Content::Native(Box::new(StateEncoder::new(state).flatten()));
+        SnapshotBody { head: Some(head(me, to, message, state)), content, unrested: 0 }
+    }
+}
+
+/// The announcing message, behind its length.
+fn head(me: &PeerIdentity, to: NodeId, message: &Message, state: &Checkpoint) -> Bytes {
+    let mut message = encode(me.member, to, message);
+    if let Some(snapshot) = &mut message.snapshot {
+        snapshot.data = Some(keel_wire::messages::v2_store::store(&state.cluster).into());
+    }
+    let mut head = BytesMut::new();
+    head.put_u64(message.encoded_len() as u64);
+    message.encode(&mut head).expect("a buffer that grows has room");
+    head.freeze()
 }
 
 impl HttpBody for SnapshotBody {
@@ -70,12 +97,18 @@ impl HttpBody for SnapshotBody {
         if let Some(head) = self.head.take() {
             return Poll::Ready(Some(Ok(Frame::data(head))));
         }
-        self.rested = !self.rested;
-        if self.rested {
+        let turn = if matches!(self.content, Content::Native(_)) { NATIVE_TURN } else { PIECE };
+        if self.unrested >= turn {
+            self.unrested = 0;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        Poll::Ready(self.export.next_piece(PIECE).map(|piece| Ok(Frame::data(piece))))
+        let piece = match &mut self.content {
+            Content::Database(export) => export.next_piece(PIECE),
+            Content::Native(pieces) => pieces.next(),
+        };
+        self.unrested += piece.as_ref().map_or(0, Bytes::len);
+        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -142,6 +175,21 @@ impl SnapshotAnnouncement {
         let Body::Snapshot { index, term: at, config } = body else { return None };
         Some(SnapshotAnnouncement { from, term, index, log_term: at, config: *config })
     }
+
+    /// Checks a state against the announcement, and adds what only that has.
+    pub(crate) fn complete(&self, mut state: Restored) -> Result<Restored, FileError> {
+        if state.index != self.index {
+            return Err(format!(
+                "the database stands at entry {}, not at {} as announced",
+                state.index.0, self.index.0
+            )
+            .into());
+        }
+        state.term = self.log_term;
+        state.config = self.config.clone();
+        reconcile_members(&mut state);
+        Ok(state)
+    }
 }
 
 /// Restores the state from a complete database, and lets other tasks run meanwhile. Its records go
@@ -156,16 +204,5 @@ pub async fn restored(
     database: &[u8],
     spill: &mut dyn Spill,
 ) -> Result<Restored, FileError> {
-    let mut state = restore_while_serving(cluster_id, database, spill).await?;
-    if state.index != announced.index {
-        return Err(format!(
-            "the database stands at entry {}, not at {} as announced",
-            state.index.0, announced.index.0
-        )
-        .into());
-    }
-    state.term = announced.log_term;
-    state.config = announced.config.clone();
-    reconcile_members(&mut state);
-    Ok(state)
+    announced.complete(restore_while_serving(cluster_id, database, spill).await?)
 }

@@ -19,6 +19,10 @@ pub(super) const PIECE_BYTES: usize = keel_core::limits::PIECE_BYTES as usize;
 /// then for a core, so with smaller ones the state files would fall behind the log.
 const LARGE_PIECE_BYTES: usize = 2 * PIECE_BYTES;
 
+/// The same once so many bytes were written without a commit in between, as by a member that joins.
+const IDLE_PIECE_BYTES: usize = 16 * PIECE_BYTES;
+const IDLE_FROM_BYTES: u64 = 16 * 1024 * 1024;
+
 /// Length of one pause in favor of commits.
 const COMMIT_PAUSE: Duration = Duration::from_millis(2);
 
@@ -68,7 +72,10 @@ impl WriteTotals {
 
     /// The size of a background write's pieces, beside the recent commits.
     fn piece_bytes(&self) -> usize {
+        let is_idle = self.commits.load(Relaxed) == self.commits_at_pause.load(Relaxed)
+            && self.written_since_pause.load(Relaxed) >= IDLE_FROM_BYTES;
         match GroupCommit::is_large(self.mean_commit_bytes()) {
+            _ if is_idle => IDLE_PIECE_BYTES,
             true => LARGE_PIECE_BYTES,
             false => PIECE_BYTES,
         }
@@ -144,7 +151,10 @@ mod tests {
     #[test]
     fn nobody_pauses_where_nobody_commits() {
         let traffic = WriteTotals::default();
-        assert!((0..100).all(|_| !traffic.is_too_fast(LEN)));
+        assert!((0..200).all(|_| !traffic.is_too_fast(LEN)));
+        assert_eq!(traffic.piece_bytes(), 2 << 20);
+        traffic.committed();
+        assert_eq!(traffic.piece_bytes(), PIECE_BYTES, "the next commit ends that");
     }
 
     #[test]

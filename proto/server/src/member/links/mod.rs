@@ -21,6 +21,7 @@ mod stream_reader;
 
 pub(super) use grpc::GrpcConnection;
 pub use leader_requests::serve_leader_calls;
+pub(super) use snapshot::next_piece;
 pub use snapshot::take as take_state;
 
 use crate::Metrics;

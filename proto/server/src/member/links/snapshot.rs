@@ -3,11 +3,12 @@
 use super::{LinkContext, SILENCE_TIMEOUT};
 use crate::Metrics;
 use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, restored};
-use crate::peer::{DatabasePart, PeerInput};
-use http::{HeaderValue, Method, StatusCode, header};
+use crate::peer::{DatabasePart, PeerInput, headers};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use keel_core::raft::Message;
 use keel_core::state::Checkpoint;
-use keel_host::http1::Connection;
+use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::check_names;
@@ -16,6 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::body::Body;
+
+/// The largest page of versions, in bytes.
+const VERSION_PAGE_MAX: usize = 64 * 1024;
 
 /// Sends a snapshot to a peer, and reports whether it has arrived.
 pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: Arc<Checkpoint>) {
@@ -34,11 +38,16 @@ async fn post<H: Host>(
     message: &Message,
     state: &Checkpoint,
 ) -> io::Result<()> {
-    check_names(&state.auth).map_err(io::Error::other)?;
     let url = way.url().ok_or(io::ErrorKind::NotFound)?;
     let mut connection =
         way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??;
-    let sending = SnapshotBody::prepare(&way.me, way.peer, message, state).await;
+    let is_native = way.time().within(SILENCE_TIMEOUT, takes_native(&mut connection)).await??;
+    let sending = if is_native {
+        SnapshotBody::native(&way.me, way.peer, message, state)
+    } else {
+        check_names(&state.auth).map_err(io::Error::other)?;
+        SnapshotBody::prepare(&way.me, way.peer, message, state).await
+    };
     let mut headers = way.me.request_headers(way.peer);
     let kind = HeaderValue::from_static("application/octet-stream");
     headers.insert(header::CONTENT_TYPE, kind);
@@ -49,7 +58,15 @@ async fn post<H: Host>(
     }
 }
 
-/// Receives a snapshot, and passes it to the driver once it is complete.
+/// Asks on the snapshot's own connection: at the same URL another process may be of another release.
+async fn takes_native(connection: &mut Connection) -> io::Result<bool> {
+    let response =
+        connection.send(Method::GET, "/version", HeaderMap::new(), Body::empty()).await?;
+    let is_offered = headers::offers_native_transfer(response.headers());
+    read_response_body(response, VERSION_PAGE_MAX).await.map(|_| is_offered)
+}
+
+/// Receives a snapshot in the form of etcd's database, and passes it to the driver once it is complete.
 pub async fn take(
     time: impl Time,
     cluster: u64,
@@ -62,15 +79,8 @@ pub async fn take(
     let (transfer, begun) = (metrics.receives_state(announced.from), time.now());
     let taken = async {
         let mut spill = spill.map_err(|error| error.to_string())?;
-        loop {
-            let piece = time.within(SILENCE_TIMEOUT + Duration::from_secs(25), pieces.recv()).await;
-            match piece.map_err(|_| String::from("the sender stopped sending"))? {
-                Some(DatabasePart::Bytes(bytes)) => {
-                    spill.append(&bytes).map_err(|error| error.to_string())?;
-                }
-                Some(DatabasePart::End) => break,
-                None => return Err(String::from("the sender ended the transfer")),
-            }
+        while let Some(bytes) = next_piece(&time, &mut pieces).await? {
+            spill.append(&bytes).map_err(|error| error.to_string())?;
         }
         let database = spill.share().map_err(|error| error.to_string())?;
         metrics.snapshot_stored(time.now().since(begun));
@@ -94,5 +104,18 @@ pub async fn take(
             let _ = answer.send(Err(why));
             let _ = inputs.send(refused).await;
         }
+    }
+}
+
+/// The next bytes of a snapshot; `None` once it is complete.
+pub(in crate::member) async fn next_piece(
+    time: &impl Time,
+    pieces: &mut mpsc::Receiver<DatabasePart>,
+) -> Result<Option<Bytes>, String> {
+    let piece = time.within(SILENCE_TIMEOUT + Duration::from_secs(25), pieces.recv()).await;
+    match piece.map_err(|_| String::from("the sender stopped sending"))? {
+        Some(DatabasePart::Bytes(bytes)) => Ok(Some(bytes)),
+        Some(DatabasePart::End) => Ok(None),
+        None => Err(String::from("the sender ended the transfer")),
     }
 }

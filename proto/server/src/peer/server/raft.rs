@@ -9,6 +9,7 @@ use crate::peer::stream::{Channel, StreamBody};
 use http::{Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::NodeId;
+use keel_core::state::StateDecoder;
 use keel_wire::messages::pb::raftpb;
 use keel_wire::messages::raft::decode;
 use prost::Message as _;
@@ -109,7 +110,7 @@ impl PeerServerState {
         };
         let mut body = Box::pin(request.into_body());
         let mut head = SnapshotHead::default();
-        let (message, first) = loop {
+        let (message, mut first) = loop {
             if let Some(whole) = head.take().map_err(undecodable)? {
                 break whole;
             }
@@ -130,16 +131,21 @@ impl PeerServerState {
             let text = format!("failed to save KV snapshot ({why})");
             RequestError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
         };
+        // The driver tells the form by the first piece, so that one is there before it is asked.
+        while first.len() < StateDecoder::FRONT_BYTES
+            && let Some(more) = next_bytes(&mut body).await.map_err(failed)?
+        {
+            first = [first, more].concat().into();
+        }
         let (pieces, receiver) = mpsc::channel(PIECES);
+        pieces.try_send(DatabasePart::Bytes(first)).expect("the channel is new");
         let (answer, taken) = oneshot::channel();
         self.send_to_driver(PeerInput::SnapshotStarted { announced, pieces: receiver, answer })
             .await?;
-        let mut piece = Some(first);
-        while let Some(bytes) = piece {
+        while let Some(bytes) = next_bytes(&mut body).await.map_err(failed)? {
             if pieces.send(DatabasePart::Bytes(bytes)).await.is_err() {
                 break; // The receiver has given up, and reports the reason below.
             }
-            piece = next_bytes(&mut body).await.map_err(failed)?;
         }
         // The receiver may have given up here, too.
         let _ = pieces.send(DatabasePart::End).await;

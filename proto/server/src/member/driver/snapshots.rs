@@ -1,0 +1,55 @@
+//! The driver's part in receiving a snapshot.
+
+use super::Driver;
+use crate::member::links::take_state;
+use crate::member::reception::ReceptionCall;
+use crate::peer::DatabasePart;
+use crate::peer::snapshot::SnapshotAnnouncement;
+use keel_core::Instant;
+use keel_core::state::StateDecoder;
+use keel_host::disk::Disk;
+use keel_host::{Failure, Host};
+use keel_wire::files::Spill;
+use std::io;
+use tokio::sync::{mpsc, oneshot};
+
+impl<H: Host, D: Disk> Driver<H, D> {
+    /// Starts the task for the form that the first piece shows.
+    pub(super) fn receive_snapshot(
+        &mut self,
+        announced: SnapshotAnnouncement,
+        mut pieces: mpsc::Receiver<DatabasePart>,
+        answer: oneshot::Sender<Result<(), String>>,
+    ) {
+        let Ok(DatabasePart::Bytes(first)) = pieces.try_recv() else { return };
+        let (host, (inputs, metrics)) = (self.links.host(), self.links.inputs_and_metrics());
+        let time = host.time().clone();
+        if StateDecoder::recognizes(&first) {
+            let task = self.receptions.begin(&mut self.planner, metrics);
+            return host.spawn(task.run(time, announced, (first, pieces), answer));
+        }
+        let begin = |mut spill: Box<dyn Spill>| spill.append(&first).map(|()| spill);
+        let spill: io::Result<_> = self.disk.spill().and_then(begin);
+        let cluster = self.links.cluster();
+        host.spawn(take_state(time, cluster, announced, pieces, spill, (inputs, metrics), answer));
+    }
+
+    pub(super) fn step_reception(
+        &mut self,
+        now: Instant,
+        call: ReceptionCall,
+    ) -> Result<(), Failure> {
+        match call {
+            ReceptionCall::Store(reception, chunks, reply) => {
+                self.receptions.store(&mut self.planner, (reception, chunks), reply);
+            }
+            ReceptionCall::End(reception, result) => {
+                let before = self.node.lineage();
+                self.step_peer_input(now, result)?;
+                let installed_as = Some(self.node.lineage()).filter(|lineage| *lineage != before);
+                self.planner.end_reception(reception, installed_as);
+            }
+        }
+        Ok(())
+    }
+}

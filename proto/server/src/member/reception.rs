@@ -1,0 +1,159 @@
+//! Receives a state from a member of ours. Its chunks go straight into state files, through the planner.
+//!
+//! ```text
+//!   peer port ─ pieces ─► task: decodes ─ chunks ─► driver ─► planner ─► bulk lane
+//!                           ▲   └─ at the end, on another thread: the index ─► driver ─► node
+//!                           └──────────── the chunks as parts of their files ◄─┘
+//! ```
+
+use super::links::next_piece;
+use crate::Metrics;
+use crate::identity::passwords::Passwords;
+use crate::peer::snapshot::SnapshotAnnouncement;
+use crate::peer::{DatabasePart, PeerInput};
+use bytes::Bytes;
+use keel_core::Planner;
+use keel_core::mvcc::Chunk;
+use keel_core::node::Restored;
+use keel_core::state::{ReceivedChunk, Reception, StateDecoder};
+use keel_host::Time;
+use std::collections::VecDeque;
+use tokio::sync::{mpsc, oneshot};
+
+/// The bytes of chunks that are written together.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// The batches that may wait for the disk: one is written while the next one arrives.
+const BATCHES_MAX: usize = 2;
+
+const REPLACED: &str = "another snapshot has begun";
+
+/// What the task of a reception asks of the driver.
+#[derive(Debug)]
+pub(super) enum ReceptionCall {
+    /// To store chunks, and to return them as parts of their files.
+    Store(Reception, Vec<ReceivedChunk>, oneshot::Sender<Vec<Chunk>>),
+    /// To take the state, or to log why there is none.
+    End(Reception, PeerInput),
+}
+
+/// The driver's side of receptions.
+#[derive(Debug)]
+pub(super) struct Receptions {
+    /// Each task has a few calls in flight at most.
+    pub(super) calls: mpsc::UnboundedReceiver<ReceptionCall>,
+    sender: mpsc::UnboundedSender<ReceptionCall>,
+    /// Those who wait for the chunks that the planner has.
+    waiting: VecDeque<oneshot::Sender<Vec<Chunk>>>,
+    /// The index is built on one of their threads.
+    threads: Passwords,
+}
+
+impl Receptions {
+    pub(super) fn new(threads: Passwords) -> Receptions {
+        let (sender, calls) = mpsc::unbounded_channel();
+        Receptions { calls, sender, waiting: VecDeque::new(), threads }
+    }
+
+    /// Begins a reception, which ends the one before.
+    pub(super) fn begin(&mut self, planner: &mut Planner, metrics: Metrics) -> ReceptionTask {
+        self.waiting.clear();
+        let (driver, threads) = (self.sender.clone(), self.threads);
+        ReceptionTask { reception: planner.begin_reception(), driver, threads, metrics }
+    }
+
+    pub(super) fn store(
+        &mut self,
+        planner: &mut Planner,
+        (reception, chunks): (Reception, Vec<ReceivedChunk>),
+        reply: oneshot::Sender<Vec<Chunk>>,
+    ) {
+        if planner.is_receiving(reception) {
+            planner.receive(reception, chunks);
+            self.waiting.push_back(reply);
+        }
+    }
+
+    /// The oldest chunks that waited are written.
+    pub(super) fn stored(&mut self, chunks: Vec<Chunk>) {
+        // The task may have failed since.
+        let _ = self.waiting.pop_front().expect("each batch has a caller").send(chunks);
+    }
+}
+
+/// Receives one state.
+pub(super) struct ReceptionTask {
+    reception: Reception,
+    driver: mpsc::UnboundedSender<ReceptionCall>,
+    threads: Passwords,
+    metrics: Metrics,
+}
+
+impl ReceptionTask {
+    pub(super) async fn run(
+        self,
+        time: impl Time,
+        announced: SnapshotAnnouncement,
+        pieces: (Bytes, mpsc::Receiver<DatabasePart>),
+        answer: oneshot::Sender<Result<(), String>>,
+    ) {
+        let SnapshotAnnouncement { from, term, .. } = announced;
+        let (transfer, begun) = (self.metrics.receives_state(from), time.now());
+        let received = async {
+            let (decoder, chunks) = self.store_all(&time, pieces).await?;
+            self.metrics.snapshot_stored(time.now().since(begun));
+            let _applying = self.metrics.applies_snapshot();
+            let restored = self.threads.run_on_thread(|| Restored::of(decoder.finish(chunks)?));
+            let state = restored.await.map_err(|status| status.message().to_owned())??;
+            announced.complete(state).map_err(|error| error.to_string())
+        };
+        let result = match received.await {
+            Ok(state) => {
+                transfer.arrived(time.now().since(begun).as_secs_f64());
+                PeerInput::SnapshotReceived { from, term, state: Box::new(state), answer }
+            }
+            Err(why) => {
+                // The sender may be gone, which explains the failure.
+                let _ = answer.send(Err(why.clone()));
+                PeerInput::BadMessage { peer: from, why }
+            }
+        };
+        self.call(ReceptionCall::End(self.reception, result));
+    }
+
+    async fn store_all(
+        &self,
+        time: &impl Time,
+        (first, mut pieces): (Bytes, mpsc::Receiver<DatabasePart>),
+    ) -> Result<(StateDecoder, Vec<Chunk>), String> {
+        let mut decoder = StateDecoder::default();
+        let (mut batch, mut writing, mut stored) = (Vec::new(), VecDeque::new(), Vec::new());
+        let mut piece = Some(first);
+        while let Some(bytes) = piece {
+            batch.extend(decoder.feed(bytes)?);
+            if batch.iter().map(ReceivedChunk::bytes).sum::<usize>() >= BATCH_BYTES {
+                writing.push_back(self.store(std::mem::take(&mut batch)));
+            }
+            if writing.len() > BATCHES_MAX {
+                let oldest = writing.pop_front().expect("there are some");
+                stored.extend(oldest.await.map_err(|_| REPLACED)?);
+            }
+            piece = next_piece(time, &mut pieces).await?;
+        }
+        writing.push_back(self.store(batch));
+        for batch in writing {
+            stored.extend(batch.await.map_err(|_| REPLACED)?);
+        }
+        Ok((decoder, stored))
+    }
+
+    fn store(&self, chunks: Vec<ReceivedChunk>) -> oneshot::Receiver<Vec<Chunk>> {
+        let (reply, stored) = oneshot::channel();
+        self.call(ReceptionCall::Store(self.reception, chunks, reply));
+        stored
+    }
+
+    fn call(&self, call: ReceptionCall) {
+        // If the driver is gone, the server is about to end.
+        let _ = self.driver.send(call);
+    }
+}
