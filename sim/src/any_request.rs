@@ -61,7 +61,7 @@ impl AnyRequest<'_> {
     }
 
     /// A write that takes several steps: it puts many keys with one lease or none, or deletes them.
-    pub(crate) fn bulk_write(&mut self) -> pb::InternalRaftRequest {
+    pub(crate) fn bulk_write(&mut self, hundreds: u64) -> pb::InternalRaftRequest {
         let lease = if self.random.happens(500) { self.lease() } else { 0 };
         let op = |request| pb::RequestOp { request: Some(request) };
         let txn = |success| pb::TxnRequest { success, ..Default::default() };
@@ -74,10 +74,10 @@ impl AnyRequest<'_> {
                 ..Default::default()
             }))
         };
-        let hundred = |nth: u32| {
+        let hundred = |nth: u64| {
             op(Request::RequestTxn(txn((100 * nth..100 * nth + 100).map(put).collect())))
         };
-        let mut ops: Vec<_> = (0..3).map(hundred).collect();
+        let mut ops: Vec<_> = (0..hundreds.max(1)).map(hundred).collect();
         ops.insert(1, op(Request::RequestRange(self.range())));
         match self.random.below(4) {
             0 => delete_all(),

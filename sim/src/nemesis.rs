@@ -130,6 +130,7 @@ fn with_features(knobs: Knobs) -> Knobs {
         variety: millis(sometimes(600, &[20, 50, 200])),
         large: sometimes(200, &[300, 40 << 10, 40 << 10, REQUEST_BYTES_MAX as u64]),
         bulk: *Random::stream(knobs.seed, "bulk").pick(&[0, 0, 0, 0, 0, 100]),
+        work: Duration::from_micros(*Random::stream(knobs.seed, "work").pick(&[0, 0, 0, 10])),
         quota: sometimes(300, &[10 << 10, 12 << 10, 16 << 10, 64 << 10]),
         retention: millis(sometimes(300, &[200, 2000])),
         flags: sometimes(400, &[300, 1000]),
@@ -168,7 +169,11 @@ fn adapt_to_world(knobs: Knobs) -> Knobs {
     let run = if knobs.spare > 0 && knobs.strict > 0 { knobs.run * 2 } else { knobs.run };
     let Knobs { refuse, flags, retention, .. } = with_features(knobs.clone());
     let shards = *Random::stream(knobs.seed, "shards").pick(&[1, 1, 2, 4]);
-    let knobs = Knobs { refuse, flags, retention, shards, ..knobs };
+    let proxy = *Random::stream(knobs.seed, "proxy").pick(&[0, 0, 700]);
+    // A proxy shares the watches of several.
+    let watchers = if proxy > 0 { knobs.watchers + 3 } else { knobs.watchers };
+    let way_back = *Random::stream(knobs.seed, "way back").pick(&[0, 0, 600]);
+    let knobs = Knobs { refuse, flags, retention, shards, proxy, watchers, way_back, ..knobs };
     Knobs { tick, drop, duplicate, in_order, straggle, queue, old, run, think, ..knobs }
 }
 

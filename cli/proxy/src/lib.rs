@@ -11,6 +11,8 @@ mod endpoints;
 mod gateway;
 mod grpc;
 
+pub use grpc::WatchProxy;
+
 use clap::{Parser, Subcommand};
 use gateway::Gateway;
 use grpc::GrpcProxy;

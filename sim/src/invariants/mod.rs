@@ -18,6 +18,7 @@ pub mod quorum;
 pub mod reference;
 pub mod search;
 pub mod space;
+pub mod steps;
 pub mod tickets;
 pub mod tokens;
 pub mod versions;

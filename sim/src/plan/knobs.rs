@@ -85,6 +85,14 @@ pub struct Knobs {
     pub large: u64,
     /// Per mille of their writes that are about more keys than one step handles.
     pub bulk: u64,
+    /// The hundreds of keys that such a write puts.
+    pub bulk_size: u64,
+    /// How long a member needs to read or write one version of a key.
+    pub work: Duration,
+    /// Per mille of watch streams that go through a gRPC proxy.
+    pub proxy: u64,
+    /// Per mille of starts in which a member opens the way back to etcd, and a third as many close it.
+    pub way_back: u64,
     /// The quota in bytes; zero means none.
     pub quota: u64,
     /// The history that periodic auto-compaction keeps; zero means that there is none.
@@ -140,6 +148,10 @@ impl Default for Knobs {
             variety: Duration::ZERO,
             large: 0,
             bulk: 0,
+            bulk_size: 3,
+            work: Duration::ZERO,
+            proxy: 0,
+            way_back: 0,
             quota: 0,
             retention: Duration::ZERO,
             lease_ttl: Duration::from_secs(3),
@@ -160,7 +172,7 @@ pub enum KnobRef<'a> {
 
 impl Knobs {
     /// The names of all knobs.
-    pub const NAMES: [&'static str; 44] = [
+    pub const NAMES: [&'static str; 48] = [
         "seed",
         "network",
         "members",
@@ -199,6 +211,10 @@ impl Knobs {
         "variety",
         "large",
         "bulk",
+        "bulk-size",
+        "work",
+        "proxy",
+        "way-back",
         "quota",
         "retention",
         "lease-ttl",
@@ -247,6 +263,10 @@ impl Knobs {
             "batch" => KnobRef::Count(&mut self.batch),
             "variety" => KnobRef::Span(&mut self.variety),
             "bulk" => KnobRef::Count(&mut self.bulk),
+            "bulk-size" => KnobRef::Count(&mut self.bulk_size),
+            "work" => KnobRef::Span(&mut self.work),
+            "proxy" => KnobRef::Count(&mut self.proxy),
+            "way-back" => KnobRef::Count(&mut self.way_back),
             "large" => KnobRef::Count(&mut self.large),
             "quota" => KnobRef::Count(&mut self.quota),
             "retention" => KnobRef::Span(&mut self.retention),

@@ -15,7 +15,7 @@ pub enum Level {
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
 /// release, or a part of the server that the world leaves out.
-const CORE_ONLY: [&str; 12] = [
+const CORE_ONLY: [&str; 13] = [
     "drop",
     "duplicate",
     "in-order",
@@ -28,7 +28,11 @@ const CORE_ONLY: [&str; 12] = [
     "variety",
     "large",
     "quota",
+    "work",
 ];
+
+/// Knobs of what only whole servers have.
+const WORLD_ONLY: [&str; 3] = ["shards", "proxy", "way-back"];
 
 impl Level {
     /// The level of this name.
@@ -55,21 +59,19 @@ impl Level {
         if let Some(action) = plan.actions.iter().map(|(_, action)| action).find(lacks) {
             return Err(format!("this level does not support {action}"));
         }
-        if self == Level::Core {
-            return match plan.knobs.shards {
-                1 => Ok(()),
-                _ => Err(String::from("the level core does not support shards")),
-            };
-        }
+        let (level, unsupported) = match self {
+            Level::Core => ("core", &WORLD_ONLY[..]),
+            Level::World => ("world", &CORE_ONLY[..]),
+        };
         let (mut mine, mut calm) = (plan.knobs.clone(), Knobs::default());
-        for name in CORE_ONLY {
+        for name in unsupported {
             let differs = match (mine.knob_mut(name), calm.knob_mut(name)) {
                 (Some(KnobRef::Count(mine)), Some(KnobRef::Count(calm))) => mine != calm,
                 (Some(KnobRef::Span(mine)), Some(KnobRef::Span(calm))) => mine != calm,
                 _ => false,
             };
             if differs {
-                return Err(format!("the level world does not support {name}"));
+                return Err(format!("the level {level} does not support {name}"));
             }
         }
         Ok(())

@@ -263,6 +263,7 @@ impl Walk {
                 break;
             }
         }
+        self.spend_time(at, &mut life)?;
         self.check_seal(at, &mut life, clock)?;
         self.check_own_alarm(at, &mut life)?;
         self.fingerprint(&life.node);
@@ -276,6 +277,17 @@ impl Walk {
         self.set_timer(at, &mut life);
         self.members[at].running_process = Some(life);
         Ok(())
+    }
+
+    /// Keeps a member busy for as long as the steps of its turn take.
+    fn spend_time(&mut self, at: usize, life: &mut Process) -> Result<(), Violation> {
+        let work = std::mem::take(&mut life.node.work);
+        let takes = self.plan.knobs.work * u32::try_from(work.visits).unwrap_or(u32::MAX);
+        if !takes.is_zero() {
+            let busy_until = &mut self.members[at].suspended_until;
+            *busy_until = self.now.max(*busy_until).after(takes);
+        }
+        work.check(&Walk::name(at))
     }
 
     /// A driver has taken the last input of its turn.

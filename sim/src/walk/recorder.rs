@@ -1,10 +1,11 @@
 //! Records a node's inputs, as a member's flight recorder does, and replays them. If the node
 //! depends on anything that is not recorded, the digests differ.
 
+use crate::invariants::steps::TurnWork;
 use crate::recording::parse;
 use keel_core::node::{Boot, Config};
 use keel_core::recording::{Reader, RecordedEvent, RecordingWriter, Replay, Writer};
-use keel_core::{Input, Instant, Node, Output};
+use keel_core::{Input, Instant, Node, Output, Reply};
 use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -18,6 +19,8 @@ pub(super) type FinishedRecordings = Rc<RefCell<Vec<ProcessRecording>>>;
 /// A node that records its inputs if requested.
 pub(super) struct RecordedNode {
     node: Node,
+    /// What its steps have done since this was last taken.
+    pub(super) work: TurnWork,
     recording: Option<(RecordingWriter, ProcessRecording, FinishedRecordings)>,
 }
 
@@ -48,18 +51,33 @@ impl RecordedNode {
             recording.begin(0, |state| RecordingWriter::birth(&config, &boot, seed, now, state));
             (RecordingWriter::new(now), recording, Rc::clone(finished))
         });
-        RecordedNode { node: Node::new(config, boot, seed, now), recording }
+        let (node, work) = (Node::new(config, boot, seed, now), TurnWork::default());
+        RecordedNode { node, work, recording }
     }
 
     pub(super) fn step(&mut self, now: Instant, input: Input) {
         if let Some((scribe, recording, _)) = &mut self.recording {
             scribe.step(&self.node, now, &input, recording.inputs());
         }
+        let (lineage, visits, applied) = self.progress();
         self.node.step(now, input);
+        // A snapshot brings its own count.
+        if let (same, more_visits, more_applied) = self.progress()
+            && same == lineage
+        {
+            self.work.add_step(more_visits - visits, more_applied - applied);
+        }
+    }
+
+    fn progress(&self) -> (u64, u64, u64) {
+        (self.node.lineage(), self.node.visits(), self.node.status().applied.0)
     }
 
     pub(super) fn poll(&mut self) -> Option<Output> {
         let output = self.node.poll();
+        if let Some(Output::Reply { reply: Ok(Reply::Txn(_) | Reply::Delete(_)), .. }) = output {
+            self.work.excuse();
+        }
         if let Some((scribe, recording, _)) = &mut self.recording {
             scribe.poll();
             let due = scribe.steps() >= recording.last().steps + STEPS_PER_PART;

@@ -57,9 +57,9 @@ impl Walk {
 
     /// Sends a write with the newest token or as root, and sometimes cancels it.
     fn send_write(&mut self, at: usize) -> Result<(), Violation> {
-        let bulk = self.plan.knobs.bulk;
+        let (bulk, size) = (self.plan.knobs.bulk, self.plan.knobs.bulk_size);
         let is_bulk = bulk > 0 && self.variety.happens(bulk);
-        let write = if is_bulk { self.any().bulk_write() } else { self.any().write() };
+        let write = if is_bulk { self.any().bulk_write(size) } else { self.any().write() };
         if write.txn.clone().is_some_and(|txn| request::txn(txn, TXN_OPS_MAX).is_err()) {
             return Ok(());
         }

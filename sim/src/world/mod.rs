@@ -198,7 +198,7 @@ impl World {
             crowd.spawn_task(client.live());
             successes.push(answered);
         }
-        let mut watchers = Vec::new();
+        let (mut watchers, proxy) = (Vec::new(), watcher::proxy(net(298), machines.len()));
         for number in 0..size(knobs.watchers) {
             let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64)));
             let watcher = WorldWatcher {
@@ -206,6 +206,7 @@ impl World {
                 net: net(200 + number as u64),
                 number,
                 model: Rc::clone(&model),
+                proxy: proxy.clone(),
             };
             crowd.spawn_task(watcher.live());
             watchers.push(model);

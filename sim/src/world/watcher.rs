@@ -7,11 +7,13 @@ use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::committed::Change;
 use crate::invariants::watch::ObservedChange;
+use crate::member::url;
 use crate::watch_model::WatchModel;
 use bytes::Bytes;
 use http::Uri;
 use keel_core::LeaseId;
 use keel_core::command::Keys;
+use keel_proxy::WatchProxy;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use pb::watch_client::WatchClient;
 use pb::watch_create_request::FilterType;
@@ -22,6 +24,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tonic::Status;
+use tonic::body::Body;
+use tonic::client::GrpcService;
+use tonic::codegen::StdError;
 
 /// Pause between two streams.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -34,6 +39,13 @@ pub(super) struct WorldWatcher {
     pub(super) net: WorldNet,
     pub(super) number: usize,
     pub(super) model: Rc<RefCell<WatchModel>>,
+    pub(super) proxy: WatchProxy,
+}
+
+/// The proxy of all watchers. It has room for a few responses, so that slow watchers leave its shared watches.
+pub(super) fn proxy(net: WorldNet, members: usize) -> WatchProxy {
+    let endpoints: Vec<String> = (0..members).map(|at| url(at, 2379)).collect();
+    WatchProxy::new(net, &endpoints, Duration::from_millis(500), 1024).expect("they are URLs")
 }
 
 impl WorldWatcher {
@@ -41,8 +53,11 @@ impl WorldWatcher {
     pub(super) async fn live(self) {
         loop {
             let member = self.context.any_member(&mut self.model.borrow_mut().random);
-            if let Ok(line) = Connection::open(&self.net, member).await {
-                // The reason does not matter: the next stream continues where this one stopped.
+            let through_proxy = self.context.knobs.proxy;
+            // Why a stream ends does not matter: the next one continues where it stopped.
+            if through_proxy > 0 && self.happens(through_proxy) {
+                let _ = self.stream(self.proxy.clone()).await;
+            } else if let Ok(line) = Connection::open(&self.net, member).await {
                 let _ = self.stream(line).await;
             }
             self.on_stream_end();
@@ -60,7 +75,12 @@ impl WorldWatcher {
     }
 
     /// Reads one stream until it breaks or the watcher leaves it.
-    async fn stream(&self, line: Connection) -> Result<(), Status> {
+    async fn stream<S>(&self, line: S) -> Result<(), Status>
+    where
+        S: GrpcService<Body>,
+        S::ResponseBody:
+            http_body::Body<Data = Bytes, Error: Into<StdError> + Send> + Send + 'static,
+    {
         let mut client = WatchClient::with_origin(line, Uri::from_static("http://keel"));
         let (ask, asks) = mpsc::channel(4);
         let send = async |union| {

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 use tonic::Status;
 
 /// The bytes of waiting responses at which a client gets no more, and what each takes besides its own.
-const ROOM_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const ROOM_BYTES: usize = 2 * 1024 * 1024;
 const RESPONSE_BYTES: usize = 256;
 
 /// The watch id in a response about all watchers of a stream, or about one that could not be
@@ -31,6 +31,7 @@ pub(super) enum ProxyResponse {
 /// The bytes of the responses that wait for a client.
 #[derive(Debug, Default)]
 struct Room {
+    bytes: usize,
     taken: AtomicUsize,
     freed: Notify,
 }
@@ -43,7 +44,7 @@ impl Drop for TakenRoom {
     fn drop(&mut self) {
         let TakenRoom(room, bytes) = self;
         let before = room.taken.fetch_sub(*bytes, Relaxed);
-        if before >= ROOM_BYTES && before - *bytes < ROOM_BYTES {
+        if before >= room.bytes && before - *bytes < room.bytes {
             room.freed.notify_waiters();
         }
     }
@@ -71,8 +72,12 @@ struct ProgressRequest {
 }
 
 impl StreamSender {
-    pub(super) fn new(out: mpsc::UnboundedSender<ProxyResponse>) -> StreamSender {
-        let (room, newest, progress, refused) = Default::default();
+    pub(super) fn new(
+        out: mpsc::UnboundedSender<ProxyResponse>,
+        room_bytes: usize,
+    ) -> StreamSender {
+        let room = Arc::new(Room { bytes: room_bytes, ..Room::default() });
+        let (newest, progress, refused) = Default::default();
         StreamSender { out, room, newest, progress, refused }
     }
 
@@ -100,7 +105,7 @@ impl StreamSender {
     }
 
     fn is_full(&self) -> bool {
-        self.room.taken.load(Relaxed) >= ROOM_BYTES
+        self.room.taken.load(Relaxed) >= self.room.bytes
     }
 
     /// Waits until there is room for a response, or the client has left.

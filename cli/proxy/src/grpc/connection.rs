@@ -2,14 +2,12 @@
 //! the streams of a connection, and the responses that nobody reads share its window.
 
 use super::upstream::Bounds;
-use crate::endpoints::connect;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioTimer;
 use keel_host::Spawner;
 use keel_runtime_tokio::TokioHost;
-use keel_tools::connection::Address;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -29,6 +27,13 @@ const CALLS_MAX: u32 = 1024;
 /// How long a member may take to send its settings, and how often they are looked for.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTINGS_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The bytes to and from a member, on any network.
+pub(super) type BoxedStream = Box<dyn MemberStream>;
+
+pub(super) trait MemberStream: hyper::rt::Read + hyper::rt::Write + Unpin {}
+
+impl<S: hyper::rt::Read + hyper::rt::Write + Unpin> MemberStream for S {}
 
 /// An open connection.
 pub(super) struct MemberConnection {
@@ -52,8 +57,7 @@ pub(super) struct MemberBody {
 }
 
 impl MemberConnection {
-    pub(super) async fn dial(address: &Address, bounds: Bounds) -> io::Result<MemberConnection> {
-        let stream = connect(address, Some(b"h2")).await?;
+    pub(super) async fn open(stream: BoxedStream, bounds: Bounds) -> io::Result<MemberConnection> {
         let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
             .timer(TokioTimer::new())
             .initial_max_send_streams(0)

@@ -9,7 +9,7 @@
 //! while the client reads nothing. After a broken connection a
 //! feed resumes at the next revision, and watchers do not notice.
 
-use super::client_stream::StreamSender;
+use super::client_stream::{ROOM_BYTES, StreamSender};
 use super::message::{FramedMessages, framed, read, streaming_body};
 use super::metrics::Metrics;
 use super::namespace::Namespace;
@@ -58,6 +58,8 @@ pub(super) struct Feeds {
     clients: Cell<u64>,
     /// The newest response header from the cluster.
     header: RefCell<pb::ResponseHeader>,
+    /// The bytes of responses that may wait for one stream of a client.
+    pub(super) room_bytes: usize,
 }
 
 /// One watch at the cluster, and the watchers that share it.
@@ -77,7 +79,7 @@ struct Feed {
 impl Feeds {
     pub(super) fn new(upstream: Rc<Upstream>, namespace: Namespace, metrics: Metrics) -> Feeds {
         let (feeds, clients, header) = (RefCell::default(), Cell::default(), RefCell::default());
-        Feeds { upstream, namespace, metrics, feeds, clients, header }
+        Feeds { upstream, namespace, metrics, feeds, clients, header, room_bytes: ROOM_BYTES }
     }
 
     /// A unique number for a client's stream.

@@ -25,9 +25,11 @@ mod session;
 mod start;
 mod upstream;
 mod watch;
+mod watch_proxy;
 mod watcher;
 
 pub(super) use args::GrpcProxy;
+pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;

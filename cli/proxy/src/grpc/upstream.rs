@@ -3,7 +3,7 @@
 //! An unreachable endpoint is tried last for a second. A call that was sent is not retried, since
 //! it may have been executed: clients know which of their calls they can repeat.
 
-use super::connection::{CallSlot, MemberBody, MemberConnection};
+use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection};
 use super::message::{FramedMessages, GRPC, enframed, lost};
 use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::authority;
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -53,12 +54,23 @@ pub(super) struct Bounds {
     pub(super) idle: bool,
 }
 
+/// Connects to a member for HTTP/2.
+pub(super) type Dial =
+    Box<dyn Fn(Address) -> Pin<Box<dyn Future<Output = io::Result<BoxedStream>>>>>;
+
+fn dial_on_machine() -> Dial {
+    Box::new(|address| {
+        Box::pin(async move { Ok(Box::new(connect(&address, Some(b"h2")).await?) as BoxedStream) })
+    })
+}
+
 /// The cluster's endpoints and the connections to them.
 pub(super) struct Upstream {
     members: RefCell<Vec<Rc<UpstreamMember>>>,
     turn: Cell<usize>,
     secure: TlsSettings,
     pub(super) bounds: Bounds,
+    pub(super) dial: Dial,
 }
 
 struct UpstreamMember {
@@ -83,7 +95,8 @@ impl Upstream {
         bounds: Bounds,
     ) -> Result<Upstream, ExitError> {
         let members = RefCell::default();
-        let upstream = Upstream { members, turn: Cell::default(), secure, bounds };
+        let upstream =
+            Upstream { members, turn: Cell::default(), secure, bounds, dial: dial_on_machine() };
         upstream.follow(urls)?;
         Ok(upstream)
     }
@@ -144,7 +157,7 @@ impl Upstream {
         request.headers_mut().insert(header::CONTENT_TYPE, GRPC);
         let mut why = String::from("there is no endpoint");
         for member in self.in_turn() {
-            let mut slot = match member.slot(self.bounds).await {
+            let mut slot = match member.slot(&self.dial, self.bounds).await {
                 Ok(slot) => slot,
                 Err(error) => {
                     why = error;
@@ -259,7 +272,7 @@ impl UpstreamMember {
     }
 
     /// Room for a call; dials if no connection has any.
-    async fn slot(&self, bounds: Bounds) -> Result<CallSlot, String> {
+    async fn slot(&self, dial: &Dial, bounds: Bounds) -> Result<CallSlot, String> {
         if let Some(slot) = self.free_slot() {
             return Ok(slot);
         }
@@ -272,7 +285,9 @@ impl UpstreamMember {
         if let Some((_, why)) = self.away.borrow().as_ref().filter(|(since, _)| *since > asked) {
             return Err(why.clone());
         }
-        match MemberConnection::dial(&self.address, bounds).await {
+        let open =
+            async { MemberConnection::open(dial(self.address.clone()).await?, bounds).await };
+        match open.await {
             Ok(connection) => {
                 self.away.replace(None);
                 let slot = connection.slot();

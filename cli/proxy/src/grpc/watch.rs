@@ -45,7 +45,7 @@ where
     let stream = ClientStream {
         feeds: Rc::clone(feeds),
         number: feeds.number(),
-        client: Rc::new(StreamSender::new(out)),
+        client: Rc::new(StreamSender::new(out, feeds.room_bytes)),
         headers: deciding(&head.headers),
         subjects: BTreeMap::new(),
         id: 0,

@@ -1,0 +1,59 @@
+//! No long step: whatever a request is about, one step of a node reads and writes a bounded number of versions,
+//! besides a few for each entry that it applies. Otherwise heartbeats would wait for it.
+
+use super::Violation;
+use keel_core::limits::{COMPACT_MAX, SMALL_REQUEST_KEYS, STEP_KEYS};
+
+/// The versions that the work on one key visits: its newest, some older ones, and the new one.
+const VISITS_PER_KEY: u64 = 8;
+
+/// What the steps of a driver's turn have done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TurnWork {
+    /// The versions that all of them have visited.
+    pub visits: u64,
+    /// Those of the step that was furthest above its bound, and that bound.
+    excess: Option<(u64, u64)>,
+}
+
+impl TurnWork {
+    /// Adds a step that has applied so many entries.
+    pub fn add_step(&mut self, visits: u64, entries: u64) {
+        self.visits += visits;
+        let most =
+            VISITS_PER_KEY * ((STEP_KEYS + COMPACT_MAX) as u64 + entries * SMALL_REQUEST_KEYS);
+        self.excess = self.excess.max((visits > most).then_some((visits, most)));
+    }
+
+    /// Excuses the turn: its node has built the response to a write of any size, which a server reads in
+    /// steps on a shard.
+    pub fn excuse(&mut self) {
+        self.excess = None;
+    }
+
+    /// Checks the steps.
+    ///
+    /// # Errors
+    ///
+    /// If one was too long.
+    pub fn check(&self, name: &str) -> Result<(), Violation> {
+        let Some((visits, most)) = self.excess else { return Ok(()) };
+        let what = format!("a step of {name} visits {visits} versions, more than {most}");
+        Err(Violation::new("short-steps", what))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_short_steps_pass_and_one_long_one_does_not() {
+        let mut turn = TurnWork::default();
+        (0..100).for_each(|_| turn.add_step(4000, 0));
+        turn.add_step(10_000, 10);
+        turn.check("n1").expect("each is within its bound");
+        turn.add_step(10_000, 1);
+        assert!(turn.check("n1").is_err());
+    }
+}
