@@ -1,11 +1,13 @@
-//! The rows `join` and `tight`: a store of `--megabytes` in objects of the size of pods.
+//! The rows `join`, `tight` and `huge`: a store of `--megabytes` in objects of the size of pods.
 
-use super::rows::Figure;
-use super::secure::{OBJECT_BYTES, SecureMember, below, cost, list};
+use super::kubernetes::ApiServer;
+use super::rows::{Figure, Turn};
+use super::secure::{OBJECT_BYTES, SecureMember, below, cost, kv, list};
 use keel_load::http2::{Method, once};
 use keel_load::process::Server;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
+use std::cell::Cell;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -61,4 +63,103 @@ pub(crate) async fn tight(member: &mut SecureMember, megabytes: usize) -> io::Re
         listed,
         cost("restart s", member.cluster.members[0].restart().await?.as_secs_f64()),
     ])
+}
+
+/// Kubernetes' load on a store that is half history: before a compaction of that, during it, beside a list of
+/// everything, and after a kill. A write that fails ends the row, and so does an election.
+pub(crate) async fn huge(
+    member: &mut SecureMember,
+    megabytes: usize,
+    turn: Turn,
+) -> io::Result<Vec<Figure>> {
+    let begun = Instant::now();
+    fill(member, megabytes / 2).await?;
+    let (keys, _) = fill(member, megabytes / 2).await?;
+    let mut figures = vec![cost("fill s", begun.elapsed().as_secs_f64())];
+    let (mut conn, before) = (member.port.connect().await?, header(member).await?);
+    let mut load = ApiServer::new(member);
+    let compact = pb::CompactionRequest { revision: before.revision, physical: true };
+    let compaction = Method::new("/etcdserverpb.KV/Compact");
+    let compacted = async {
+        // A compaction of this size may outlast the server's timeout for requests.
+        let begun = Instant::now();
+        while conn.ask(&compaction, &compact.encode_to_vec()).await.is_err()
+            && begun.elapsed() < PATIENCE
+        {
+            if is_compacted(member, megabytes).await? {
+                break;
+            }
+        }
+        Ok(())
+    };
+    figures.extend(
+        beside(&mut load, turn, ["compaction s", "write p99 ms beside it"], compacted).await?,
+    );
+    let listed = async {
+        // The load compacts between its turns, so each page is of the newest revision.
+        let mut request = pb::RangeRequest { limit: 10_000, ..below(PODS) };
+        let mut found = 0;
+        loop {
+            let page =
+                pb::RangeResponse::decode(conn.ask(&kv("Range"), &request.encode_to_vec()).await?)?;
+            found += page.kvs.len();
+            match page.kvs.last().filter(|_| page.more) {
+                Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
+                None if found == keys => return Ok(()),
+                None => return Err(io::Error::other("the list lacks keys")),
+            }
+        }
+    };
+    figures
+        .extend(beside(&mut load, turn, ["list s", "write p99 ms beside the list"], listed).await?);
+    figures.push(cost("anonymous MB", member.server().usage()?.anonymous as f64 / 1e6));
+    let after = header(member).await?;
+    if after.raft_term != before.raft_term {
+        return Err(io::Error::other("there was an election"));
+    }
+    member.cluster.members[0].kill()?;
+    let begun = Instant::now();
+    member.cluster.members[0].revive().await?;
+    figures.push(cost("start s", begun.elapsed().as_secs_f64()));
+    if header(member).await?.revision < after.revision {
+        return Err(io::Error::other("the kill has lost writes"));
+    }
+    Ok(figures)
+}
+
+/// Runs turns of the load until some work is done. Returns how long that took, and the worst turn's p99.
+async fn beside(
+    load: &mut ApiServer<'_>,
+    turn: Turn,
+    [duration, latency]: [&'static str; 2],
+    work: impl Future<Output = io::Result<()>>,
+) -> io::Result<[Figure; 2]> {
+    let (begun, took) = (Instant::now(), Cell::new(None));
+    let work = async { work.await.map(|()| took.set(Some(begun.elapsed()))) };
+    let turns = async {
+        let mut worst = 0.0_f64;
+        loop {
+            let figures = load.run(turn).await?;
+            let p99 = figures.iter().find(|figure| figure.name == "write p99 ms");
+            worst = worst.max(p99.expect("each turn has it").value);
+            if let Some(took) = took.get() {
+                return Ok([cost(duration, took.as_secs_f64()), cost(latency, worst)]);
+            }
+        }
+    };
+    tokio::try_join!(work, turns).map(|((), figures)| figures)
+}
+
+async fn status(member: &SecureMember) -> io::Result<pb::StatusResponse> {
+    let status = Method::new("/etcdserverpb.Maintenance/Status");
+    Ok(pb::StatusResponse::decode(once(&member.server().addr, &status, &[]).await?)?)
+}
+
+async fn header(member: &SecureMember) -> io::Result<pb::ResponseHeader> {
+    Ok(status(member).await?.header.unwrap_or_default())
+}
+
+/// Whether most of the history is gone.
+async fn is_compacted(member: &SecureMember, megabytes: usize) -> io::Result<bool> {
+    Ok((status(member).await?.db_size_in_use as f64) < megabytes as f64 * 0.6e6)
 }

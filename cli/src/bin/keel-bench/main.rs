@@ -182,6 +182,7 @@ async fn run_secure(
         "neighbour" => turns.push(neighbour::run(&member, turn.span).await?),
         "join" => turns.push(large_store::join(&mut member, args.megabytes).await?),
         "tight" => turns.push(large_store::tight(&mut member, args.megabytes).await?),
+        "huge" => turns.push(large_store::huge(&mut member, args.megabytes, turn).await?),
         other => unreachable!("{other} is no row with TLS"),
     }
     Ok(turns)

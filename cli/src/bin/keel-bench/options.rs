@@ -14,8 +14,8 @@ use std::{env, fs};
 /// Rows that run only if they are named.
 const ROWS_ON_REQUEST: [&str; 3] = ["no-leader", "big", "soak"];
 /// More of those: with one member, mutual TLS and deadlines.
-pub(crate) const SECURE_ROWS: [&str; 5] =
-    ["kubernetes", "connections", "neighbour", "join", "tight"];
+pub(crate) const SECURE_ROWS: [&str; 6] =
+    ["kubernetes", "connections", "neighbour", "join", "tight", "huge"];
 /// Rows whose load has no rate that could be limited.
 const ROWS_WITHOUT_PACE: [&str; 9] =
     ["keepalive", "watch", "no-leader", "big", "soak", "connections", "neighbour", "join", "tight"];
@@ -36,7 +36,7 @@ pub(crate) struct BenchArgs {
     /// Number of members in each server's cluster; the rows from `big` on run with one
     #[arg(long, default_value_t = 1, value_parser = at_least_one::<usize>())]
     pub(crate) members: usize,
-    /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join` and `tight` run once
+    /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join`, `tight` and `huge` run once
     #[arg(long, default_value_t = 3, value_parser = at_least_one::<usize>())]
     pub(crate) rounds: usize,
     /// Duration of one turn, in seconds
@@ -53,7 +53,7 @@ pub(crate) struct BenchArgs {
     /// Number of keys in the row `big`
     #[arg(long, default_value_t = 1_000_000, value_parser = at_least_one::<usize>())]
     pub(crate) keys: usize,
-    /// Size of the store in the rows `join` and `tight`
+    /// Size of the store in the rows `join`, `tight` and `huge`
     #[arg(long, default_value_t = 1200, value_parser = at_least_one::<usize>())]
     pub(crate) megabytes: usize,
     /// Directory of a cgroup with a memory limit, for the servers of the rows from `kubernetes` on
