@@ -95,6 +95,17 @@ pub struct RawEntry {
     pub bytes: Bytes,
 }
 
+impl From<&Entry> for RawEntry {
+    fn from(entry: &Entry) -> RawEntry {
+        let bytes = match &entry.payload {
+            Payload::Empty => Bytes::new(),
+            Payload::Command(proposal) => proposal.bytes.clone(),
+            Payload::Change { bytes, .. } => bytes.clone(),
+        };
+        RawEntry { term: entry.term, index: entry.index, kind: entry.payload.kind(), bytes }
+    }
+}
+
 /// The part of raft's state that must survive a restart besides the log (Raft §5.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {

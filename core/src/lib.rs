@@ -55,6 +55,7 @@ mod varint;
 pub mod view;
 pub mod wal;
 pub mod watch;
+pub mod way_back;
 
 pub use command::{Command, Event, Keys, Record, Refusal, Reply};
 pub use entry::{Entry, HardState, Payload, Proposal, RawEntry, Write};

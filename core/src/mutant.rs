@@ -226,6 +226,10 @@ mutants! {
     OldLineageStays: "The state files keep chunks of a replaced store.",
     HalfDeadIsDead: "A state file is deleted when half of its content is dead.",
 
+    // The way back to etcd.
+    EtcdLogTooShort: "The file of etcd's log in which a new database ends is removed.",
+    EtcdLogUnsynced: "Appends to etcd's log are not synced.",
+
     // The archive.
     LineBeginsBeforeGap: "A new line of the archive begins before a gap of the log that ended the last one.",
 }

@@ -4,6 +4,7 @@
 //! The device knows nothing of logs and checkpoints: it carries out the operations of the core's
 //! planner, and fails as real devices do.
 
+use crate::etcd_device::EtcdDevice;
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, SEGMENT_ZEROS};
@@ -196,6 +197,8 @@ pub struct Device {
     unpublished: BTreeMap<File, Image>,
     /// The segment that was removed last, whose blocks the next one gets.
     recycled: Option<Image>,
+    /// etcd's files, for the way back. The faults below spare them.
+    pub etcds: EtcdDevice,
     /// Whether allocations fail.
     pub full: bool,
     /// Whether syncs fail.
@@ -222,7 +225,12 @@ impl Device {
     /// have to wait.
     #[must_use]
     pub fn emptied(&self) -> Device {
-        Device { full: self.full, ..Device::default() }
+        Device { full: self.full, etcds: self.etcds.emptied(), ..Device::default() }
+    }
+
+    /// Removes all files but etcd's.
+    pub fn remove_own_files(&mut self) {
+        self.files.clear();
     }
 
     /// Carries out one operation.
@@ -277,6 +285,7 @@ impl Device {
     /// The process ends: the page cache survives.
     pub fn lose_process(&mut self) {
         self.unpublished.clear();
+        self.etcds.lose_process();
     }
 
     /// The power fails while `under_way` is being carried out.
@@ -292,6 +301,7 @@ impl Device {
         for image in self.files.values_mut() {
             image.lose_power(random);
         }
+        self.etcds.lose_power(random);
     }
 
     /// The device writes dirty sectors by itself, as real ones may at any time.

@@ -29,6 +29,7 @@ mod client_model;
 pub mod coverage;
 pub mod decoders;
 pub mod device;
+pub mod etcd_device;
 pub mod explore;
 pub mod history;
 pub mod invariants;

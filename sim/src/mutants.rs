@@ -47,8 +47,14 @@ impl Hunt {
 /// Runs one seed after the other with a mutant, until one fails that passes without it. Mutants are
 /// active in the whole process, so only one search may run at a time.
 pub fn hunt(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Hunt {
-    // Only whole servers decide whether they found a cluster.
-    let level = if mutant == Mutant::FoundsWithoutAnswers { Level::World } else { Level::Core };
+    // Only whole servers found a cluster, send states as they are, and keep etcd's files.
+    let level = match mutant {
+        Mutant::FoundsWithoutAnswers
+        | Mutant::ReceivedUnsynced
+        | Mutant::EtcdLogTooShort
+        | Mutant::EtcdLogUnsynced => Level::World,
+        _ => Level::Core,
+    };
     let mut tried = 0;
     for seed in seeds {
         tried += 1;

@@ -35,6 +35,21 @@ fn three_servers_serve_and_hold_the_same() {
     assert!(outcome.contains("operations") && !outcome.contains(" 0 of them"), "{outcome}");
 }
 
+/// The power fails at one operation after the other, while a lone member opens the way back, writes its first
+/// entries and renews etcd's database.
+#[test]
+fn the_way_back_survives_a_power_failure_at_every_step() {
+    for nth in 1..=48 {
+        let text = format!(
+            "level world\nseed {nth}\nmembers 1\nclients 1\nwatchers 0\nway-back 1000\nrun 400ms\n\
+             at 0s trip n1 {nth}\nat 200ms start n1\n"
+        );
+        let verdict = world(&plan(&text));
+        assert_eq!(verdict.violation, None, "{:#?}", verdict.event_log);
+        assert!(verdict.reached_points.times(CoveragePoint::PowerLostAtWork) > 0, "{nth}");
+    }
+}
+
 /// Runs the same plan in two processes and compares the transferred bytes: if they differ, no other
 /// result is reliable.
 #[test]

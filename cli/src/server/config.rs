@@ -82,6 +82,13 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         listen_peer,
         initial,
         self_repair: settings.parsed(flag!("self-repair"))?,
+        repair_from: optional(
+            settings,
+            flag!("self-repair-from"),
+            keel_wire::messages::urls::list,
+        )?
+        .unwrap_or_default(),
+        way_back: optional(settings, flag!("way-back"), |text| Ok(text.parse()?))?,
         stay_resident: settings.parsed(flag!("memory-mlock"))?,
         checks: CorruptionChecks {
             at_start: gates.on("InitialCorruptCheck"),
@@ -351,6 +358,16 @@ fn listened(settings: &Settings, flag: &'static str) -> Result<Vec<Listen>, Exit
         }
     }
     Ok(all)
+}
+
+/// The value of a flag that may be empty.
+fn optional<T>(
+    settings: &Settings,
+    name: &'static str,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, ExitError> {
+    let text = Some(settings.text(name).trim()).filter(|text| !text.is_empty());
+    text.map(read).transpose().map_err(|why| settings.invalid(name, &why))
 }
 
 #[cfg(test)]

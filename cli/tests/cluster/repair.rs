@@ -162,6 +162,39 @@ fn a_repair_waits_until_every_other_voter_has_named_its_term() {
     });
 }
 
+/// As on kubeadm's first node, whose flags name no other member. With auth on, no client would get a snapshot.
+#[test]
+fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
+    with_cluster(3, &EXTRA, async |cluster| {
+        let (addr, root) = (cluster.addrs()[0].clone(), || String::from("root"));
+        let put = put_request("kept", "yes");
+        let _: pb::PutResponse = retry(&addr, "/etcdserverpb.KV/Put", &put).await;
+        let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
+        let _: pb::AuthUserAddResponse = retry(&addr, "/etcdserverpb.Auth/UserAdd", &user).await;
+        let grant = pb::AuthUserGrantRoleRequest { user: root(), role: root() };
+        let _: pb::AuthUserGrantRoleResponse =
+            retry(&addr, "/etcdserverpb.Auth/UserGrantRole", &grant).await;
+        let _: pb::AuthEnableResponse =
+            retry(&addr, "/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await;
+        let mut lost = cluster.members.pop().expect("three members");
+        lost.kill().expect("it lives");
+        let mut launch = lost.launched().clone();
+        fs::remove_dir_all(launch.dir.join("data")).expect("it has data");
+        launch.cluster = format!("{}={}", launch.name, launch.peer_url());
+        let from = format!("--self-repair-from={}", cluster.members[1].launched().peer_url());
+        launch.extra.extend([String::from("--self-repair"), from]);
+        let mut repaired = Server::launch(launch).expect("it can be started");
+        repaired.ready().await.expect("it takes the others' state");
+        let range = pb::RangeRequest { key: "kept".into(), ..Default::default() };
+        let refused =
+            call::<pb::RangeResponse>(&repaired.addr, "/etcdserverpb.KV/Range", &range).await;
+        assert!(
+            format!("{refused:?}").contains("user name is empty"),
+            "it has the users: {refused:?}"
+        );
+    });
+}
+
 const REPAIRING: [&str; 2] = ["--self-repair", "--log-level=warn"];
 /// The line of a member that does not know yet whether it is new.
 const WAITS: &str = "waiting for all other members";

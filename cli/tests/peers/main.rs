@@ -27,6 +27,7 @@ mod spans;
 mod takeover;
 mod tls;
 mod users;
+mod way_back;
 mod workload;
 
 use keel_load::process::Server;

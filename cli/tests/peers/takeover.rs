@@ -166,7 +166,8 @@ impl Takeover {
         let member = &mut self.cluster.members[nth];
         stop(member).await;
         let launch = member.launched().clone();
-        begin(member, Launch { binary: ours(), extra: small("3.7"), ..launch }).await;
+        let extra = [small("3.7"), vec![String::from("--way-back=off")]].concat();
+        begin(member, Launch { binary: ours(), extra, ..launch }).await;
     }
 
     async fn goes_home(&mut self, nth: usize) {
@@ -221,7 +222,7 @@ async fn stop(member: &mut Server) {
 }
 
 /// Starts a stopped member in another way.
-async fn begin(member: &mut Server, launch: Launch) {
+pub(crate) async fn begin(member: &mut Server, launch: Launch) {
     *member = Server::launch(launch).expect("it can be started");
     member.ready().await.expect("it is healthy");
 }

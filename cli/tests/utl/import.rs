@@ -29,8 +29,14 @@ fn launch(dir: &Path, extra: &[String]) -> Server {
     Server::launch(launch).expect("it can be started")
 }
 
+const NO_WAY_BACK: &str = "--way-back=off";
+
 async fn started(dir: &Path) -> Server {
-    let mut server = launch(dir, &[]);
+    started_with(dir, &[]).await
+}
+
+async fn started_with(dir: &Path, flags: &[String]) -> Server {
+    let mut server = launch(dir, flags);
     server.ready().await.unwrap_or_else(|why| panic!("{why}"));
     server
 }
@@ -61,13 +67,13 @@ fn puts(count: u32) -> Vec<Bytes> {
 }
 
 #[test]
-fn it_goes_on_where_etcd_stopped_and_keeps_the_originals() {
+fn without_the_way_back_it_goes_on_where_etcd_stopped_and_keeps_the_originals() {
     run(async |dir| {
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 12);
         let originals = listing(&dir.join("data/member"));
         let behind = hashkv(dir, "data");
         assert_eq!(behind.1, 46 + 20, "a lone member's log is all committed");
-        let mut server = started(dir).await;
+        let mut server = started_with(dir, &[NO_WAY_BACK.into()]).await;
         assert_eq!(hash(&server.addr).await, behind);
         assert_eq!(get(&server.addr, "key1").await.as_deref(), Some("value1"));
         assert_eq!(get(&server.addr, "behind19").await.as_deref(), Some("log"));
@@ -93,7 +99,7 @@ fn the_log_may_be_named_where_etcd_has_it_by_default() {
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 12);
         let originals = listing(&dir.join("data/member")).len();
         let flag = format!("--wal-dir={}", dir.join("data/member/wal").display());
-        let mut server = launch(dir, &[flag]);
+        let mut server = launch(dir, &[flag, NO_WAY_BACK.into()]);
         server.ready().await.unwrap_or_else(|why| panic!("{why}"));
         server.restart().await.expect("it starts again");
         assert_eq!(get(&server.addr, "behind19").await.as_deref(), Some("log"));

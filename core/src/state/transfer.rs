@@ -91,6 +91,13 @@ impl ReceivedChunk {
     pub fn bytes(&self) -> usize {
         self.0.body_bytes()
     }
+
+    /// The chunk in one piece.
+    #[must_use]
+    pub fn into_chunk(self) -> Chunk {
+        let Frame { number, version, records, .. } = self.0;
+        Chunk { number, version, bytes: records.concat().into() }
+    }
 }
 
 /// Decodes what a [`StateEncoder`] has made. It passes the chunks on and holds the rest.
@@ -231,10 +238,8 @@ mod tests {
     fn decode(bytes: &[u8], piece: usize) -> Result<Restored, &'static str> {
         let (mut decoder, mut chunks) = (StateDecoder::default(), Vec::new());
         for piece in bytes.chunks(piece) {
-            for ReceivedChunk(frame) in decoder.feed(Bytes::copy_from_slice(piece))? {
-                let Frame { number, version, records, .. } = frame;
-                chunks.push(Chunk { number, version, bytes: records.concat().into() });
-            }
+            let received = decoder.feed(Bytes::copy_from_slice(piece))?;
+            chunks.extend(received.into_iter().map(ReceivedChunk::into_chunk));
         }
         Restored::of(decoder.finish(chunks)?)
     }

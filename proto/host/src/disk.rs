@@ -1,5 +1,6 @@
 //! The disk as the server sees it: it executes plans and reports when each is complete.
 
+use crate::etcd_files::EtcdFiles;
 use crate::{Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
@@ -122,6 +123,21 @@ pub trait Disk: 'static {
         Ok(())
     }
 
+    /// etcd's files in the same directory; `None` if the disk has no place for them.
+    fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
+        None
+    }
+
+    /// Removes the member's own files, which etcd's are about to replace. No plan is in flight.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be removed.
+    fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(DiskFailure { action: "remove", path: String::from("everything"), source })
+    }
+
     /// How long the disk's thread has waited for a core since its start: if cores are short, a
     /// group commit had better wait for more writes. Zero if that is unknown.
     fn queued(&self) -> Duration {
@@ -189,6 +205,14 @@ impl Disk for Box<dyn PolledDisk> {
 
     fn settled(&mut self) -> Result<(), DiskFailure> {
         (**self).settled()
+    }
+
+    fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
+        (**self).etcd_files()
+    }
+
+    fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
+        (**self).remove_own_files()
     }
 
     fn queued(&self) -> Duration {

@@ -7,6 +7,7 @@
 pub mod connect;
 mod date;
 pub mod disk;
+pub mod etcd_files;
 mod failure;
 pub mod fixed;
 mod host;

@@ -17,7 +17,7 @@ use keel_server::config::{LISTEN_PEER, LogConfig, LogOutput};
 use keel_server::telemetry::audit::AuditWriter;
 use keel_server::{Config, lifecycle_log};
 use keel_storage::disk::name_unreadable_files;
-use keel_storage::import_etcd_files;
+use keel_storage::take_over_etcd_files;
 use keel_storage::{DataDir, LockWait};
 use queue::QueuedSink;
 use rotation::{RotatingFile, RotatingSink};
@@ -75,11 +75,12 @@ impl ServerSetup {
         // no timeout.
         wait_for_ports(config, &logger)?;
         let mut dir = DataDir::wait_for(&config.data_dir, &logger)?;
-        executor()?.block_on(import_etcd_files(
+        executor()?.block_on(take_over_etcd_files(
             dir.path(),
             config.wal_dir.as_deref(),
             LockWait::Unlimited,
             &logger,
+            config.way_back != Some(keel_server::config::WayBackSetting::Off),
         ))?;
         if let Some(logs) = &config.wal_dir {
             dir = dir.with_server_logs(logs)?;

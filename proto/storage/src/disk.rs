@@ -13,8 +13,10 @@
 
 mod bulk;
 mod cores;
+mod etcd_files;
 mod fault;
 mod files;
+mod job_thread;
 mod map;
 mod mappable;
 mod pace;
@@ -27,6 +29,7 @@ use crate::data_dir::{DataDir, MEMBER_DIR};
 use crate::mapped::{create_spill, too_short};
 use bulk::BulkLane;
 use bytes::Bytes;
+use etcd_files::EtcdFilesOnDisk;
 pub(crate) use fault::NamedMapping;
 pub use fault::name_unreadable_files;
 use files::Files;
@@ -36,6 +39,7 @@ use keel_core::wal::GroupCommit;
 use keel_host::Failure;
 use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
+use keel_host::etcd_files::EtcdFiles;
 use keel_wire::files::Spill;
 use map::{MappedFile, MappedTail};
 use presence::PresenceCheck;
@@ -59,6 +63,7 @@ const METADATA_BYTES: usize = 2 * keel_core::limits::PAGE;
 #[derive(Debug)]
 pub struct MapDisk {
     files: Arc<Files>,
+    etcd_files: Arc<EtcdFilesOnDisk>,
     tail: Option<MappedTail>,
     /// Mappings of state files. The key history refers to slices of them.
     mapped: BTreeMap<File, MappedFile>,
@@ -102,6 +107,7 @@ impl MapDisk {
         let presence = PresenceCheck::start(Arc::downgrade(files.expected()), report)?;
         let mapped = BTreeMap::new();
         Ok(MapDisk {
+            etcd_files: Arc::new(EtcdFilesOnDisk::new(Arc::clone(&files))),
             files,
             tail: None,
             mapped,
@@ -166,6 +172,12 @@ impl MapDisk {
             self.tail = Some(tail);
         }
         Ok(self.tail.as_mut().expect("the segment was mapped above"))
+    }
+}
+
+impl Drop for MapDisk {
+    fn drop(&mut self) {
+        self.etcd_files.close();
     }
 }
 
@@ -251,7 +263,19 @@ impl Disk for MapDisk {
         assert_eq!(self.log_plans_in_flight, 0, "a disk at work is not set aside");
         self.tail = None;
         self.mapped.clear();
+        self.etcd_files.forget_all();
         self.files.set_aside()
+    }
+
+    fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
+        Some(Arc::clone(&self.etcd_files) as _)
+    }
+
+    fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
+        assert_eq!(self.log_plans_in_flight, 0, "a disk at work loses no files");
+        self.tail = None;
+        self.mapped.clear();
+        self.files.remove_all()
     }
 
     fn is_unsettled(&self) -> bool {

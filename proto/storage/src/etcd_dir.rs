@@ -4,10 +4,12 @@ use crate::data_dir::{LOCK_FILE, Layout, is_stand_in_file};
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
+use keel_core::way_back::EtcdFile;
 use keel_host::Failure;
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, import, newer_database};
+use keel_wire::files::names::file_name;
 use keel_wire::files::wal::{Wal, parse_name};
 use std::fs;
 use std::io;
@@ -41,17 +43,47 @@ impl EtcdDir {
         if !(Layout { dir: &self.dir, logs: None }).is_marked() && !wal.join(LOCK_FILE).exists() {
             return database.exists() || wal.exists();
         }
-        let is_segment = |path: &PathBuf| {
-            path.file_name().is_some_and(|name| parse_name(&name.to_string_lossy()).is_some())
-        };
         database.exists() && !is_stand_in_file(&database)
-            || list_dir(&wal).is_ok_and(|paths| paths.iter().any(is_segment))
+            || list_dir(&wal).is_ok_and(|paths| paths.iter().any(|path| is_log_file(path)))
     }
 
     /// The path of the database.
     #[must_use]
     pub fn database_path(&self) -> PathBuf {
-        self.snap.join("db")
+        self.path_of(EtcdFile::Database)
+    }
+
+    /// Whether a member of ours keeps these files current, or did until an etcd took over. They decide then.
+    #[must_use]
+    pub fn is_way_back(&self) -> bool {
+        self.path_of(EtcdFile::Marker).exists() && !is_stand_in_file(&self.database_path())
+    }
+
+    pub(crate) fn path_of(&self, file: EtcdFile) -> PathBuf {
+        let [member, snap, wal] = self.homes();
+        let home = match file {
+            EtcdFile::Marker => member,
+            EtcdFile::Log { .. } => wal,
+            EtcdFile::Snap { .. } | EtcdFile::NewDatabase(_) | EtcdFile::Database => snap,
+        };
+        home.join(file_name(file))
+    }
+
+    /// The directories of the marker, of the database and of the log.
+    pub(crate) fn homes(&self) -> [&Path; 3] {
+        [self.snap.parent().expect("it lies in `member`"), &self.snap, &self.wal]
+    }
+
+    /// Where etcd looks for a log: without `--wal-dir`, and with this member's.
+    pub(crate) fn log_homes(&self) -> [PathBuf; 2] {
+        [self.snap.with_file_name("wal"), self.wal.clone()]
+    }
+
+    /// The files of the log, as far as they can be listed.
+    pub(crate) fn log_files(&self) -> Vec<PathBuf> {
+        let mut paths = list_dir(&self.wal).unwrap_or_default();
+        paths.retain(|path| is_log_file(path));
+        paths
     }
 
     /// Reads the log.
@@ -87,7 +119,7 @@ impl EtcdDir {
         let index =
             index.map_err(|damage| Failure::new(format!("{}: {damage}", path.display())))?;
         if let Some(newer) = newer_database(wal, index) {
-            let beside = self.snap.join(format!("{:016x}.snap.db", newer.0));
+            let beside = self.path_of(EtcdFile::NewDatabase(newer));
             if beside.exists() {
                 return map_etcd_file(&beside, patience);
             }
@@ -106,6 +138,10 @@ impl EtcdDir {
         let imported = import(&wal, &database, spill).await;
         imported.map_err(|why| Failure::new(format!("{}: {why}", self.snap.display())))
     }
+}
+
+fn is_log_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| parse_name(&name.to_string_lossy()).is_some())
 }
 
 fn map_etcd_file(path: &Path, patience: Duration) -> Result<Bytes, Failure> {

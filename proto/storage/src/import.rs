@@ -1,4 +1,5 @@
-//! Imports a data directory that etcd wrote. etcd's files are kept under another name.
+//! Imports a data directory that etcd wrote, for a member without the way back to etcd. etcd's files are kept
+//! under another name.
 //!
 //! ```text
 //!   member/wal, member/snap ─► import.tmp/member ─► `done` ─► member is renamed to member.etcd-1
@@ -15,6 +16,7 @@ use crate::new_data_dir::NewDataDir;
 use crate::portable::sync_dir;
 use keel_core::disk::File;
 use keel_core::planner::FileOptions;
+use keel_core::way_back::EtcdFile;
 use keel_host::{Failure, Logger};
 use keel_wire::files::import::Imported;
 use rustix::fs::flock;
@@ -40,12 +42,32 @@ pub async fn import_etcd_files(
     wait: LockWait,
     logger: &Logger,
 ) -> Result<(), Failure> {
+    take_over_etcd_files(dir, logs, wait, logger, false).await
+}
+
+/// Waits until no etcd uses a data directory, and checks that its files may be taken. With `way_back`, or if that
+/// is open already, they stay where they are, and the server imports them. Otherwise they are imported here.
+///
+/// # Errors
+///
+/// As [`import_etcd_files`].
+pub async fn take_over_etcd_files(
+    dir: &Path,
+    logs: Option<&Path>,
+    wait: LockWait,
+    logger: &Logger,
+    way_back: bool,
+) -> Result<(), Failure> {
     let (member, making) = (dir.join("member"), dir.join(IMPORT_DIR));
     if making.join(DONE_MARKER).exists() && !member.exists() {
         return move_into_place(dir);
     }
     let unfinished = making.exists();
     let etcds = EtcdDir::of(dir, logs);
+    if etcds.path_of(EtcdFile::Marker).exists() {
+        remove(&making)?;
+        return wait_for_etcd(&etcds, dir, wait, logger);
+    }
     if !etcds.is_there() {
         return remove(&making);
     }
@@ -67,6 +89,9 @@ pub async fn import_etcd_files(
             dir.display(),
             one.display()
         )));
+    }
+    if way_back && etcds.database_path().is_file() {
+        return Ok(());
     }
     let shown = dir.display().to_string();
     logger.info("importing etcd's data directory", &[("data-dir", shown.into())]);

@@ -33,6 +33,6 @@ cfg_if::cfg_if! {
         mod import;
 
         pub use data_dir::LockWait;
-        pub use import::import_etcd_files;
+        pub use import::{import_etcd_files, take_over_etcd_files};
     }
 }

@@ -144,7 +144,7 @@ pub(crate) fn map_part(file: &fs::File, part: Range<u64>) -> io::Result<Bytes> {
     // SAFETY: the file reaches to the part's end and is never truncated: no other process can open
     // it, or may write it while this one holds the lock of its directory. So every byte of the
     // mapping can be read. These bytes never change: the callers only append behind what they have
-    // mapped. So the slice that the mapping derefs to never changes under a reader.
+    // mapped, or drop the mapping before they write. So the slice that the mapping derefs to never changes under a reader.
     let map = unsafe { MmapOptions::new().offset(part.start).len(len).map(file)? };
     Ok(Bytes::from_owner(map))
 }

@@ -1,6 +1,7 @@
 //! Files of stopped members, for tools: reads them without changing them, or writes them as a
 //! whole.
 
+use crate::EtcdDir;
 use crate::data_dir::{LOCK_FILE, LOG_DIR, Layout, LayoutError, STATE_DIR};
 use crate::mapped::{create_spill, map_locked};
 pub use crate::new_data_dir::{NewDataDir, StateSpill};
@@ -170,6 +171,12 @@ impl StoppedDataDir {
 
     fn layout(&self) -> Layout<'_> {
         Layout { dir: &self.dir, logs: self.logs.as_deref() }
+    }
+
+    /// etcd's files, if the way back to etcd is open. They decide then: the member's own may lag behind them.
+    #[must_use]
+    pub fn way_back(&self) -> Option<EtcdDir> {
+        Some(EtcdDir::of(&self.dir, self.logs.as_deref())).filter(EtcdDir::is_way_back)
     }
 
     /// Checks that the state and the log belong together, unless only a log was named.

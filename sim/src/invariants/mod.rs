@@ -19,6 +19,7 @@ pub mod reference;
 pub mod search;
 pub mod space;
 pub mod steps;
+pub mod takeover;
 pub mod tickets;
 pub mod tokens;
 pub mod versions;

@@ -91,7 +91,7 @@ pub struct Knobs {
     pub work: Duration,
     /// Per mille of watch streams that go through a gRPC proxy.
     pub proxy: u64,
-    /// Per mille of starts in which a member opens the way back to etcd, and a third as many close it.
+    /// Per mille of starts in which a member opens the way back to etcd. Of the others, a third as many close it.
     pub way_back: u64,
     /// The quota in bytes; zero means none.
     pub quota: u64,

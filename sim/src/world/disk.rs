@@ -9,12 +9,14 @@ use crate::invariants::Violation;
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_host::etcd_files::EtcdFiles;
 use keel_storage::disk::{Completion, Disk, DiskFailure};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -180,6 +182,15 @@ impl Disk for WorldDisk {
         *device = device.emptied();
         self.machine.unsettled.set(true);
         Ok(String::from("aside"))
+    }
+
+    fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
+        Some(self.machine.device.borrow().etcds.open(self.context.knobs.sync))
+    }
+
+    fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
+        self.machine.device.borrow_mut().remove_own_files();
+        Ok(())
     }
 
     fn is_unsettled(&self) -> bool {

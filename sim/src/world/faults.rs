@@ -8,6 +8,7 @@ use super::machine::Machine;
 use super::net::WorldNet;
 use crate::device::Device;
 use crate::history::{Call, Outcome};
+use crate::invariants::takeover;
 use crate::member::name;
 use crate::plan::{Action, Target};
 use crate::walk::{MembershipChange, MembershipState};
@@ -75,9 +76,10 @@ impl World {
             Action::Lie(these) => {
                 self.each(these, |_, machine| machine.device.borrow_mut().ignores_syncs = true)
             }
-            Action::Trip(these, nth) => {
-                self.each(these, |_, machine| machine.power_loss_in.set(Some(nth)))
-            }
+            Action::Trip(these, nth) => self.each(these, |_, machine| {
+                machine.power_loss_in.set(Some(nth));
+                machine.device.borrow().etcds.lose_power_in(nth);
+            }),
             Action::Rot(these) => self.each(these, World::rot),
             Action::Keep(these) => self.each(these, |_, machine| {
                 let copy = machine.device.borrow().clone();
@@ -282,9 +284,24 @@ impl World {
                 machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
             machine.rotten.set(machine.rotten.get() || rotten);
         }
+        self.let_etcd_take_over(machine);
         self.context.listed.replace(self.member_list(machine));
         machine.should_run.set(true);
         self.sim.bounce(machine.name());
+    }
+
+    /// Checks that an etcd could start where the way back is open. Sometimes one has, as far as the member can tell.
+    fn let_etcd_take_over(&self, machine: &Machine) {
+        let etcds = &machine.device.borrow().etcds;
+        if !etcds.has_database() {
+            return;
+        }
+        if let Err(violation) = takeover::check(&machine.name(), &etcds.contents()) {
+            self.context.record_violation(violation);
+        }
+        if machine.with_random(|random| random.happens(300)) {
+            etcds.forget_import();
+        }
     }
 
     /// Whether the other members can restore a member's state. That needs all of them, so no

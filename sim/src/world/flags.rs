@@ -9,7 +9,7 @@ use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
-use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen};
+use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen, WayBackSetting};
 use keel_server::identity::Authentication;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -31,8 +31,17 @@ impl Machine {
         let knobs = &context.knobs;
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
-        let usual = self.usual_config(context);
+        let usual = Config { way_back: self.way_back(knobs), ..self.usual_config(context) };
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
+    }
+
+    fn way_back(&self, knobs: &Knobs) -> Option<WayBackSetting> {
+        let stream = format!("way back {} {}", self.at, self.boots.get());
+        let mut random = Random::stream(knobs.seed, &stream);
+        if random.happens(knobs.way_back) {
+            return Some("3.7".parse().expect("it is a version"));
+        }
+        random.happens(knobs.way_back / 3).then_some(WayBackSetting::Off)
     }
 
     fn usual_config(&self, context: &RunContext) -> Config {

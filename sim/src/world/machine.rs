@@ -179,7 +179,8 @@ impl Machine {
     /// Whether its disk has a log, and no repair is writing it.
     pub(super) fn has_log(&self) -> bool {
         let files = self.device.borrow().list();
-        !self.unsettled.get() && files.iter().any(|(file, _)| matches!(file, File::Segment(_)))
+        let has_own = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
+        !self.unsettled.get() && (has_own || self.device.borrow().etcds.has_database())
     }
 
     /// Changes the speed of the clock.

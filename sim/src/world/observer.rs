@@ -21,7 +21,7 @@ impl World {
             }
             self.applied(&machine)?;
             self.film(&machine);
-            if machine.tripped.get() {
+            if machine.tripped.get() || machine.device.borrow().etcds.has_lost_power() {
                 self.context.count_reached(CoveragePoint::PowerLostAtWork);
                 self.context.log_event(&format!("{} loses its power", machine.name()));
                 self.end_process(&machine, true);
@@ -111,6 +111,9 @@ impl World {
                 let why = fields["error"].as_str().unwrap_or_default();
                 self.context
                     .log_event(&format!("{} finds its disk damaged: {why}", machine.name()));
+            }
+            "imported etcd's data directory" => {
+                self.context.log_event(&format!("{} imports etcd's files", machine.name()));
             }
             "took the state from the other members" => {
                 self.context.count_reached(CoveragePoint::CameBack);

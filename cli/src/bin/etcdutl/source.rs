@@ -97,7 +97,10 @@ impl Source {
     pub(super) fn log(&self, common: &Common) -> Result<LogEntries, ExitError> {
         match self {
             Source::Database(_) => Err(ExitError::new("a database file contains no log")),
-            Source::Keel(stopped) => logged(stopped),
+            Source::Keel(stopped) => match stopped.way_back() {
+                Some(etcds) => Source::Etcd(etcds).log(common),
+                None => logged(stopped),
+            },
             Source::Etcd(etcds) => {
                 let wal = etcds.wal(common.patience)?;
                 let base = wal.base();
@@ -191,13 +194,7 @@ impl Source {
         match self {
             Source::Database(bytes) => Ok(Arc::new(database_file::state(bytes).await?)),
             Source::Keel(stopped) => state_of(stopped),
-            Source::Etcd(etcds) => {
-                let size = size_of(&etcds.database_path())?;
-                let mut spill = spilled(usize::try_from(size).unwrap_or(usize::MAX));
-                let imported = etcds.read(&mut spill).await?;
-                let (node, cluster) = (imported.node, imported.cluster);
-                Ok(still(node, cluster, imported.boot()))
-            }
+            Source::Etcd(etcds) => Ok(etcds_state_and_log(etcds).await?.0),
         }
     }
 }
@@ -307,10 +304,23 @@ fn state_of(stopped: &StoppedDataDir) -> Result<Arc<Checkpoint>, ExitError> {
 pub(super) fn state_and_log(
     stopped: &StoppedDataDir,
 ) -> Result<(Arc<Checkpoint>, SourceLog), ExitError> {
+    if let Some(etcds) = stopped.way_back() {
+        return futures_lite::future::block_on(etcds_state_and_log(&etcds));
+    }
     let recovered = stopped.recover()?;
     let owner = recovered.owner.unwrap_or((0, NodeId::NONE));
     let log = SourceLog { owner, hard: recovered.hard, entries: recovered.entries.clone() };
     Ok((replayed(recovered)?, log))
+}
+
+/// The same in etcd's files.
+async fn etcds_state_and_log(etcds: &EtcdDir) -> Result<(Arc<Checkpoint>, SourceLog), ExitError> {
+    let size = size_of(&etcds.database_path())?;
+    let imported = etcds.read(&mut spilled(usize::try_from(size).unwrap_or(usize::MAX))).await?;
+    let (owner, boot) = ((imported.cluster, imported.node), imported.boot());
+    let entries = boot.entries.iter().map(RawEntry::from).collect();
+    let log = SourceLog { owner, hard: boot.hard, entries };
+    Ok((still(owner.1, owner.0, boot), log))
 }
 
 /// The state after a checkpoint and the committed entries that follow it.

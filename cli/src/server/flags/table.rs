@@ -442,6 +442,17 @@ const OWN: &[Flag] = &[
         "Lets a member whose files are damaged or lost restore its state from the others.",
     ),
     text(
+        "self-repair-from",
+        "",
+        "Peer URLs of members that --self-repair asks, besides those of --initial-cluster. One is enough.",
+    ),
+    text(
+        "way-back",
+        "",
+        "Keeps the directory such that etcd 3.5, 3.6 or 3.7 can start on it, or ends that: off. The directory \
+         remembers it. On after an import.",
+    ),
+    text(
         "archive-url",
         "",
         "Where the cluster is archived continuously: file:///PATH, s3://BUCKET/PATH, gs:// or az://.",

@@ -106,7 +106,7 @@ impl ServiceContext {
                 page_response(StatusCode::OK, JSON_UTF8, debug_vars::page(&self.handle.status()))
             }
             HttpPage::Health => self.health(&query).await,
-            HttpPage::Version => self.version(),
+            HttpPage::Version => self.version_page(VERSION),
             HttpPage::Check(kind, name) => self.checks(kind, &[name], &query).await,
             HttpPage::Checks(kind, names) => {
                 let names = names.iter().copied().filter(|name| !query.excludes(name));
@@ -116,13 +116,13 @@ impl ServiceContext {
     }
 
     /// The versions of the server, the cluster and the storage.
-    pub(crate) fn version(&self) -> Response<Body> {
+    pub(crate) fn version_page(&self, server: &str) -> Response<Body> {
         let view = self.handle.latest();
         let decided = &view.cluster.version;
         let cluster = if decided.is_empty() { "not_decided" } else { decided };
         let storage = if decided.is_empty() { "unknown" } else { storage_version(&view.cluster) };
         let body = format!(
-            "{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
+            "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
         );
         page_response(StatusCode::OK, JSON, body)
     }

@@ -2,6 +2,7 @@
 
 use super::Traffic;
 use super::archive::ArchiveWriter;
+pub use super::way_back::{EtcdVersion, WayBackSetting};
 use crate::api::Access;
 use crate::identity::Authentication;
 pub use crate::telemetry::audit::AuditLevel;
@@ -44,6 +45,10 @@ pub struct Config {
     /// Whether a member whose data is damaged or lost takes the state of the other members
     /// (`--self-repair`, which etcd does not have).
     pub self_repair: bool,
+    /// The peer URLs of members to ask for that, besides those of `--initial-cluster` (`--self-repair-from`).
+    pub repair_from: Vec<String>,
+    /// Opens or closes the way back to etcd; `None` leaves it as the directory has it (`--way-back`).
+    pub way_back: Option<WayBackSetting>,
     /// Whether memory stays resident once it was used (`--memory-mlock`).
     pub stay_resident: bool,
     /// When the hashes of members are compared.
@@ -151,6 +156,8 @@ impl Config {
             listen_peer: Vec::new(),
             initial: InitialMembership::New,
             self_repair: false,
+            repair_from: Vec::new(),
+            way_back: None,
             stay_resident: false,
             checks: CorruptionChecks::default(),
             compaction_pace: None,

@@ -5,6 +5,7 @@
 //! persists in order and reports what is durable, never lets time go back, carries out all outputs
 //! before it waits, and ends the process when a disk operation fails.
 
+mod files;
 mod snapshots;
 
 use super::archive::ArchiveTurn;
@@ -13,16 +14,14 @@ use super::links::PeerLinks;
 use super::reception::{ReceptionCall, Receptions};
 use super::recovery::log_lost;
 use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
+use super::way_back::{EtcdCompletion, WayBack};
 use super::write_gate::{Pipeline, WriteGate};
 use super::{Notes, RecordedNode, StatePublisher};
 use crate::peer::{Channel, PeerInput};
 use crate::{DriverCall, PendingRequests};
-use keel_core::disk::{DiskOp, Lane};
-use keel_core::mvcc::Chunk;
-use keel_core::planner::Placed;
 use keel_core::raft::Body;
 use keel_core::wal::GroupCommit;
-use keel_core::{Index, Input, Instant, NodeId, Note, Order, Output, Plan, Planner, Term, Ticket};
+use keel_core::{Index, Input, Instant, NodeId, Note, Order, Output, Planner, Term, Ticket};
 use keel_host::disk::{Completion, Disk};
 use keel_host::{Failure, Host, Stop, Time};
 use std::iter;
@@ -50,6 +49,10 @@ pub(super) struct Driver<H, D> {
     pub(super) node: RecordedNode,
     /// Decides the bytes on the disk and their order.
     pub(super) planner: Planner,
+    /// Comes before the planner while the way back to etcd is open.
+    pub(super) way_back: Option<WayBack>,
+    /// Until when the member's own log waits for more writes meanwhile.
+    pub(super) own_log_due: Instant,
     /// Executes the planner's plans.
     pub(super) disk: D,
     /// The requests that wait for a reply.
@@ -111,6 +114,8 @@ enum WakeReason {
     Deferred,
     /// A plan is complete.
     Disk(Completion),
+    /// Operations on etcd's files are complete.
+    EtcdFiles(EtcdCompletion),
     /// A timer is due.
     Time,
     /// The driver is told to end.
@@ -168,16 +173,17 @@ impl<H: Host, D: Disk> Driver<H, D> {
             self.planner.seal();
         }
         let now = self.now();
+        let renews = self.submit_to_etcd_files(now);
         let seals = self.planner.tick(now);
         let gathers = self.submit_plans();
         let over = self.shutdown_deadline.is_some_and(|at| at <= now);
         let stays = self.linger_until.filter(|until| *until > now);
-        if over || self.shutdown == ShutdownPhase::Done && self.plans == 0 && stays.is_none() {
+        if over || self.shutdown == ShutdownPhase::Done && self.is_disk_idle() && stays.is_none() {
             return ControlFlow::Break(());
         }
         let at_once = self.failure.is_some().then_some(now);
         let (node, refuses) = (self.node.deadline(), self.writes.expire(now));
-        let due = [node, self.shutdown_deadline, gathers, seals, stays, refuses, at_once];
+        let due = [node, self.shutdown_deadline, gathers, seals, renews, stays, refuses, at_once];
         ControlFlow::Continue(due.into_iter().flatten().min())
     }
 
@@ -190,6 +196,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         tokio::select! {
             biased;
             completion = self.disk.done() => WakeReason::Disk(completion),
+            Some(completion) = WayBack::done(&mut self.way_back) => WakeReason::EtcdFiles(completion),
             () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
             // Before clients, so that their load cannot silence a leader.
             Some(input) = self.peer_inputs.recv() => WakeReason::PeerInput(input),
@@ -209,6 +216,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         let begun = self.now();
         match wake {
             WakeReason::Disk(completion) => self.completed(completion)?,
+            WakeReason::EtcdFiles(completion) => self.etcd_files_completed(completion)?,
             WakeReason::Call(call) => {
                 self.step_calls(Some(call), |driver| driver.inbox.try_recv().ok())
             }
@@ -414,13 +422,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 }
                 Output::Token(news) => self.publisher.forward_token_change(self.now(), news),
                 Output::Leave => self.leave(),
-                Output::Persist { mark, write } => self.planner.persist(mark, write),
-                Output::Store { mark, checkpoint } => {
-                    let begun = self.now();
-                    self.planner.store(mark, checkpoint);
-                    self.notes.checkpoint_encoded(self.now().since(begun));
+                Output::Persist { .. } | Output::Store { .. } | Output::Defragment => {
+                    match &mut self.way_back {
+                        Some(way_back) => way_back.planner.queue(output),
+                        None => self.plan(output),
+                    }
                 }
-                Output::Defragment => self.planner.defragment(),
                 Output::Applied(batch) => self.publisher.publish(&batch, self.node.status()),
                 Output::Reply { ticket, .. } if ticket == self.final_ticket => {
                     self.shutdown = ShutdownPhase::Done
@@ -446,99 +453,6 @@ impl<H: Host, D: Disk> Driver<H, D> {
         }
         self.publisher.publish_if_changed(status);
         self.publisher.restore(|| self.node.view());
-    }
-
-    /// Until when the log's next plan waits for more writes.
-    fn group_commit_deadline(&self) -> Option<Instant> {
-        // At the end no more writes are expected.
-        let staged =
-            self.planner.staged().filter(|_| self.shutdown == ShutdownPhase::NotRequested)?;
-        let until = self.group_commit.until(self.now(), staged);
-        until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
-    }
-
-    /// Submits the next plan of each idle lane. Returns until when that of the log waits, if it
-    /// does. A lane has one plan in flight: writes during a sync are collected in the planner, and
-    /// the next sync serves them all.
-    fn submit_plans(&mut self) -> Option<Instant> {
-        let gathers = self.group_commit_deadline();
-        let staged = self.planner.staged().unwrap_or(0);
-        if staged > 0 {
-            let date = self.links.host().time().unix().as_millis();
-            self.planner.set_time(u64::try_from(date).unwrap_or(u64::MAX));
-        }
-        if gathers.is_none()
-            && let Some(plan) = self.planner.poll(Lane::Log)
-        {
-            let left = self.planner.staged().unwrap_or(0);
-            // A follower that has truncated its log may have staged less than it had written.
-            let begun = self.now();
-            self.group_commit.begin(begun, staged.saturating_sub(left));
-            self.notes.logs(plan.ops.iter().map(DiskOp::written).sum());
-            self.submit(plan);
-            if self.disk.writes_on_submit() {
-                self.notes.log_written(self.now().since(begun));
-            }
-        }
-        if let Some(plan) = self.planner.poll(Lane::Bulk) {
-            self.bulk = self.now();
-            self.submit(plan);
-        }
-        gathers
-    }
-
-    fn submit(&mut self, plan: Plan) {
-        self.plans += 1;
-        self.disk.submit(plan);
-    }
-
-    /// Reports to the node what is durable. A failure ends the driver: no message that relies on
-    /// the lost bytes was sent, since the node waits for this report.
-    fn completed(&mut self, end: Completion) -> Result<(), Failure> {
-        end.result?;
-        self.plans -= 1;
-        let now = self.now();
-        match end.lane {
-            Lane::Log => {
-                let staged = self.planner.staged().unwrap_or(0);
-                let took = self.group_commit.end(now, staged, || self.disk.queued());
-                self.notes.synced(took);
-                if !self.disk.writes_on_submit() {
-                    self.notes.log_written(took);
-                }
-            }
-            Lane::Bulk => self.notes.stored(now.since(self.bulk)),
-        }
-        if let Some((turn, log_bytes_max)) = &self.archive {
-            self.planner.hold_log(turn.needed_after(), *log_bytes_max);
-        }
-        let done = self.planner.done(end.plan);
-        if let Some(placed) = self.planner.take_received() {
-            let chunks = self.chunks(placed)?;
-            self.receptions.stored(chunks);
-        }
-        if let Some((mark, placed)) = done.stored {
-            self.notes.checkpoint_synced(now.since(self.bulk));
-            let chunks = self.chunks(placed)?;
-            self.node.step(now, Input::Stored { mark, chunks });
-        }
-        if let Some(mark) = done.persisted {
-            // The disk writes a large commit while the one before it is applied.
-            if GroupCommit::is_large(self.planner.staged_bytes()) {
-                self.submit_plans();
-            }
-            self.publisher.prepare();
-            self.node.step(now, Input::Persisted { mark });
-        }
-        Ok(())
-    }
-
-    /// Stored chunks as parts of their files: memory that the kernel can drop and read again.
-    fn chunks(&mut self, placed: Vec<Placed>) -> Result<Vec<Chunk>, Failure> {
-        let chunk = |Placed { number, version, file, at, len }| {
-            Ok(Chunk { number, version, bytes: self.disk.read(file, at..at + len)? })
-        };
-        placed.into_iter().map(chunk).collect()
     }
 }
 

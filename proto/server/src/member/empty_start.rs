@@ -3,7 +3,7 @@
 //! them may lag behind. So the member counts as new only when all of them have answered.
 
 use super::config::{Config, InitialMembership};
-use super::join::{ClusterAnswer, InitialFlags, same_urls};
+use super::join::{ClusterAnswer, InitialFlags};
 use super::peer_reports::{AskedPeer, LogState, PeerReport, ask_all};
 use keel_core::members::Member;
 use keel_core::mutant::{Mutant, is_armed};
@@ -43,7 +43,7 @@ pub(super) async fn wait_for_peers<H: Host>(
 }
 
 /// The decision, or the members whose answers it lacks.
-fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart, String> {
+fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer]) -> Result<EmptyStart, String> {
     let reports = || {
         let all = peers.iter().filter_map(|(_, report)| report.as_ref());
         all.filter(|report| !is_foreign(flags, report))
@@ -58,7 +58,7 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
     if has_begun && flags.initial == InitialMembership::New {
         return Ok(EmptyStart::Repair);
     }
-    let votes = |(peer, _): &&AskedPeer<'_>| {
+    let votes = |(peer, _): &&AskedPeer| {
         let mut lists = lists().peekable();
         lists.peek().is_none() || lists.any(|list| may_vote(flags, peer, list))
     };
@@ -69,7 +69,7 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
     }
     // Where the others are no majority, they cannot give their state. Then one of them is in every
     // majority with this member, so it has not been alone in holding an entry.
-    let runs = |(_, report): &&&AskedPeer<'_>| report.as_ref().is_some_and(|it| it.list.is_some());
+    let runs = |(_, report): &&&AskedPeer| report.as_ref().is_some_and(|it| it.list.is_some());
     let others_commit = voters.iter().filter(runs).count() * 2 > voters.len() + 1;
     if has_begun && others_commit && me().any(|me| !me.learner) {
         return Ok(EmptyStart::Repair);
@@ -81,10 +81,10 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer<'_>]) -> Result<EmptyStart
     Ok(EmptyStart::AsNew(terms.max().unwrap_or_default()))
 }
 
-/// Whether a list leaves open that another member of `--initial-cluster` is a voter.
+/// Whether a list leaves open that another member is a voter.
 fn may_vote(flags: InitialFlags<'_>, peer: &Member, list: &ClusterAnswer) -> bool {
     let find = |is: &dyn Fn(&Member) -> bool| list.members.values().find(|member| is(member));
-    match find(&|member| same_urls(&member.peer_urls, &peer.peer_urls)) {
+    match find(&|member| peer.peer_urls.iter().all(|url| member.peer_urls.contains(url))) {
         Some(listed) => !listed.learner,
         // It was removed if the list is short of it, and does not lag behind this member's addition.
         None => {
@@ -96,7 +96,7 @@ fn may_vote(flags: InitialFlags<'_>, peer: &Member, list: &ClusterAnswer) -> boo
 }
 
 /// Why a member's answer is still needed, if it is.
-fn lacks(flags: InitialFlags<'_>, (peer, report): &AskedPeer<'_>) -> Option<String> {
+fn lacks(flags: InitialFlags<'_>, (peer, report): &AskedPeer) -> Option<String> {
     let why = match report {
         None => "does not answer",
         Some(report) if is_foreign(flags, report) => {
@@ -174,7 +174,7 @@ mod tests {
         let cluster = Cluster { id: CLUSTER, members, ..Cluster::default() };
         let flags = InitialFlags { initial, cluster: &cluster, me: NodeId(1), advertised: &[] };
         let reports = peers.split(' ').map(|words| report(words, size));
-        let peers: Vec<_> = cluster.members.values().skip(1).zip(reports).collect();
+        let peers: Vec<_> = cluster.members.values().skip(1).cloned().zip(reports).collect();
         match decide(flags, &peers) {
             Ok(EmptyStart::AsNew(term)) => format!("new after term {}", term.0),
             Ok(EmptyStart::Repair) => String::from("repair"),

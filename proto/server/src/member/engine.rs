@@ -72,8 +72,12 @@ impl Engine {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
-        let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
+        let (state, way_back) =
             initial_state::load(config, &host, &host, &mut disk, logger).await?;
+        let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
+            state;
+        let way_back = way_back.map(|way_back| way_back.with_metrics(&metrics));
+        let version = way_back.as_ref().map(|way_back| way_back.version.reported());
         let (now, unix) = (host.time().now(), host.time().unix());
         let first = first_id(unix, mine.id);
         let id = mine.id;
@@ -161,6 +165,8 @@ impl Engine {
             writes: WriteGate::default(),
             node,
             planner,
+            way_back,
+            own_log_due: now,
             disk,
             inbox,
             priority_inbox: ahead,
@@ -179,6 +185,7 @@ impl Engine {
             initial_peers: introduced,
             inputs: input_sender,
             leader_calls: asks,
+            version,
         };
         Ok((Engine { handle, info, finish, collector, archive }, peers, driver))
     }

@@ -8,8 +8,9 @@ use super::failure::{Failure, REPAIR_ADVICE};
 use super::join;
 use super::peer_reports::LogState;
 use super::peers::{EarlyPorts, NoPorts};
-use super::recovery::{boot, recover};
+use super::recovery::boot;
 use super::repair::repair;
+use super::way_back::{self, WayBack, has_etcd_files};
 use crate::peer::headers::PeerIdentity;
 use keel_core::disk::File;
 use keel_core::members::Cluster;
@@ -43,7 +44,12 @@ pub async fn load_initial_state<H: Host, D: Disk>(
     disk: &mut D,
     logger: &Logger,
 ) -> Result<InitialState, Failure> {
-    load(config, host, &NoPorts, disk, logger).await
+    match load(config, host, &NoPorts, disk, logger).await? {
+        (state, None) => Ok(state),
+        (_, Some(_)) => {
+            Err(Failure::new("only `start` keeps the way back to etcd open: close it first"))
+        }
+    }
 }
 
 /// Reads the disk. If its data is damaged and `--self-repair` is set, the state of the other
@@ -54,7 +60,7 @@ pub(super) async fn load<H: Host, D: Disk>(
     ports: &impl EarlyPorts,
     disk: &mut D,
     logger: &Logger,
-) -> Result<InitialState, Failure> {
+) -> Result<(InitialState, Option<WayBack>), Failure> {
     if disk.is_unsettled() && !config.self_repair {
         let at = config.data_dir.display();
         return Err(Failure::new(format!(
@@ -68,10 +74,10 @@ pub(super) async fn load<H: Host, D: Disk>(
         return read(config, host, disk, logger).await;
     };
     match read(config, host, disk, logger).await {
-        Ok(mut remembered) => {
+        Ok((mut remembered, way_back)) => {
             abstain(&mut remembered.boot, remembered.node_config.id, voted_until);
             if !config.self_repair || !remembered.boot.is_corrupt(remembered.node_config.id) {
-                return Ok(remembered);
+                return Ok((remembered, way_back));
             }
             logger.warn("the cluster found this member's state corrupt", &[]);
         }
@@ -119,7 +125,8 @@ fn abstain(boot: &mut Boot, me: NodeId, term: Term) {
 
 /// Whether the disk holds no member's data.
 fn is_fresh<D: Disk>(disk: &mut D) -> Result<bool, Failure> {
-    Ok(!disk.list()?.iter().any(|(file, _)| matches!(file, File::Segment(_))))
+    let has_log = disk.list()?.iter().any(|(file, _)| matches!(file, File::Segment(_)));
+    Ok(!has_log && !has_etcd_files(disk)?)
 }
 
 async fn read<H: Host, D: Disk>(
@@ -127,7 +134,7 @@ async fn read<H: Host, D: Disk>(
     host: &H,
     disk: &mut D,
     logger: &Logger,
-) -> Result<InitialState, Failure> {
+) -> Result<(InitialState, Option<WayBack>), Failure> {
     let mut mine = config.node.clone();
     let mut introduced = Cluster::default();
     let fresh = is_fresh(disk)?;
@@ -152,7 +159,7 @@ async fn read<H: Host, D: Disk>(
         InitialMembership::New | InitialMembership::Existing => introduced = config.cluster.clone(),
     }
     let options = FileOptions { cluster: mine.cluster_id, node: mine.id, ..config.files };
-    let (planner, recovered) = recover(disk, options, &config.data_dir).await?;
+    let (planner, recovered, way_back) = way_back::recover(disk, options, config, logger).await?;
     let older = "the newest snapshot is damaged; using an older one";
     let cut = "the log ends with an incomplete write; ignoring it";
     for (damage, text) in [(&recovered.passed_over, older), (&recovered.unfinished, cut)] {
@@ -174,6 +181,10 @@ async fn read<H: Host, D: Disk>(
             logger.warn("this member cannot send snapshots", &[("error", why.into())]);
         }
     }
+    let way_back = way_back.settle(config, (mine.cluster_id, mine.id), &boot, logger)?;
+    if let Some(way_back) = &way_back {
+        mine.version = mine.version.min(format!("{}.0", way_back.version));
+    }
     if config.initial == InitialMembership::Alone {
         if is_removed(&boot, mine.id) {
             return Err(removed_member(config));
@@ -189,7 +200,7 @@ async fn read<H: Host, D: Disk>(
         let check = Corruption { host: host.clone(), me, logger: logger.clone() };
         check.at_start(config, &boot).await?;
     }
-    Ok(InitialState { node_config: mine, initial_cluster: introduced, planner, boot })
+    Ok((InitialState { node_config: mine, initial_cluster: introduced, planner, boot }, way_back))
 }
 
 /// Takes membership changes that etcd refused out of the state that an earlier release imported.

@@ -45,6 +45,7 @@ mod shared_stream;
 mod slow_log;
 mod socket_file;
 mod start;
+mod way_back;
 mod write_batch;
 mod write_gate;
 

@@ -15,6 +15,7 @@ use keel_core::{Index, NodeId, Term};
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use keel_wire::messages::members;
+use std::collections::VecDeque;
 use std::time::Duration;
 use tonic::body::Body;
 
@@ -95,16 +96,28 @@ pub(super) struct PeerReport {
     pub(super) list: Option<ClusterAnswer>,
 }
 
-/// Another member of `--initial-cluster`, and its response if there was one.
-pub(super) type AskedPeer<'a> = (&'a Member, Option<PeerReport>);
+/// Another member, and its response if there was one.
+pub(super) type AskedPeer = (Member, Option<PeerReport>);
 
-/// Asks every other member of `--initial-cluster`.
-pub(super) async fn ask_all<'a, H: Host>(host: &H, config: &'a Config) -> Vec<AskedPeer<'a>> {
-    let (flags, mut reports) = (InitialFlags::of(config), Vec::new());
-    for member in config.cluster.members.values().filter(|member| !flags.is_me(member)) {
-        reports.push((member, ask(host, config, member).await));
+/// Asks every other member that the flags name, and every one that those list beside this member.
+pub(super) async fn ask_all<H: Host>(host: &H, config: &Config) -> Vec<AskedPeer> {
+    let flags = InitialFlags::of(config);
+    let at = |url: &String| Member { peer_urls: vec![url.clone()], ..Member::default() };
+    let named = config.cluster.members.values().cloned().chain(config.repair_from.iter().map(at));
+    let (mut unasked, mut asked) = (VecDeque::from_iter(named), Vec::<AskedPeer>::new());
+    while let Some(member) = unasked.pop_front() {
+        let shares_url = |urls: &[String]| urls.iter().any(|url| member.peer_urls.contains(url));
+        let is_asked = asked.iter().any(|(other, _)| shares_url(&other.peer_urls));
+        if is_asked || flags.is_me(&member) || shares_url(flags.advertised) {
+            continue;
+        }
+        let report = ask(host, config, &member).await;
+        let list = report.as_ref().and_then(|report| report.list.as_ref());
+        let with_me = list.filter(|list| list.members.values().any(|it| flags.is_me(it)));
+        unasked.extend(with_me.into_iter().flat_map(|list| list.members.values().cloned()));
+        asked.push((member, report));
     }
-    reports
+    asked
 }
 
 /// Asks a member at each of its peer URLs until it responds.

@@ -39,6 +39,8 @@ pub(super) struct PeerServices {
     pub(super) inputs: mpsc::Sender<PeerInput>,
     /// Requests to the leader.
     pub(super) leader_calls: mpsc::Receiver<LeaderCall>,
+    /// The version that the member reports, if that is not its own.
+    pub(super) version: Option<String>,
 }
 
 impl PeerServices {
@@ -74,13 +76,19 @@ impl PeerServices {
 
     /// Starts the task that forwards requests to the leader. Returns the server for peers.
     fn answer<H: Host>(self, host: &H, config: &Config, services: &Services) -> peer::PeerServer {
-        let PeerServices { me, handle, initial_peers: introduced, inputs, leader_calls: asks } =
-            self;
+        let PeerServices {
+            me,
+            handle,
+            initial_peers: introduced,
+            inputs,
+            leader_calls: asks,
+            version,
+        } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
         host.spawn(serve_leader_calls(host.clone(), me.clone(), handle, asks, patience));
         let time = host.time().clone();
         let date = Box::new(move || format_timestamp(time.unix()));
-        peer::PeerServer::new(me, services, introduced, inputs, date)
+        peer::PeerServer::new(me, services, introduced, inputs, date).reporting(version)
     }
 }
 

@@ -34,13 +34,19 @@ pub async fn recover<D: Disk>(
     let (mut planner, recovered) =
         recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
     planner.set_free_space(disk.free_bytes());
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+/// Executes the plans of the log's lane, before the driver runs.
+pub(super) async fn write_log<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(), Failure> {
     while let Some(plan) = planner.poll(Lane::Log) {
         disk.submit(plan);
         let end = disk.done().await;
         end.result?;
         planner.done(end.plan);
     }
-    Ok((planner, recovered))
+    Ok(())
 }
 
 /// The error for a damaged file, which may lie outside the data directory.

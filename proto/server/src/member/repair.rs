@@ -8,6 +8,8 @@
 //!                       old files are moved aside ─► the state is written ─► an ordinary start
 //! ```
 
+mod over_peer_port;
+
 use super::config::Config;
 use super::failure::{AttemptError, Failure};
 use super::join::{ClusterAnswer, InitialFlags};
@@ -15,6 +17,7 @@ use super::links::GrpcConnection;
 use super::peer_reports::{LogState, PeerReport, ask, ask_all};
 use super::peers::EarlyPorts;
 use crate::api::debug_vars;
+use crate::peer::headers::PeerIdentity;
 use keel_core::members::Member;
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::planner::FileOptions;
@@ -96,38 +99,21 @@ async fn attempt<H: Host, D: Disk>(
     disk: &mut D,
     config: &Config,
 ) -> Result<FetchedState, AttemptError> {
-    if config.cluster.members.len() < 2 {
+    if config.cluster.members.len() < 2 && config.repair_from.is_empty() {
         return Err(AttemptError::Permanent(Failure::new(
-            "--self-repair: --initial-cluster names no other member to take the state from",
+            "--self-repair: --initial-cluster names no other member to take the state from: name the peer \
+             URL of one with --self-repair-from",
         )));
     }
     let (me, remote) = find_me(host, config).await?;
     let to_clients = &host.clone().with_tls(config.tls.to_clients.clone());
-    let mut state = None;
-    for (id, member) in &remote.members {
-        if *id == me || member.learner {
-            continue;
-        }
-        for url in &member.client_urls {
-            match fetch_snapshot(to_clients, disk, remote.cluster, *id, url).await {
-                Ok(taken) => state = Some(Ok(taken)),
-                Err(why) => {
-                    state.get_or_insert_with(|| Err(format!("{url}: {why}")));
-                }
-            }
-            if let Some(Ok(_)) = state {
-                break;
-            }
-        }
-        if let Some(Ok(_)) = state {
-            break;
-        }
-    }
-    let state = match state {
-        Some(Ok(state)) => state,
-        Some(Err(why)) => return Err(AttemptError::Transient(why)),
-        None => return Err(AttemptError::Transient("no other member serves clients".into())),
+    let identity = PeerIdentity {
+        cluster: remote.cluster,
+        member: me,
+        peer_urls: config.advertise_peer_urls.clone().into(),
     };
+    let state = fetch_from_any((host, to_clients), disk, &identity, &remote).await;
+    let state = state.map_err(AttemptError::Transient)?;
     // The voters are those in the state: the list of members may come from one that lags behind.
     let mut named = Named::default();
     for (id, member) in state.cluster.voters().filter(|(id, _)| *id != me) {
@@ -142,6 +128,37 @@ async fn attempt<H: Host, D: Disk>(
         named.hear(term.ok_or_else(|| AttemptError::Transient(why()))?);
     }
     Ok(FetchedState { cluster: remote.cluster, me, state, named })
+}
+
+/// The state of the first voter that gives it. The error is that of the first one.
+async fn fetch_from_any<H: Host, D: Disk>(
+    (to_peers, to_clients): (&H, &H),
+    disk: &mut D,
+    me: &PeerIdentity,
+    remote: &ClusterAnswer,
+) -> Result<Restored, String> {
+    let mut first_error = None;
+    let voters = remote.members.iter().filter(|(id, member)| **id != me.member && !member.learner);
+    for (id, member) in voters {
+        let mut is_ours = false;
+        for url in &member.peer_urls {
+            match over_peer_port::fetch(to_peers, disk, me, *id, url).await {
+                Ok(Some(state)) => return Ok(state),
+                Ok(None) => {}
+                Err(why) => {
+                    is_ours |= why.has_answered;
+                    first_error.get_or_insert(format!("{url}: {}", why.text));
+                }
+            }
+        }
+        for url in member.client_urls.iter().filter(|_| !is_ours) {
+            match fetch_snapshot(to_clients, disk, remote.cluster, *id, url).await {
+                Ok(state) => return Ok(state),
+                Err(why) => drop(first_error.get_or_insert(format!("{url}: {why}"))),
+            }
+        }
+    }
+    Err(first_error.unwrap_or_else(|| String::from("no other member serves clients")))
 }
 
 /// Finds this member by its peer URLs, in the list that knows of most client URLs: others may lag.
@@ -188,7 +205,8 @@ async fn fetch_term<H: Host>(host: &H, member: &Member) -> Option<Term> {
     None
 }
 
-/// A member's state, which includes everything that any majority had committed before the call.
+/// A member's state, which includes everything that any majority had committed before the call. It is asked
+/// as a client: so it may be an etcd or an earlier release.
 async fn fetch_snapshot<H: Host, D: Disk>(
     host: &H,
     disk: &mut D,

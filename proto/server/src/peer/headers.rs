@@ -133,6 +133,11 @@ pub(crate) fn offers_native_transfer(headers: &HeaderMap) -> bool {
     headers.get(TAKES_STATE) == Some(&TRANSFER_VERSION.into())
 }
 
+/// Replaces the version in the headers of a response.
+pub(crate) fn set_version(headers: &mut HeaderMap, version: &str) {
+    headers.insert(SERVER_VERSION, version.parse().expect("a version is digits and dots"));
+}
+
 /// The sender's version.
 #[must_use]
 pub fn version(headers: &HeaderMap) -> Option<String> {

@@ -13,8 +13,8 @@ use bodies::{JSON, RequestError, TEXT, method};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::NodeId;
-use keel_wire::messages::members;
 use keel_wire::messages::raft::ONE_TERM_PATH;
+use keel_wire::messages::{VERSION, members};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -33,6 +33,8 @@ struct PeerServerState {
     inputs: mpsc::Sender<PeerInput>,
     /// The current date in the format of RFC 3339.
     date: Date,
+    /// The version that this member reports, by which the leader decides on that of the cluster.
+    version: String,
 }
 
 /// Returns the date as text.
@@ -54,7 +56,16 @@ impl PeerServer {
             initial_peers: introduced,
             inputs,
             date,
+            version: VERSION.to_owned(),
         }))
+    }
+
+    /// The same server for a member that holds the cluster at an older version. It has no clone yet.
+    pub(crate) fn reporting(mut self, version: Option<String>) -> PeerServer {
+        if let Some(version) = version {
+            Arc::get_mut(&mut self.0).expect("it has no clone").version = version;
+        }
+        self
     }
 
     /// Answers one request.
@@ -69,6 +80,7 @@ impl PeerServer {
             Err(error) => page_response(error.status, TEXT, error.text + "\n"),
         };
         response.headers_mut().extend(inner.me.response_headers());
+        headers::set_version(response.headers_mut(), &inner.version);
         response
     }
 }
@@ -96,6 +108,10 @@ impl PeerServerState {
             super::snapshot::PATH => {
                 method(&request, Method::POST)?;
                 self.receive_snapshot(request).await
+            }
+            path if path == super::snapshot::repair_path() => {
+                method(&request, Method::POST)?;
+                self.state_for_repair(request.headers()).await
             }
             "/raft/probing" => {
                 let now = (self.date)();
@@ -132,7 +148,7 @@ impl PeerServerState {
             }
             "/version" => {
                 method(&request, Method::GET)?;
-                let mut response = self.shared.version();
+                let mut response = self.shared.version_page(&self.version);
                 headers::offer_native_transfer(response.headers_mut());
                 Ok(response)
             }

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
-use keel_core::state::{Checkpoint, StateEncoder};
+use keel_core::state::{Checkpoint, StateEncoder, TRANSFER_VERSION};
 use keel_core::{Index, NodeId, Term};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{Contents, Export, survey};
@@ -22,6 +22,11 @@ use std::task::{Context, Poll};
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
+/// The path at which a member that repairs itself asks for a state, in the format that it names.
+pub(crate) fn repair_path() -> String {
+    format!("/keel/state/{TRANSFER_VERSION}")
+}
+
 /// The largest announcing message, in bytes.
 const MESSAGE_MAX: u64 = 64 * 1024 * 1024;
 /// The size of the database's pieces, in bytes.
@@ -69,8 +74,13 @@ impl SnapshotBody {
         message: &Message,
         state: &Checkpoint,
     ) -> SnapshotBody {
+        SnapshotBody { head: Some(head(me, to, message, state)), ..SnapshotBody::bare(state) }
+    }
+
+    /// The same without a message of raft.
+    pub(crate) fn bare(state: &Checkpoint) -> SnapshotBody {
         let content = Content::Native(Box::new(StateEncoder::new(state).flatten()));
-        SnapshotBody { head: Some(head(me, to, message, state)), content, unrested: 0 }
+        SnapshotBody { head: None, content, unrested: 0 }
     }
 }
 

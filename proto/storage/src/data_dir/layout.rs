@@ -12,7 +12,9 @@
 use super::change::{DirChange, make_all};
 use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
 use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
+use crate::EtcdDir;
 use keel_core::disk::File;
+use keel_core::way_back::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::{Failure, REPAIR_ADVICE};
 use std::fs;
@@ -230,13 +232,30 @@ impl Layout<'_> {
             changes.extend(identity.write(&self.state_home()));
             identity
         });
-        changes.extend(stand_ins::missing_in(self.dir));
-        changes.extend(self.logs.into_iter().flat_map(stand_ins::missing_in_log_dir));
+        if !EtcdDir::of(self.dir, self.logs).is_way_back() {
+            changes.extend(self.missing_stand_ins());
+        }
         let log = DirIdentity::read(&self.log_home()).ok().flatten();
         if log.is_none_or(|log| log.id != identity.id) {
             changes.extend(DirIdentity::used(identity.id).write(&self.log_home()));
         }
         (identity, changes)
+    }
+
+    fn missing_stand_ins(self) -> Vec<DirChange> {
+        let apart = self.logs.into_iter().flat_map(stand_ins::missing_in_log_dir);
+        stand_ins::missing_in(self.dir).into_iter().chain(apart).collect()
+    }
+
+    /// Makes a directory one on which no etcd starts, with the first change that it makes to etcd's files.
+    pub(crate) fn bar_etcd(self) -> Result<(), DiskFailure> {
+        make_all(&stand_ins::replace_database(self.dir))?;
+        self.begin()
+    }
+
+    /// The file that says that the way back to etcd is open.
+    pub(crate) fn way_back_marker(self) -> PathBuf {
+        EtcdDir::of(self.dir, self.logs).path_of(EtcdFile::Marker)
     }
 
     /// All changes that a directory with a log still needs.

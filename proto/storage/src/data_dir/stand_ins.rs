@@ -5,7 +5,7 @@
 //! open, and the log is a text whose name ends like that of a segment but has no numbers: etcd then knows
 //! that there is a log, and finds nothing to read or repair. Either one alone stops it.
 //!
-//! A stand-in is only written where nothing is, so real files can take their places.
+//! While the way back to etcd is open, the real files are there instead.
 
 use super::MEMBER_DIR;
 use super::change::DirChange;
@@ -28,7 +28,8 @@ the directory above `member` and 3.5 or 3.6 may stand for 3.7:
 
     etcdutl migrate --data-dir DATA_DIR --target-version 3.7 --output-dir NEW_DIR
 
-Then start the other server with --data-dir NEW_DIR.
+Then start the other server with --data-dir NEW_DIR. Or start this keel once with --way-back=3.7: from
+then on etcd can start on this directory.
 
 To make a backup while the server runs, and while it does not:
 
@@ -72,7 +73,14 @@ pub(super) fn missing_in(dir: &Path) -> Vec<DirChange> {
     changes
 }
 
-/// The same for a separate directory of the log, which an etcd would remove when it finds no log there.
+/// The change that takes etcd's database away, if that is there.
+pub(super) fn replace_database(dir: &Path) -> Vec<DirChange> {
+    let database = dir.join(MEMBER_DIR).join("snap/db");
+    let is_real = database.exists() && !is_stand_in_file(&database);
+    is_real.then(|| DirChange::replace(database, text())).into_iter().flatten().collect()
+}
+
+/// The same as [`missing_in`] for a separate directory of the log, which an etcd would remove when it finds no log there.
 pub(super) fn missing_in_log_dir(logs: &Path) -> Vec<DirChange> {
     missing(logs, WAL_STAND_IN)
 }
@@ -83,7 +91,11 @@ fn missing(home: &Path, name: &str) -> Vec<DirChange> {
         changes.push(DirChange::CreateDir(home.to_path_buf()));
     }
     if !home.join(name).exists() {
-        changes.extend(DirChange::replace(home.join(name), [FIRST_LINE, EXPLANATION].concat()));
+        changes.extend(DirChange::replace(home.join(name), text()));
     }
     changes
+}
+
+fn text() -> String {
+    [FIRST_LINE, EXPLANATION].concat()
 }

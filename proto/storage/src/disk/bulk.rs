@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The nice value of the usual thread.
-const NICENESS: i32 = 10;
+pub(super) const NICENESS: i32 = 10;
 
 /// The mean size of commits from which on the eager thread works.
 const EAGER_FROM_BYTES: u64 = 64 * 1024;

@@ -7,6 +7,7 @@ use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, segments_in, sync_dir};
+use crate::etcd_dir::EtcdDir;
 use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use bytes::Bytes;
@@ -176,7 +177,12 @@ impl Files {
             move |source| DiskFailure { action: "set aside", path, source }
         };
         let mark = root.join(REPAIR_MARKER);
-        fs::File::create(&mark).and_then(|mark| mark.sync_all()).map_err(fail(&mark))?;
+        // It carries the marker of the way back across the repair.
+        let way_back = fs::read(self.dir.layout().way_back_marker()).unwrap_or_default();
+        let opened = private_file().write(true).create(true).truncate(false).open(&mark);
+        let marked =
+            opened.and_then(|it| it.write_all_at(&way_back, 0).and_then(|()| it.sync_all()));
+        marked.map_err(fail(&mark))?;
         sync_dir(root)?;
         self.dir.create_inside(MEMBER_DIR)?;
         let logs_in_member = self.dir.layout().log_dir_in_member();
@@ -203,7 +209,8 @@ impl Files {
             fs::create_dir(&aside).map_err(fail(&aside))?;
             let [_, identity] = self.dir.layout().identity_files();
             let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
-            for from in segments.chain(identity.exists().then_some(identity)) {
+            let etcds = EtcdDir::of(root, Some(logs)).log_files();
+            for from in segments.chain(etcds).chain(identity.exists().then_some(identity)) {
                 let name = from.file_name().expect("a file has a name");
                 fs::rename(&from, aside.join(name)).map_err(fail(&from))?;
             }
@@ -212,6 +219,22 @@ impl Files {
         }
         self.dir.create_member_dirs()?;
         Ok(aside.display().to_string())
+    }
+
+    /// Removes the state, the log and their identity, and leaves empty directories.
+    pub(super) fn remove_all(&self) -> Result<(), DiskFailure> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.is_used.store(false, Relaxed);
+        self.dir.create_member_dirs()?;
+        let own = self.list()?.into_iter().map(|(file, _)| self.path(file));
+        for path in own.chain(self.dir.layout().identity_files()).filter(|path| path.exists()) {
+            self.expected.forget(&path);
+            let fail =
+                |source| DiskFailure { action: "remove", path: path.display().to_string(), source };
+            fs::remove_file(&path).map_err(fail)?;
+        }
+        sync_dir(&self.dir.layout().state_home())?;
+        sync_dir(&self.dir.layout().log_home())
     }
 
     /// Whether [`Files::set_aside`] was called and [`Files::settled`] was not.
@@ -224,7 +247,12 @@ impl Files {
         let mark = self.dir.path().join(REPAIR_MARKER);
         let fail =
             |source| DiskFailure { action: "remove", path: mark.display().to_string(), source };
-        fs::remove_file(&mark).map_err(fail)?;
+        let way_back = self.dir.layout().way_back_marker();
+        match fs::metadata(&mark).map_err(fail)?.len() {
+            0 => fs::remove_file(&mark).map_err(fail)?,
+            _ => fs::rename(&mark, way_back).map_err(fail)?,
+        }
+        sync_dir(&self.dir.path().join(MEMBER_DIR))?;
         sync_dir(self.dir.path())
     }
 
@@ -347,21 +375,30 @@ impl Files {
 
     /// Writes pieces one after the other, paced so that commits are not delayed.
     fn write_paced(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
-        let handle = self.handle(file)?;
-        let fail = |e| self.failure("write", file, e);
-        let mut pace = Pace::new(&self.write_totals, &handle, at);
+        let written = self.write_in_background(&*self.handle(file)?, at, pieces);
+        written.map_err(|e| self.failure("write", file, e))
+    }
+
+    /// The same for any file.
+    pub(super) fn write_in_background(
+        &self,
+        handle: &fs::File,
+        at: u64,
+        pieces: &[impl AsRef<[u8]>],
+    ) -> io::Result<()> {
+        let mut pace = Pace::new(&self.write_totals, handle, at);
         let most = pace.piece_bytes;
-        let mut parts = pieces.iter().flat_map(|piece| piece.chunks(most)).peekable();
+        let mut parts = pieces.iter().flat_map(|piece| piece.as_ref().chunks(most)).peekable();
         while parts.peek().is_some() {
             let (mut slices, mut len) = (Vec::new(), 0);
             while let Some(part) = parts.next_if(|part| len + part.len() <= most) {
                 slices.push(IoSlice::new(part));
                 len += part.len();
             }
-            write_slices(&handle, pace.offset, &mut slices).map_err(fail)?;
-            pace.count_written(len).map_err(fail)?;
+            write_slices(handle, pace.offset, &mut slices)?;
+            pace.count_written(len)?;
         }
-        pace.flush().map_err(fail)
+        pace.flush()
     }
 
     /// Creates a file under its temporary name.
@@ -504,7 +541,7 @@ impl Files {
 /// After a failed sync the kernel may treat pages as clean that never reached the disk, and no later
 /// sync writes them. A recovery that read those pages would rely on data that the next power failure
 /// loses.
-fn drop_cached_pages(path: &Path) -> Result<(), DiskFailure> {
+pub(super) fn drop_cached_pages(path: &Path) -> Result<(), DiskFailure> {
     let fail =
         |action| move |source| DiskFailure { action, path: path.display().to_string(), source };
     let handle = fs::File::open(path).map_err(fail("open"))?;
@@ -528,7 +565,7 @@ fn write_slices(handle: &fs::File, mut at: u64, mut slices: &mut [IoSlice<'_>]) 
 }
 
 /// Gives an empty file a length, and blocks that read as zeros.
-fn reserve(handle: &fs::File, len: u64) -> rustix::io::Result<()> {
+pub(super) fn reserve(handle: &fs::File, len: u64) -> rustix::io::Result<()> {
     retry_on_intr(|| fallocate(handle, FallocateFlags::empty(), 0, len))
 }
 

@@ -3,6 +3,7 @@
 pub mod bbolt;
 mod error;
 pub mod import;
+pub mod names;
 pub mod restore;
 mod spill;
 pub mod wal;

@@ -106,17 +106,25 @@ async fn restore(
         store,
         leases: backend.leases()?,
         alarms: backend.alarms()?,
-        cluster: Cluster {
-            id: cluster_id,
-            members: backend.members()?,
-            removed: backend.removed()?.into_iter().collect(),
-            version: backend.cluster_version()?,
-            downgrade: backend
-                .downgrade()?
-                .map(|job| if job.enabled { job.target } else { String::new() }),
-        },
+        cluster: cluster(cluster_id, backend)?,
         auth: backend.auth()?,
         config: backend.conf_state()?.unwrap_or_default().config(),
+    })
+}
+
+/// The members and versions in a database.
+///
+/// # Errors
+///
+/// The database is damaged.
+pub fn cluster(id: u64, backend: &Backend<'_>) -> Result<Cluster, FileError> {
+    let downgrade = backend.downgrade()?;
+    Ok(Cluster {
+        id,
+        members: backend.members()?,
+        removed: backend.removed()?.into_iter().collect(),
+        version: backend.cluster_version()?,
+        downgrade: downgrade.map(|job| if job.enabled { job.target } else { String::new() }),
     })
 }
 

@@ -1,12 +1,16 @@
-//! Requests about the cluster: promotions, downgrades and hashes.
+//! Requests about the cluster: promotions, downgrades, hashes, and the state for a repair.
 
 use super::PeerServerState;
 use super::bodies::{JSON, RequestError, TEXT, collect};
 use crate::api::{CallerIdentity, page_response};
 use crate::peer::headers;
+use crate::peer::snapshot::SnapshotBody;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
+use keel_core::command::AlarmKind;
 use keel_core::{NodeId, Refusal};
+use keel_wire::messages::convert::request;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::{members, refusal};
 use tonic::Status;
 use tonic::body::Body;
@@ -53,6 +57,30 @@ impl PeerServerState {
         self.shared.info.logger.warn("failed to promote a member", &fields);
         let body = String::from(r#"{"message":"Internal Server Error"}"#);
         page_response(StatusCode::INTERNAL_SERVER_ERROR, JSON, body)
+    }
+
+    /// The state after a new entry that a majority has committed, for a member that has lost its own.
+    pub(super) async fn state_for_repair(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<Response<Body>, RequestError> {
+        self.me.admit(headers)?;
+        if !headers::sender_id(headers).is_some_and(|id| self.is_member(id)) {
+            return Err(RequestError::new(StatusCode::FORBIDDEN, "the sender is no member"));
+        }
+        let failed =
+            |why: Status| RequestError::new(StatusCode::SERVICE_UNAVAILABLE, why.message());
+        // A request for alarms goes through the log and changes nothing.
+        let (alarm, by) =
+            (pb::AlarmRequest::default(), CallerIdentity::forwarded(&HeaderMap::new()));
+        let command = request::alarm(&alarm);
+        let operation = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
+        self.shared.propose_and_wait(&by, command, operation).await.map_err(failed)?;
+        let state = self.shared.export().await.map_err(failed)?;
+        if state.alarms.contains(&(self.me.member, AlarmKind::Corrupt)) {
+            return Err(failed(Status::data_loss("the cluster found its state corrupt")));
+        }
+        Ok(Response::new(Body::new(SnapshotBody::bare(&state))))
     }
 
     /// Whether the cluster is being downgraded.

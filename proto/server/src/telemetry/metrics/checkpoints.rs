@@ -2,7 +2,7 @@
 //! leader. They have etcd's names for its snapshot files.
 
 use super::{InProgress, histogram};
-use prometheus::{Histogram, IntGauge, Opts, Registry};
+use prometheus::{Histogram, IntGauge, IntGaugeVec, Opts, Registry};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -13,6 +13,7 @@ pub(super) struct Checkpoints {
     received: Histogram,
     received_sync: Histogram,
     applying: IntGauge,
+    way_back: IntGaugeVec,
 }
 
 impl Checkpoints {
@@ -59,11 +60,24 @@ impl Checkpoints {
                 "etcd_server_snapshot_apply_in_progress_total",
                 "1 while this member builds its state from the leader's snapshot."
             ),
+            way_back: metric!(
+                registry,
+                IntGaugeVec,
+                "keel_way_back_open",
+                "1 while etcd of this version or a later one can start on this member's directory.",
+                ["etcd_version"]
+            ),
         }
     }
 }
 
 impl super::Metrics {
+    /// Says to which version of etcd the way back is open.
+    pub(crate) fn way_back_open(&self, version: &str) {
+        self.0.checkpoints.way_back.reset();
+        self.0.checkpoints.way_back.with_label_values(&[version]).set(1);
+    }
+
     /// Records how long a checkpoint took to encode.
     pub(crate) fn checkpoint_encoded(&self, took: Duration) {
         self.0.checkpoints.encoding.observe(took.as_secs_f64());

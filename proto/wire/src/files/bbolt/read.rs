@@ -61,6 +61,12 @@ impl<'a> Db<'a> {
         self.meta.high_water
     }
 
+    /// The number of its last transaction. Each start of an etcd raises it; a file that we write has 1.
+    #[must_use]
+    pub fn transaction(&self) -> u64 {
+        self.meta.txid
+    }
+
     /// The tree of all buckets, by name.
     #[must_use]
     pub fn root(&self) -> Tree<'a> {

@@ -10,10 +10,12 @@
 mod frame;
 mod read;
 mod snap;
+mod tail;
 mod write;
 
 pub use read::Wal;
 pub use snap::snap_file;
+pub use tail::WalTail;
 pub use write::WalWriter;
 
 use keel_core::raft::Configuration;

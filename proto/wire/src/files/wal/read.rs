@@ -1,7 +1,7 @@
 //! Reads a log.
 
 use super::frame::{self, WalEnd};
-use super::{Snapshot, WalDamage, WalRecord, parse_name};
+use super::{Snapshot, WalDamage, WalRecord, WalTail, parse_name};
 use crate::messages::convert::decode_change;
 use bytes::Bytes;
 use keel_core::entry::EntryKind;
@@ -42,13 +42,23 @@ impl Wal {
     /// # Errors
     /// A record is damaged, or a file is missing.
     pub fn read(files: impl IntoIterator<Item = (String, Bytes)>) -> Result<Wal, WalDamage> {
+        Wal::read_to_tail(files).map(|(wal, _)| wal)
+    }
+
+    /// The same, and where the next record belongs.
+    ///
+    /// # Errors
+    /// As [`read`](Wal::read).
+    pub fn read_to_tail(
+        files: impl IntoIterator<Item = (String, Bytes)>,
+    ) -> Result<(Wal, WalTail), WalDamage> {
         let named =
             files.into_iter().filter_map(|(name, bytes)| Some((parse_name(&name)?, name, bytes)));
         let mut files: Vec<_> = named.collect();
         files.sort();
         let mut wal = Wal::default();
         let mut before = None;
-        let mut crc = 0;
+        let mut tail = WalTail::default();
         let count = files.len();
         for (number, ((sequence, _), name, bytes)) in files.into_iter().enumerate() {
             if before.is_some_and(|before| before + 1 != sequence) {
@@ -57,9 +67,9 @@ impl Wal {
             }
             before = Some(sequence);
             wal.files.push(name);
-            crc = wal.read_file(number, &bytes, crc, number + 1 == count)?;
+            tail = wal.read_file(number, &bytes, tail.crc, number + 1 == count)?;
         }
-        Ok(wal)
+        Ok((wal, tail))
     }
 
     fn read_file(
@@ -68,7 +78,7 @@ impl Wal {
         bytes: &Bytes,
         mut crc: u32,
         last: bool,
-    ) -> Result<u32, WalDamage> {
+    ) -> Result<WalTail, WalDamage> {
         let mut at = 0;
         loop {
             match frame::read(bytes, at, crc) {
@@ -76,10 +86,10 @@ impl Wal {
                     self.records.push((number, at as u64, record));
                     (crc, at) = (next_crc, next);
                 }
-                Err(WalEnd::Clean) => return Ok(crc),
+                Err(WalEnd::Clean) => return Ok(WalTail { offset: at as u64, crc }),
                 Err(WalEnd::Torn) if last => {
                     self.torn = Some(at as u64);
-                    return Ok(crc);
+                    return Ok(WalTail { offset: at as u64, crc });
                 }
                 Err(WalEnd::Torn) => {
                     return Err(self.damage(number, at as u64, "a record is cut short"));
@@ -138,7 +148,10 @@ impl Wal {
     /// Entries right after the index are missing.
     pub fn entries_after(&self, start: Index) -> Result<Vec<RawEntry>, WalDamage> {
         let mut entries: Vec<RawEntry> = Vec::new();
-        for (file, at, record) in &self.records {
+        // As in etcd. The files before may have entries that a received snapshot has made void.
+        let begins_before = |name: &String| parse_name(name).is_some_and(|(_, it)| it <= start.0);
+        let first = self.files.iter().rposition(begins_before).unwrap_or(0);
+        for (file, at, record) in self.records.iter().filter(|(file, ..)| *file >= first) {
             let WalRecord::Entry(entry) = record else { continue };
             if entry.index <= start {
                 // It replaces everything after its index.

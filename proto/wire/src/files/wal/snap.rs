@@ -1,11 +1,13 @@
 //! The `.snap` file that members before 3.8 keep beside a log: the membership as of a snapshot.
 
 use super::frame::extend_crc;
+use crate::files::names::file_name;
 use crate::messages::pb::snappb;
 use crate::messages::raft as message;
 use crate::messages::v2_store;
 use bytes::Bytes;
 use keel_core::state::Checkpoint;
+use keel_core::way_back::EtcdFile;
 use prost::Message;
 
 /// The file's name and content for a checkpoint.
@@ -15,6 +17,6 @@ pub fn snap_file(state: &Checkpoint) -> (String, Bytes) {
     snapshot.data = Some(v2_store::store(&state.cluster).into());
     let data = Bytes::from(snapshot.encode_to_vec());
     let file = snappb::Snapshot { crc: Some(extend_crc(0, &data)), data: Some(data) };
-    let name = format!("{:016x}-{:016x}.snap", state.term.0, state.index.0);
+    let name = file_name(EtcdFile::Snap { term: state.term, index: state.index });
     (name, file.encode_to_vec().into())
 }

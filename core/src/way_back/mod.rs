@@ -1,0 +1,28 @@
+//! The way back to etcd: a member keeps etcd's own files current beside its own, so that etcd can take over the
+//! directory at any moment.
+//!
+//! ```text
+//!   Node ─ writes, checkpoints ─► WayBackPlanner ─ once etcd's files have them ─► Planner
+//!     ▲                                │
+//!     └──── "durable" ◄── etcd's log, etcd's database
+//! ```
+//!
+//! etcd's files decide. A write is durable when etcd's log has it, and only then goes on to the member's own
+//! files. So those are always a prefix of etcd's, and save a start the time of an import ([`catch_up`]).
+//!
+//! A new database takes its place by etcd's own procedure for a received snapshot, of which etcd completes
+//! every stage after a crash:
+//!
+//! 1. It is written under the name of its index, and so is the `.snap` file with the members.
+//! 2. A snapshot record in the log makes it count.
+//! 3. It is renamed, and older files are removed.
+
+mod files;
+mod planner;
+mod start;
+#[cfg(test)]
+mod tests;
+
+pub use files::{EtcdFile, EtcdOp, EtcdRecord, WayBackOptions};
+pub use planner::{EtcdFilesEnd, WayBackPlanner};
+pub use start::{CatchUp, EtcdLog, catch_up, opening};

@@ -1,0 +1,81 @@
+//! Takes the state from a member of ours at its peer port, where the member's own credentials count.
+
+use super::REPAIR_REQUEST_TIMEOUT;
+use crate::peer::headers::PeerIdentity;
+use crate::peer::snapshot::repair_path;
+use http::{Method, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use keel_core::NodeId;
+use keel_core::node::Restored;
+use keel_core::state::StateDecoder;
+use keel_host::disk::Disk;
+use keel_host::http1::{Connection, read_response_body};
+use keel_host::{Host, Time};
+use std::error::Error;
+use tonic::body::Body;
+
+/// The bytes of chunks that are mapped together: a process may have about 65,000 mappings.
+const MAPPED_BYTES: usize = 8 * 1024 * 1024;
+/// The longest reason for a refusal.
+const REASON_MAX: usize = 4096;
+
+/// Why a member has not given its state.
+pub(super) struct FetchError {
+    pub(super) text: String,
+    /// Whether it knows the request. Then it would refuse a client, too.
+    pub(super) has_answered: bool,
+}
+
+/// The state after an entry that a majority has committed since the call; `None` from an etcd or an earlier
+/// release.
+pub(super) async fn fetch<H: Host, D: Disk>(
+    host: &H,
+    disk: &mut D,
+    me: &PeerIdentity,
+    peer: NodeId,
+    url: &str,
+) -> Result<Option<Restored>, FetchError> {
+    let ask = async {
+        let mut connection = Connection::open(host, url).await?;
+        connection.send(Method::POST, &repair_path(), me.request_headers(peer), Body::empty()).await
+    };
+    let response =
+        host.time().within(REPAIR_REQUEST_TIMEOUT, ask).await.map_err(Into::into).flatten();
+    let response =
+        response.map_err(|error| FetchError { text: error.to_string(), has_answered: false })?;
+    if response.status() == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    let state = receive(host.time(), disk, response).await;
+    state.map(Some).map_err(|error| FetchError { text: error.to_string(), has_answered: true })
+}
+
+async fn receive<D: Disk>(
+    time: &impl Time,
+    disk: &mut D,
+    response: Response<Incoming>,
+) -> Result<Restored, Box<dyn Error>> {
+    const SILENT: &str = "it stopped sending";
+    if !response.status().is_success() {
+        let reason = time.within(REPAIR_REQUEST_TIMEOUT, read_response_body(response, REASON_MAX));
+        return Err(String::from_utf8_lossy(&reason.await.map_err(|_| SILENT)??).trim().into());
+    }
+    let (mut body, mut decoder, mut spill) =
+        (response.into_body(), StateDecoder::default(), disk.spill()?);
+    let (mut stored, mut appended, mut bytes) = (Vec::new(), Vec::new(), 0);
+    while let Some(frame) =
+        time.within(REPAIR_REQUEST_TIMEOUT, body.frame()).await.map_err(|_| SILENT)?
+    {
+        for chunk in decoder.feed(frame?.into_data().unwrap_or_default())? {
+            bytes += chunk.bytes();
+            spill.append_chunk(appended.push_mut(chunk.into_chunk()))?;
+        }
+        if bytes >= MAPPED_BYTES {
+            stored.extend(spill.share_chunks(std::mem::take(&mut appended))?);
+            bytes = 0;
+        }
+    }
+    stored.extend(spill.share_chunks(appended)?);
+    Ok(Restored::of(decoder.finish(stored)?)?)
+}

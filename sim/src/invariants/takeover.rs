@@ -1,0 +1,50 @@
+//! Whenever a member's process has ended with the way back open, etcd can start on its files: by the rules of etcd's
+//! own start. That they hold every acknowledged write is left to the other invariants, since the member itself goes
+//! on from them.
+
+use super::Violation;
+use bytes::Bytes;
+use keel_core::Index;
+use keel_core::way_back::EtcdFile;
+use keel_wire::files::bbolt::Backend;
+use keel_wire::files::names::file_name;
+use keel_wire::files::wal::{Wal, WalRecord, parse_name};
+use std::collections::BTreeMap;
+use std::error::Error;
+
+/// Checks a member's files.
+///
+/// # Errors
+///
+/// If etcd would refuse them.
+pub fn check(name: &str, files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Violation> {
+    start(files)
+        .map_err(|why| Violation::new("way-back", format!("etcd does not start on {name}: {why}")))
+}
+
+fn start(files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Box<dyn Error>> {
+    let wal = Wal::read(files.iter().map(|(file, bytes)| (file_name(*file), bytes.clone())))?;
+    let snapshot = wal.snapshots().last().ok_or("the log has no snapshot record")?;
+    let (index, term) = (snapshot.index, snapshot.term);
+    if index > Index(0) && !files.contains_key(&EtcdFile::Snap { term, index }) {
+        return Err("the newest snapshot has no file".into());
+    }
+    let stands_at = |file| Backend::open(files.get(&file)?).and_then(|it| it.index()).ok();
+    if ![EtcdFile::Database, EtcdFile::NewDatabase(index)].map(stands_at).contains(&Some(index)) {
+        return Err("no database belongs to the newest snapshot".into());
+    }
+    let begins_before = |name: &String| parse_name(name).is_some_and(|(_, first)| first <= index.0);
+    let first =
+        wal.files.iter().rposition(begins_before).ok_or("no file of the log reaches back")?;
+    let mut read = wal.records.iter().filter(|(file, ..)| *file >= first);
+    if !read.any(|(.., record)| *record == WalRecord::Snapshot(snapshot.clone())) {
+        return Err("the snapshot's record is in a file that is not read".into());
+    }
+    let (hard, entries) = (wal.hard(), wal.entries_after(index)?);
+    let last = entries.last().map_or((index, term), |entry| (entry.index, entry.term));
+    let terms = [term].into_iter().chain(entries.iter().map(|entry| entry.term));
+    if hard.commit > last.0 || !terms.chain([hard.term]).is_sorted() {
+        return Err(format!("{hard:?} does not fit a log that ends with {last:?}").into());
+    }
+    Ok(())
+}
