@@ -16,6 +16,7 @@ mod peer_urls;
 #[cfg(unix)]
 pub mod signals;
 mod stop;
+pub mod text;
 pub mod tls;
 mod yielding;
 

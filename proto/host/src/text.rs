@@ -1,0 +1,62 @@
+//! Which characters of a user's text must be escaped before a person reads it.
+
+use std::fmt::Write;
+
+/// Whether a character is a letter, mark, number, punctuation, symbol or the ASCII space, as with Go's
+/// `strconv.IsPrint`.
+#[must_use]
+pub fn is_printable(char: char) -> bool {
+    if char.is_ascii() {
+        return !char.is_ascii_control();
+    }
+    // The standard library has Unicode's table, but offers it only this way. It would escape a combining
+    // mark at the start of a text, so a space comes first.
+    let mut text = [b' '; 5];
+    let end = 1 + char.encode_utf8(&mut text[1..]).len();
+    str::from_utf8(&text[..end]).is_ok_and(|text| text.escape_debug().nth(1) == Some(char))
+}
+
+/// Whether a character takes no room, commands a terminal, or changes the order or the lines of what is
+/// shown: all that are not printable, but for spaces of other widths.
+#[must_use]
+pub fn is_hidden(char: char) -> bool {
+    let is_line_break = char.is_control() || matches!(char, '\u{2028}' | '\u{2029}');
+    is_line_break || !(char.is_whitespace() || is_printable(char))
+}
+
+/// Appends a character as an escape of JSON.
+pub fn push_json_escape(out: &mut String, char: char) {
+    for unit in char.encode_utf16(&mut [0; 2]) {
+        // Writing into a string cannot fail.
+        let _ = write!(out, "\\u{unit:04x}");
+    }
+}
+
+/// One line of JSON, with the same meaning and without hidden characters.
+#[must_use]
+pub fn readable_json(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for char in json.chars() {
+        if is_hidden(char) { push_json_escape(&mut out, char) } else { out.push(char) }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_be_seen_is_hidden() {
+        let hidden = "\0\n\x1b\x7f\u{85}\u{9b}\u{ad}\u{61c}\u{200b}\u{200e}\u{2028}\u{202e}\u{2066}\
+                      \u{e000}\u{feff}\u{e0041}";
+        assert!(hidden.chars().all(|char| is_hidden(char) && !is_printable(char)));
+        assert!("a \\\"'ü\u{301}א鍵🔑".chars().all(|char| is_printable(char) && !is_hidden(char)));
+        assert!("\u{a0}\u{3000}".chars().all(|char| !is_printable(char) && !is_hidden(char)));
+    }
+
+    #[test]
+    fn json_keeps_its_meaning() {
+        assert_eq!(readable_json("\"ü\u{202e}\u{e0041}\""), r#""ü\u202e\udb40\udc41""#);
+    }
+}
