@@ -1,6 +1,8 @@
 //! What the tools' output formats have in common: tables, sizes, quoted bytes, and the errors for formats
 //! that a command lacks.
 
+use keel_host::text::is_printable;
+
 /// etcd's error for an unknown format.
 pub const NO_FORM: &str = "unsupported output format";
 /// etcd's error for a response without protobuf output.
@@ -26,8 +28,9 @@ pub fn quoted(bytes: &[u8]) -> String {
                 '\x0b' => out.push_str("\\v"),
                 '\x0c' => out.push_str("\\f"),
                 c if c.is_ascii_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
-                c if c.is_control() => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-                c => out.push(c),
+                c if is_printable(c) => out.push(c),
+                ..='\u{ffff}' => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+                c => out.push_str(&format!("\\U{:08x}", u32::from(c))),
             }
         }
         for byte in chunk.invalid() {
@@ -111,6 +114,7 @@ mod tests {
     fn bytes_are_quoted_as_go_quotes_them() {
         assert_eq!(quoted(b"a\"b\\\n\x00\xff"), "\"a\\\"b\\\\\\n\\x00\\xff\"");
         assert_eq!(quoted("gr\u{fc}n\u{9b}".as_bytes()), "\"gr\u{fc}n\\u009b\"");
+        assert_eq!(quoted("\u{202e}\u{a0}\u{e0041}".as_bytes()), r#""\u202e\u00a0\U000e0041""#);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::formats::quoted;
 use crate::stdout;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use keel_host::text::readable_json;
 use serde_json::Value;
 use std::io::Write;
 
@@ -47,7 +48,7 @@ impl JsonList {
     /// Begins the object with the fields of `head`, and the list called `name`.
     pub fn begin(head: Value, name: &str) -> Result<JsonList, ExitError> {
         let mut page = Page::new();
-        let head = head.to_string();
+        let head = readable_json(&head.to_string());
         let head = head.strip_suffix('}').unwrap_or(&head);
         let comma = if head.len() > 1 { "," } else { "" };
         page.line(format_args!("{head}{comma}{}:[", Value::from(name)))?;
@@ -57,7 +58,7 @@ impl JsonList {
     /// Adds an item to the list.
     pub fn push(&mut self, item: &Value) -> Result<(), ExitError> {
         let comma = if std::mem::take(&mut self.first) { "" } else { "," };
-        self.page.line(format_args!("{comma}{item}"))
+        self.page.line(format_args!("{comma}{}", readable_json(&item.to_string())))
     }
 
     /// Ends list and object.

@@ -2,6 +2,7 @@
 
 mod other_types;
 
+use keel_host::text::is_hidden;
 use other_types::is_other_type;
 use serde_json::Value;
 
@@ -45,7 +46,7 @@ impl Style {
 
 /// Whether a character is written as an escape.
 fn is_special(c: char) -> bool {
-    c.is_control() && c != '\n' || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}'..)
+    is_hidden(c) && c != '\n' || c >= '\u{fffe}'
 }
 
 /// Writes a key and its colon. A mark precedes a long one, and one with several lines. Returns whether

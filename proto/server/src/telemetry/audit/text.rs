@@ -1,6 +1,7 @@
 //! Text of lines. Nothing in a client's text ends a line, or reaches a terminal as a command.
 
 use keel_host::format_timestamp;
+use keel_host::text::{is_hidden, push_json_escape};
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -55,10 +56,7 @@ fn escape(out: &mut String, text: &str, backslash: &str) {
         match chars.next() {
             Some('"') => out.push_str("\\\""),
             Some('\\') => out.push_str(backslash),
-            // All that are hidden have at most four digits.
-            Some(hidden) if is_hidden(hidden) => {
-                let _ = write!(out, "\\u{:04x}", u32::from(hidden));
-            }
+            Some(hidden) if is_hidden(hidden) => push_json_escape(out, hidden),
             other => out.extend(other),
         }
         rest = chars.as_str();
@@ -69,14 +67,6 @@ fn escape(out: &mut String, text: &str, backslash: &str) {
 /// Whether a byte is a printable ASCII character that JSON takes as it is.
 fn is_plain(byte: u8) -> bool {
     matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\'
-}
-
-/// Control characters, and those that change the order or the lines of what is shown.
-fn is_hidden(char: char) -> bool {
-    let formats = matches!(char,
-        '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
-        | '\u{feff}');
-    formats || char.is_control()
 }
 
 /// Dates of lines. Formatting one takes as long as all the rest of a line, so that of a second is
