@@ -1,14 +1,15 @@
 //! The `fields` format: one line per field, names in quotes.
 
+use keel_host::text::is_printable;
 use keel_tools::formats::quoted;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::fmt::Write;
 
-/// A key as a line of its own: as it is, or quoted if it has control characters, is no text, or
-/// could be taken for a quoted one.
+/// A key as a line of its own: as it is, or quoted if it is no printable text, or could
+/// be taken for a quoted one.
 pub(super) fn plain(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
-        Ok(text) if !text.starts_with('"') && !text.contains(char::is_control) => text.to_owned(),
+        Ok(text) if !text.starts_with('"') && text.chars().all(is_printable) => text.to_owned(),
         _ => quoted(key),
     }
 }

@@ -1,5 +1,6 @@
 //! Go's `encoding/json` of etcd's messages: snake case, base64, zero values left out.
 
+use keel_host::text::readable_json;
 use keel_tools::listing::JsonBytes;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use serde_json::Value;
@@ -46,7 +47,7 @@ impl JsonObject {
 
     pub(super) fn shown(self, name: &str, value: &[u8], shown: JsonBytes) -> JsonObject {
         let (name, text) = shown.field(name, value);
-        self.optional(&name, !value.is_empty(), without_controls(quoted(&text)))
+        self.optional(&name, !value.is_empty(), readable_json(&quoted(&text)))
     }
 
     pub(super) fn list(self, name: &str, values: Vec<String>) -> JsonObject {
@@ -78,18 +79,6 @@ pub(super) fn quoted(text: &str) -> String {
     // Go escapes what could end a script element.
     let plain = Value::from(text).to_string();
     plain.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
-}
-
-/// Escapes the control characters that JSON allows in a string, but terminals obey.
-fn without_controls(json: String) -> String {
-    if !json.contains(char::is_control) {
-        return json;
-    }
-    let escaped = |c: char| match c.is_control() {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => String::from(c),
-    };
-    json.chars().map(escaped).collect()
 }
 
 /// A JSON array, or `null` for an empty one, as Go encodes a nil slice.
