@@ -1,11 +1,12 @@
 // Asks Kubernetes' own libraries what the tools have to know of its built-in types.
 //
-//	go mod init kubernetes && go mod tidy
-//	go run . types > ../../src/kubernetes/types.txt
+//	go run . types > ../../tools/src/kubernetes/types.txt
 //	go run . objects < objects.txt > new.txt
 //
 // The first writes their fields, with names and numbers. The second stores each object as an API server does,
-// and prints it as kubectl does.
+// and prints it as kubectl does. go.mod names the release. For another one, such as 1.38.0, run this first:
+//
+//	go get k8s.io/{api,apimachinery,client-go,apiextensions-apiserver,kube-aggregator}@v0.38.0 && go mod tidy
 package main
 
 import (
@@ -16,6 +17,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"runtime/debug"
 	"sort"
 	"strings"
 
@@ -180,6 +182,7 @@ func types() {
 		list = append(list, kind+" "+name)
 	}
 	sort.Strings(list)
+	fmt.Fprintln(out, "Kubernetes", release()+"\n")
 	fmt.Fprintln(out, strings.Join(list, "\n")+"\n")
 	done := map[int]bool{}
 	var lines []string
@@ -199,6 +202,17 @@ func types() {
 	}
 	sort.Strings(lines)
 	fmt.Fprintln(out, strings.Join(lines, "\n"))
+}
+
+// release is that of the libraries, whose version v0.37.4 belongs to Kubernetes 1.37.4.
+func release() string {
+	build, _ := debug.ReadBuildInfo()
+	for _, module := range build.Deps {
+		if module.Path == "k8s.io/api" {
+			return "1." + strings.TrimPrefix(module.Version, "v0.")
+		}
+	}
+	panic("k8s.io/api is not among the modules")
 }
 
 // classes numbers the types so that those with the same fields have one number: most versions of a type differ

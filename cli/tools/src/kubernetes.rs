@@ -1,16 +1,18 @@
 //! Kubernetes' objects as `kubectl get -o yaml` prints them.
 //!
 //! ```text
-//!   value ─► object: protobuf with the types of `types.txt`, or JSON ─► tree ─► yaml
+//!   value ─► object: protobuf with the types of `types.txt`; JSON; CBOR ─► tree ─► yaml
 //! ```
 
+mod cbor;
 mod object;
 mod types;
 mod wire;
 mod yaml;
 
 use crate::formats::quoted;
-use object::ObjectError;
+use keel_host::text::is_hidden;
+use object::{DecodedObject, ObjectError};
 use serde_json::Value;
 
 /// A value in readable form: the YAML of a Kubernetes object, any other text as it is, and other bytes
@@ -29,8 +31,8 @@ pub fn object(value: &[u8]) -> Option<String> {
 }
 
 fn shown(value: &[u8], revision: Option<i64>) -> Option<String> {
-    let mut object = match decoded(value)? {
-        Ok(object) => object,
+    let DecodedObject { mut object, left_out } = match decoded(value)? {
+        Ok(decoded) => decoded,
         Err(error) => return Some(format!("# This object cannot be decoded: {error}.")),
     };
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -39,30 +41,38 @@ fn shown(value: &[u8], revision: Option<i64>) -> Option<String> {
         let version = revision.map(|revision| revision.to_string().into());
         metadata.extend(version.map(|version| (String::from("resourceVersion"), version)));
     }
-    Some(yaml::document(&object).trim_end_matches('\n').to_owned())
+    let mut text = String::new();
+    for part in left_out {
+        text += &format!(
+            "# Left out, since Kubernetes {} does not have it: {part}\n",
+            types::release()
+        );
+    }
+    Some(text + yaml::document(&object).trim_end_matches('\n'))
 }
 
 /// Whether a character may change what a terminal shows elsewhere.
 fn is_unsafe(c: char) -> bool {
-    c.is_control() && !matches!(c, '\n' | '\t')
+    is_hidden(c) && !matches!(c, '\n' | '\t')
 }
 
 /// A Kubernetes object; `None` if the value is something else.
-fn decoded(value: &[u8]) -> Option<Result<Value, ObjectError>> {
-    match value.strip_prefix(b"k8s\0") {
-        Some(message) => Some(object::read(message)),
-        None if value.starts_with(b"k8s:enc:") => Some(Err(ObjectError::Encrypted)),
-        None => custom_resource(value).map(Ok),
+fn decoded(value: &[u8]) -> Option<Result<DecodedObject, ObjectError>> {
+    if let Some(message) = value.strip_prefix(b"k8s\0") {
+        return Some(object::read(message));
     }
-}
-
-/// Custom resources are stored as JSON.
-fn custom_resource(value: &[u8]) -> Option<Value> {
-    if value.first() != Some(&b'{') {
-        return None;
+    if value.starts_with(b"k8s:enc:") {
+        return Some(Err(ObjectError::Encrypted));
     }
-    let object: Value = serde_json::from_slice(value).ok()?;
-    ["apiVersion", "kind"].iter().all(|field| object[field].is_string()).then_some(object)
+    // Custom resources are stored as JSON or as CBOR, like other programs' values.
+    let object = match value.strip_prefix(cbor::MAGIC).map(cbor::read) {
+        Some(Ok(object)) => object,
+        Some(Err(error)) => return Some(Err(error)),
+        None if value.starts_with(b"{") => serde_json::from_slice(value).ok()?,
+        None => return None,
+    };
+    let is_object = ["apiVersion", "kind"].iter().all(|field| object[field].is_string());
+    is_object.then(|| Ok(DecodedObject::whole(object)))
 }
 
 #[cfg(test)]
@@ -124,6 +134,35 @@ mod tests {
     }
 
     #[test]
+    fn unknown_fields_are_named() {
+        // Field 15 of the metadata was removed, and older releases wrote it although it was empty.
+        let metadata = nested(1, &[0x0a], b"\x0a\x03web\x7a\x00".to_vec());
+        let container = nested(1, &[0x12], b"\x0a\x01c\x98\x06\x00".to_vec());
+        let spec = [container.repeat(2), nested(1, &[0xa2, 0x06], b"new".to_vec())].concat();
+        let pod = stored("v1", "Pod", [metadata, nested(1, &[0x12], spec)].concat());
+        let shown = object(&pod).expect("it is an object");
+        let notes =
+            shown.lines().filter_map(|line| line.strip_prefix("# Left out")?.split_once(": "));
+        let notes: Vec<&str> = notes.map(|(_, part)| part).collect();
+        assert_eq!(notes, ["field 100 of .spec", "field 99 of .spec.containers"], "{shown}");
+    }
+
+    #[test]
+    fn only_a_time_without_fields_is_null() {
+        for (time, expected) in [
+            (&b"\x08\x00\x10\x00"[..], Some("  deletionTimestamp: \"1970-01-01T00:00:00Z\"")),
+            (b"", Some("  deletionTimestamp: null")),
+        ] {
+            let metadata = nested(1, &[0x0a], nested(1, &[0x4a], time.to_vec()));
+            let shown = object(&stored("v1", "ConfigMap", metadata)).expect("it is an object");
+            assert_eq!(shown.lines().find(|line| line.contains("deletion")), expected);
+        }
+        let renewed = nested(1, &[0x12], nested(1, &[0x22], b"\x08\x00\x10\x00".to_vec()));
+        let shown = object(&stored("coordination.k8s.io/v1", "Lease", renewed));
+        assert!(shown.is_some_and(|yaml| yaml.ends_with("\"1970-01-01T00:00:00.000000Z\"")));
+    }
+
+    #[test]
     fn other_values_and_bad_objects_are_reported_in_a_line() {
         let metadata = nested(1, &[0x0a], b"\x0a\x03web\x1a\x02ns".to_vec());
         // Of a schema, what is not allowed is a schema, too.
@@ -134,6 +173,20 @@ mod tests {
             (b"plain text\n".to_vec(), "plain text\n"),
             (b"\x1b[2J".to_vec(), r#""\x1b[2J""#),
             (b"\xff\0".to_vec(), r#""\xff\x00""#),
+            ("a\u{202e}b".into(), r#""a\u202eb""#),
+            (
+                "{\"apiVersion\":\"a/v1\",\"kind\":\"\u{202e}\"}".into(),
+                "apiVersion: a/v1\nkind: \"\\u202E\"",
+            ),
+            (
+                b"\xd9\xd9\xf7\xa3\x44kind\x41B\x4aapiVersion\x44a/v1\x41x\x84\x20\xf9\x3e\x00\xf6\xd6\x41\xff".to_vec(),
+                "apiVersion: a/v1\nkind: B\nx:\n- -1\n- 1.5\n- null\n- /w==",
+            ),
+            (b"\xd9\xd9\xf7\xa3".to_vec(), "# This object cannot be decoded: it is no valid CBOR."),
+            (
+                [&b"\xd9\xd9\xf7"[..], &[0x81; 100_000]].concat(),
+                "# This object cannot be decoded: it is no valid CBOR.",
+            ),
             (br#"{"a":1}"#.to_vec(), r#"{"a":1}"#),
             (
                 b"{\"apiVersion\":\"a/v1\",\"kind\":\"B\",\"x\":[1,{}]}".to_vec(),
@@ -147,7 +200,8 @@ mod tests {
             (b"k8s\0\x0a".to_vec(), "# This object cannot be decoded: it ends too early."),
             (
                 stored("a/v1", "New", metadata),
-                "apiVersion: a/v1\nkind: New\nmetadata:\n  name: web\n  namespace: ns\n  resourceVersion: \"7\"",
+                "# Left out, since Kubernetes 1.37.4 does not have it: all of this kind but its metadata\n\
+                 apiVersion: a/v1\nkind: New\nmetadata:\n  name: web\n  namespace: ns\n  resourceVersion: \"7\"",
             ),
             (
                 stored("v1", "Pod", vec![0x0a, 9]),

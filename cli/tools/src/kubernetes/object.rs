@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use thiserror::Error;
 
 /// Why an object cannot be read.
@@ -15,6 +16,8 @@ pub(super) enum ObjectError {
     Truncated,
     #[error("it is no valid protobuf")]
     Malformed,
+    #[error("it is no valid CBOR")]
+    MalformedCbor,
     #[error("the API server has encrypted it")]
     Encrypted,
     #[error("its kind is missing")]
@@ -31,10 +34,25 @@ pub(super) enum ObjectError {
 const DEPTH: usize = 100;
 /// The most messages in an object: about as many as 1.5 MiB hold if each has 16 bytes.
 const PARTS: usize = 100_000;
+/// The most unknown fields of an object that are named.
+const UNKNOWN_FIELDS: usize = 100;
+
+/// An object, and what it has besides.
+pub(super) struct DecodedObject {
+    pub(super) object: Value,
+    /// The parts that the table of types lacks.
+    pub(super) left_out: BTreeSet<String>,
+}
+
+impl DecodedObject {
+    pub(super) fn whole(object: Value) -> DecodedObject {
+        DecodedObject { object, left_out: BTreeSet::new() }
+    }
+}
 
 /// Reads an object behind its first four bytes, `k8s\0`: its kind, its encoded fields, and how those are
 /// encoded.
-pub(super) fn read(message: &[u8]) -> Result<Value, ObjectError> {
+pub(super) fn read(message: &[u8]) -> Result<DecodedObject, ObjectError> {
     let (mut kind, mut fields, mut is_json) = (&[][..], &[][..], false);
     let mut outer = WireFields(message);
     while let Some((number, value)) = outer.next()? {
@@ -46,15 +64,17 @@ pub(super) fn read(message: &[u8]) -> Result<Value, ObjectError> {
         }
     }
     if is_json {
-        return serde_json::from_slice(fields).map_err(|_| ObjectError::Malformed);
+        let object = serde_json::from_slice(fields).map_err(|_| ObjectError::Malformed)?;
+        return Ok(DecodedObject::whole(object));
     }
     let (version, kind) = (text_of(kind, 1)?, text_of(kind, 2)?);
     if kind.is_empty() {
         return Err(ObjectError::NoKind);
     }
+    let mut reader = ObjectReader::default();
     let mut object = match types::of_object(&version, &kind) {
-        Some(types) => ObjectReader { parts: 0 }.message(types, fields, DEPTH)?,
-        None => metadata(fields)?,
+        Some(types) => reader.message(types, fields, DEPTH)?,
+        None => reader.metadata(fields)?,
     };
     let templates = object.get_mut("spec").and_then(|spec| spec.get_mut("volumeClaimTemplates"));
     for template in templates.and_then(Value::as_array_mut).into_iter().flatten() {
@@ -64,16 +84,7 @@ pub(super) fn read(message: &[u8]) -> Result<Value, ObjectError> {
     }
     object.insert(String::from("apiVersion"), version.into());
     object.insert(String::from("kind"), kind.into());
-    Ok(Value::Object(object))
-}
-
-/// What every object has, whatever its type: its name and its namespace.
-fn metadata(fields: &[u8]) -> Result<Map<String, Value>, ObjectError> {
-    let metadata = bytes_of(fields, 1)?.unwrap_or_default();
-    let names = [("name", text_of(metadata, 1)?), ("namespace", text_of(metadata, 3)?)];
-    let names = names.into_iter().filter(|(_, name)| !name.is_empty());
-    let names: Map<_, _> = names.map(|(field, name)| (field.to_owned(), name.into())).collect();
-    Ok(Map::from_iter([(String::from("metadata"), Value::Object(names))]))
+    Ok(DecodedObject { object: Value::Object(object), left_out: reader.left_out })
 }
 
 /// The last value of a field that has a length.
@@ -106,12 +117,25 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Reads messages with known fields.
+#[derive(Default)]
 struct ObjectReader {
     /// The messages so far.
     parts: usize,
+    /// The names of the fields around the one that is read.
+    path: Vec<&'static str>,
+    left_out: BTreeSet<String>,
 }
 
 impl ObjectReader {
+    /// Reads what every object has, whatever its kind.
+    fn metadata(&mut self, fields: &[u8]) -> Result<Map<String, Value>, ObjectError> {
+        self.left_out.insert(String::from("all of this kind but its metadata"));
+        self.path.push("metadata");
+        let metadata = bytes_of(fields, 1)?.unwrap_or_default();
+        let metadata = self.message(types::of_message("ObjectMeta"), metadata, DEPTH)?;
+        Ok(Map::from_iter([(String::from("metadata"), Value::Object(metadata))]))
+    }
+
     /// Reads a message that has at most `depth` levels.
     fn message(
         &mut self,
@@ -127,15 +151,30 @@ impl ObjectReader {
         let mut object = Map::new();
         let mut fields = WireFields(bytes);
         while let Some((number, value)) = fields.next()? {
-            // Newer releases have more fields.
-            if let Some(field) = types.iter().find(|field| field.number == number) {
-                self.add(&mut object, field, value, depth)?;
-            }
+            let Some(field) = types.iter().find(|field| field.number == number) else {
+                self.leave_out(types, number, value);
+                continue;
+            };
+            self.path.push(field.name);
+            self.add(&mut object, field, value, depth)?;
+            self.path.pop();
         }
         for field in types {
             self.complete(&mut object, field, depth)?;
         }
         Ok(object)
+    }
+
+    /// Notes a field of another release.
+    fn leave_out(&mut self, types: &[Field], number: u64, value: WireValue<'_>) {
+        // Older releases wrote fields that were not set, and have been removed since.
+        let is_removed = types.iter().any(|field| field.number > number);
+        let is_unset = is_removed && matches!(value, WireValue::Bytes([]) | WireValue::Varint(0));
+        if !is_unset && self.left_out.len() < UNKNOWN_FIELDS {
+            let path: Vec<&str> =
+                self.path.iter().copied().filter(|name| !name.is_empty()).collect();
+            self.left_out.insert(format!("field {number} of .{}", path.join(".")));
+        }
     }
 
     /// Adds a field to its message.
@@ -237,11 +276,8 @@ impl ObjectReader {
         depth: usize,
     ) -> Result<Value, ObjectError> {
         Ok(match special {
-            Special::Time => time(int_of(bytes, 1)?, 0),
-            Special::MicroTime => match (int_of(bytes, 1)?, int_of(bytes, 2)?) {
-                (0, 0) => Value::Null,
-                (seconds, nanos) => micro_time(seconds, nanos),
-            },
+            Special::Time => time(bytes)?,
+            Special::MicroTime => micro_time(bytes)?,
             Special::Duration => duration(int_of(bytes, 1)?).into(),
             Special::Quantity => match text_of(bytes, 1)? {
                 quantity if quantity.is_empty() => json!("0"),
@@ -307,21 +343,25 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A time in seconds since 1970; 0 means none.
-fn time(seconds: i64, nanos: i64) -> Value {
-    match Timestamp::from_second(seconds) {
-        Ok(_) if seconds == 0 && nanos == 0 => Value::Null,
+/// Go's zero time, in seconds since 1970. Its message is empty as a rule.
+const NO_TIME: i64 = -62_135_596_800;
+
+/// A time in whole seconds; null if it is not set.
+fn time(message: &[u8]) -> Result<Value, ObjectError> {
+    let seconds = if message.is_empty() { NO_TIME } else { int_of(message, 1)? };
+    Ok(match Timestamp::from_second(seconds) {
+        Ok(_) if seconds == NO_TIME => Value::Null,
         Ok(time) => time.to_string().into(),
         Err(_) => seconds.into(),
-    }
+    })
 }
 
-fn micro_time(seconds: i64, nanos: i64) -> Value {
-    let micros = nanos.clamp(0, 999_999_999) / 1000;
-    match time(seconds, nanos) {
+fn micro_time(message: &[u8]) -> Result<Value, ObjectError> {
+    let micros = int_of(message, 2)?.clamp(0, 999_999_999) / 1000;
+    Ok(match time(message)? {
         Value::String(time) => format!("{}.{micros:06}Z", time.trim_end_matches('Z')).into(),
         other => other,
-    }
+    })
 }
 
 /// Nanoseconds as Go writes them: `1h30m0s`, `1.5s`, `300ms`.

@@ -1,8 +1,8 @@
 //! The fields of Kubernetes' built-in types.
 //!
-//! `types.txt` has a line `VERSION KIND MESSAGE` for each kind of object, and behind an empty line one for
-//! each message, with its fields: `NAME=NUMBER RULE KIND` without the spaces. Messages with the same fields
-//! are one. `tests/kubernetes/main.go` writes the file.
+//! `types.txt` has three parts, with empty lines between them: the release of Kubernetes; a line
+//! `VERSION KIND MESSAGE` for each kind of object; and one for each message, with its fields: `NAME=NUMBER RULE KIND`
+//! without the spaces. Messages with the same fields are one. `cli/tests/kubernetes/main.go` writes the file.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 static TYPES: LazyLock<Types> = LazyLock::new(|| Types::parse(include_str!("types.txt")));
 
 struct Types {
+    release: &'static str,
     /// The message of each version and kind.
     objects: BTreeMap<(&'static str, &'static str), &'static str>,
     messages: BTreeMap<&'static str, Vec<Field>>,
@@ -73,6 +74,11 @@ pub(super) enum Special {
     SchemaOrTexts,
 }
 
+/// The release of Kubernetes whose types these are.
+pub(super) fn release() -> &'static str {
+    TYPES.release
+}
+
 /// The fields of a kind of object; `None` if it is not known.
 pub(super) fn of_object(version: &str, kind: &str) -> Option<&'static [Field]> {
     TYPES.objects.get(&(version, kind)).map(|message| of_message(message))
@@ -85,6 +91,8 @@ pub(super) fn of_message(name: &str) -> &'static [Field] {
 
 impl Types {
     fn parse(text: &'static str) -> Types {
+        let (title, text) = text.split_once("\n\n").unwrap_or_default();
+        let release = title.trim_start_matches("Kubernetes ");
         let (objects, messages) = text.split_once("\n\n").unwrap_or_default();
         let objects = objects.lines().filter_map(|line| {
             let mut words = line.split(' ');
@@ -94,7 +102,7 @@ impl Types {
             let (name, fields) = line.split_once(' ').unwrap_or((line, ""));
             (name, fields.split(' ').filter_map(Field::parse).collect())
         });
-        Types { objects: objects.collect(), messages: messages.collect() }
+        Types { release, objects: objects.collect(), messages: messages.collect() }
     }
 }
 
@@ -160,6 +168,8 @@ mod tests {
         }
         assert!(TYPES.objects.values().all(|name| !of_message(name).is_empty()));
         TYPES.messages.values().flatten().for_each(|field| check(&field.kind));
+        let modules = include_str!("../../../tests/kubernetes/go.mod");
+        assert!(modules.contains(&release().replacen("1.", "k8s.io/api v0.", 1)), "{}", release());
         assert!(of_object("v1", "Pod").is_some_and(|pod| pod.len() == 3));
     }
 }
