@@ -22,5 +22,7 @@ pub use decode_error::DecodeError;
 pub const VERSION: &str = "3.7.5";
 /// The version of that API, which clients name in each call.
 pub const API_VERSION: &str = "3.7";
+/// Metadata of the calls of `etcdctl top` and the console, whose reads a member leaves out of what they show.
+pub const OBSERVER_HEADER: &str = "keel-observer";
 /// The highest cluster version that its members support.
 pub const CLUSTER_VERSION: &str = "3.7.0";
