@@ -17,6 +17,8 @@ pub(super) struct AuditEntry {
     pub(super) call: AuditedCall,
     /// Whether the call changes something, or tries to.
     pub(super) writes: bool,
+    /// Whether it comes from a tool that shows the counts of calls.
+    pub(super) is_observer: bool,
     pub(super) reads: ReadKeys,
     pub(super) user: Option<Box<str>>,
     pub(super) keys: NamedKeys,
@@ -42,6 +44,7 @@ impl AuditEntry {
         AuditEntry {
             writes: call.rpc.writes,
             call,
+            is_observer: false,
             reads: ReadKeys::Ignored,
             user: None,
             keys: NamedKeys::default(),
@@ -56,9 +59,15 @@ impl AuditEntry {
         AuditEntry {
             user: self.user.clone(),
             writes: self.writes,
+            is_observer: self.is_observer,
             reads: self.reads,
             ..AuditEntry::new(self.call.clone())
         }
+    }
+
+    /// Whether `top` shows the call. No client can keep a write from it.
+    pub(super) fn is_counted(&self) -> bool {
+        self.writes || !self.is_observer
     }
 
     /// Whether it names any key or fact.

@@ -9,8 +9,10 @@ use crate::telemetry::timing::Timing;
 use crate::telemetry::top::{CallCounts, CountedCall};
 use keel_core::command::{Command, Reply, Txn, TxnReply};
 use keel_core::{Instant, LeaseId, NodeId};
+use keel_wire::messages::OBSERVER_HEADER;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Request};
 
 /// What a line says of a call whose response nobody waited for.
@@ -111,6 +113,13 @@ impl CallRecord {
         self.update(|state| state.entry.writes = false);
     }
 
+    /// Notes whether the call's headers say that it comes from `top` or the console.
+    pub(crate) fn note_observer(&self, headers: &HeaderMap) {
+        if self.is_active() && headers.contains_key(OBSERVER_HEADER) {
+            self.update(|state| state.entry.is_observer = true);
+        }
+    }
+
     /// Adds a fact about the call.
     pub(crate) fn add_detail(&self, name: &'static str, value: &str) {
         self.update(|state| state.entry.add_detail(name, value));
@@ -157,6 +166,9 @@ impl CallRecord {
         }
         let (now, bytes) = (timing.now(), volume() as u64);
         self.update(|RecordState { entry, .. }| {
+            if !entry.is_counted() {
+                return;
+            }
             let (AuditedCall { rpc, client, .. }, user) = (&entry.call, entry.user.as_deref());
             counts.add(now, &CountedCall { rpc, client, user, calls: messages, bytes }, |_| {});
         });
@@ -234,11 +246,12 @@ impl CallRecorder {
         if !self.wants(entry.writes) {
             return;
         }
+        let is_counted = entry.is_counted() && self.counts.are_wanted();
         let AuditEntry { call, writes, user, keys, succeeded, details, revision, .. } = entry;
         let rare = RareFields { user, more: keys.more, details, message: message.into() }.boxed();
         let time = self.timing.now();
         let line = AuditLine { time, call: Some(call), code, revision, succeeded, rare };
-        if self.counts.are_wanted() {
+        if is_counted {
             count(&self.counts, &line, keys.list(), keys.volume);
         }
         if let Some(log) = self.log_for(writes) {
@@ -264,7 +277,7 @@ fn count(counts: &CallCounts, line: &AuditLine, keys: KeyList<'_>, volume: u32) 
     let call = CountedCall { rpc, client, user, calls: 1, bytes: volume.into() };
     counts.add(line.time, &call, |more| {
         for key in keys.iter() {
-            more.add_key(key.key, key.volume.into());
+            more.add_keys(key.key, key.end, key.volume.into());
         }
         if rpc.kind == Kind::Unary {
             let first = keys.iter().next().map_or(&[][..], |key| key.key);

@@ -191,9 +191,10 @@ pub(super) struct PrefixCounts<'a> {
 }
 
 impl PrefixCounts<'_> {
-    /// Counts a read or a write of a key.
-    pub(super) fn add_key(&mut self, key: &[u8], bytes: u64) {
-        self.live.prefixes.add(prefix(key), 1, bytes);
+    /// Counts a read or a write of a key, or of a range if `end` is not empty.
+    pub(super) fn add_keys(&mut self, key: &[u8], end: &[u8], bytes: u64) {
+        let prefix = if end.is_empty() { prefix(key) } else { range_prefix(key, end) };
+        self.live.prefixes.add(prefix, 1, bytes);
     }
 
     /// Keeps a call if it is one of the slowest.
@@ -229,6 +230,23 @@ fn prefix(key: &[u8]) -> &[u8] {
     &key[..end.min(PREFIX_MAX)]
 }
 
+/// The first levels that all keys of a range have; empty if they have none in common. Where a range begins
+/// says little: a client that reads in pages makes that key up.
+fn range_prefix<'a>(key: &'a [u8], end: &[u8]) -> &'a [u8] {
+    let covers = |prefix: &&[u8]| {
+        let Some((last, front)) = prefix.split_last() else { return false };
+        let is_behind_all =
+            |(end, begin): (&u8, &[u8])| begin == front && last.checked_add(1) == Some(*end);
+        end != [0] && (end.starts_with(prefix) || end.split_last().is_some_and(is_behind_all))
+    };
+    let shorter = |longer: &&'a [u8]| {
+        let at =
+            longer.get(1..longer.len().checked_sub(1)?)?.iter().rposition(|byte| *byte == b'/')?;
+        Some(&longer[..at + 2])
+    };
+    std::iter::successors(Some(prefix(key)), shorter).find(covers).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,6 +264,25 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(prefix(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_range_counts_for_a_prefix_of_all_its_keys() {
+        for (key, end, expected) in [
+            ("/registry/pods/", "/registry/pods0", "/registry/pods/"),
+            ("/registry/pods/a/web-1\0", "/registry/pods/a0", "/registry/pods/a/"),
+            ("/registry/pods/a/web-1\0", "/registry/pods0", "/registry/pods/"),
+            ("/registry/pods0", "/registry0", "/registry/"),
+            ("/a/b", "/a/c", "/a/"),
+            ("plain", "plaio", "plain"),
+            ("/registry0", "\0", ""),
+            ("\0", "\0", ""),
+            ("/a/", "/c/", ""),
+            ("", "a", ""),
+        ] {
+            let prefix = range_prefix(key.as_bytes(), end.as_bytes());
+            assert_eq!(prefix, expected.as_bytes(), "{key:?} to {end:?}");
         }
     }
 
@@ -297,7 +334,7 @@ mod tests {
         };
         let put = |seconds, millis| {
             counts.add(at(seconds), &call, |more| {
-                more.add_key(b"a/b", 7);
+                more.add_keys(b"a/b", b"", 7);
                 more.add_duration(&call, b"a/b", Duration::from_millis(millis));
             });
         };
