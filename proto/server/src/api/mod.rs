@@ -293,6 +293,7 @@ impl Services {
     ) -> BegunCall {
         let begun = self.context.info.timing.now();
         let record = CallRecord::begin(rpc, &self.recorder, client, begun);
+        record.note_observer(request.headers());
         let ServiceContext { info, metrics, .. } = &*self.context;
         let timing = &info.timing;
         let span = info.spans.call(request);
