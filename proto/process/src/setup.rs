@@ -1,9 +1,13 @@
 //! What a server needs before it starts, on either runtime: its log, its locked data directory, and
 //! a seed.
 
+mod audit_log;
 mod journal;
+mod private_file;
 mod queue;
 mod rotation;
+
+pub use audit_log::start_audit_log;
 
 use crate::clock::SystemClock;
 use crate::clock::executor;
@@ -14,7 +18,6 @@ use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
 use keel_server::config::{LISTEN_PEER, LogConfig, LogOutput};
-use keel_server::telemetry::audit::AuditWriter;
 use keel_server::{Config, lifecycle_log};
 use keel_storage::disk::name_unreadable_files;
 use keel_storage::import_etcd_files;
@@ -29,14 +32,6 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
-
-/// How long lines of the audit log wait for others, with which they are written. The writer then
-/// keeps its core so briefly that no commit waits for long behind it.
-const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(5);
-
-/// The nice value of the audit log's thread. It does not take the core from a thread that serves calls
-/// whenever it wakes, and still gets a quarter of a busy core, which is more than it needs.
-const AUDIT_NICENESS: i32 = 5;
 
 /// Pause between checks of a port that is in use, and their number: an etcd that was asked to stop
 /// may listen for up to eight more seconds while its clients disconnect.
@@ -141,53 +136,31 @@ fn retry_while_in_use(
 /// Names the file that cannot be opened.
 pub fn open_logger(log: &LogConfig) -> Result<Logger, Failure> {
     let clock = SystemClock::new();
-    let sinks = open_sinks("--log-outputs", &log.outputs, &clock)?;
+    let sinks = log.outputs.iter().map(|output| open_sink("--log-outputs", output, &clock));
+    let sinks = sinks.collect::<Result<_, _>>()?;
     Ok(Logger::new(log.level, log.format, clock, sinks))
 }
 
-/// Opens the outputs of an audit log, and starts the thread that writes to them.
-///
-/// # Errors
-///
-/// Names the file that cannot be opened.
-pub fn start_audit_log(outputs: &[LogOutput], writer: AuditWriter) -> Result<(), Failure> {
-    let sinks = open_sinks("--audit-log-outputs", outputs, &SystemClock::new())?;
-    let body = move || {
-        // If the priority cannot be changed, the thread runs with the usual one.
-        let _ = rustix::process::setpriority_process(None, AUDIT_NICENESS);
-        writer.run(sinks, || thread::sleep(AUDIT_BATCH_DELAY));
-    };
-    let thread = thread::Builder::new().name(String::from("keel-audit")).spawn(body);
-    thread.map(drop).map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
+fn open_sink(flag: &str, output: &LogOutput, clock: &SystemClock) -> Result<LogSink, Failure> {
+    Ok(match output {
+        LogOutput::Stderr => standard_stream_sink(io::stderr())?,
+        // Stdout is flushed at the end of each line.
+        LogOutput::Stdout => standard_stream_sink(io::stdout())?,
+        LogOutput::Journal => Box::new(JournalSink::open(Path::new(journal::SOCKET))?),
+        LogOutput::File(path) => {
+            let file = OpenOptions::new().append(true).create(true).open(path);
+            Box::new(file.map_err(|error| unopened(flag, path, &error))?)
+        }
+        LogOutput::Rotated(path, rotation) => {
+            let log = RotatingFile::open(path, *rotation, clock.unix());
+            let log = log.map_err(|error| unopened(flag, path, &error))?;
+            Box::new(RotatingSink { log, clock: clock.clone() })
+        }
+    })
 }
 
-fn open_sinks(
-    flag: &str,
-    outputs: &[LogOutput],
-    clock: &SystemClock,
-) -> Result<Vec<LogSink>, Failure> {
-    let mut sinks: Vec<LogSink> = Vec::new();
-    let unopened = |path: &Path, error: io::Error| {
-        Failure::new(format!("{flag}: cannot open {}: {error}", path.display()))
-    };
-    for output in outputs {
-        sinks.push(match output {
-            LogOutput::Stderr => standard_stream_sink(io::stderr())?,
-            // Stdout is flushed at the end of each line.
-            LogOutput::Stdout => standard_stream_sink(io::stdout())?,
-            LogOutput::Journal => Box::new(JournalSink::open(Path::new(journal::SOCKET))?),
-            LogOutput::File(path) => {
-                let file = OpenOptions::new().append(true).create(true).open(path);
-                Box::new(file.map_err(|error| unopened(path, error))?)
-            }
-            LogOutput::Rotated(path, rotation) => {
-                let log = RotatingFile::open(path, *rotation, clock.unix());
-                let log = log.map_err(|error| unopened(path, error))?;
-                Box::new(RotatingSink { log, clock: clock.clone() })
-            }
-        });
-    }
-    Ok(sinks)
+fn unopened(flag: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("{flag}: cannot open {}: {error}", path.display()))
 }
 
 /// A standard stream as an output of the log. A regular file is written to directly. The reader of

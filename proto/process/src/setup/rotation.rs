@@ -1,6 +1,7 @@
 //! A log file with a size limit. As with etcd, a full file is renamed to a backup with the time in
 //! its name, the oldest backups are deleted, and the others may be compressed.
 
+use super::private_file;
 use crate::clock::SystemClock;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -35,9 +36,6 @@ impl Write for RotatingSink {
     }
 }
 
-/// The mode of a new file: only its owner may read it.
-const MODE: u32 = 0o600;
-
 /// The end of a compressed backup's name.
 const COMPRESSED: &str = ".gz";
 
@@ -60,7 +58,7 @@ impl RotatingFile {
     ) -> io::Result<RotatingFile> {
         let backups = Backups { log: path.to_path_buf(), rotation };
         fs::create_dir_all(backups.folder())?;
-        let file = OpenOptions::new().append(true).create(true).mode(MODE).open(path)?;
+        let file = private_file::open(path)?;
         let size = file.metadata()?.len();
         let compressor = rotation.compress.then(|| backups.clone().start_compressor());
         let log = RotatingFile { backups, file, size, compressor: compressor.transpose()? };
@@ -71,6 +69,9 @@ impl RotatingFile {
 
     /// Writes a line, into a new file if the current one would exceed its limit.
     pub(super) fn write(&mut self, line: &[u8], unix: Duration) -> io::Result<()> {
+        if private_file::reopen_if_moved(&mut self.file, &self.backups.log) {
+            self.size = self.file.metadata()?.len();
+        }
         let more = line.len() as u64;
         if self.size > 0 && self.size + more > self.backups.rotation.bytes_max {
             // If the file cannot be renamed, it grows beyond its limit: the line is more important.
