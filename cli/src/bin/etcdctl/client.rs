@@ -33,6 +33,10 @@ pub(super) struct CtlClient {
     pub(super) endpoints: Vec<String>,
     channel: Channel,
     identity: Identity,
+    /// Whether the command line names a client certificate.
+    pub(super) has_certificate: bool,
+    /// Whether members leave its reads out of what `top` shows.
+    is_observer: bool,
     /// The channel after the login.
     caller: Arc<OnceCell<AuthenticatedChannel>>,
     secure: TlsSettings,
@@ -96,6 +100,8 @@ impl CtlClient {
             endpoints,
             channel,
             identity,
+            has_certificate: global.tls().cert.is_some(),
+            is_observer: false,
             caller,
             secure,
             dial,
@@ -123,6 +129,15 @@ impl CtlClient {
         CtlClient { identity, caller: Arc::default(), ..self }
     }
 
+    /// A client for a tool that shows what other clients do.
+    pub(super) fn observer(&self) -> CtlClient {
+        CtlClient { is_observer: true, ..self.clone() }
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
     /// Requests a page of the first endpoint over HTTP.
     pub(super) async fn page(&self, path: &str, timeout: Duration) -> Result<Bytes, ExitError> {
         let address = self.secure.address(&self.endpoints[0])?;
@@ -138,7 +153,9 @@ impl CtlClient {
     pub(super) async fn log_in(&self) -> Result<AuthenticatedChannel, ExitError> {
         let log_in =
             || AuthenticatedChannel::log_in(self.channel.clone(), self.identity.clone(), self.dial);
-        self.caller.get_or_try_init(log_in).await.cloned()
+        let mut channel = self.caller.get_or_try_init(log_in).await?.clone();
+        channel.is_observer = self.is_observer;
+        Ok(channel)
     }
 
     /// A client of all members of the cluster if `cluster` is set, else an equal one.

@@ -6,8 +6,8 @@
 use super::password;
 use http_body_util::{BodyExt, Full};
 use keel_tools::exit::ExitError;
-use keel_wire::messages::API_VERSION;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::{API_VERSION, OBSERVER_HEADER};
 use pb::auth_client::AuthClient;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -31,7 +31,7 @@ pub(super) enum Identity {
 
 #[derive(Debug)]
 pub(super) struct Credentials {
-    name: String,
+    pub(super) name: String,
     password: OnceLock<String>,
     /// Prompt for the password if none was given.
     prompt: &'static str,
@@ -89,6 +89,8 @@ pub(super) struct AuthenticatedChannel {
     login: Option<pb::AuthenticateRequest>,
     /// `None` while the server needs no token.
     token: Arc<Mutex<Option<HeaderValue>>>,
+    /// Whether calls have the [`OBSERVER_HEADER`].
+    pub(super) is_observer: bool,
 }
 
 /// The server's error while authentication is disabled.
@@ -115,7 +117,8 @@ impl AuthenticatedChannel {
             Identity::User(user) => (user.login()?, None),
             Identity::Token(token) => (None, Some(token)),
         };
-        let caller = AuthenticatedChannel { channel, login, token: Arc::new(Mutex::new(token)) };
+        let token = Arc::new(Mutex::new(token));
+        let caller = AuthenticatedChannel { channel, login, token, is_observer: false };
         match tokio::time::timeout(limit, caller.renew()).await {
             Ok(Ok(())) => Ok(caller),
             Ok(Err(status)) => Err(ExitError::from(status).with_code(2)),
@@ -164,6 +167,9 @@ impl AuthenticatedChannel {
             head.headers.insert("token", token);
         }
         head.headers.insert("client-api-version", HeaderValue::from_static(API_VERSION));
+        if self.is_observer {
+            head.headers.insert(OBSERVER_HEADER, HeaderValue::from_static("true"));
+        }
         let mut channel = self.channel.clone();
         poll_fn(|cx| channel.poll_ready(cx)).await?;
         Ok(channel.call(Request::from_parts(head, body)).await?)

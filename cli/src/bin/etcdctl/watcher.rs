@@ -37,12 +37,25 @@ enum WatcherRequest {
 }
 
 impl Watcher {
+    /// Opens a stream for changes to come.
+    pub(super) fn open(client: &CtlClient) -> Watcher {
+        Watcher::start(client, true)
+    }
+
+    /// Opens a stream with a watch of the history, which a member has without a leader, too.
+    pub(super) fn on_history(client: &CtlClient, request: pb::WatchCreateRequest) -> Watcher {
+        let mut watcher = Watcher::start(client, false);
+        watcher.create(request);
+        watcher
+    }
+
     /// Opens the stream in a task of its own: etcd's server sends nothing, not even that the stream
     /// is open, before the first request.
-    pub(super) fn open(client: &CtlClient) -> Watcher {
+    fn start(client: &CtlClient, needs_leader: bool) -> Watcher {
         let (ask, asks) = mpsc::unbounded_channel();
         let (updates, answers) = mpsc::channel(ANSWERS);
-        let streams = Streams { client: client.clone(), asks, updates, watches: Vec::new() };
+        let streams =
+            Streams { client: client.clone(), needs_leader, asks, updates, watches: Vec::new() };
         tokio::spawn(streams.run());
         Watcher { ask, answers, watches: 0 }
     }
@@ -92,6 +105,7 @@ struct ResumableWatch {
 /// Runs one stream after the other.
 struct Streams {
     client: CtlClient,
+    needs_leader: bool,
     asks: mpsc::UnboundedReceiver<WatcherRequest>,
     updates: mpsc::Sender<Result<WatchUpdate, ExitError>>,
     watches: Vec<ResumableWatch>,
@@ -131,7 +145,9 @@ impl Streams {
         }
         let mut request = Request::new(UnboundedReceiverStream::new(requests));
         // A member without a leader then fails the stream: another member may have one.
-        request.metadata_mut().insert("hasleader", "true".parse().expect("it is ASCII"));
+        if self.needs_leader {
+            request.metadata_mut().insert("hasleader", "true".parse().expect("it is ASCII"));
+        }
         let mut service = self.client.watch().await?;
         let opening = service.watch(request);
         tokio::pin!(opening);
