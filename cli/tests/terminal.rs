@@ -135,14 +135,18 @@ fn wait_for_a_key(server: &Server, prefix: &str) {
 #[test]
 fn a_live_report_leaves_the_terminal_as_it_was() {
     let server = server_with_a_key();
-    let mut command = Command::new(CTL);
-    command.args(["--endpoints", server.endpoint(), "top", "--interval=100ms"]);
-    let mut terminal = Terminal::start(command);
-    assert!(terminal.wait_for(&["CALLS/S"]), "it ends by itself");
-    terminal.terminate();
-    let (drawn, status) = terminal.wait();
-    assert!(status.success(), "{drawn}");
-    assert!(drawn.starts_with("\x1b[?1049h") && drawn.ends_with("\x1b[?1049l"), "{drawn:?}");
+    let ends: [fn(&mut Terminal); 2] =
+        [|terminal| terminal.terminate(), |terminal| terminal.press("q")];
+    for end in ends {
+        let mut command = Command::new(CTL);
+        command.args(["--endpoints", server.endpoint(), "top", "--interval=100ms"]);
+        let mut terminal = Terminal::start(command);
+        assert!(terminal.wait_for(&["ENDPOINT"]), "it ends by itself");
+        end(&mut terminal);
+        let (drawn, status) = terminal.wait();
+        assert!(status.success(), "{drawn}");
+        assert!(drawn.starts_with("\x1b[?1049h") && drawn.ends_with("\x1b[?1049l"), "{drawn:?}");
+    }
 }
 
 #[test]

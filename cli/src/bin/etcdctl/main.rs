@@ -114,7 +114,7 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
         CtlCommand::Ls(ls) => ls::run(&client, output, ls).await,
         CtlCommand::Usage(usage) => usage::run(&client, output, usage).await,
         CtlCommand::Console(args) => console::run(&client, args).await,
-        CtlCommand::Top(top) => top::run(&client.of(top.cluster).await?, output, top).await,
+        CtlCommand::Top(top) => top::run(&client.observer(), output, top).await,
         CtlCommand::Compaction(compaction) => keys::compaction(&client, compaction).await,
         CtlCommand::Lease { command } => lease::run(&client, output, command).await,
         CtlCommand::Endpoint { command, cluster } => {

@@ -1,21 +1,26 @@
 //! `top`: what the clients of a cluster do at this moment, and how its members are.
 
+mod layout;
+mod metrics;
 mod report;
 mod sample;
 mod screen;
 mod written;
 
-pub(super) use sample::counts;
+pub(super) use metrics::{MetricsPage, Safeguards};
+pub(super) use sample::{counts, is_keel};
 pub(super) use written::{prefix, watch_all_keys};
 
 use super::client::CtlClient;
 use super::interrupt::interrupted;
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
+use keel_host::text::readable_json;
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF};
-use keel_tools::stdout::print;
+use keel_tools::stdout::say;
+use layout::ListStyle;
 use report::LoadReport;
 use sample::Members;
 use screen::Screen;
@@ -36,7 +41,7 @@ pub(crate) struct Top {
     limit: u64,
     /// Use the endpoints of all cluster members
     #[arg(long)]
-    pub(super) cluster: bool,
+    cluster: bool,
     /// Print keys and prefixes that are UTF-8 as text; needs the output format json
     #[arg(long)]
     text: bool,
@@ -53,30 +58,40 @@ pub(super) async fn run(client: &CtlClient, output: Output, top: Top) -> Result<
         Ok(limit) if limit > 0 => limit,
         _ => usize::MAX,
     };
-    let members = Members::of(client)?;
+    let mut members = Members::of(client, top.cluster).await?;
     let interrupted = interrupted()?;
-    tokio::pin!(interrupted);
     let mut before = members.sample().await;
-    before.reached()?;
+    members.reached(&before)?;
     // etcd does not count by prefix, but a watch tells of writes.
     let mut written = WrittenPrefixes::of(before.has_counts(), client);
-    let mut screen = Screen::open(!top.once && output.format != OutputFormat::Json)?;
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut interrupted => return Ok(()),
-            () = written.follow(top.interval) => {}
+    let style =
+        if output.format == OutputFormat::Table { ListStyle::Table } else { ListStyle::Columns };
+    let screen = Screen::open(!top.once && output.format != OutputFormat::Json, style)?;
+    if screen.is_live() {
+        // The members are known before the first rates.
+        screen.show(LoadReport::between(&before, &before, written.take(), most).text())?;
+    }
+    let measure = async {
+        loop {
+            written.follow(top.interval).await;
+            // A member that restarts comes back into the picture.
+            let now = members.sample().await;
+            let report = LoadReport::between(&before, &now, written.take(), most);
+            if output.format == OutputFormat::Json {
+                say(readable_json(&report.json(output.bytes).to_string()))?;
+            } else {
+                screen.show(report.text())?;
+            }
+            if top.once {
+                return members.reached(&now);
+            }
+            before = now;
         }
-        // A member that restarts comes back into the picture.
-        let now = members.sample().await;
-        let report = LoadReport::between(&before, &now, written.take(), most);
-        match output.format {
-            OutputFormat::Json => print(format!("{}\n", report.json(output.bytes)).as_bytes())?,
-            format => screen.show(&report.text(format == OutputFormat::Table))?,
-        }
-        if top.once {
-            return now.reached();
-        }
-        before = now;
+    };
+    tokio::select! {
+        biased;
+        () = interrupted => Ok(()),
+        () = screen.quit() => Ok(()),
+        end = measure => end,
     }
 }

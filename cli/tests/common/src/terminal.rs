@@ -49,6 +49,11 @@ impl Terminal {
         writeln!(self.screen, "{line}").expect("the program reads it");
     }
 
+    /// Types keys, and no end of a line.
+    pub fn press(&mut self, keys: &str) {
+        write!(self.screen, "{keys}").expect("the program reads it");
+    }
+
     /// Reads more; returns whether there was any.
     fn read(&mut self) -> bool {
         let mut more = [0; 4096];

@@ -1,8 +1,10 @@
 //! What happened between two samples.
 
-use super::sample::{MemberSample, RECEIVED, SENT, SYNC_SECONDS, SYNCS, Sample, WATCHES};
+use super::layout::{ReportList, ReportText, UNKNOWN};
+use super::metrics::{RECEIVED, SENT, SYNC_SECONDS, SYNCS, Safeguards, WATCHES};
+use super::sample::{MemberSample, Sample};
 use crate::fields::plain;
-use keel_tools::formats::{human, table};
+use keel_tools::formats::human;
 use keel_tools::listing::{JsonBytes, shown, shown_up_to};
 use keel_wire::messages::pb::keelpb;
 use serde_json::{Value, json};
@@ -16,13 +18,14 @@ type ClientName = [String; 3];
 
 /// Names of Kubernetes' objects are longer than what other reports show.
 const LONGEST_NAME: usize = 256;
-/// What is shown in place of an unknown value.
-const UNKNOWN: &str = "-";
 
 /// The load of the members, and what causes it, the heaviest first.
 pub(super) struct LoadReport {
     seconds: f64,
     leases: Option<usize>,
+    safeguards: Safeguards,
+    /// What is wrong with the cluster as a whole.
+    warnings: Vec<String>,
     members: Vec<MemberLoad>,
     /// Whether the bytes of methods are known.
     has_bytes: bool,
@@ -81,7 +84,9 @@ impl LoadReport {
                         let calls = one.metrics.calls.iter();
                         calls.map(|(method, calls)| (method.clone(), (*calls, 0))).collect()
                     };
-                    add_growth(&mut methods, calls(member), earlier.map(calls));
+                    // Metrics count from the member's start on, so one sample tells no rate.
+                    let earlier = earlier.filter(|one| !one.metrics.calls.is_empty());
+                    add_growth(&mut methods, calls(member), Some(calls(earlier.unwrap_or(member))));
                 }
             }
         }
@@ -99,6 +104,8 @@ impl LoadReport {
         LoadReport {
             seconds,
             leases: now.leases,
+            safeguards: Safeguards::of(now.members.iter().map(|member| &member.metrics)),
+            warnings: warnings(now),
             members: members.collect(),
             has_bytes: now.has_counts(),
             methods: heaviest(methods, most),
@@ -109,18 +116,15 @@ impl LoadReport {
         }
     }
 
-    /// Lists for people, as tables or as plain columns.
-    pub(super) fn text(&self, tables: bool) -> String {
-        let watches: Option<u64> = self.members.iter().map(|member| member.watches).sum();
+    /// The report for people.
+    pub(super) fn text(&self) -> ReportText {
+        let watches: Option<u64> =
+            self.members.iter().filter_map(|member| member.watches).reduce(u64::saturating_add);
         let [leases, watches] = [self.leases.map(|leases| leases as u64), watches];
-        let mut text = format!("leases {}, watches {}\n", known(leases), known(watches));
-        let mut add = |heads: &[&str], rows: Vec<Vec<String>>| {
-            if rows.is_empty() {
-                return;
-            }
-            let drawn = if tables { table(heads, &rows) } else { columns(heads, &rows) };
-            text.push_str(&drawn);
-        };
+        let mut notes = vec![format!("leases {}, watches {}", known(leases), known(watches))];
+        notes.extend(self.safeguards.phrases());
+        let mut lists = Vec::new();
+        let mut add = |heads: &[&str], rows| lists.push(ReportList::new(heads, rows));
         let heads = [
             "ENDPOINT",
             "ID",
@@ -134,7 +138,7 @@ impl LoadReport {
             "SENT/S",
             "ERRORS",
         ];
-        add(&heads, self.members.iter().map(MemberLoad::row).collect());
+        let members = ReportList::new(&heads, self.members.iter().map(MemberLoad::row).collect());
         let calls = |count: u64| format!("{:.1}", self.rate(count));
         let bytes = |count: u64| size(self.rate(count));
         let rows = self.methods.iter().map(|(method, tally)| {
@@ -143,7 +147,11 @@ impl LoadReport {
         });
         add(&["CALLS/S", "BYTES/S", "METHOD"], rows.collect());
         let rows = self.prefixes.iter().map(|(prefix, tally)| {
-            vec![calls(tally.0), bytes(tally.1), shown_up_to(LONGEST_NAME, prefix)]
+            let prefix = match &prefix[..] {
+                [] => String::from("(across prefixes)"),
+                prefix => shown_up_to(LONGEST_NAME, prefix),
+            };
+            vec![calls(tally.0), bytes(tally.1), prefix]
         });
         let heading = if self.has_bytes { "PREFIX" } else { "PREFIX (WRITES)" };
         add(&["KEYS/S", "BYTES/S", heading], rows.collect());
@@ -164,7 +172,8 @@ impl LoadReport {
             vec![took, plain(call.method.as_bytes()), name(&call.address), name(&call.user), key]
         });
         add(&["SLOWEST", "METHOD", "CLIENT", "USER", "KEY"], rows.collect());
-        text
+        lists.retain(|list| !list.is_empty());
+        ReportText { notes, warnings: self.warnings.clone(), members, lists }
     }
 
     /// The same for programs.
@@ -198,7 +207,7 @@ impl LoadReport {
             let keelpb::HeldBack { address, user, resource, waited, refused } = client;
             json!({"address": address, "user": user, "resource": resource, "waited": waited, "refused": refused})
         });
-        json!({
+        let mut report = json!({
             "seconds": rounded(self.seconds),
             "leases": self.leases,
             "members": self.members.iter().map(MemberLoad::json).collect::<Vec<_>>(),
@@ -207,7 +216,12 @@ impl LoadReport {
             "clients": clients.collect::<Vec<_>>(),
             "slowest": slowest.collect::<Vec<_>>(),
             "heldBack": held_back.collect::<Vec<_>>(),
-        })
+        });
+        self.safeguards.add_to(&mut report);
+        if !self.warnings.is_empty() {
+            report["warnings"] = self.warnings.clone().into();
+        }
+        report
     }
 
     fn rate(&self, count: u64) -> f64 {
@@ -302,6 +316,18 @@ impl MemberLoad {
     }
 }
 
+fn warnings(sample: &Sample) -> Vec<String> {
+    let leaders: Vec<bool> = sample.members.iter().filter_map(MemberSample::has_leader).collect();
+    let (answering, all) = (leaders.len(), sample.members.len());
+    let no_leader = (!leaders.contains(&true))
+        .then(|| format!("No leader is known. Endpoints that answer: {answering} of {all}."));
+    let unlisted = sample
+        .unlisted
+        .as_ref()
+        .map(|why| format!("Only the given endpoints are shown: {}", plain(why.as_bytes())));
+    no_leader.into_iter().chain(unlisted).collect()
+}
+
 fn by_name<K: Ord>(tallies: &[keelpb::Tally], name: impl Fn(&[u8]) -> K) -> Tallies<K> {
     tallies.iter().map(|tally| (name(&tally.name), (tally.calls, tally.bytes))).collect()
 }
@@ -354,23 +380,9 @@ fn rounded(value: f64) -> f64 {
     (10.0 * value).round() / 10.0
 }
 
-/// Columns, each as wide as its longest cell. The last one has any width.
-fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let heads: Vec<String> = heads.iter().map(|head| (*head).to_owned()).collect();
-    let all = || [&heads].into_iter().chain(rows);
-    let width = |at: usize| all().map(|row| row[at].chars().count()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..heads.len()).map(width).collect();
-    let mut text = String::from("\n");
-    for row in all() {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::layout::ListStyle;
     use super::*;
     use keel_wire::messages::pb::etcdserverpb as pb;
     use std::time::{Duration, Instant};
@@ -403,7 +415,7 @@ mod tests {
             db_size_quota: 100,
             ..Default::default()
         };
-        let mut metrics = super::super::sample::MetricsPage::default();
+        let mut metrics = super::super::MetricsPage::default();
         metrics.values.extend([(SYNCS, calls as f64), (SYNC_SECONDS, calls as f64 / 500.0)]);
         metrics.calls.insert(String::from("/etcdserverpb.KV/Range"), calls);
         let member = MemberSample {
@@ -413,7 +425,7 @@ mod tests {
             refused: None,
             metrics,
         };
-        Sample { at, members: vec![member], leases: Some(3) }
+        Sample { at, members: vec![member], leases: Some(3), unlisted: None }
     }
 
     #[test]
@@ -421,7 +433,7 @@ mod tests {
         let at = Instant::now();
         let (before, now) = (sample(at, 10, true), sample(at + Duration::from_secs(2), 50, true));
         let report = LoadReport::between(&before, &now, Tallies::new(), 10);
-        let text = report.text(false);
+        let text = report.text().whole(ListStyle::Columns);
         assert!(!text.replace('\n', "").contains(char::is_control), "{text:?}");
         for line in [
             "leases 3, watches -",

@@ -1,28 +1,39 @@
 //! Asks members for their counts, all at the same time.
 
+use super::metrics::MetricsPage;
 use crate::client::CtlClient;
+use crate::endpoint::DENIED;
+use crate::login::Identity;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, keelpb};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, LocalSet};
+use tokio::time::timeout;
 use tonic::Code;
 
 /// Timeout for an answer of a member: the others are shown meanwhile.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// What is said of a member that runs, and cannot let a user in.
+const NO_LOGIN: &str = "it has no leader, which a login needs";
 
-/// Metrics without labels that a report needs.
-const METRICS: [&str; 5] = [WATCHES, SYNCS, SYNC_SECONDS, RECEIVED, SENT];
-pub(super) const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
-pub(super) const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
-pub(super) const SYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
-pub(super) const RECEIVED: &str = "etcd_network_client_grpc_received_bytes_total";
-pub(super) const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
-/// Calls by method and result.
-const HANDLED: &str = "grpc_server_handled_total{";
+/// The calls that a sample makes.
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+const TOP: &str = "/keelpb.Load/Top";
+const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 
-/// A client for each endpoint.
-pub(super) struct Members(Vec<CtlClient>);
+/// The members that are shown.
+pub(super) struct Members {
+    each: Vec<SampledMember>,
+    /// Why these are only the given endpoints, although all of the cluster were wanted.
+    unlisted: Option<ExitError>,
+}
+
+struct SampledMember {
+    client: CtlClient,
+    /// The calls of this program, which the member's metrics count like any others.
+    own_calls: BTreeMap<&'static str, u64>,
+}
 
 /// What the members have counted up to a moment.
 pub(super) struct Sample {
@@ -30,6 +41,8 @@ pub(super) struct Sample {
     pub(super) members: Vec<MemberSample>,
     /// The number of leases, if the user may know it.
     pub(super) leases: Option<usize>,
+    /// Why other members of the cluster may be missing.
+    pub(super) unlisted: Option<String>,
 }
 
 /// What one member has counted.
@@ -43,59 +56,93 @@ pub(super) struct MemberSample {
     pub(super) metrics: MetricsPage,
 }
 
-/// The metrics of a member; empty if they cannot be read.
-#[derive(Default)]
-pub(super) struct MetricsPage {
-    pub(super) values: BTreeMap<&'static str, f64>,
-    /// Calls by the path of their method.
-    pub(super) calls: BTreeMap<String, u64>,
-}
-
 impl Members {
-    pub(super) fn of(client: &CtlClient) -> Result<Members, ExitError> {
-        let each = client.endpoints.iter().map(|endpoint| client.only(endpoint));
-        Ok(Members(each.collect::<Result<_, _>>()?))
+    /// Those at the client's endpoints, or all of their cluster.
+    pub(super) async fn of(client: &CtlClient, cluster: bool) -> Result<Members, ExitError> {
+        let listed = if cluster { Some(cluster_endpoints(client).await) } else { None };
+        let (endpoints, unlisted) = match listed {
+            Some(Ok(endpoints)) => (endpoints, None),
+            failed => (client.endpoints.clone(), failed.and_then(Result::err)),
+        };
+        let member = |endpoint: &String| {
+            Ok(SampledMember { client: client.only(endpoint)?, own_calls: BTreeMap::new() })
+        };
+        Ok(Members {
+            each: endpoints.iter().map(member).collect::<Result<_, ExitError>>()?,
+            unlisted,
+        })
     }
 
     /// What all members have counted.
-    pub(super) async fn sample(&self) -> Sample {
+    pub(super) async fn sample(&mut self) -> Sample {
         let tasks = LocalSet::new();
         let mut asked = JoinSet::new();
-        for (at, member) in self.0.iter().enumerate() {
-            let member = member.clone();
-            asked.spawn_local_on(async move { (at, MemberSample::of(&member).await) }, &tasks);
+        for (at, member) in self.each.iter().enumerate() {
+            let client = member.client.clone();
+            asked.spawn_local_on(async move { (at, MemberSample::of(&client).await) }, &tasks);
         }
-        let mut answers = BTreeMap::new();
-        tasks
-            .run_until(async {
-                while let Some(Ok((at, sample))) = asked.join_next().await {
-                    answers.insert(at, sample);
-                }
-            })
-            .await;
-        let members: Vec<MemberSample> = answers.into_values().collect();
+        let answers: BTreeMap<_, _> = tasks.run_until(asked.join_all()).await.into_iter().collect();
+        let mut members: Vec<MemberSample> = answers.into_values().collect();
         let at = Instant::now();
-        let leases = match members.iter().position(|member| member.status.is_ok()) {
-            Some(there) => leases(&self.0[there]).await,
+        for (member, sample) in self.each.iter_mut().zip(&mut members) {
+            member.leave_out_own_calls(sample);
+        }
+        let leases = match members.iter().position(|member| member.has_leader() == Some(true)) {
+            Some(there) => self.each[there].leases().await,
             None => None,
         };
-        Sample { at, members, leases }
+        // A member with several URLs counts once.
+        let mut ids = BTreeSet::new();
+        members.retain(|member| {
+            let header = member.status.as_ref().ok().and_then(|status| status.header);
+            header.is_none_or(|header| ids.insert(header.member_id))
+        });
+        let unlisted = self.unlisted.as_ref().map(|failed| failed.line.clone());
+        Sample { at, members, leases, unlisted }
+    }
+
+    /// Fails if no member has told how it is.
+    pub(super) fn reached(&self, sample: &Sample) -> Result<(), ExitError> {
+        if sample.members.iter().any(|member| member.has_leader().is_some()) {
+            return Ok(());
+        }
+        let why = sample.members.iter().find_map(|member| member.status.clone().err());
+        Err(self.unlisted.clone().unwrap_or_else(|| ExitError::new(why.unwrap_or_default())))
+    }
+}
+
+/// The client URLs of all members, as one of them knows them: that needs no quorum.
+async fn cluster_endpoints(client: &CtlClient) -> Result<Vec<String>, ExitError> {
+    let mut cluster = client.cluster().await.map_err(|failed| failed.with_code(1))?;
+    let list =
+        client.short(cluster.member_list(pb::MemberListRequest { linearizable: false })).await;
+    let list = list.map_err(|failed| {
+        failed.behind("failed to fetch endpoints from etcd cluster member list")
+    })?;
+    Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
+}
+
+impl SampledMember {
+    fn leave_out_own_calls(&mut self, sample: &mut MemberSample) {
+        for method in [STATUS, TOP] {
+            *self.own_calls.entry(method).or_default() += u64::from(sample.status.is_ok());
+        }
+        for (method, own) in &self.own_calls {
+            if let Some(calls) = sample.metrics.calls.get_mut(*method) {
+                *calls = calls.saturating_sub(*own);
+            }
+        }
+    }
+
+    async fn leases(&mut self) -> Option<usize> {
+        let mut lease = self.client.lease().await.ok()?;
+        *self.own_calls.entry(LEASES).or_default() += 1;
+        let asked = timeout(ANSWER_TIMEOUT, lease.lease_leases(pb::LeaseLeasesRequest {})).await;
+        Some(asked.ok()?.ok()?.into_inner().leases.len())
     }
 }
 
 impl Sample {
-    /// Fails if no member has answered.
-    pub(super) fn reached(&self) -> Result<(), ExitError> {
-        let mut errors = Vec::new();
-        for member in &self.members {
-            match &member.status {
-                Ok(_) => return Ok(()),
-                Err(why) => errors.push(why.as_str()),
-            }
-        }
-        Err(ExitError::new(errors.first().copied().unwrap_or_default()))
-    }
-
     /// Whether every member that answers counts what its clients do.
     pub(super) fn has_counts(&self) -> bool {
         self.members.iter().all(|member| member.status.is_err() || member.counts.is_some())
@@ -105,20 +152,37 @@ impl Sample {
 impl MemberSample {
     async fn of(member: &CtlClient) -> MemberSample {
         let endpoint = member.endpoints.first().cloned().unwrap_or_default();
-        let status = tokio::time::timeout(ANSWER_TIMEOUT, status(member)).await;
+        let status = timeout(ANSWER_TIMEOUT, status(member)).await;
         let status = status.unwrap_or_else(|_| Err(ExitError::new("context deadline exceeded")));
-        let status = status.map_err(|failed| failed.line);
-        if status.is_err() {
-            let (counts, refused, metrics) = (None, None, MetricsPage::default());
-            return MemberSample { endpoint, status, counts, refused, metrics };
+        if let Err(failed) = status {
+            // A login needs a quorum, and the metrics need no login.
+            let metrics = match member.identity() {
+                Identity::User(_) => MetricsPage::of(member).await,
+                _ => MetricsPage::default(),
+            };
+            let why = if metrics.lacks_leader() { NO_LOGIN.to_owned() } else { failed.line };
+            return MemberSample {
+                endpoint,
+                status: Err(why),
+                counts: None,
+                refused: None,
+                metrics,
+            };
         }
+        let status = status.map_err(|failed| failed.line);
         let (counts, refused) = match counts(member).await {
             Ok(counts) => (counts, None),
             Err(failed) => (None, Some(failed.line)),
         };
-        let page = member.page("/metrics", ANSWER_TIMEOUT).await.unwrap_or_default();
-        let metrics = MetricsPage::parse(&String::from_utf8_lossy(&page));
-        MemberSample { endpoint, status, counts, refused, metrics }
+        MemberSample { endpoint, status, counts, refused, metrics: MetricsPage::of(member).await }
+    }
+
+    /// `None` if the member does not tell it.
+    pub(super) fn has_leader(&self) -> Option<bool> {
+        match &self.status {
+            Ok(status) => Some(status.leader != 0),
+            Err(_) => self.metrics.lacks_leader().then_some(false),
+        }
     }
 }
 
@@ -139,54 +203,7 @@ pub(crate) async fn counts(member: &CtlClient) -> Result<Option<keelpb::TopRespo
     member.in_time(asked).await
 }
 
-async fn leases(member: &CtlClient) -> Option<usize> {
-    let mut client = member.lease().await.ok()?;
-    let leases = member.short(client.lease_leases(pb::LeaseLeasesRequest {})).await;
-    leases.ok().map(|leases| leases.leases.len())
-}
-
-impl MetricsPage {
-    fn parse(page: &str) -> MetricsPage {
-        let mut metrics = MetricsPage::default();
-        for line in page.lines() {
-            let Some((name, value)) = line.rsplit_once(' ') else { continue };
-            let Ok(value) = value.parse::<f64>() else { continue };
-            if let Some(labels) = name.strip_prefix(HANDLED) {
-                let label = |label: &str| {
-                    let (_, rest) = labels.split_once(label)?;
-                    rest.split('"').next()
-                };
-                let method = label("grpc_service=\"").zip(label("grpc_method=\""));
-                if let Some((service, method)) = method.filter(|_| value > 0.0) {
-                    *metrics.calls.entry(format!("/{service}/{method}")).or_default() +=
-                        value as u64;
-                }
-            } else if let Some(known) = METRICS.iter().find(|known| **known == name) {
-                metrics.values.insert(known, value);
-            }
-        }
-        metrics
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn calls_are_added_up_by_method() {
-        let page = MetricsPage::parse(
-            "# HELP a b 7\n\
-             etcd_debugging_mvcc_watcher_total 3\n\
-             etcd_disk_wal_fsync_duration_seconds_sum 1.5e-05\n\
-             grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",\
-             grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 5\n\
-             grpc_server_handled_total{grpc_code=\"Unknown\",grpc_method=\"Put\",\
-             grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 2\n\
-             grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Txn\",\
-             grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 0\n",
-        );
-        assert_eq!(page.calls, BTreeMap::from([(String::from("/etcdserverpb.KV/Put"), 7)]));
-        assert_eq!(page.values, BTreeMap::from([(WATCHES, 3.0), (SYNC_SECONDS, 0.000_015)]));
-    }
+/// Whether the member is known to be a keel: an etcd lacks the call that tells the counts.
+pub(crate) async fn is_keel(member: &CtlClient) -> bool {
+    counts(member).await.map_or_else(|failed| failed.line == DENIED, |counts| counts.is_some())
 }
