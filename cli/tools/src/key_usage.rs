@@ -93,9 +93,13 @@ impl UsageReport {
     }
 
     fn tables(&self) -> Vec<UsageTable> {
-        let KeyUsage { has_history, total, prefixes, largest, changed } = &self.usage;
+        let KeyUsage { has_history, total, largest, changed, .. } = &self.usage;
         let named = |name: &[u8]| shown_up_to(LONGEST_NAME, name);
-        let groups = prefixes.iter().map(|(name, totals)| self.row(totals, named(name)));
+        let groups = self
+            .usage
+            .tree()
+            .into_iter()
+            .map(|(depth, name, totals)| self.row(totals, "  ".repeat(depth) + &named(name)));
         let rows = groups.chain([self.row(total, String::from("total"))]).collect();
         let history: &[&str] = if *has_history { &["versions", "history"] } else { &[] };
         let space = match self.space {
@@ -131,7 +135,7 @@ impl UsageReport {
     }
 
     fn print_json(&self, mut head: Value) -> Result<(), ExitError> {
-        let KeyUsage { has_history, total, prefixes, largest, changed } = &self.usage;
+        let KeyUsage { has_history, total, prefixes, largest, changed, .. } = &self.usage;
         self.add_totals(&mut head, total);
         let changes =
             if *has_history { ["historyBytes", "versions"] } else { ["bytes", "version"] };

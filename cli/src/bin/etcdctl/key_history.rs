@@ -13,7 +13,7 @@ use keel_tools::key_levels::behind_prefix;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::time::Duration;
 
-/// The longest history that is read without being asked for, in revisions. For each thousand revisions that
+/// The longest history that is read from an etcd unasked, in revisions. For each thousand revisions that
 /// a watch in the past gets, etcd loads all that are left, and writes wait meanwhile: 50 ms at this length,
 /// and up to a second at ten times as much.
 pub(super) const CHEAP: i64 = 10_000;
@@ -52,7 +52,7 @@ pub(super) async fn compacted(client: &CtlClient, range: &KeyRange) -> Result<i6
         Err(failed) if failed.line == COMPACTED => {}
         Err(failed) => return Err(failed),
     }
-    let mut watcher = Watcher::on(client, watch_from(1, range));
+    let mut watcher = Watcher::on_history(client, watch_from(1, range));
     loop {
         let WatchUpdate { answer, .. } = client.in_time(watcher.next()).await?;
         match answer.compact_revision {
@@ -81,7 +81,7 @@ impl KeyHistory<'_> {
         (compacted, last): (i64, i64),
         version: Option<&str>,
     ) -> KeyHistory<'a> {
-        let watcher = Watcher::on(client, watch_from(compacted + 1, range));
+        let watcher = Watcher::on_history(client, watch_from(compacted + 1, range));
         KeyHistory { client, watcher, last, is_over: compacted >= last, pause: pause(version) }
     }
 

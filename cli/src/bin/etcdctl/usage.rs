@@ -5,6 +5,7 @@ use super::endpoint::DENIED;
 use super::key_history::{self, CHEAP, KeyHistory, KeyRange};
 use super::key_pages::{KeyPages, prefix_of};
 use super::output::{Output, OutputFormat};
+use super::top;
 use clap::Args as ClapArgs;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, human};
@@ -23,7 +24,7 @@ pub(crate) struct UsageArgs {
     /// Linearizable (l) or serializable (s) read
     #[arg(long, default_value = "l")]
     consistency: String,
-    /// Whether to count old versions: always, never, or auto for up to 10,000 revisions
+    /// Whether to count old versions: always, never, or auto unless that would delay an etcd's writes
     #[arg(long, default_value = "auto")]
     history: String,
     #[command(flatten)]
@@ -47,47 +48,75 @@ pub(super) async fn run(
         OutputFormat::Fields => return Err(ExitError::feature(NO_FIELDS)),
         OutputFormat::Protobuf => return Err(ExitError::feature(NO_PROTOBUF)),
     };
-    let longest = longest_history(&args.history)?;
+    let choice = HistoryChoice::parse(&args.history)?;
     let mut pages = KeyPages::new(client, &prefix, &args.consistency, false)?;
     let status = status(client).await?;
     // It tells the revision of all that follows.
-    let first = pages.next_with_values().await.map_err(explained)?;
+    let first =
+        pages.next_with_values().await.map_err(|failed| explained(failed, status.as_ref()))?;
     let revision = pages.header.revision;
     let range = KeyRange::of_prefix(&prefix);
-    let compacted = match longest {
-        Some(_) => Some(key_history::compacted(client, &range).await?),
-        None => None,
+    let compacted = match choice {
+        HistoryChoice::Never => None,
+        _ => Some(key_history::compacted(client, &range).await?),
     };
     let store = StoreFacts { revision, compacted, status };
-    let history = compacted.map(|compacted| revision - compacted);
-    let is_counted = history.zip(longest).is_some_and(|(length, longest)| length <= longest);
+    let is_counted = match choice {
+        HistoryChoice::Auto => is_history_cheap(client, &store).await,
+        _ => choice == HistoryChoice::Always,
+    };
     let mut counter = UsageCounter::new(&prefix, &args.rows, is_counted);
     if is_counted {
         count_history(client, &range, &store, &mut counter).await?;
-    } else if let Some(length) = history {
-        eprintln!("The history has {length} revisions, so only `--history always` counts it.");
     }
     count_living(pages, first, &mut counter).await?;
-    let report = UsageReport { usage: counter.end(), space: store.space(), names: output.bytes };
-    report.print(format, &store.headline(), store.json())
+    let usage = counter.end();
+    // What a prefix holds says nothing about the rest of the store.
+    let living = prefix.is_empty().then(|| usage.living_bytes());
+    let report = UsageReport { usage, space: store.space(), names: output.bytes };
+    report.print(format, &store.headline(), store.json())?;
+    if choice == HistoryChoice::Auto && !is_counted {
+        eprintln!("\n{}", store.uncounted_history(living));
+    }
+    if store.is_full() {
+        eprintln!("\n{}", store.cure(living));
+    }
+    Ok(())
 }
 
-/// The longest history to count, in revisions; `None` if none is.
-fn longest_history(choice: &str) -> Result<Option<i64>, ExitError> {
-    match choice {
-        "auto" => Ok(Some(CHEAP)),
-        "always" => Ok(Some(i64::MAX)),
-        "never" => Ok(None),
-        other => Err(ExitError::feature(format!("unknown history flag {other:?}"))),
+/// Whether old versions are counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HistoryChoice {
+    Auto,
+    Always,
+    Never,
+}
+
+impl HistoryChoice {
+    fn parse(word: &str) -> Result<HistoryChoice, ExitError> {
+        match word {
+            "auto" => Ok(HistoryChoice::Auto),
+            "always" => Ok(HistoryChoice::Always),
+            "never" => Ok(HistoryChoice::Never),
+            other => Err(ExitError::feature(format!("unknown history flag {other:?}"))),
+        }
     }
 }
 
-/// Says what a user without all rights can do.
-fn explained(failed: ExitError) -> ExitError {
-    if failed.line != DENIED {
+/// Whether the history can be read without delaying writes: a full store takes none, and only an etcd stalls.
+async fn is_history_cheap(client: &CtlClient, store: &StoreFacts) -> bool {
+    store.history_length() <= CHEAP || store.is_full() || top::is_keel(client).await
+}
+
+/// Says what to do without all rights, or without a quorum.
+fn explained(failed: ExitError, status: Option<&pb::StatusResponse>) -> ExitError {
+    let advice = if failed.line == DENIED {
+        "name a prefix that the user may read, as in `etcdctl usage /app/`"
+    } else if status.is_some_and(|status| status.leader == 0) {
+        "the member has no leader; `--consistency s` counts what it has"
+    } else {
         return failed;
-    }
-    let advice = "name a prefix that the user may read, as in `etcdctl usage /app/`";
+    };
     ExitError { line: format!("{}: {advice}", failed.line), ..failed }
 }
 
@@ -157,6 +186,48 @@ struct StoreFacts {
 }
 
 impl StoreFacts {
+    /// In revisions.
+    fn history_length(&self) -> i64 {
+        self.revision - self.compacted.unwrap_or_default()
+    }
+
+    /// The names of the alarms that are raised.
+    fn alarms(&self) -> Vec<&'static str> {
+        let errors = self.status.as_ref().map_or(&[][..], |status| &status.errors);
+        let is_raised = |alarm: &&str| errors.iter().any(|error| error.contains(alarm));
+        ["NOSPACE", "CORRUPT"].into_iter().filter(is_raised).collect()
+    }
+
+    fn is_full(&self) -> bool {
+        self.alarms().contains(&"NOSPACE")
+    }
+
+    /// Says that the figures lack the history, and how much that may be.
+    fn uncounted_history(&self, living: Option<u64>) -> String {
+        let mut text = format!("The history of {} revisions is not counted", self.history_length());
+        if let Some((status, living)) = self.status.as_ref().zip(living) {
+            let rest = (status.db_size_in_use - living.cast_signed()).max(0);
+            text += &format!(", and takes up to {}", human(rest));
+        }
+        text + ".\n`--history always` counts it, which delays etcd's writes by up to a second."
+    }
+
+    /// The steps after which a full store takes writes again.
+    fn cure(&self, living: Option<u64>) -> String {
+        let size = self.status.as_ref().map_or(0, |status| status.db_size.unsigned_abs());
+        let mut text = String::from("The alarm NOSPACE refuses writes. To end it:\n");
+        let mut revision = self.revision.to_string();
+        if living.is_some_and(|living| living > size / 2) {
+            text += "  # Living keys take most of the space: raise --quota-backend-bytes, or\n";
+            text += "  etcdctl del --prefix PREFIX -w fields   # prints the REVISION\n";
+            revision = String::from("REVISION");
+        }
+        text += &format!("  etcdctl compaction --physical {revision}\n");
+        text += "  etcdctl defrag --cluster                # only an etcd needs it\n";
+        text += "  etcdctl alarm disarm\n";
+        text + "--auto-compaction-retention keeps the history from filling the store."
+    }
+
     fn space(&self) -> UsageSpace {
         match &self.status {
             Some(status) if status.db_size_quota > 0 => {
@@ -179,6 +250,9 @@ impl StoreFacts {
                 line += &format!(", quota {}", human(status.db_size_quota));
             }
         }
+        for alarm in self.alarms() {
+            line += &format!(", alarm {alarm}");
+        }
         line
     }
 
@@ -191,6 +265,9 @@ impl StoreFacts {
             head["dbSize"] = status.db_size.into();
             head["dbSizeInUse"] = status.db_size_in_use.into();
             head["dbSizeQuota"] = status.db_size_quota.into();
+        }
+        if !self.alarms().is_empty() {
+            head["alarms"] = self.alarms().into();
         }
         head
     }

@@ -4,6 +4,7 @@ use super::highest::Highest;
 use super::old_versions::{OldVersions, OldVersionsByName};
 use crate::key_levels::KeyLevels;
 use clap::Args;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 /// Which rows are shown.
@@ -51,6 +52,7 @@ pub(super) struct KeyFigures {
 pub struct KeyUsage {
     /// Whether the history was counted.
     pub(super) has_history: bool,
+    pub(super) levels: KeyLevels,
     pub(super) total: GroupTotals,
     pub(super) prefixes: Highest<GroupTotals>,
     /// The largest keys, with their size and the number of puts since their creation.
@@ -80,13 +82,15 @@ impl UsageCounter {
     pub fn new(prefix: &[u8], rows: &UsageRows, has_history: bool) -> UsageCounter {
         let number = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let separator = rows.separator.as_encoded_bytes().to_vec();
+        let levels = KeyLevels { from: prefix.len(), separator, depth: rows.depth };
         UsageCounter {
-            levels: KeyLevels { from: prefix.len(), separator, depth: rows.depth },
+            levels: levels.clone(),
             old_by_prefix: OldVersionsByName::new(ROOM, |old| old.bytes),
             old_by_key: OldVersionsByName::new(ROOM, |old| old.count),
             open: Vec::new(),
             usage: KeyUsage {
                 has_history,
+                levels,
                 total: GroupTotals::default(),
                 prefixes: Highest::new(match rows.limit {
                     0 => usize::MAX,
@@ -164,6 +168,26 @@ impl UsageCounter {
 }
 
 impl KeyUsage {
+    /// The bytes of all living keys and their values.
+    pub fn living_bytes(&self) -> u64 {
+        self.total.living
+    }
+
+    /// The prefixes, each with the number of those above it and followed by those below it. Of one parent the
+    /// largest comes first. No prefix lacks its parent, which ranks higher.
+    pub(super) fn tree(&self) -> Vec<(usize, &[u8], &GroupTotals)> {
+        let ranks: BTreeMap<&[u8], usize> =
+            self.prefixes.iter().enumerate().map(|(rank, (name, _))| (name, rank)).collect();
+        let path = |name: &[u8]| -> Vec<usize> {
+            self.levels.ends(name).filter_map(|end| ranks.get(&name[..end]).copied()).collect()
+        };
+        let mut rows: Vec<_> =
+            self.prefixes.iter().map(|(name, totals)| (path(name), name, totals)).collect();
+        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        let rows = rows.into_iter();
+        rows.map(|(path, name, totals)| (path.len().saturating_sub(1), name, totals)).collect()
+    }
+
     fn add_changed(&mut self, key: &[u8], figures: KeyFigures) {
         // The first version is no change.
         if figures.versions > 1 {
@@ -205,6 +229,22 @@ mod tests {
             format!("{}={}{old} ", String::from_utf8_lossy(prefix), totals.keys)
         };
         usage.prefixes.iter().map(shown).collect::<String>() + &usage.total.keys.to_string()
+    }
+
+    #[test]
+    fn a_prefix_stands_below_its_parent() {
+        let rows = UsageRows { separator: "/".into(), depth: 3, limit: 0, top: 0 };
+        let mut counter = UsageCounter::new(b"", &rows, false);
+        for (key, bytes) in [("a/x/1", 1), ("a/y/1", 5), ("b/z/1", 4), ("c/1", 9)] {
+            counter.add_living(key.as_bytes(), bytes, 1);
+        }
+        let usage = counter.end();
+        let rows = usage.tree().into_iter();
+        let rows = rows.map(|(depth, name, _)| format!("{depth} {}", name.escape_ascii()));
+        assert_eq!(
+            rows.collect::<Vec<_>>(),
+            ["0 c/", "0 a/", "1 a/y/", "1 a/x/", "0 b/", "1 b/z/"]
+        );
     }
 
     #[test]
