@@ -120,11 +120,11 @@ impl Page {
         }
     }
 
-    /// Clicks the button with this text once it is there.
+    /// Clicks the button or link with this text once it is there.
     pub(crate) async fn click(&mut self, label: &str) {
         let label = Value::from(label);
         let button = format!(
-            "[...document.querySelectorAll('button')].find((one) => one.textContent === {label} \
+            "[...document.querySelectorAll('button, a')].find((one) => one.textContent === {label} \
              && one.checkVisibility())"
         );
         self.until(&format!("{button} !== undefined"), true).await;

@@ -5,8 +5,10 @@ mod browser;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use browser::Page;
+use keel_testing::calls::{put_request, retry};
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -97,13 +99,13 @@ fn changes_need_the_secret_and_the_revision_that_was_seen() {
         (
             "3",
             2,
-            json!({ "newer": { "created": 2, "revision": 3, "version": 2, "value": "Mg==" } }),
+            json!({ "newer": { "created": 2, "revision": 3, "version": 2, "size": 1, "value": "Mg==" } }),
             "2",
         ),
         (
             "4",
             0,
-            json!({ "newer": { "created": 2, "revision": 3, "version": 2, "value": "Mg==" } }),
+            json!({ "newer": { "created": 2, "revision": 3, "version": 2, "size": 1, "value": "Mg==" } }),
             "2",
         ),
     ] {
@@ -117,45 +119,107 @@ fn changes_need_the_secret_and_the_revision_that_was_seen() {
 }
 
 #[test]
+fn a_read_only_console_changes_nothing_and_secrets_come_on_request() {
+    let server = Server::start(&ours());
+    for value in ["old", "new"] {
+        ctl(&server, &["put", "/db/password", value]);
+    }
+    let console = Console::start(&server, &["--read-only"]);
+    let (_, secret) = console.parts();
+    let mut arguments = json!({ "key": STANDARD.encode("/db/password"), "revision": 3 });
+    for path in ["/put", "/delete"] {
+        let (_, answer) = console.call(path, secret, &arguments);
+        assert_eq!(answer["error"], "this console was started with --read-only");
+    }
+    assert_eq!(read(&server, "/db/password"), "new");
+    for reveal in [false, true] {
+        arguments["reveal"] = reveal.into();
+        for (path, value) in [("/key", "new"), ("/history", "old")] {
+            let answer = console.call(path, secret, &arguments).1.to_string();
+            assert_eq!(answer.contains(&STANDARD.encode(value)), reveal, "{answer}");
+        }
+    }
+}
+
+#[test]
+fn long_lists_go_on_without_a_gap() {
+    let server = Server::start(&ours());
+    // Each key is a prefix of the next.
+    let keys: Vec<String> = (1..=250).map(|length| "k".repeat(length)).collect();
+    block_on(async {
+        for key in &keys {
+            let put = put_request(key, "v");
+            let _: pb::PutResponse = retry(server.endpoint(), "/etcdserverpb.KV/Put", &put).await;
+        }
+    });
+    let console = Console::start(&server, &[]);
+    for (path, list, mut arguments) in [
+        ("/level", "names", json!({})),
+        ("/level", "names", json!({ "sizes": true })),
+        ("/search", "keys", json!({ "text": "K" })),
+        ("/search", "keys", json!({ "text": "V", "values": true })),
+    ] {
+        let mut found = 0;
+        loop {
+            let (_, answer) = console.call(path, console.parts().1, &arguments);
+            found += answer[list].as_array().expect("a list").len();
+            arguments["from"] = answer["next"].clone();
+            if answer["next"].is_null() {
+                break;
+            }
+        }
+        assert_eq!(found, keys.len(), "{path} {arguments}");
+    }
+}
+
+const VALUE: &str = "document.getElementById('value').textContent";
+const EDITOR: &str = "document.querySelector('textarea').value";
+
+/// Whether the element with this id shows a text.
+fn shows(id: &str, text: &str) -> String {
+    format!("document.getElementById('{id}').innerText.includes({})", Value::from(text))
+}
+
+#[test]
 fn the_page_tells_what_is_not_there_or_not_allowed() {
     let Some(program) = browser::installed() else {
         return skipped("there is no Chromium that starts here");
     };
-    let notice = |id| format!("document.getElementById('{id}').textContent");
-    let tree = "document.getElementById('tree').innerText";
-    let mut server = Server::start(&ours());
+    let mut server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
     let console = Console::start(&server, &[]);
     block_on(async {
         let mut page = Page::open(&program, &console.url).await;
-        page.until(tree, "No keys").await;
-    });
-    for line in [
-        "put /app/a 1",
-        "user add root:r",
-        "user grant-role root root",
-        "user add ann:a",
-        "role add reader",
-        "role grant-permission reader read /app/ --prefix",
-        "user grant-role ann reader",
-        "auth enable",
-    ] {
-        ctl(&server, &line.split(' ').collect::<Vec<_>>());
-    }
-    let console = Console::start(&server, &["--user", "ann:a"]);
-    block_on(async {
-        let mut page = Page::open(&program, &console.url).await;
-        page.until(&notice("notice"), "etcdserver: permission denied").await;
+        page.until(&shows("tree", "No keys"), true).await;
+        for line in [
+            "put /app/a 1",
+            "user add root:r",
+            "user grant-role root root",
+            "user add ann:a",
+            "role add reader",
+            "role grant-permission reader read /app/ --prefix",
+            "user grant-role ann reader",
+            "auth enable",
+        ] {
+            ctl(&server, &line.split(' ').collect::<Vec<_>>());
+        }
+        let console = Console::start(&server, &["--user", "ann:a"]);
+        page.value(&format!("location = '{}'", console.url)).await;
+        page.until(&shows("session", "user ann"), true).await;
+        page.until(&shows("notice", "etcdserver: permission denied"), true).await;
+        page.click("Users and roles").await;
+        page.until(&shows("users-view", "read the prefix /app/"), true).await;
+        page.click("Keys").await;
         page.value("document.getElementById('name').value = '/app/'").await;
         page.click("List prefix").await;
-        page.until(tree, "/app/a").await;
         page.click("/app/a").await;
-        page.until("document.querySelector('textarea').value", "1").await;
-        page.click("Delete…").await;
-        page.click("Delete").await;
-        page.until(&notice("notice"), "etcdserver: permission denied").await;
+        page.click("Edit").await;
+        page.value(&format!("{EDITOR} = 'typed'")).await;
+        page.click("Save…").await;
+        page.click("Change").await;
+        page.until(&shows("notice", "etcdserver: permission denied"), true).await;
         server.stop();
-        page.until(&format!("{} !== ''", notice("members-notice")), true).await;
-        assert_eq!(page.value("document.querySelector('textarea').value").await, "1");
+        page.until("document.getElementById('members-notice').textContent !== ''", true).await;
+        assert_eq!(page.value(EDITOR).await, "typed");
     });
 }
 
@@ -164,62 +228,83 @@ fn a_person_looks_edits_and_deletes_in_a_browser() {
     let Some(program) = browser::installed() else {
         return skipped("there is no Chromium that starts here");
     };
-    let markup = "<img src=x onerror=\"document.title='run'\">";
-    let pairs = [("/app/a/one", "x\ny"), ("/app/a/two", "2"), ("/app/b", "3"), (markup, markup)];
     let server = Server::start(&ours());
-    for (key, value) in pairs {
-        ctl(&server, &["put", "--", key, value]);
+    for (key, value) in [("/app/a/one", "x\ny"), ("/app/a/two", "2"), ("/app/token", "3")] {
+        ctl(&server, &["put", key, value]);
     }
     let console = Console::start(&server, &[]);
     block_on(async {
         let mut page = Page::open(&program, &console.url).await;
-        let cell =
-            |nth| format!("document.querySelector('#members td:nth-child({nth})').textContent");
-        page.until(&cell(1), "default").await;
-        page.until(&cell(2), "leader").await;
+        page.until(&shows("members", "default\tleader"), true).await;
         assert_eq!(page.value("location.hash").await, "", "the secret leaves the address");
-
-        page.click("/app/").await;
-        page.click("/app/a/").await;
-        page.until("document.querySelector('#tree ul ul').children.length", 2).await;
-        page.click("/app/a/one").await;
-        page.until("document.querySelector('textarea').value", "x\ny").await;
-        page.value("document.querySelector('textarea').value = 'x\\nz'").await;
-        page.click("Save…").await;
-        page.until("document.getElementById('difference').innerText", "… line 2\n- y\n+ z\n").await;
-        // Somebody else is faster.
-        ctl(&server, &["put", "/app/a/one", "w"]);
-        page.click("Save").await;
-        let notice = "document.getElementById('notice').textContent.slice(0, 19)";
-        page.until(notice, "Nothing was written").await;
-        page.until("document.querySelector('textarea').value", "w").await;
-        page.value("document.querySelector('textarea').value = 'z'").await;
-        page.click("Save…").await;
-        page.click("Save").await;
-        page.until("document.querySelectorAll('details').length", 3).await;
-        assert_eq!(read(&server, "/app/a/one"), "z");
-
-        // By keyboard: the dialog has the focus, and its first button cancels.
-        page.click("Delete…").await;
-        page.until("document.getElementById('confirm').open", true).await;
-        page.press("Tab").await;
-        page.press("Enter").await;
-        page.until("document.getElementById('confirm').open", false).await;
-        page.until("document.querySelector('article').innerText.includes('does not exist')", true)
-            .await;
-        assert_eq!(read(&server, "/app/a/one"), "");
-
-        page.click(markup).await;
-        page.until("document.querySelector('textarea').value", markup).await;
-        assert_eq!(page.value("document.title").await, "etcd console", "markup stays text");
-        page.until(
-            "document.getElementById('activity-title').textContent",
-            "Reads and writes by prefix",
-        )
-        .await;
-        let prefixes = "[...document.querySelectorAll('#activity td:first-child')]";
-        page.until(&format!("{prefixes}.some((one) => one.textContent === '/app/a/')"), true).await;
-        page.click("Show sizes").await;
-        page.until("document.querySelector('#tree li').textContent", "3 keys, 102 B").await;
+        page.click("Activity").await;
+        page.until(&shows("activity-title", "Reads and writes by prefix"), true).await;
+        page.click("Keys").await;
+        edit_and_delete(&mut page, &server).await;
+        page.click("token").await;
+        page.click("Reveal").await;
+        page.until(VALUE, "3").await;
+        page.click("Activity").await;
+        let prefixes =
+            "[...document.querySelectorAll('#activity .name')].map((one) => one.innerText)";
+        page.until(prefixes, json!(["/app/a/"])).await;
+        page.click("Keys").await;
+        look_at_odd_keys(&mut page, &server).await;
     });
+}
+
+async fn edit_and_delete(page: &mut Page, server: &Server) {
+    let difference = "document.getElementById('difference').innerText";
+    page.click("a/").await;
+    page.click("one").await;
+    page.until("location.hash", "#/keys?/app/a/one").await;
+    page.click("Edit").await;
+    page.value(&format!("{EDITOR} = 'x\\nz'")).await;
+    page.click("Save…").await;
+    page.until(difference, "  x\n- y\n+ z\n").await;
+    // Somebody else is faster.
+    ctl(server, &["put", "/app/a/one", "w"]);
+    page.click("Change").await;
+    page.until(&shows("notice", "Nothing was written"), true).await;
+    assert_eq!(page.value(EDITOR).await, "x\nz");
+    page.click("Save…").await;
+    page.until(difference, "- w\n+ x\n+ z\n").await;
+    page.click("Change").await;
+    page.until("document.querySelectorAll('details').length", 3).await;
+    assert_eq!(read(server, "/app/a/one"), "x\nz");
+
+    // By keyboard: the dialog has the focus, and its first button cancels.
+    page.click("Delete…").await;
+    page.until("document.getElementById('confirm').open", true).await;
+    page.press("Tab").await;
+    page.press("Enter").await;
+    page.until(&shows("key", "does not exist"), true).await;
+    assert_eq!(read(server, "/app/a/one"), "");
+}
+
+async fn look_at_odd_keys(page: &mut Page, server: &Server) {
+    let markup = "<img src=x onerror=\"document.title='run'\">";
+    let lease = ctl(server, &["lease", "grant", "600"]);
+    let lease = lease.split(' ').nth(1).expect("it names the id");
+    ctl(server, &["put", "--lease", lease, markup, markup]);
+    let alike = ["ke\u{301}y", "key", "key ", "key\\x20", "key\u{200b}", "key\u{202e}", "kéy"];
+    for key in alike {
+        ctl(server, &["put", key, r#"{"id":12345678901234567890,"2":[],"1":"}"}"#]);
+    }
+    page.value("document.getElementById('text').value = 'Y'").await;
+    page.click("Search").await;
+    let names = "[...document.querySelectorAll('#tree .name')].map((one) => one.textContent)";
+    let shown =
+        ["key", r"key\x20", r"key\\x20", r"key\u{200b}", r"key\u{202e}", r"ke\u{0301}y", "kéy"];
+    page.until(names, json!(shown)).await;
+    page.click(r"key\u{202e}").await;
+    page.until(VALUE, "{\n  \"id\": 12345678901234567890,\n  \"2\": [],\n  \"1\": \"}\"\n}").await;
+    page.click("Leases").await;
+    page.click(markup).await;
+    page.until(VALUE, markup).await;
+    let title = format!("{} · etcd console", server.endpoint());
+    assert_eq!(page.value("document.title").await, title, "markup stays text");
+    page.click("List prefix").await;
+    let places = "[...document.querySelectorAll('#tree .bar')].map((bar) => bar.offsetLeft)";
+    page.until(&format!("[{places}.length > 9, new Set({places}).size]"), json!([true, 1])).await;
 }

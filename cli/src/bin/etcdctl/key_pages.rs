@@ -117,9 +117,14 @@ impl<'a> KeyPages<'a> {
         Ok(None)
     }
 
+    /// Leaves out the keys before this one.
+    pub(super) fn skip_to(&mut self, key: &[u8]) {
+        self.range.skip_to(Some(key.to_vec()));
+    }
+
     /// Leaves out what is left of the keys with a prefix.
     pub(super) fn skip(&mut self, prefix: &[u8]) {
-        self.range.skip(prefix);
+        self.range.skip_to(end_of(prefix));
     }
 }
 
@@ -189,10 +194,10 @@ impl NextRange {
         self.next = end.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
 
-    /// Leaves out what is left of the keys with a prefix.
-    fn skip(&mut self, prefix: &[u8]) {
+    /// Leaves out the keys before one, or all.
+    fn skip_to(&mut self, key: Option<Vec<u8>>) {
         let Some(next) = self.next.take() else { return };
-        let behind = end_of(prefix).map(|behind| behind.max(next));
+        let behind = key.map(|key| key.max(next));
         self.next = behind.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
 }

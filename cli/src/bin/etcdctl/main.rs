@@ -113,7 +113,7 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
         CtlCommand::Watch(watch) => watch::run(&client, output, watch).await,
         CtlCommand::Ls(ls) => ls::run(&client, output, ls).await,
         CtlCommand::Usage(usage) => usage::run(&client, output, usage).await,
-        CtlCommand::Console(args) => console::run(&client, args).await,
+        CtlCommand::Console(args) => console::run(client.observer(), args).await,
         CtlCommand::Top(top) => top::run(&client.observer(), output, top).await,
         CtlCommand::Compaction(compaction) => keys::compaction(&client, compaction).await,
         CtlCommand::Lease { command } => lease::run(&client, output, command).await,

@@ -1,56 +1,91 @@
 //! The members, their health and their space.
 
 use crate::client::CtlClient;
+use crate::top::{MetricsPage, Safeguards};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// A member that is silent for longer is shown as one that does not answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type MemberStatus = (pb::StatusResponse, Duration);
-
-/// All members with what they tell, and the alarms.
-pub(super) async fn state(client: &CtlClient) -> Result<Value, ExitError> {
-    // Any member answers, also without a leader.
-    let request = pb::MemberListRequest { linearizable: false };
-    let mut members = client.short(client.cluster().await?.member_list(request)).await?.members;
-    members.sort_by(|a, b| a.name.cmp(&b.name));
-    // The given endpoints come first: what members advertise may not be reachable from here.
-    let mut by_member = statuses(client, client.endpoints.clone()).await;
-    let silent = members.iter().filter(|member| !by_member.contains_key(&member.id));
-    let urls = silent.filter_map(|member| member.client_ur_ls.first().cloned()).collect();
-    by_member.append(&mut statuses(client, urls).await);
-    let members: Vec<Value> =
-        members.iter().map(|member| shown(member, by_member.get(&member.id))).collect();
-    Ok(json!({ "members": members }))
+/// Asks the members again and again.
+pub(super) struct ClusterView {
+    client: CtlClient,
+    /// A client for each endpoint. It keeps its token: a login costs time, and needs a quorum.
+    by_endpoint: RefCell<BTreeMap<String, CtlClient>>,
 }
 
-/// The statuses of the members at these endpoints, by their ids.
-async fn statuses(client: &CtlClient, endpoints: Vec<String>) -> BTreeMap<u64, MemberStatus> {
-    let mut asked = JoinSet::new();
-    for endpoint in endpoints {
-        if let Ok(only) = client.only(&endpoint) {
-            asked.spawn(tokio::time::timeout(PATIENCE, status(only)));
-        }
-    }
-    let mut by_member = BTreeMap::new();
-    while let Some(answer) = asked.join_next().await {
-        if let Ok(Ok(Ok(answer))) = answer {
-            by_member.insert(answer.0.header.as_ref().map_or(0, |header| header.member_id), answer);
-        }
-    }
-    by_member
+/// What a member tells.
+struct MemberStatus {
+    status: pb::StatusResponse,
+    took: Duration,
+    metrics: MetricsPage,
 }
 
-async fn status(only: CtlClient) -> Result<MemberStatus, ExitError> {
-    let mut service = only.maintenance().await?;
-    let begun = Instant::now();
-    let status = only.short(service.status(pb::StatusRequest::default())).await?;
-    Ok((status, begun.elapsed()))
+impl ClusterView {
+    pub(super) fn new(client: CtlClient) -> ClusterView {
+        ClusterView { client, by_endpoint: RefCell::default() }
+    }
+
+    /// All members with what they tell.
+    pub(super) async fn state(&self) -> Result<Value, ExitError> {
+        let client = &self.client;
+        // Any member answers, also without a leader.
+        let request = pb::MemberListRequest { linearizable: false };
+        let list = client.short(client.cluster().await?.member_list(request)).await?;
+        let mut members = list.members;
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        // The given endpoints come first: what members advertise may not be reachable from here.
+        let mut by_member = self.statuses(client.endpoints.clone()).await;
+        let silent = members.iter().filter(|member| !by_member.contains_key(&member.id));
+        let urls = silent.filter_map(|member| member.client_ur_ls.first().cloned()).collect();
+        by_member.append(&mut self.statuses(urls).await);
+        let headers = by_member.values().filter_map(|member| member.status.header);
+        let members = members.iter().map(|member| shown(member, by_member.get(&member.id)));
+        Ok(json!({
+            "id": format!("{:x}", list.header.unwrap_or_default().cluster_id),
+            "revision": headers.map(|header| header.revision).max(),
+            "safeguards": Safeguards::of(by_member.values().map(|member| &member.metrics)).phrases(),
+            "members": members.collect::<Vec<_>>(),
+        }))
+    }
+
+    /// The statuses of the members at these endpoints, by their ids.
+    async fn statuses(&self, endpoints: Vec<String>) -> BTreeMap<u64, MemberStatus> {
+        let mut asked = JoinSet::new();
+        for member in endpoints.into_iter().filter_map(|endpoint| self.client_of(endpoint)) {
+            asked.spawn_local(MemberStatus::of(member));
+        }
+        let id = |member: &MemberStatus| member.status.header.unwrap_or_default().member_id;
+        asked.join_all().await.into_iter().flatten().map(|member| (id(&member), member)).collect()
+    }
+
+    fn client_of(&self, endpoint: String) -> Option<CtlClient> {
+        let mut known = self.by_endpoint.borrow_mut();
+        if let Some(client) = known.get(&endpoint) {
+            return Some(client.clone());
+        }
+        let client = self.client.only(&endpoint).ok()?;
+        known.insert(endpoint, client.clone());
+        Some(client)
+    }
+}
+
+impl MemberStatus {
+    /// `None` if the member does not answer.
+    async fn of(member: CtlClient) -> Option<MemberStatus> {
+        let mut service = timeout(PATIENCE, member.maintenance()).await.ok()?.ok()?;
+        let begun = Instant::now();
+        let status = timeout(PATIENCE, service.status(pb::StatusRequest::default())).await;
+        let (status, took) = (status.ok()?.ok()?.into_inner(), begun.elapsed());
+        Some(MemberStatus { status, took, metrics: MetricsPage::of(&member).await })
+    }
 }
 
 fn shown(member: &pb::Member, status: Option<&MemberStatus>) -> Value {
@@ -64,7 +99,7 @@ fn shown(member: &pb::Member, status: Option<&MemberStatus>) -> Value {
         "urls": member.client_ur_ls,
         "learner": member.is_learner,
     });
-    if let Some((status, took)) = status {
+    if let Some(MemberStatus { status, took, .. }) = status {
         shown["status"] = json!({
             "version": status.version,
             "leads": status.leader == member.id,

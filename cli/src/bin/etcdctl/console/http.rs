@@ -17,16 +17,23 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::{Value, json};
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
 /// The page and what it consists of: path, type and text.
-const FILES: [(&str, &str, &str); 3] = [
-    ("/", "text/html; charset=utf-8", include_str!("page.html")),
-    ("/page.css", "text/css; charset=utf-8", include_str!("page.css")),
-    ("/page.js", "text/javascript; charset=utf-8", include_str!("page.js")),
+const FILES: [(&str, &str, &str); 9] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/common.js", SCRIPT, include_str!("page/common.js")),
+    ("/text.js", SCRIPT, include_str!("page/text.js")),
+    ("/cluster.js", SCRIPT, include_str!("page/cluster.js")),
+    ("/tree.js", SCRIPT, include_str!("page/tree.js")),
+    ("/key.js", SCRIPT, include_str!("page/key.js")),
+    ("/lists.js", SCRIPT, include_str!("page/lists.js")),
 ];
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// What browsers have to know: the page runs only its own script, and no other page may show it.
 const HEADERS: [(header::HeaderName, &str); 4] = [
@@ -60,20 +67,20 @@ pub(super) fn secret() -> Result<String, ExitError> {
 }
 
 /// Serves connections for ever.
-pub(super) async fn serve(listener: TcpListener, console: Arc<Console>) -> Result<(), ExitError> {
+pub(super) async fn serve(listener: TcpListener, console: Rc<Console>) -> Result<(), ExitError> {
     loop {
         let (stream, _) = listener.accept().await?;
-        let console = Arc::clone(&console);
+        let console = Rc::clone(&console);
         let service = service_fn(move |request| {
-            let console = Arc::clone(&console);
+            let console = Rc::clone(&console);
             async move { Ok::<_, Infallible>(answer(&console, request).await) }
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
         // A browser may end a connection at any time.
-        tokio::spawn(
-            async move { drop(http.serve_connection(TokioIo::new(stream), service).await) },
-        );
+        tokio::task::spawn_local(async move {
+            drop(http.serve_connection(TokioIo::new(stream), service).await)
+        });
     }
 }
 
@@ -223,7 +230,7 @@ mod tests {
             (call, "", "", "Bearer s", Some(RequestRefusal::Host)),
             (("GET", "/cluster"), "localhost:1", "", "Bearer s", Some(RequestRefusal::Method)),
             (("GET", "/"), "localhost:1", "", "", None),
-            (("GET", "/page.js"), "evil.example", "", "", Some(RequestRefusal::Host)),
+            (("GET", "/main.js"), "evil.example", "", "", Some(RequestRefusal::Host)),
             (("POST", "/"), "localhost:1", "", "", Some(RequestRefusal::Method)),
         ] {
             let mut headers = HeaderMap::new();

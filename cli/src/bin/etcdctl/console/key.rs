@@ -1,10 +1,10 @@
-//! One key: its value, lease and history, and guarded changes.
+//! One key: its value and history, and guarded changes.
 
+use super::leases;
+use super::value::{self, Secrets};
 use crate::client::CtlClient;
 use crate::key_history::{self, CHEAP, KeyHistory, KeyRange};
 use keel_tools::exit::ExitError;
-use keel_tools::kubernetes;
-use keel_tools::listing::base64;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
@@ -17,69 +17,63 @@ const CHANGES: usize = 50;
 /// Longer values are left out of the history.
 const OLD_VALUE_MAX: usize = 64 * 1024;
 
-/// The current value, what is left of its lease, and the changes that the history still holds.
-pub(super) async fn read(client: &CtlClient, key: Vec<u8>) -> Result<Value, ExitError> {
-    let request = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
-    let current = client.short(client.kv().await?.range(request)).await?;
-    let revision = current.header.unwrap_or_default().revision;
-    let (since, changes) = changes(client, &key, revision).await?;
-    let mut shown = json!({ "since": since, "changes": changes });
-    if let Some(kv) = current.kvs.first() {
-        shown["current"] = version(kv);
-        if kv.lease != 0 {
-            let request = pb::LeaseTimeToLiveRequest { id: kv.lease, keys: false };
-            let lease = client.short(client.lease().await?.lease_time_to_live(request)).await?;
-            shown["lease"] = json!({ "id": format!("{:x}", kv.lease), "ttl": lease.ttl });
-        }
-    }
-    Ok(shown)
+/// The current version, and the revision at which it was read. That needs no quorum: a change is guarded by
+/// the revision anyway.
+pub(super) async fn read(
+    client: &CtlClient,
+    key: Vec<u8>,
+    secrets: Secrets,
+) -> Result<Value, ExitError> {
+    let request = pb::RangeRequest { key: key.into(), serializable: true, ..Default::default() };
+    let read = client.short(client.kv().await?.range(request)).await?;
+    let current = read.kvs.first().map(|kv| version(kv, secrets));
+    Ok(json!({ "revision": read.header.unwrap_or_default().revision, "current": current }))
 }
 
-/// The newest changes, the newest first, and the revision that they follow.
-async fn changes(
+/// The last changes up to a revision, the newest first, and the revision that they follow.
+pub(super) async fn history(
     client: &CtlClient,
     key: &[u8],
     revision: i64,
-) -> Result<(i64, Vec<Value>), ExitError> {
+    secrets: Secrets,
+) -> Result<Value, ExitError> {
     let range = KeyRange::of_key(key);
     let compacted = key_history::compacted(client, &range).await?;
-    let since = compacted.max(revision - CHEAP);
+    let mut since = compacted.max(revision - CHEAP);
     let mut history = KeyHistory::new(client, &range, (since, revision), None);
-    let mut changes = VecDeque::new();
-    while let Some(events) = history.next().await? {
-        changes.extend(events.iter().filter_map(change));
-        changes.drain(..changes.len().saturating_sub(CHANGES));
+    let mut events = VecDeque::new();
+    while let Some(more) = history.next().await? {
+        events.extend(more);
+        if let Some(dropped) = events.drain(..events.len().saturating_sub(CHANGES)).next_back() {
+            since = key_history::revision(&dropped);
+        }
     }
-    Ok((since, changes.into_iter().rev().collect()))
+    let changes: Vec<Value> =
+        events.iter().rev().filter_map(|event| change(event, secrets)).collect();
+    Ok(json!({ "since": since, "changes": changes }))
 }
 
-fn change(event: &mvccpb::Event) -> Option<Value> {
+/// A change, with the values before and after it if the key had any.
+fn change(event: &mvccpb::Event, secrets: Secrets) -> Option<Value> {
     let kv = event.kv.as_ref()?;
-    let deleted = event.r#type() == mvccpb::event::EventType::Delete;
-    let mut change =
-        json!({ "revision": kv.mod_revision, "deleted": deleted, "size": kv.value.len() });
-    if !deleted && kv.value.len() <= OLD_VALUE_MAX {
-        add_value(&mut change, &kv.value);
-    }
-    Some(change)
+    let shown = |kv: &mvccpb::KeyValue| match kv.value.len() {
+        size if size > OLD_VALUE_MAX => json!({ "size": size }),
+        _ => value::shown(&kv.key, &kv.value, secrets),
+    };
+    let after = (event.r#type() == mvccpb::event::EventType::Put).then(|| shown(kv));
+    let before = event.prev_kv.as_ref().map(shown);
+    Some(json!({ "revision": kv.mod_revision, "before": before, "after": after }))
 }
 
-fn version(kv: &mvccpb::KeyValue) -> Value {
-    let mut shown = json!({
-        "created": kv.create_revision,
-        "revision": kv.mod_revision,
-        "version": kv.version,
-    });
-    add_value(&mut shown, &kv.value);
+fn version(kv: &mvccpb::KeyValue, secrets: Secrets) -> Value {
+    let mut shown = value::shown(&kv.key, &kv.value, secrets);
+    shown["created"] = kv.create_revision.into();
+    shown["revision"] = kv.mod_revision.into();
+    shown["version"] = kv.version.into();
+    if kv.lease != 0 {
+        shown["lease"] = leases::id_text(kv.lease).into();
+    }
     shown
-}
-
-/// Adds a value, and a Kubernetes object as YAML, too.
-fn add_value(shown: &mut Value, value: &[u8]) {
-    shown["value"] = base64(value);
-    if let Some(object) = kubernetes::object(value) {
-        shown["object"] = object.into();
-    }
 }
 
 /// Writes a value, unless the key has changed since the `seen` revision; 0 means that it did not exist.
@@ -88,6 +82,7 @@ pub(super) async fn put(
     key: Vec<u8>,
     value: Vec<u8>,
     seen: i64,
+    secrets: Secrets,
 ) -> Result<Value, ExitError> {
     // An edited key keeps its lease.
     let put = pb::PutRequest {
@@ -96,7 +91,7 @@ pub(super) async fn put(
         ignore_lease: seen != 0,
         ..Default::default()
     };
-    change_unless_newer(client, key, seen, Request::RequestPut(put)).await
+    change_unless_newer(client, key, seen, Request::RequestPut(put), secrets).await
 }
 
 /// Deletes the key, unless it has changed since the `seen` revision.
@@ -104,9 +99,10 @@ pub(super) async fn delete(
     client: &CtlClient,
     key: Vec<u8>,
     seen: i64,
+    secrets: Secrets,
 ) -> Result<Value, ExitError> {
     let delete = pb::DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
-    change_unless_newer(client, key, seen, Request::RequestDeleteRange(delete)).await
+    change_unless_newer(client, key, seen, Request::RequestDeleteRange(delete), secrets).await
 }
 
 async fn change_unless_newer(
@@ -114,6 +110,7 @@ async fn change_unless_newer(
     key: Vec<u8>,
     seen: i64,
     change: Request,
+    secrets: Secrets,
 ) -> Result<Value, ExitError> {
     let read = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
     let op = |request| pb::RequestOp { request: Some(request) };
@@ -137,5 +134,5 @@ async fn change_unless_newer(
         Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
         _ => None,
     });
-    Ok(json!({ "newer": newer.as_ref().map(version) }))
+    Ok(json!({ "newer": newer.as_ref().map(|kv| version(kv, secrets)) }))
 }

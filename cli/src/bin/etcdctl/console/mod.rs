@@ -9,7 +9,11 @@ mod api;
 mod cluster;
 mod http;
 mod key;
+mod leases;
+mod search;
 mod tree;
+mod users;
+mod value;
 
 use super::client::CtlClient;
 use api::Api;
@@ -18,8 +22,9 @@ use http::{Console, secret};
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
+use std::rc::Rc;
 use tokio::net::TcpListener;
+use tokio::task::LocalSet;
 
 /// Arguments of `console`.
 #[derive(Debug, ClapArgs)]
@@ -27,12 +32,15 @@ pub(crate) struct ConsoleArgs {
     /// Port on this machine's loopback address; 0 takes a free one
     #[arg(long, default_value_t = 0)]
     port: u16,
+    /// Show the cluster, and refuse every change
+    #[arg(long)]
+    read_only: bool,
     #[arg(hide = true)]
     words: Vec<String>,
 }
 
 /// Serves the page until the program is ended.
-pub(super) async fn run(client: &CtlClient, args: ConsoleArgs) -> Result<(), ExitError> {
+pub(super) async fn run(client: CtlClient, args: ConsoleArgs) -> Result<(), ExitError> {
     if !args.words.is_empty() {
         return Err(ExitError::arguments("console command accepts no arguments"));
     }
@@ -42,10 +50,10 @@ pub(super) async fn run(client: &CtlClient, args: ConsoleArgs) -> Result<(), Exi
     let listener =
         listener.map_err(|error| ExitError::from(error).behind("cannot serve the console"))?;
     let address = listener.local_addr()?;
-    let console = Console { secret: secret()?, api: Api::new(client.clone()) };
+    let console = Console { secret: secret()?, api: Api::new(client, args.read_only) };
     say(format!("http://{address}/#{}", console.secret))?;
     eprintln!(
         "Open this address in a browser on this machine. Whoever has it acts with your rights."
     );
-    http::serve(listener, Arc::new(console)).await
+    LocalSet::new().run_until(http::serve(listener, Rc::new(console))).await
 }

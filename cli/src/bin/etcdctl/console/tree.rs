@@ -15,8 +15,6 @@ const NAMES: usize = 200;
 /// The limits of a page, in keys: the first one's, and the highest. The keys below a name are read in
 /// vain.
 const PAGE: (i64, i64) = (16, 1000);
-/// The number of keys that are read at once with their values. Other clients are served in between.
-const VALUES: i64 = 100;
 
 /// A name right below a prefix, with all that is below it.
 struct Child {
@@ -27,9 +25,9 @@ struct Child {
 }
 
 impl Child {
-    fn shown(&self) -> Value {
+    fn shown(&self, with_size: bool) -> Value {
         let kind = if self.is_prefix { "prefix" } else { "key" };
-        json!({ (kind): base64(&self.name), "keys": self.keys, "bytes": self.bytes })
+        json!({ (kind): base64(&self.name), "keys": self.keys, "bytes": with_size.then_some(self.bytes) })
     }
 }
 
@@ -47,16 +45,42 @@ fn add(children: &mut Vec<Child>, kv: &mvccpb::KeyValue, from: usize) {
     }
 }
 
-/// The names right below a prefix, after another one.
+/// The names right below a prefix, from one on, and the name with which the list goes on. Their sizes take
+/// reading every value below them.
 pub(super) async fn level(
     client: &CtlClient,
     prefix: &[u8],
-    after: &[u8],
+    from: &[u8],
+    with_sizes: bool,
 ) -> Result<Value, ExitError> {
-    let mut pages = KeyPages::new(client, prefix, "s", true)?;
-    if !after.is_empty() {
-        pages.skip(after);
+    let mut pages = KeyPages::new(client, prefix, "s", !with_sizes)?;
+    pages.skip_to(from);
+    let children = if with_sizes {
+        weighed_children(pages, prefix).await?
+    } else {
+        counted_children(client, pages, prefix).await?
+    };
+    let next = children.get(NAMES).map(|child| base64(&child.name));
+    let names: Vec<Value> =
+        children.iter().take(NAMES).map(|child| child.shown(with_sizes)).collect();
+    Ok(json!({ "names": names, "next": next }))
+}
+
+async fn weighed_children(mut pages: KeyPages<'_>, prefix: &[u8]) -> Result<Vec<Child>, ExitError> {
+    let mut children = Vec::new();
+    while children.len() <= NAMES
+        && let Some(page) = pages.next_with_values().await?
+    {
+        page.kvs.iter().for_each(|kv| add(&mut children, kv, prefix.len()));
     }
+    Ok(children)
+}
+
+async fn counted_children(
+    client: &CtlClient,
+    mut pages: KeyPages<'_>,
+    prefix: &[u8],
+) -> Result<Vec<Child>, ExitError> {
     let mut children: Vec<Child> = Vec::new();
     let mut limit = PAGE.0;
     while children.len() <= NAMES
@@ -72,10 +96,7 @@ pub(super) async fn level(
         let found = i64::try_from(children.len() - before).unwrap_or(PAGE.1);
         limit = (2 * found).clamp(PAGE.0, PAGE.1);
     }
-    let more = children.len() > NAMES;
-    children.truncate(NAMES);
-    let names: Vec<Value> = children.iter().map(Child::shown).collect();
-    Ok(json!({ "names": names, "more": more }))
+    Ok(children)
 }
 
 async fn count(client: &CtlClient, prefix: &[u8], revision: i64) -> Result<i64, ExitError> {
@@ -90,12 +111,12 @@ async fn count(client: &CtlClient, prefix: &[u8], revision: i64) -> Result<i64, 
     Ok(client.short(client.kv().await?.range(request)).await?.count)
 }
 
-/// What the names right below a prefix weigh; of many, the heaviest.
+/// What the names right below a prefix weigh; the heaviest first, and of many only those.
 pub(super) async fn weights(client: &CtlClient, prefix: &[u8]) -> Result<Value, ExitError> {
     let mut pages = KeyPages::new(client, prefix, "s", false)?;
     let mut children: Vec<Child> = Vec::new();
     let (mut keys, mut bytes) = (0, 0);
-    while let Some(page) = pages.next(VALUES).await? {
+    while let Some(page) = pages.next_with_values().await? {
         for kv in &page.kvs {
             (keys, bytes) = (keys + 1, bytes + kv.key.len() + kv.value.len());
             add(&mut children, kv, prefix.len());
@@ -105,7 +126,8 @@ pub(super) async fn weights(client: &CtlClient, prefix: &[u8]) -> Result<Value, 
         }
     }
     keep_heaviest(&mut children);
-    let names: Vec<Value> = children.iter().map(Child::shown).collect();
+    children.sort_by_key(|child| Reverse(child.bytes));
+    let names: Vec<Value> = children.iter().map(|child| child.shown(true)).collect();
     Ok(json!({ "names": names, "keys": keys, "bytes": bytes }))
 }
 
