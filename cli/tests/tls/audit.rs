@@ -6,12 +6,13 @@ use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
 use keel_testing::certificates::Authority;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, free_addr, http_get};
-use keel_testing::{block_on, ours, runtimes};
+use keel_testing::{block_on, ours, runtimes, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request as Operation;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -278,6 +279,57 @@ fn a_full_file_is_rotated() {
     let texts: Vec<String> = texts.collect();
     assert!(texts.len() == 2 && texts.iter().all(|text| text.len() <= 1 << 20));
     assert_eq!(texts.iter().map(|text| text.lines().count()).sum::<usize>(), 80);
+}
+
+#[test]
+fn the_file_is_private_and_stays_at_its_path() {
+    for rotation in ["--enable-log-rotation=false", "--enable-log-rotation"] {
+        let mut audited = Audited::start(&["--audit-log-level=writes", rotation]);
+        let (log, moved) = (audited.log.clone(), audited.log.with_extension("1"));
+        let mode = |path| fs::metadata(path).expect("it is there").mode() & 0o777;
+        audited.new_lines();
+        fs::rename(&log, &moved).expect("it can be moved");
+        block_on(put_long_keys(audited.server.endpoint()));
+        assert!(audited.server.stop());
+        let lines = |path| fs::read_to_string(path).expect("it is there").lines().count();
+        assert_eq!([lines(&moved), lines(&log)], [1, 1], "{rotation}");
+        assert_eq!([mode(&moved), mode(&log)], [0o600; 2], "{rotation}");
+    }
+}
+
+#[test]
+fn the_manuals_query_finds_each_change_of_a_key() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return skipped("jq is not installed");
+    }
+    let mut audited = Audited::start(&["--audit-log-level=writes"]);
+    let key = "/registry/pods/default/web-1";
+    let changes: [(&[&str], bool); 8] = [
+        (&["put", key, "v"], true),
+        (&["put", "/registry/pods/default/web-10", "v"], false),
+        (&["del", key], true),
+        (&["del", "--prefix", "/registry/pods/"], true),
+        (&["del", "--prefix", "/registry/leases/"], false),
+        (&["del", "/a", key], false),
+        (&["del", "--from-key", "/a"], true),
+        (&["del", "--prefix", ""], true),
+    ];
+    for (words, _) in changes {
+        let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let done = ctl.args(["--endpoints", audited.server.endpoint()]).args(words).output();
+        assert!(done.expect("our own tool can be run").status.success(), "{words:?}");
+    }
+    let lines = audited.new_lines();
+    let manual = include_str!("../../../docs/operating.md");
+    let query = &manual[manual.find("jq -cR").expect("the manual has the query")..];
+    let (query, _) = query.split_once("/var/log/").expect("it names a file");
+    let mut shell = Command::new("sh");
+    let found = shell.arg("-c").arg(format!("{query} \"$0\"")).arg(&audited.log).output();
+    let found = String::from_utf8(found.expect("there is a shell").stdout).expect("text");
+    let time = |line: &str| line.split(',').next().map(String::from);
+    let expected = lines.iter().zip(changes).filter(|(_, (_, is_found))| *is_found);
+    let expected: Vec<_> = expected.map(|(line, _)| time(line)).collect();
+    assert_eq!(found.lines().map(time).collect::<Vec<_>>(), expected);
 }
 
 #[test]
