@@ -3,13 +3,20 @@
 //! If there is one, only the file counts: flags, environment variables and unknown keys are
 //! ignored, as in etcd.
 
-use super::flags::{Flag, flags};
+use super::flags::{ExperimentalFlag, Flag, Kind, experimental_flags, flags};
 use keel_tools::exit::ExitError;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The flags that a file sets.
-pub(super) fn read(path: &str) -> Result<Vec<(&'static Flag, String)>, ExitError> {
+/// The flags that a file sets, with their values.
+#[derive(Debug, Default)]
+pub(super) struct FileValues {
+    pub(super) flags: Vec<(&'static Flag, String)>,
+    pub(super) experimental: Vec<(ExperimentalFlag, String)>,
+}
+
+/// Reads the file at `path`.
+pub(super) fn read(path: &str) -> Result<FileValues, ExitError> {
     let text = std::fs::read_to_string(path).map_err(|error| {
         let why = match error.kind() {
             std::io::ErrorKind::NotFound => String::from("no such file or directory"),
@@ -20,29 +27,32 @@ pub(super) fn read(path: &str) -> Result<Vec<(&'static Flag, String)>, ExitError
     parse(&text).map_err(|why| ExitError::new(format!("--config-file: {path}: {why}")))
 }
 
-fn parse(text: &str) -> Result<Vec<(&'static Flag, String)>, String> {
+fn parse(text: &str) -> Result<FileValues, String> {
+    let mut values = FileValues::default();
     // Some editors add a byte-order mark. Documents after the first one are ignored.
     let text = text.trim_start_matches('\u{feff}');
     let Some(first) = serde_yaml_ng::Deserializer::from_str(text).next() else {
-        return Ok(Vec::new());
+        return Ok(values);
     };
-    let map = match Value::deserialize(first).map_err(|error| error.to_string())? {
-        Value::Object(map) => map,
-        Value::Null => return Ok(Vec::new()),
-        _ => return Err(String::from("the file must contain a map of keys")),
-    };
-    let set = flags().filter_map(|flag| {
-        let keys = flag.keys();
-        let (key, sections) = keys.split_last()?;
-        let map = sections.iter().try_fold(&map, |map, section| map.get(*section)?.as_object())?;
-        Some((flag, map.get(*key)?))
-    });
-    set.filter(|(_, value)| !value.is_null())
-        .map(|(flag, value)| match flag.kind.read_in_file(value) {
-            Ok(text) => Ok((flag, text)),
-            Err(why) => Err(format!("{}: {why}", flag.keys().join("."))),
-        })
-        .collect()
+    let file = Value::deserialize(first).map_err(|error| error.to_string())?;
+    if !file.is_object() && !file.is_null() {
+        return Err(String::from("the file must contain a map of keys"));
+    }
+    for flag in flags() {
+        values.flags.extend(value_at(&file, &flag.keys(), flag.kind)?.map(|text| (flag, text)));
+    }
+    for flag in experimental_flags() {
+        let value = value_at(&file, &[flag.key()], flag.kind())?;
+        values.experimental.extend(value.map(|text| (flag, text)));
+    }
+    Ok(values)
+}
+
+/// The value that `keys` lead to, if there is one.
+fn value_at(file: &Value, keys: &[&str], kind: Kind) -> Result<Option<String>, String> {
+    let value = keys.iter().try_fold(file, |section, key| section.get(key));
+    let text = value.filter(|value| !value.is_null()).map(|value| kind.read_in_file(value));
+    text.transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
 }
 
 #[cfg(test)]
@@ -50,7 +60,7 @@ mod tests {
     use super::*;
 
     fn set(text: &str) -> Vec<(&'static str, String)> {
-        let all = parse(text).expect("a configuration");
+        let all = parse(text).expect("a configuration").flags;
         all.into_iter().map(|(flag, value)| (flag.name, value)).collect()
     }
 

@@ -4,8 +4,10 @@
 //! No flag is ignored in silence. One whose feature does not exist is refused when it is set to anything
 //! but its default; one that tunes what this server does without is accepted, and the log says so.
 
+mod experimental;
 mod table;
 
+pub(super) use experimental::{ExperimentalFlag, Successor, experimental_flags};
 pub use table::GROUPS;
 
 /// How a flag's value is written.
@@ -87,7 +89,7 @@ impl Flag {
     /// The environment variable that sets it.
     #[must_use]
     pub fn variable(&self) -> String {
-        format!("ETCD_{}", self.name.to_ascii_uppercase().replace('-', "_"))
+        variable(self.name)
     }
 
     /// The keys that lead to it in a configuration file, outermost first.
@@ -107,6 +109,11 @@ impl Flag {
             FlagEffect::Moot(why) => Some(format!("Has no effect: {why}.")),
         }
     }
+}
+
+/// The environment variable of the flag with this name.
+pub(super) fn variable(name: &str) -> String {
+    format!("ETCD_{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// Flags that belong together, as etcd's help groups them.
@@ -197,7 +204,7 @@ pub fn reference() -> String {
             text.push_str(&line);
         }
     }
-    text
+    text + &experimental::reference()
 }
 
 #[cfg(test)]

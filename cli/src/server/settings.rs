@@ -1,6 +1,7 @@
 //! The flags' values from the command line, the environment and the configuration file.
 
-use super::flags::{self, Flag, FlagEffect, Kind, flag, flags};
+use super::flags::{self, ExperimentalFlag, Flag, FlagEffect, Kind, Successor};
+use super::flags::{experimental_flags, flag, flags, variable};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use keel_server::config::StartupLine;
@@ -26,6 +27,8 @@ pub struct Settings {
     file: Option<String>,
     /// Variables with etcd's prefix that belong to no flag.
     unknown: Vec<String>,
+    /// The flags of etcd 3.5 and 3.6 that were set.
+    experimental: Vec<ExperimentalFlag>,
     /// The machine's address, if it stands for `localhost` in advertised URLs.
     host: Option<IpAddr>,
 }
@@ -36,6 +39,8 @@ enum SettingSource {
     Line,
     Environment,
     File,
+    /// By the flag that it has replaced, in any of these places.
+    Predecessor,
 }
 
 /// What a command line asks for.
@@ -76,6 +81,7 @@ impl Settings {
             emptied: BTreeSet::new(),
             file: None,
             unknown: Vec::new(),
+            experimental: Vec::new(),
             host: None,
         };
         let matches = command().try_get_matches_from(in_claps_form(args)?).map_err(in_gos_words)?;
@@ -89,19 +95,33 @@ impl Settings {
         let named = environment.iter().find(|(name, _)| name == CONFIG_FILE_VARIABLE);
         let named = matches.get_one(flag!("config-file")).or(named.map(|(_, value)| value));
         if let Some(path) = named.filter(|path: &&String| !path.is_empty()) {
-            for (flag, value) in super::file::read(path)? {
+            let file = super::file::read(path)?;
+            for (flag, value) in file.flags {
                 settings.set(flag, value, SettingSource::File)?;
+            }
+            for (flag, value) in file.experimental {
+                settings.set_successor(flag, &value, SettingSource::File)?;
             }
             settings.file = Some(path.clone());
             settings.refuse_what_cannot_act()?;
             return Ok(Invocation::Serve(Box::new(settings)));
         }
         for flag in flags() {
-            if let Some(value) = matches.get_one::<String>(flag.name) {
-                settings.set(flag, value.clone(), SettingSource::Line)?;
+            if let Some(values) = matches.get_many::<String>(flag.name) {
+                let value = values.map(String::as_str).collect::<Vec<_>>().join(",");
+                settings.set(flag, value, SettingSource::Line)?;
             }
         }
-        settings.read_environment(environment)?;
+        settings.read_environment(&environment)?;
+        for flag in experimental_flags() {
+            let name = variable(flag.name);
+            let named = environment.iter().find(|(one, value)| *one == name && !value.is_empty());
+            if let Some(value) = matches.get_one::<String>(flag.name) {
+                settings.set_successor(flag, value, SettingSource::Line)?;
+            } else if let Some((_, value)) = named {
+                settings.set_successor(flag, value, SettingSource::Environment)?;
+            }
+        }
         settings.refuse_what_cannot_act()?;
         Ok(Invocation::Serve(Box::new(settings)))
     }
@@ -126,15 +146,37 @@ impl Settings {
         Ok(())
     }
 
-    fn read_environment(
+    /// Sets the successor of a flag, unless that is set itself. etcd 3.6 refuses the two together,
+    /// but settings with both have worked with etcd 3.7 and with released versions.
+    fn set_successor(
         &mut self,
-        environment: impl IntoIterator<Item = (String, String)>,
+        flag: ExperimentalFlag,
+        text: &str,
+        source: SettingSource,
     ) -> Result<(), ExitError> {
+        let value = flag.kind().read(text);
+        let value = value.map_err(|why| invalid_value(flag.name, text, Some(source), why))?;
+        self.experimental.push(flag);
+        let target = flag.target();
+        match flag.successor {
+            Successor::SameName if self.is_set(target.name) => {}
+            Successor::SameName => self.set(target, value, SettingSource::Predecessor)?,
+            Successor::Gate(gate) => {
+                // Of two values for a gate the later one counts.
+                let gates = format!("{gate}={value},{}", self.text(target.name));
+                self.values.insert(target.name, gates.trim_end_matches(',').to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), ExitError> {
         for (name, value) in environment {
-            let meant = flags().find(|flag| flag.variable() == name);
+            let meant = flags().find(|flag| flag.variable() == *name);
             let Some(flag) = meant else {
-                if name.starts_with("ETCD_") {
-                    self.unknown.push(name);
+                let is_experimental = || experimental_flags().any(|it| variable(it.name) == *name);
+                if name.starts_with("ETCD_") && !is_experimental() {
+                    self.unknown.push(name.clone());
                 }
                 continue;
             };
@@ -147,7 +189,7 @@ impl Settings {
                      command-line flag (either unset environment variable or disable flag)"
                 )));
             }
-            self.set(flag, value, SettingSource::Environment)?;
+            self.set(flag, value.clone(), SettingSource::Environment)?;
         }
         Ok(())
     }
@@ -175,7 +217,12 @@ impl Settings {
             text: "detected default host for advertise",
             fields: vec![("host", host.to_string().into())],
         });
-        file.chain(used).chain(unknown).chain(host)
+        let experimental = self.experimental.iter().map(|flag| StartupLine {
+            warns: true,
+            text: "a flag of etcd 3.5 or 3.6 is deprecated; it sets its successor unless that is set",
+            fields: vec![("flag", flag.name.into()), ("successor", flag.replacement().into())],
+        });
+        file.chain(used).chain(unknown).chain(experimental).chain(host)
     }
 
     /// A flag whose feature does not exist here must keep its default.
@@ -266,20 +313,30 @@ impl Settings {
 
     /// etcd's error for an invalid value of a flag.
     pub(super) fn invalid(&self, name: &str, why: &str) -> ExitError {
-        let value = self.text(name);
-        if self.set.get(name) == Some(&SettingSource::Environment) {
-            let variable = flag(name).map(Flag::variable).unwrap_or_default();
-            return ExitError::new(format!("invalid value {value:?} for {variable}: {why}"));
-        }
-        ExitError::syntax(format!("invalid value {value:?} for flag -{name}: {why}"))
+        invalid_value(name, self.text(name), self.set.get(name).copied(), why)
     }
 }
 
-/// All flags for clap: the last of repeated ones counts, as in Go.
+fn invalid_value(name: &str, value: &str, source: Option<SettingSource>, why: &str) -> ExitError {
+    if source == Some(SettingSource::Environment) {
+        return ExitError::new(format!("invalid value {value:?} for {}: {why}", variable(name)));
+    }
+    ExitError::syntax(format!("invalid value {value:?} for flag -{name}: {why}"))
+}
+
+/// The name and the kind of each flag that a command line may have.
+fn accepted_flags() -> impl Iterator<Item = (&'static str, Kind)> {
+    let experimental = experimental_flags().map(|flag| (flag.name, flag.kind()));
+    flags().map(|flag| (flag.name, flag.kind)).chain(experimental)
+}
+
+/// All flags for clap. As in etcd, repeated feature gates add up; of other flags the last one counts.
 fn command() -> Command {
-    let flags = flags().map(|flag| {
-        let arg = Arg::new(flag.name).long(flag.name);
-        match flag.kind == Kind::Switch {
+    let flags = accepted_flags().map(|(name, kind)| {
+        let adds_up = name == flag!("feature-gates");
+        let action = if adds_up { ArgAction::Append } else { ArgAction::Set };
+        let arg = Arg::new(name).long(name).action(action);
+        match kind == Kind::Switch {
             true => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
             false => arg.num_args(1).allow_hyphen_values(true),
         }
@@ -303,8 +360,7 @@ fn in_claps_form(args: impl IntoIterator<Item = String>) -> Result<Vec<String>, 
         let Some(text) = dashed(&arg) else {
             return Err(ExitError::new(format!("{arg:?} is not a valid flag")));
         };
-        let takes_next =
-            !text.contains('=') && flag(text).is_some_and(|flag| flag.kind != Kind::Switch);
+        let takes_next = accepted_flags().any(|(name, kind)| name == text && kind != Kind::Switch);
         match takes_next.then(|| args.next()).flatten() {
             Some(value) => out.push(format!("--{text}={value}")),
             None => out.push(format!("--{text}")),
@@ -348,7 +404,8 @@ pub fn help() -> String {
          container.\n\n  \
          etcd gateway start [flags]\n    Forward TCP connections to a cluster.\n\n  \
          etcd grpc-proxy start [flags]\n    Serve clients with shared watches and a cache.\n\n\
-         Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n",
+         Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n\
+         The --experimental-* flags of etcd 3.5 and 3.6 act as their successors.\n",
     );
     text.push_str(&flags::help());
     text
@@ -357,6 +414,7 @@ pub fn help() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::gates::FeatureGates;
 
     fn read(args: &[&str], environment: &[(&str, &str)]) -> Result<Settings, ExitError> {
         let args = args.iter().map(|arg| (*arg).to_owned());
@@ -398,6 +456,61 @@ mod tests {
         assert!(!settings.is_set("data-dir"), "an empty variable says nothing");
         let both = read(&["--name=a"], &[("ETCD_NAME", "n")]).expect_err("a conflict");
         assert!(both.line.contains("shadowed") && both.code == 1);
+    }
+
+    #[test]
+    fn repeated_feature_gates_add_up() {
+        let args = ["--feature-gates=InitialCorruptCheck=true", "--feature-gates", "AllBeta=false"];
+        let gates = FeatureGates::of(&read(&args, &[]).expect("ok")).expect("they exist");
+        assert!(gates.on("InitialCorruptCheck") && !gates.on("FastLeaseKeepAlive"));
+    }
+
+    #[test]
+    fn an_experimental_flag_acts_as_its_successor_wherever_it_stands() {
+        let file = tempfile::NamedTempFile::new().expect("there is room");
+        for flag in experimental_flags() {
+            let value = match (flag.kind(), flag.successor) {
+                (_, Successor::Gate("TxnModeWriteWithSharedBuffer")) => "false",
+                (Kind::Switch, _) => "true",
+                (Kind::Duration, _) => "7s",
+                _ => "7",
+            };
+            let expected = match flag.successor {
+                Successor::SameName => value.to_owned(),
+                Successor::Gate(gate) => format!("{gate}={value}"),
+            };
+            std::fs::write(&file, format!("{}: {value}", flag.key())).expect("there is room");
+            for settings in [
+                read(&[&format!("--{}={value}", flag.name)], &[]),
+                read(&[], &[(&variable(flag.name), value)]),
+                read(&[&format!("--config-file={}", file.path().display())], &[]),
+            ] {
+                let settings = settings.expect(flag.name);
+                assert_eq!(settings.text(flag.target().name), expected);
+                let warnings: Vec<_> = settings.origins().filter(|line| line.warns).collect();
+                assert!(matches!(&warnings[..], [only] if only.fields[0].1 == flag.name));
+            }
+        }
+    }
+
+    #[test]
+    fn a_successor_counts_more_than_its_experimental_flag() {
+        let args = [
+            "--experimental-corrupt-check-time",
+            "1s",
+            "--experimental-initial-corrupt-check",
+            "--experimental-compact-hash-check-enabled",
+            "--feature-gates=InitialCorruptCheck=false",
+        ];
+        let settings = read(&args, &[("ETCD_CORRUPT_CHECK_TIME", "2s")]).expect("ok");
+        assert_eq!(settings.text("corrupt-check-time"), "2s");
+        let gates = FeatureGates::of(&settings).expect("they exist");
+        assert!(gates.on("CompactHashCheck") && !gates.on("InitialCorruptCheck"));
+        let invalid = read(&[], &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "x")]).expect_err("invalid");
+        assert_eq!(
+            invalid.line,
+            "invalid value \"x\" for ETCD_EXPERIMENTAL_MEMORY_MLOCK: parse error"
+        );
     }
 
     #[test]
