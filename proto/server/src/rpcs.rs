@@ -126,7 +126,7 @@ pub(crate) static RPCS: [Rpc; 53] = [
     write(LEASE, "LeaseRevoke", Kind::Unary, &["lease/revoke", "kv/lease/revoke"]),
     read(LEASE, "LeaseTimeToLive", Kind::Unary, &["lease/timetolive", "kv/lease/timetolive"]),
     write(MAINTENANCE, "Alarm", Kind::Unary, &["maintenance/alarm"]),
-    write(MAINTENANCE, "Defragment", Kind::Unary, &["maintenance/defragment"]),
+    write(MAINTENANCE, "Defragment", Kind::Unary, &["maintenance/defragment"]).by_learners(),
     write(MAINTENANCE, "Downgrade", Kind::Unary, &["maintenance/downgrade"]),
     read(MAINTENANCE, "Hash", Kind::Unary, &["maintenance/hash"]),
     read(MAINTENANCE, "HashKV", Kind::Unary, &["maintenance/hashkv"]),
