@@ -18,6 +18,12 @@ pub fn format_timestamp(unix: Duration) -> String {
     format!("{:.6}", timestamp(unix))
 }
 
+/// The time since 1970 of a date in the format of RFC 3339; `None` for other text and earlier dates.
+#[must_use]
+pub fn parse_timestamp(text: &str) -> Option<Duration> {
+    text.parse::<Timestamp>().ok()?.as_duration().try_into().ok()
+}
+
 /// The date of a time since 1970 as HTTP's headers write it; `None` if it is too far away.
 pub fn http_date(unix: Duration) -> Option<HeaderValue> {
     let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&timestamp(unix)).ok()?;

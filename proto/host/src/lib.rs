@@ -20,7 +20,7 @@ pub mod tls;
 mod yielding;
 
 pub use date::http_date;
-pub use date::{format_timestamp, timestamp};
+pub use date::{format_timestamp, parse_timestamp, timestamp};
 pub use failure::{Failure, FailureKind, REPAIR_ADVICE, UNAVAILABLE};
 pub use host::{AnyTime, BoxedTask, Host, Spawner, TaskGuard, Time, TimedOut};
 pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};

@@ -141,7 +141,8 @@ impl Engine {
             metrics.clone(),
             patience,
             urls.collect(),
-        );
+        )
+        .with_logger(logger.clone());
         let driver = Driver {
             deferred: DeferredInputs::default(),
             publisher: StatePublisher::new(shared, node.status(), hubs),

@@ -30,7 +30,7 @@ use keel_core::NodeId;
 use keel_core::members::Cluster;
 use keel_core::raft::{Body, Message};
 use keel_core::state::Checkpoint;
-use keel_host::{Host, TaskGuard, Time};
+use keel_host::{Host, Logger, TaskGuard, Time};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -56,6 +56,7 @@ pub struct PeerLinks<H> {
     me: PeerIdentity,
     inputs: mpsc::Sender<PeerInput>,
     metrics: Metrics,
+    logger: Logger,
     /// The timeout for connecting.
     dial_timeout: Duration,
     /// Members that are reached before the log names them.
@@ -83,12 +84,19 @@ impl<H: Host> PeerLinks<H> {
             me,
             inputs,
             metrics,
+            logger: Logger::silent(),
             dial_timeout: patience,
             initial_peers: introduced,
             links,
             unknown_peers: strangers,
             removed_peers: parting,
         }
+    }
+
+    /// The same links, which log what happens to their connections.
+    #[must_use]
+    pub(super) fn with_logger(self, logger: Logger) -> PeerLinks<H> {
+        PeerLinks { logger, ..self }
     }
 
     /// Follows the membership: connects to new members, and keeps removed ones until
@@ -174,6 +182,7 @@ impl<H: Host> PeerLinks<H> {
             urls: Rc::clone(urls),
             inputs: self.inputs.clone(),
             metrics: self.metrics.clone(),
+            logger: self.logger.clone(),
             dial_timeout: self.dial_timeout,
             url_index: 0,
         }
@@ -312,6 +321,7 @@ struct LinkContext<H> {
     urls: SharedUrls,
     inputs: mpsc::Sender<PeerInput>,
     metrics: Metrics,
+    logger: Logger,
     dial_timeout: Duration,
     /// The index of the current URL, modulo their number.
     url_index: usize,

@@ -1,11 +1,15 @@
-//! Measures the round-trip time to a peer with a small request every few seconds, like etcd's
-//! prober.
+//! Measures the round-trip time to a peer and the difference of the clocks with a small request
+//! every few seconds, like etcd's prober.
 
 use super::LinkContext;
 use bytes::Bytes;
 use http::Method;
+use keel_core::Instant;
+
 use keel_host::http1::{Connection, full, read_response_body};
-use keel_host::{Host, Time};
+use keel_host::logger::go_duration;
+use keel_host::{Host, Time, parse_timestamp};
+use serde_json::Value;
 use std::io;
 use std::time::Duration;
 
@@ -13,20 +17,49 @@ use std::time::Duration;
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// The largest response, in bytes.
 const ANSWER_MAX: usize = 4096;
+/// The largest difference of two clocks without a warning, as in etcd.
+const DRIFT_MAX: Duration = Duration::from_secs(1);
+/// The shortest time between two such warnings, as in etcd.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The result of a probe.
+struct Measurement {
+    round_trip: Duration,
+    drift: Duration,
+}
 
 /// Sends probes until the link is dropped.
 pub(super) async fn probe<H: Host>(mut way: LinkContext<H>) {
     let mut kept = None;
+    let mut quiet_until = Instant(0);
     loop {
         way.time().sleep(PROBE_INTERVAL).await;
-        if !matches!(way.time().within(PROBE_INTERVAL, once(&way, &mut kept)).await, Ok(Ok(()))) {
+        let Ok(Ok(measured)) = way.time().within(PROBE_INTERVAL, once(&way, &mut kept)).await
+        else {
             kept = None;
             way.failed();
+            continue;
+        };
+        let Some(Measurement { round_trip, drift }) = measured else { continue };
+        way.metrics.round_trip(way.peer, round_trip.as_secs_f64());
+        if drift > DRIFT_MAX && way.time().now() >= quiet_until {
+            quiet_until = way.time().now().after(WARNING_INTERVAL);
+            let fields = [
+                ("round-tripper-name", "ROUND_TRIPPER_RAFT_MESSAGE".into()),
+                ("remote-peer-id", way.peer.to_string().into()),
+                ("clock-drift", go_duration(drift).into()),
+                ("rtt", go_duration(round_trip).into()),
+            ];
+            way.logger.warn("prober found high clock drift", &fields);
         }
     }
 }
 
-async fn once<H: Host>(way: &LinkContext<H>, kept: &mut Option<Connection>) -> io::Result<()> {
+/// Sends one probe; `None` if the peer refuses it.
+async fn once<H: Host>(
+    way: &LinkContext<H>,
+    kept: &mut Option<Connection>,
+) -> io::Result<Option<Measurement>> {
     let mut connection = match kept.take().filter(Connection::is_open) {
         Some(connection) => connection,
         None => {
@@ -35,14 +68,39 @@ async fn once<H: Host>(way: &LinkContext<H>, kept: &mut Option<Connection>) -> i
         }
     };
     let headers = way.me.request_headers(way.peer);
-    let asked = way.time().now();
+    let (asked, date) = (way.time().now(), way.time().unix());
     let response =
         connection.send(Method::GET, "/raft/probing", headers, full(Bytes::new())).await?;
     let well = response.status().is_success();
-    read_response_body(response, ANSWER_MAX).await?;
-    if well {
-        way.metrics.round_trip(way.peer, way.time().now().since(asked).as_secs_f64());
-    }
+    let body = read_response_body(response, ANSWER_MAX).await?;
     *kept = Some(connection);
-    Ok(())
+    let round_trip = way.time().now().since(asked);
+    let drift = drift(&body, date, round_trip).unwrap_or_default();
+    Ok(well.then_some(Measurement { round_trip, drift }))
+}
+
+/// How far a peer's clock is ahead or behind at least. The peer has read it at some moment of the
+/// round trip that began at `asked`, so a slow response is never taken for a wrong clock.
+fn drift(response: &[u8], asked: Duration, round_trip: Duration) -> Option<Duration> {
+    let response: Value = serde_json::from_slice(response).ok()?;
+    let theirs = parse_timestamp(response.get("Now")?.as_str()?)?;
+    Some(theirs.abs_diff(theirs.clamp(asked, asked + round_trip)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_round_trip_cannot_explain_is_drift() {
+        let seconds = |now: &str| {
+            let response = format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n");
+            let drift = drift(response.as_bytes(), Duration::from_secs(60), Duration::from_secs(3));
+            drift.map(|drift| drift.as_secs())
+        };
+        assert_eq!(seconds("1970-01-01T00:00:50Z"), Some(10));
+        assert_eq!(seconds("1970-01-01T00:01:02.5Z"), Some(0));
+        assert_eq!(seconds("1970-01-01T02:01:10.000000001+02:00"), Some(7), "etcd names its zone");
+        assert_eq!(seconds("soon"), None);
+    }
 }

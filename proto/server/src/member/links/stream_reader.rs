@@ -10,6 +10,7 @@ use keel_host::http1::{Connection, ConnectionTask, read_response_body};
 use keel_host::tls::handshake_error_text;
 use keel_host::{Host, Time};
 use keel_wire::messages::DecodeError;
+use serde_json::Value;
 use std::io;
 use std::time::Duration;
 use tonic::body::Body;
@@ -35,7 +36,10 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
                 let version = headers::version(response.headers()).unwrap_or_default();
                 complained = false;
                 way.report_input(PeerInput::Up { peer: way.peer, version }).await;
+                let fields = stream_fields(&way, channel);
+                way.logger.info("established TCP streaming connection with remote peer", &fields);
                 read(&way, channel, response.into_body(), life).await;
+                way.logger.warn("lost TCP streaming connection with remote peer", &fields);
                 (silence, pause) = (PeerActivity::after_stream(), REDIAL_DELAY);
             }
             Ok((response, _)) if response.status() == StatusCode::GONE => {
@@ -45,7 +49,9 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
             Ok((response, life)) if response.status() == StatusCode::PRECONDITION_FAILED => {
                 way.failed();
                 if !std::mem::replace(&mut complained, true) {
+                    let cluster = headers::cluster(response.headers());
                     let why = reason(&way, response, life).await;
+                    log_cluster_mismatch(&way, cluster, &why);
                     way.report_input(PeerInput::RejectedByPeer { peer: way.peer, why }).await;
                 }
             }
@@ -66,6 +72,34 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
         way.report_input(PeerInput::Down { peer: way.peer }).await;
         way.time().sleep(pause).await;
     }
+}
+
+/// The fields of etcd's lines about a stream, for which start scripts wait.
+fn stream_fields<H>(way: &LinkContext<H>, channel: Channel) -> [(&'static str, Value); 3] {
+    let kind = match channel {
+        Channel::Appends => "stream MsgApp v2",
+        Channel::Messages => "stream Message",
+    };
+    [
+        ("stream-reader-type", kind.into()),
+        ("local-member-id", way.me.member.to_string().into()),
+        ("remote-peer-id", way.peer.to_string().into()),
+    ]
+}
+
+/// Writes etcd's line if a peer refuses for the reason that it belongs to another cluster.
+fn log_cluster_mismatch<H>(way: &LinkContext<H>, cluster: Option<u64>, why: &str) {
+    if why != "cluster ID mismatch" {
+        return;
+    }
+    let fields = [
+        ("remote-peer-id", way.peer.to_string().into()),
+        ("remote-peer-cluster-id", cluster.map(|id| format!("{id:x}")).unwrap_or_default().into()),
+        ("local-member-id", way.me.member.to_string().into()),
+        ("local-member-cluster-id", format!("{:x}", way.me.cluster).into()),
+        ("error", why.into()),
+    ];
+    way.logger.warn("request sent was ignored by remote peer due to cluster ID mismatch", &fields);
 }
 
 /// What has happened since the last message from a peer.

@@ -45,7 +45,15 @@ impl PeerServerState {
         if !self.is_member(from) {
             return Err(RequestError::new(StatusCode::NOT_FOUND, "error sender not found"));
         }
-        if headers::receiver_id(headers) != Some(self.me.member) {
+        let to = headers::receiver_id(headers);
+        if to != Some(self.me.member) {
+            let fields = [
+                ("local-member-id", self.me.member.to_string().into()),
+                ("remote-peer-id-header", to.unwrap_or(NodeId::NONE).to_string().into()),
+                ("remote-peer-id-from", from.to_string().into()),
+                ("cluster-id", format!("{:x}", self.me.cluster).into()),
+            ];
+            self.shared.info.logger.warn("ignored streaming request; ID mismatch", &fields);
             return Err(RequestError::new(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
         }
         let (queue, messages) = mpsc::channel(QUEUE);
