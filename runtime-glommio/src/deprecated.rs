@@ -36,5 +36,9 @@ pub fn run<D: PolledDisk>(
 ) -> Result<(), Failure> {
     let Lent { journal: logger, disk, tape: recorder, seed, ready } = lent;
     let disk = Box::new(|lane| Ok(Box::new(disk(lane)?) as Box<dyn PolledDisk>));
-    serve_until_signal(&Arc::new(config), ProcessParts { logger, disk, recorder, seed, ready })
+    serve_until_signal(
+        &Arc::new(config),
+        ProcessParts { logger, disk, recorder, seed, ready },
+        None,
+    )
 }

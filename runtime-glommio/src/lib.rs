@@ -40,7 +40,7 @@ mod workarounds;
 pub use disk::ring_lane;
 pub use keel_server::Ready;
 pub use probe::probe;
-pub use run::serve;
+pub use run::{resume, serve};
 
 #[allow(deprecated, reason = "programs that use them are told")]
 pub use deprecated::{Lent, run};

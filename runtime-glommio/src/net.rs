@@ -245,7 +245,10 @@ impl RingListener {
     }
 
     /// Listens on a bound socket. glommio's TCP serves a Unix socket with the same system calls.
-    fn on(socket: socket2::Socket, file: Option<SocketFile>) -> io::Result<RingListener> {
+    pub(crate) fn on(
+        socket: socket2::Socket,
+        file: Option<SocketFile>,
+    ) -> io::Result<RingListener> {
         socket.listen(BACKLOG)?;
         // SAFETY: the descriptor is a listening socket that was just created, and `into_raw_fd`
         // gave up its only owner. The new listener owns it.

@@ -1,13 +1,14 @@
 //! Starts a server with the machine's rings, clock, threads and signals.
 
 use crate::disk::ring_lane;
-use crate::net::{self, Ring};
+use crate::net::{self, Ring, RingListener};
 use crate::probe::probe;
 use crate::workarounds::heartbeat;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use keel_host::disk::{CommitMethod, DiskFailure, MakeLane, PolledDisk};
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::{Recorder, ServerSetup};
+use keel_server::startup::{AdoptedPort, Handover, OpenPort, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{self, Config, Metrics, OpenRecorder, Ready, ServerParts, Shard, lifecycle_log};
 use keel_storage::disk::MapDisk;
@@ -15,6 +16,8 @@ use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -35,7 +38,27 @@ const IO_MEMORY: usize = 64 * 1024;
 /// for the operator; the process then exits with the failure's code.
 pub fn serve(config: Config) -> Result<(), Failure> {
     probe()?;
-    let ServerSetup { logger, dir, seed, init } = ServerSetup::prepare(&config)?;
+    let setup = ServerSetup::prepare(&config)?;
+    serve_prepared(config, setup, None)
+}
+
+/// Like [`serve`], in a process that has opened its log and the clients' ports, and handles signals.
+///
+/// # Errors
+///
+/// As [`serve`].
+pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
+    probe()?;
+    let setup = ServerSetup::resume(&config, logger)?;
+    serve_prepared(config, setup, Some(Handover { startup, adopt }))
+}
+
+fn serve_prepared(
+    config: Config,
+    setup: ServerSetup,
+    handover: Option<Handover<Ring>>,
+) -> Result<(), Failure> {
+    let ServerSetup { logger, dir, seed, init } = setup;
     let config = Arc::new(config);
     let parts = ProcessParts {
         logger: logger.clone(),
@@ -44,7 +67,17 @@ pub fn serve(config: Config) -> Result<(), Failure> {
         seed,
         ready: Box::new(move || init.notify()),
     };
-    serve_until_signal(&config, parts)
+    serve_until_signal(&config, parts, handover)
+}
+
+/// Makes a port that of a shard. The ring waits for a socket only if that may block.
+fn adopt(OpenPort { file, socket, waiting }: OpenPort) -> io::Result<AdoptedPort<Ring>> {
+    let blocking = |socket: OwnedFd| {
+        let socket = socket2::Socket::from(socket);
+        socket.set_nonblocking(false).map(|()| socket)
+    };
+    let waiting = waiting.into_iter().map(|(socket, peer)| Ok((blocking(socket)?.into(), peer)));
+    Ok((RingListener::on(blocking(socket)?, file)?, waiting.collect::<io::Result<_>>()?))
 }
 
 /// What a server gets from its process.
@@ -62,16 +95,23 @@ type OpenDisk<'a> = Box<dyn FnOnce(MakeLane) -> Result<Box<dyn PolledDisk>, Disk
 pub(crate) fn serve_until_signal(
     config: &Arc<Config>,
     parts: ProcessParts<'_>,
+    handover: Option<Handover<Ring>>,
 ) -> Result<(), Failure> {
-    signals::exit_on_signals()?;
+    if handover.is_none() {
+        signals::exit_on_signals()?;
+    }
     let logger = parts.logger.clone();
-    let result = heartbeat::run(&executor()?, run_first_shard(config, parts));
+    let result = heartbeat::run(&executor()?, run_first_shard(config, parts, handover));
     logger.flush();
     result
 }
 
 /// Runs a server on the thread of shard 0.
-async fn run_first_shard(config: &Arc<Config>, parts: ProcessParts<'_>) -> Result<(), Failure> {
+async fn run_first_shard(
+    config: &Arc<Config>,
+    parts: ProcessParts<'_>,
+    handover: Option<Handover<Ring>>,
+) -> Result<(), Failure> {
     let ProcessParts { logger, disk, recorder, seed, ready } = parts;
     let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
     let metrics = Metrics::new();
@@ -89,7 +129,7 @@ async fn run_first_shard(config: &Arc<Config>, parts: ProcessParts<'_>) -> Resul
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    let server = keel_server::start(config, parts, spawn_shard).await?;
+    let server = keel_server::start_with_handover(config, parts, handover, spawn_shard).await?;
     // Before this call the signals end the process.
     stop_on_signals(stop, logger.clone())?;
     let result = glommio::spawn_local(server.run()).await;
@@ -155,7 +195,6 @@ pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::RingListener;
     use keel_host::{Host, Time, yield_now};
     use keel_runtime_testing::skipped;
     use keel_server::Listener;

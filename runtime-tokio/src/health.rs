@@ -2,8 +2,9 @@
 
 use crate::clock::Clock;
 use crate::net::{TcpNet, TokioHost};
-use keel_host::tls::go_error_text;
-use keel_host::{Failure, http1};
+use keel_host::connect::connect_to_url;
+use keel_host::tls::{HTTP2, go_error_text};
+use keel_host::{Failure, Time, http1};
 use keel_process::executor;
 use keel_server::config::{Listen, ListenAddress};
 use keel_server::{Config, Traffic};
@@ -36,14 +37,18 @@ pub fn ask_ready(config: Config) -> Result<(), Failure> {
         local: None,
     };
     let ask = http1::get(&host, &url, "/readyz", PAGE_MAX, READY_TIMEOUT);
-    let answer = LocalSet::new().block_on(&runtime, ask);
-    match answer {
-        // It wants another certificate than this check has. Its port opens only once it is ready.
-        Err(error) if go_error_text(&error).starts_with("remote error: ") => Ok(()),
-        answer => {
-            answer.map(drop).map_err(|error| Failure::new(format!("{url} is not ready: {error}")))
+    let answer = LocalSet::new().block_on(&runtime, async {
+        match ask.await {
+            // It wants another certificate than this check has. But it answers the handshake of a
+            // gRPC client, in whichever way, only once it is ready.
+            Err(error) if go_error_text(&error).starts_with("remote error: ") => {
+                let handshake = connect_to_url(&host, &url, Some(HTTP2));
+                Ok(host.clock.within(READY_TIMEOUT, handshake).await.map(drop)?)
+            }
+            answer => answer.map(drop),
         }
-    }
+    });
+    answer.map_err(|error| Failure::new(format!("{url} is not ready: {error}")))
 }
 
 /// A URL at which this machine reaches a server that listens.

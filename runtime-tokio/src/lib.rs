@@ -53,6 +53,7 @@ cfg_if::cfg_if! {
         pub mod net;
         mod proxy_port;
         mod run;
+        mod startup;
         #[cfg(test)]
         mod tests;
         mod timer;
@@ -70,7 +71,8 @@ cfg_if::cfg_if! {
         pub use keel_storage::disk;
         pub use net::TokioHost;
         pub use proxy_port::attend;
-        pub use run::{Running, World, run, start};
+        pub use run::{Running, World, resume, run, start};
+        pub use startup::StartupThread;
     }
 }
 

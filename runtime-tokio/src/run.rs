@@ -2,10 +2,12 @@
 
 use crate::clock::Clock;
 use crate::net::{Net, TcpNet, TokioHost};
+use crate::startup::adopt;
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::executor;
 use keel_process::{InitDaemon, Recorder, ServerSetup};
+use keel_server::startup::{Handover, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{
     self, Config, Handle, Metrics, RunningServer, ServerParts, Shard, lifecycle_log,
@@ -85,7 +87,7 @@ pub async fn start<N: Net, D: Disk>(
         tokio::task::spawn_local(shard.run());
         Ok(())
     };
-    launch(Arc::new(config), world, Metrics::new(), beside).await
+    launch(Arc::new(config), world, Metrics::new(), None, beside).await
 }
 
 /// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the thread that calls it.
@@ -96,13 +98,33 @@ pub async fn start<N: Net, D: Disk>(
 /// process then exits with code 1.
 pub fn run(config: Config) -> Result<(), Failure> {
     signals::exit_on_signals()?;
-    let ServerSetup { logger, dir, seed, init } = ServerSetup::prepare(&config)?;
+    let setup = ServerSetup::prepare(&config)?;
+    run_prepared(config, setup, None)
+}
+
+/// Like [`run`], in a process that has opened its log, handles signals, and has a
+/// [`StartupThread`](crate::StartupThread).
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
+    let setup = ServerSetup::resume(&config, logger)?;
+    run_prepared(config, setup, Some(Handover { startup, adopt }))
+}
+
+fn run_prepared(
+    config: Config,
+    setup: ServerSetup,
+    handover: Option<Handover<TokioHost<TcpNet>>>,
+) -> Result<(), Failure> {
+    let ServerSetup { logger, dir, seed, init } = setup;
     let disk = MapDisk::open(dir, config.backend)?;
     log_commit_method(&logger, config.backend, disk.method());
     let world =
         World { net: TcpNet, disk, clock: Clock::machine(), seed, journal: logger.clone(), init };
     let runtime = executor()?;
-    let result = LocalSet::new().block_on(&runtime, serve(Arc::new(config), world));
+    let result = LocalSet::new().block_on(&runtime, serve(Arc::new(config), world, handover));
     logger.flush();
     result
 }
@@ -121,12 +143,16 @@ fn log_commit_method(logger: &Logger, asked: CommitMethod, chosen: CommitMethod)
 }
 
 /// Runs a production server on the thread of shard 0.
-async fn serve(config: Arc<Config>, world: World<TcpNet, MapDisk>) -> Result<(), Failure> {
+async fn serve(
+    config: Arc<Config>,
+    world: World<TcpNet, MapDisk>,
+    handover: Option<Handover<TokioHost<TcpNet>>>,
+) -> Result<(), Failure> {
     let logger = world.journal.clone();
     let metrics = Metrics::new();
     // Metrics of the process are registered only here: simulated members share one process.
     metrics.register(Process::default());
-    let running = launch(Arc::clone(&config), world, metrics, spawn_shard).await?;
+    let running = launch(Arc::clone(&config), world, metrics, handover, spawn_shard).await?;
     let signals = tokio::task::spawn_local(stop_on_signals(running.stop.clone(), logger.clone())?);
     let result = running.ended().await;
     signals.abort();
@@ -139,6 +165,7 @@ async fn launch<N: Net, D: Disk>(
     config: Arc<Config>,
     world: World<N, D>,
     metrics: Metrics,
+    handover: Option<Handover<TokioHost<N>>>,
     place: impl Fn(Shard<TokioHost<N>>) -> Result<(), Failure>,
 ) -> Result<Running, Failure> {
     let World { net, disk, clock, seed, journal: logger, init } = world;
@@ -156,7 +183,7 @@ async fn launch<N: Net, D: Disk>(
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    Ok(Running::new(stop, keel_server::start(&config, parts, place).await?))
+    Ok(Running::new(stop, keel_server::start_with_handover(&config, parts, handover, place).await?))
 }
 
 /// Runs a shard on a thread of its own.

@@ -34,25 +34,27 @@ pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// The settings, with the discovered members as `--initial-cluster`. A member that has started
-/// before discovers nothing, as in etcd.
-pub(super) fn discovered(settings: Settings) -> Result<Settings, ExitError> {
+/// The settings, with the discovered members as `--initial-cluster`; `None` without discovery. A
+/// member that has started before discovers nothing, as in etcd.
+pub(super) fn discovered(settings: Settings) -> Result<Option<Settings>, ExitError> {
     let is_set = |flag| !settings.text(flag).is_empty();
     if has_begun(&settings) {
-        return Ok(settings);
+        return Ok(None);
     }
     if is_set(flag!("discovery-srv")) {
         let members = domain::members(&settings, settings.text(flag!("discovery-srv")))?;
-        return Ok(settings.with(flag!("initial-cluster"), members));
+        return Ok(Some(settings.with(flag!("initial-cluster"), members)));
     }
     if is_set(flag!("discovery-token")) {
         let members = registry::members(&settings)?;
         let token = settings.text(flag!("discovery-token")).to_owned();
-        return Ok(settings
-            .with(flag!("initial-cluster"), members)
-            .with(flag!("initial-cluster-token"), token));
+        return Ok(Some(
+            settings
+                .with(flag!("initial-cluster"), members)
+                .with(flag!("initial-cluster-token"), token),
+        ));
     }
-    Ok(settings)
+    Ok(None)
 }
 
 /// Whether there is a log, of keel or etcd: a member that failed to start may have left empty

@@ -13,6 +13,7 @@ mod config;
 mod container;
 mod default_host;
 mod discovery;
+mod ending;
 mod file;
 pub mod gates;
 mod log;
@@ -27,7 +28,8 @@ pub use config::config;
 pub use runtime::why_not_glommio;
 pub use settings::{Invocation, Settings, help};
 
-use keel_host::signals;
+use keel_host::{Logger, signals};
+use keel_runtime_tokio::StartupThread;
 use keel_server::Config;
 use keel_server::api::VERSION;
 use keel_tools::exit::{ExitError, exit_code};
@@ -56,11 +58,37 @@ fn run() -> Result<(), ExitError> {
             let config = tls::to_itself(&settings, config(&settings)?)?;
             Ok(keel_runtime_tokio::ask_ready(config)?)
         }
-        Invocation::Serve(settings) => {
-            let (runtime, config) = prepared(*settings)?;
-            Ok(runtime.run(config)?)
-        }
+        Invocation::Serve(settings) => serve(default_host::advertised(*settings)),
     }
+}
+
+/// Runs the server. From the moment that its settings are accepted, its log has the reason of any end.
+fn serve(settings: Settings) -> Result<(), ExitError> {
+    // Errors are reported before discovery waits for other members, which then count on this one.
+    let (runtime, config) =
+        prepared(&settings).inspect_err(|error| ending::log_refusal(&settings, error))?;
+    let logger = keel_process::open_logger(&config.log)?;
+    ending::log_panics(logger.clone());
+    serve_logged(settings, runtime, config, &logger)
+        .inspect_err(|error| ending::log_error(&logger, error))
+}
+
+fn serve_logged(
+    settings: Settings,
+    runtime: Runtime,
+    mut config: Config,
+    logger: &Logger,
+) -> Result<(), ExitError> {
+    signals::log_and_exit_on_signals(logger.clone())?;
+    let pages = StartupThread::start(&config, logger)?;
+    if let Some(settings) = discovery::discovered(settings)? {
+        let (_, mut discovered) = prepared(&settings)?;
+        // Only the first preparation has created certificates, and says so.
+        config.remarks.retain(|line| !discovered.remarks.contains(line));
+        discovered.remarks.append(&mut config.remarks);
+        config = discovered;
+    }
+    Ok(runtime.run(config, logger.clone(), pages.startup())?)
 }
 
 /// The environment variables. One that is not valid UTF-8 must not end the server.
@@ -80,14 +108,10 @@ pub fn check(settings: &Settings) -> Result<(), ExitError> {
 }
 
 /// The runtime, and the server's configuration.
-fn prepared(settings: Settings) -> Result<(Runtime, Config), ExitError> {
-    let settings = default_host::advertised(settings);
-    // Errors are reported before discovery waits for other members, which then count on this one.
-    config(&settings)?;
-    let settings = discovery::discovered(settings)?;
-    let mut config = config(&settings)?;
-    tls::prepare(&settings, &mut config)?;
-    let runtime = Runtime::of(&settings, &mut config)?;
+fn prepared(settings: &Settings) -> Result<(Runtime, Config), ExitError> {
+    let mut config = config(settings)?;
+    tls::prepare(settings, &mut config)?;
+    let runtime = Runtime::of(settings, &mut config)?;
     Ok((runtime, config))
 }
 
@@ -99,8 +123,11 @@ fn version() -> String {
         "aarch64" => "arm64",
         other => other,
     };
+    // Set by `.ci/release`. kubespray restarts a member whose output lacks the tag that it has fetched.
+    let release = option_env!("KEEL_RELEASE").map(|tag| format!("keel Release: {tag}\n"));
+    let release = release.unwrap_or_default();
     format!(
         "etcd Version: {VERSION}\nGit SHA: Not provided\nGo Version: none, keel is written in Rust\n\
-         Go OS/Arch: {OS}/{arch}\nkeel Version: {ours}\n"
+         Go OS/Arch: {OS}/{arch}\nkeel Version: {ours}\n{release}"
     )
 }

@@ -1,9 +1,10 @@
 //! Selects the runtime: `--runtime=tokio|glommio|auto`.
 
 use super::settings::Settings;
-use keel_host::Failure;
 use keel_host::disk::CommitMethod;
+use keel_host::{Failure, Logger};
 use keel_server::Config;
+use keel_server::startup::Startup;
 use keel_tools::exit::ExitError;
 use serde_json::Value;
 use std::num::NonZeroUsize;
@@ -77,11 +78,16 @@ impl Runtime {
     }
 
     /// Serves until it is stopped.
-    pub(super) fn run(self, config: Config) -> Result<(), Failure> {
+    pub(super) fn run(
+        self,
+        config: Config,
+        logger: Logger,
+        startup: Startup,
+    ) -> Result<(), Failure> {
         match self {
-            Runtime::Tokio => keel_runtime_tokio::run(config),
+            Runtime::Tokio => keel_runtime_tokio::resume(config, logger, startup),
             #[cfg(feature = "glommio")]
-            Runtime::Glommio => keel_runtime_glommio::serve(config),
+            Runtime::Glommio => keel_runtime_glommio::resume(config, logger, startup),
         }
     }
 }

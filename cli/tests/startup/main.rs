@@ -7,6 +7,7 @@ mod foreign_programs;
 mod full_disk;
 mod limits;
 mod locks;
+mod pages;
 mod released;
 mod signals;
 

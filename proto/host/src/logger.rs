@@ -233,6 +233,18 @@ impl Logger {
         self.line(Level::Error, None, msg, fields);
     }
 
+    /// Writes a line at panic level, which ends nothing by itself.
+    #[track_caller]
+    pub fn panic(&self, msg: &str, fields: Fields<'_>) {
+        self.line(Level::Panic, None, msg, fields);
+    }
+
+    /// Writes a line at fatal level, which ends nothing by itself.
+    #[track_caller]
+    pub fn fatal(&self, msg: &str, fields: Fields<'_>) {
+        self.line(Level::Fatal, None, msg, fields);
+    }
+
     /// Writes a line as the logger `raft`, whose messages etcd's tests look for.
     #[track_caller]
     pub fn raft(&self, level: Level, msg: &str) {

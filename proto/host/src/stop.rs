@@ -26,6 +26,12 @@ impl Stop {
         self.0.close();
     }
 
+    /// Whether the signal is set.
+    #[must_use]
+    pub fn is_triggered(&self) -> bool {
+        self.0.is_closed()
+    }
+
     /// Waits until the signal is set.
     pub async fn triggered(&self) {
         let permit = self.0.acquire().await;

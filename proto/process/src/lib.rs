@@ -22,4 +22,6 @@ pub use init_daemon::InitDaemon;
 pub use listen_address::{in_both_families, listen_address};
 pub use password_threads::aside;
 pub use recorder::Recorder;
-pub use setup::{ServerSetup, open_logger, start_audit_log, use_all_descriptors};
+pub use setup::{
+    PortClaim, ServerSetup, claim_ports, open_logger, start_audit_log, use_all_descriptors,
+};

@@ -13,7 +13,7 @@ use crate::{InitDaemon, entropy};
 use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
-use keel_server::config::{LISTEN_PEER, LogConfig, LogOutput};
+use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput};
 use keel_server::telemetry::audit::AuditWriter;
 use keel_server::{Config, lifecycle_log};
 use keel_storage::disk::name_unreadable_files;
@@ -26,6 +26,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -64,8 +66,24 @@ impl ServerSetup {
     ///
     /// Names the port that stays in use, or what cannot be opened, imported or locked.
     pub fn prepare(config: &Config) -> Result<ServerSetup, Failure> {
+        ServerSetup::prepare_checking(config, open_logger(&config.log)?, &all_ports(config))
+    }
+
+    /// The same in a process that has opened its log and the clients' ports.
+    ///
+    /// # Errors
+    ///
+    /// As [`prepare`](ServerSetup::prepare).
+    pub fn resume(config: &Config, logger: Logger) -> Result<ServerSetup, Failure> {
+        ServerSetup::prepare_checking(config, logger, &peer_ports(config))
+    }
+
+    fn prepare_checking(
+        config: &Config,
+        logger: Logger,
+        ports: &[Port<'_>],
+    ) -> Result<ServerSetup, Failure> {
         name_unreadable_files();
-        let logger = open_logger(&config.log)?;
         lifecycle_log::beginning(&logger, config);
         if config.stay_resident {
             stay_resident()?;
@@ -73,7 +91,7 @@ impl ServerSetup {
         // The ports come first: a stopping server closes them before it releases its directory. If
         // a server keeps running, the error names its port, whereas the wait for its directory has
         // no timeout.
-        wait_for_ports(config, &logger)?;
+        wait_for_ports(ports, &logger)?;
         let mut dir = DataDir::wait_for(&config.data_dir, &logger)?;
         executor()?.block_on(import_etcd_files(
             dir.path(),
@@ -86,7 +104,7 @@ impl ServerSetup {
         }
         dir.check_layout(&logger)?;
         // Another server may have started meanwhile, and SO_REUSEPORT would hide it.
-        wait_for_ports(config, &logger)?;
+        wait_for_ports(ports, &logger)?;
         let (seed, init) = (entropy::seed()?, InitDaemon::named(&logger));
         Ok(ServerSetup { logger, dir, seed, init })
     }
@@ -100,12 +118,49 @@ pub fn use_all_descriptors() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Waits for ports that another process listens on, which SO_REUSEPORT would hide.
-fn wait_for_ports(config: &Config, logger: &Logger) -> Result<(), Failure> {
-    let mut has_logged = false;
-    let peers = config.listen_peer.iter().map(|listen| (LISTEN_PEER, listen));
+/// An address to listen on, after the flag that names it.
+type Port<'a> = (&'static str, &'a Listen);
+
+fn peer_ports(config: &Config) -> Vec<Port<'_>> {
+    config.listen_peer.iter().map(|listen| (LISTEN_PEER, listen)).collect()
+}
+
+fn all_ports(config: &Config) -> Vec<Port<'_>> {
     let clients = config.listeners().map(|(traffic, listen)| (traffic.flag(), listen));
-    for (flag, listen) in peers.chain(clients) {
+    peer_ports(config).into_iter().chain(clients).collect()
+}
+
+/// Keeps other servers from finding the same ports free, until it is dropped.
+#[derive(Debug)]
+pub struct PortClaim {
+    _name: Option<UnixDatagram>,
+}
+
+/// Waits until a server's ports are free. They are to be bound before the claim is dropped: two
+/// servers that have both found them free would share them, by SO_REUSEPORT.
+///
+/// # Errors
+///
+/// Names the port that stays in use.
+pub fn claim_ports(config: &Config, logger: &Logger) -> Result<PortClaim, Failure> {
+    let mut name = None;
+    if let Some((_, first)) = config.listeners().next() {
+        // An abstract name belongs to the network namespace, as ports do, and ends with its process.
+        let take = || {
+            let addr = UnixAddr::from_abstract_name(format!("keel/{}", first.addr))?;
+            UnixDatagram::bind_addr(&addr).map(|socket| name = Some(socket))
+        };
+        // A system that forbids such names still starts servers.
+        let _ = retry_while_in_use(take, || thread::sleep(PORT_RETRY_DELAY));
+    }
+    wait_for_ports(&all_ports(config), logger)?;
+    Ok(PortClaim { _name: name })
+}
+
+/// Waits for ports that another process listens on, which SO_REUSEPORT would hide.
+fn wait_for_ports(ports: &[Port<'_>], logger: &Logger) -> Result<(), Failure> {
+    let mut has_logged = false;
+    for &(flag, listen) in ports {
         let pause = || {
             if !std::mem::replace(&mut has_logged, true) {
                 let fields = [("flag", flag.into()), ("url", listen.url.as_str().into())];

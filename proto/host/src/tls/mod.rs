@@ -47,11 +47,13 @@ pub use suites::Suites;
 
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
+        mod hello;
         mod inspect;
         mod origin;
         mod self_signed;
         mod server;
 
+        pub use hello::offers_http1;
         pub use inspect::{common_name, key_advice};
         pub use self_signed::SelfSigned;
         pub use server::{ClientRequirements, ServerTls};

@@ -35,6 +35,7 @@ pub use access::{Access, OverTls};
 pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
 pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
+pub(crate) use pages::StartupPages;
 pub use paths::redirect;
 pub(crate) use pieces::PIECE_BYTES;
 pub(crate) use unary::{KvCall, KvMethod, KvOutput};

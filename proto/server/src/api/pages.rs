@@ -1,13 +1,12 @@
 //! etcd's HTTP pages.
 
-use super::{ServiceContext, VERSION, debug_vars, page_response, paths};
-use crate::telemetry::metrics::RequestKind;
+use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths};
+use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
 use http::{Method, Request, Response, StatusCode};
 use keel_core::NodeId;
 use keel_core::command::{AlarmKind, Keys, Range};
 use keel_wire::files::bbolt::storage_version;
 use percent_encoding::percent_decode_str;
-use std::fmt::Write;
 use tonic::body::Body;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -62,6 +61,79 @@ pub(super) fn text(status: StatusCode, body: impl Into<String>) -> Response<Body
     response
 }
 
+/// The response of `/health`, with the reason if the member is not healthy.
+fn health_response(reason: Option<&str>) -> Response<Body> {
+    match reason {
+        None => page_response(StatusCode::OK, TEXT, "{\"health\":\"true\",\"reason\":\"\"}"),
+        Some(reason) => {
+            let body = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
+            text(StatusCode::SERVICE_UNAVAILABLE, body)
+        }
+    }
+}
+
+/// The response of `/livez` and `/readyz`, from the names and results of their checks.
+fn checks_response(results: &[(&str, Result<(), String>)], query: &Query) -> Response<Body> {
+    let line = |(name, result): &(&str, Result<(), String>)| match result {
+        Ok(()) => format!("[+]{name} ok\n"),
+        Err(error) => format!("[-]{name} failed: {error}\n"),
+    };
+    let lines: String = results.iter().map(line).collect();
+    if results.iter().any(|(_, result)| result.is_err()) {
+        return text(StatusCode::SERVICE_UNAVAILABLE, lines);
+    }
+    let verbose = if query.names("verbose") { lines } else { String::new() };
+    text(StatusCode::OK, verbose + "ok\n")
+}
+
+/// The pages of a member that does not serve yet: it is alive, and not ready.
+pub(crate) struct StartupPages<'a> {
+    /// Who may ask, on a port that checks it.
+    pub(crate) access: Option<&'a Access>,
+    /// Makes the text of `/metrics`.
+    pub(crate) metrics: &'a dyn Fn() -> String,
+}
+
+impl StartupPages<'_> {
+    /// Answers a request for a health page or metrics; `None` for any other.
+    pub(crate) fn answer<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+        let page = HttpPage::at(request.uri().path())?;
+        if let Some(refusal) = self.access.and_then(|access| access.reject_unknown_host(request)) {
+            return Some(refusal);
+        }
+        let query = Query::of(request.uri().query().unwrap_or(""));
+        let check = |kind, name| match kind {
+            "livez" => (name, Ok(())),
+            _ => (name, Err(String::from("the member is starting"))),
+        };
+        let mut response = match page {
+            HttpPage::Vars | HttpPage::Version => return None,
+            _ if request.method() == Method::OPTIONS => Response::new(Body::empty()),
+            HttpPage::Metrics => page_response(StatusCode::OK, CONTENT_TYPE, (self.metrics)()),
+            _ if request.method() != Method::GET => only_get(),
+            // The liveness probe of installers that are older than `/livez`.
+            HttpPage::Health if query.is_serializable() => health_response(None),
+            HttpPage::Health => health_response(Some("STARTING")),
+            HttpPage::Check(kind, name) => checks_response(&[check(kind, name)], &query),
+            HttpPage::Checks(kind, names) => {
+                let names = names.iter().filter(|name| !query.excludes(name));
+                checks_response(&names.map(|name| check(kind, name)).collect::<Vec<_>>(), &query)
+            }
+        };
+        if let Some(access) = self.access {
+            access.set_cors_headers(request.headers(), response.headers_mut());
+        }
+        Some(response)
+    }
+}
+
+/// Refuses a request's method.
+fn only_get() -> Response<Body> {
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response.headers_mut().insert(http::header::ALLOW, http::HeaderValue::from_static("GET"));
+    response
+}
+
 impl ServiceContext {
     /// Answers a request that is not gRPC, if access is allowed.
     pub(super) async fn page<B>(&self, request: &Request<B>) -> Response<Body> {
@@ -90,18 +162,11 @@ impl ServiceContext {
             return text(StatusCode::NOT_FOUND, "404 page not found\n");
         };
         if request.method() != Method::GET && !matches!(page, HttpPage::Metrics) {
-            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-            let allow = http::HeaderValue::from_static("GET");
-            response.headers_mut().insert(http::header::ALLOW, allow);
-            return response;
+            return only_get();
         }
         let query = Query::of(request.uri().query().unwrap_or(""));
         match page {
-            HttpPage::Metrics => page_response(
-                StatusCode::OK,
-                crate::telemetry::metrics::CONTENT_TYPE,
-                self.exposition(),
-            ),
+            HttpPage::Metrics => page_response(StatusCode::OK, CONTENT_TYPE, self.exposition()),
             HttpPage::Vars => {
                 page_response(StatusCode::OK, JSON_UTF8, debug_vars::page(&self.handle.status()))
             }
@@ -131,13 +196,7 @@ impl ServiceContext {
     async fn health(&self, query: &Query) -> Response<Body> {
         let reason = self.unhealthy(query).await;
         self.metrics.health(reason.is_none());
-        match reason {
-            None => page_response(StatusCode::OK, TEXT, "{\"health\":\"true\",\"reason\":\"\"}"),
-            Some(reason) => {
-                let body = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
-                text(StatusCode::SERVICE_UNAVAILABLE, body)
-            }
-        }
+        health_response(reason.as_deref())
     }
 
     async fn unhealthy(&self, query: &Query) -> Option<String> {
@@ -150,7 +209,7 @@ impl ServiceContext {
                 return Some(format!("ALARM {name}"));
             }
         }
-        let serializable = query.first("serializable") == Some("true");
+        let serializable = query.is_serializable();
         if !serializable && self.handle.status().leader == NodeId::NONE {
             return Some(String::from("RAFT NO LEADER"));
         }
@@ -181,23 +240,13 @@ impl ServiceContext {
 
     /// Runs checks of a kind.
     async fn checks(&self, kind: &str, names: &[&str], query: &Query) -> Response<Body> {
-        let mut lines = String::new();
-        let mut failed = false;
+        let mut results = Vec::new();
         for name in names {
             let result = self.check(name).await;
             self.metrics.checked(kind, name, result.is_ok());
-            match &result {
-                Ok(()) => writeln!(lines, "[+]{name} ok"),
-                Err(error) => writeln!(lines, "[-]{name} failed: {error}"),
-            }
-            .expect("writing to a string does not fail");
-            failed |= result.is_err();
+            results.push((*name, result));
         }
-        if failed {
-            return text(StatusCode::SERVICE_UNAVAILABLE, lines);
-        }
-        let verbose = if query.names("verbose") { lines } else { String::new() };
-        text(StatusCode::OK, verbose + "ok\n")
+        checks_response(&results, query)
     }
 
     async fn check(&self, name: &str) -> Result<(), String> {
@@ -222,7 +271,8 @@ impl ServiceContext {
         }
     }
 
-    fn exposition(&self) -> String {
+    /// The text of `/metrics`.
+    pub(crate) fn exposition(&self) -> String {
         let (view, status) = (self.handle.latest(), self.handle.status());
         self.admission.show_in(&self.metrics);
         self.metrics.exposition(&view, &status, self.info.quota_bytes)
@@ -247,8 +297,9 @@ impl Query {
         self.0.iter().any(|(one, _)| one == name)
     }
 
-    fn first(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
+    fn is_serializable(&self) -> bool {
+        let first = self.0.iter().find(|(name, _)| name == "serializable");
+        first.is_some_and(|(_, value)| value == "true")
     }
 
     fn excludes(&self, what: &str) -> bool {

@@ -8,6 +8,7 @@ use super::balancer::{
 use super::http_server::Answer;
 use super::listener::Transport;
 use super::runtime::{Listener, LoopBudget, ServerRuntime, Socket};
+use super::startup::AdoptedPort;
 use super::write_batch::batch_writes;
 use hyper_util::rt::TokioIo;
 use keel_host::Stop;
@@ -31,10 +32,10 @@ impl Drop for ConnectionCutter {
 
 /// Accepts connections until the server stops, and serves those that are assigned to this shard.
 /// Then it waits until every connection has ended. The caller limits that wait: dropping the future
-/// closes the connections that are still open. Without a listener another shard accepts.
+/// closes the connections that are still open. Without a port another task accepts.
 pub(super) async fn serve<R, A>(
     server: HttpServer<R, A>,
-    listener: Option<R::Listener>,
+    port: Option<AdoptedPort<R>>,
     mut share: ShardConnections<Socket<R>>,
 ) where
     R: ServerRuntime,
@@ -67,7 +68,7 @@ pub(super) async fn serve<R, A>(
         }));
     };
     {
-        let mut accepting = pin!(accept(&server, listener, &limit));
+        let mut accepting = pin!(accept(&server, port, &limit));
         let mut budget = LoopBudget::new::<R>(ARRIVALS_PER_YIELD);
         loop {
             tokio::select! {
@@ -100,7 +101,7 @@ where
     A: Answer,
 {
     let share = new_shard_connections(1, server.connections).pop().expect("this shard has all");
-    serve(server, Some(listener), share).await;
+    serve(server, Some((listener, Vec::new())), share).await;
 }
 
 /// Waits for a connection that this shard is to serve. The listener accepts meanwhile, after the
@@ -124,14 +125,17 @@ async fn next_arrival<T>(
 /// the listener.
 async fn accept<R, A>(
     server: &HttpServer<R, A>,
-    listener: Option<R::Listener>,
+    port: Option<AdoptedPort<R>>,
     limit: &ConnectionLimit<Socket<R>>,
 ) -> Infallible
 where
     R: ServerRuntime,
     A: Answer,
 {
-    let Some(mut listener) = listener else { return pending().await };
+    let Some((mut listener, waiting)) = port else { return pending().await };
+    for (socket, peer) in waiting {
+        limit.admit(AcceptedConnection { socket, peer, permit: limit.acquire_permit().await });
+    }
     let mut failed = 0;
     loop {
         let permit = limit.acquire_permit().await;

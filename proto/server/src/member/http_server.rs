@@ -115,7 +115,7 @@ pub(super) type BoxedResponse = Pin<Box<dyn Future<Output = Response<Body>>>>;
 /// Answers requests at listeners with few clients. Each type of service is compiled together with a
 /// whole HTTP server, so these listeners share this type.
 #[derive(Clone)]
-pub struct BoxedService(Rc<dyn Fn(Request<RequestBody>) -> BoxedResponse>);
+pub struct BoxedService(Rc<dyn Fn(Request<RequestBody>, Arc<ClientInfo>) -> BoxedResponse>);
 
 impl BoxedService {
     /// A service that calls a function.
@@ -123,14 +123,24 @@ impl BoxedService {
     where
         F: Future<Output = Response<Body>> + 'static,
     {
-        BoxedService(Rc::new(move |request| Box::pin(answer(request))))
+        BoxedService::for_clients(move |request, _| answer(request))
+    }
+
+    /// A service that calls a function, and tells it who asks.
+    pub(super) fn for_clients<F>(
+        answer: impl Fn(Request<RequestBody>, Arc<ClientInfo>) -> F + 'static,
+    ) -> BoxedService
+    where
+        F: Future<Output = Response<Body>> + 'static,
+    {
+        BoxedService(Rc::new(move |request, client| Box::pin(answer(request, client))))
     }
 
     /// The function that an [`HttpServer`] needs.
     pub fn into_handler(
         self,
     ) -> impl Fn(Request<RequestBody>, Arc<ClientInfo>) -> BoxedResponse + Clone + 'static {
-        move |request, _| (self.0)(request)
+        move |request, client| (self.0)(request, client)
     }
 }
 

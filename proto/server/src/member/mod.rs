@@ -44,6 +44,7 @@ mod shared_stream;
 mod slow_log;
 mod socket_file;
 mod start;
+pub mod startup;
 mod write_batch;
 mod write_gate;
 
@@ -61,4 +62,4 @@ pub use recovery::recover;
 pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use shard::{Ready, Shard, ShardResults};
 pub use socket_file::SocketFile;
-pub use start::{RunningServer, ServerParts, start};
+pub use start::{RunningServer, ServerParts, start, start_with_handover};

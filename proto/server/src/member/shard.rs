@@ -5,6 +5,7 @@ use super::balancer::ShardConnections;
 use super::config::Limits;
 use super::listener::ClientTraffic;
 use super::runtime::{LoopBudget, ServerRuntime, Socket};
+use super::startup::{AdoptedPort, Handover};
 use super::{Config, HttpServer, hub, lifecycle_log};
 use crate::{Handle, HubCall, HubRunner, Services};
 use keel_core::limits::GRPC_OVERHEAD_BYTES;
@@ -43,6 +44,8 @@ pub struct Shard<R: ServerRuntime> {
     pub(super) logger: Logger,
     /// Its share of each listener's connections.
     pub(super) connections: Vec<ShardConnections<Socket<R>>>,
+    /// How shard 0 gets its listeners, if the process has opened them.
+    pub(super) handover: Option<Handover<R>>,
     /// Called when shard 0 is ready; `None` in the other shards.
     pub(super) ready: Option<Ready>,
     pub(super) stop: Stop,
@@ -76,20 +79,14 @@ impl<R: ServerRuntime> Shard<R> {
         results.report(self.serve_clients().await);
     }
 
-    /// Listens, waits until the member is ready, serves until the server stops, and then waits for
-    /// connections to finish, with the configured timeout.
+    /// Waits until the member is ready, serves until the server stops, and then waits for connections
+    /// to finish, with the configured timeout. Clients that connect earlier wait, too.
     async fn serve_clients(self) -> Result<(), Failure> {
         let Shard { number, config, handle, services, logger, stop, .. } = self;
-        let mut listeners = Vec::new();
-        for (traffic, listen) in config.listeners() {
-            let listener = match listen.is_accepted_on(number) {
-                true => Some(self.host.listen(&listen.addr).await),
-                false => None,
-            };
-            let listener = listener.transpose();
-            let listener = listener.map_err(|error| listen.refused(traffic.flag(), &error))?;
-            listeners.push((traffic, listen, listener));
-        }
+        let mut ports = match self.handover {
+            None => listen(&self.host, &config, number).await?,
+            Some(_) => Vec::new(),
+        };
         let host = self.host.on_shard();
         let time = host.time().clone();
         let mut hub = new_hub_runner(&config.limits, self.seed, &handle, &services);
@@ -104,16 +101,27 @@ impl<R: ServerRuntime> Shard<R> {
                 hub.settle()
             },
         ));
+        let traffic_counters = services.traffic();
+        let services = services.on_shard(&host, config.shards);
+        if let (0, Some(handover)) = (number, &self.handover) {
+            handover.startup.set_services(&services);
+        }
         if !is_ready(&handle, &time, &stop).await {
             return Ok(());
         }
-        let traffic_counters = services.traffic();
-        let services = services.on_shard(&host, config.shards);
+        match (number, &self.handover) {
+            (_, None) => {}
+            (0, Some(handover)) => ports = adopt(handover, &config).await?,
+            // Not earlier: the kernel would give this shard its part of the probes.
+            (_, Some(_)) => ports = listen(&self.host, &config, number).await?,
+        }
         let election = config.node.election;
         host.spawn(supervise_streams(time.clone(), stop.clone(), services.clone(), election));
         config.tls.log_to(&logger);
         let mut acceptors = Vec::new();
-        for ((traffic, listen, listener), share) in listeners.into_iter().zip(self.connections) {
+        for (((traffic, listen), port), share) in
+            config.listeners().zip(ports).zip(self.connections)
+        {
             if number == 0 {
                 lifecycle_log::serving(&logger, &config, traffic, listen);
             }
@@ -128,7 +136,7 @@ impl<R: ServerRuntime> Shard<R> {
                 logger: logger.clone(),
                 stop: stop.clone(),
             };
-            let (guard, acceptor) = TaskGuard::new(Box::pin(serve(server, listener, share)));
+            let (guard, acceptor) = TaskGuard::new(Box::pin(serve(server, port, share)));
             host.spawn_acceptor(acceptor);
             acceptors.push(guard);
         }
@@ -152,6 +160,37 @@ impl<R: ServerRuntime> Shard<R> {
         }
         Ok(())
     }
+}
+
+/// Listens on each of the configuration's addresses at which this shard accepts.
+async fn listen<R: ServerRuntime>(
+    host: &R,
+    config: &Config,
+    shard: usize,
+) -> Result<Vec<Option<AdoptedPort<R>>>, Failure> {
+    let mut ports = Vec::new();
+    for (traffic, listen) in config.listeners() {
+        let listener = match listen.is_accepted_on(shard) {
+            true => Some(host.listen(&listen.addr).await),
+            false => None,
+        };
+        let listener = listener.transpose();
+        let listener = listener.map_err(|error| listen.refused(traffic.flag(), &error))?;
+        ports.push(listener.map(|listener| (listener, Vec::new())));
+    }
+    Ok(ports)
+}
+
+/// Takes over the ports that the process has opened at its start.
+async fn adopt<R: ServerRuntime>(
+    handover: &Handover<R>,
+    config: &Config,
+) -> Result<Vec<Option<AdoptedPort<R>>>, Failure> {
+    let ports = config.listeners().zip(handover.startup.take_ports().await?);
+    let adopted = ports.map(|((traffic, listen), port)| {
+        (handover.adopt)(port).map(Some).map_err(|error| listen.refused(traffic.flag(), &error))
+    });
+    adopted.collect()
 }
 
 /// Waits until the member can answer a linearizable read, and until the member list shows it with

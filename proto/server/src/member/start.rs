@@ -13,6 +13,7 @@ use super::driver::Driver;
 use super::engine::Engine;
 use super::runtime::ServerRuntime;
 use super::shard::{Ready, Shard, ShardResults};
+use super::startup::Handover;
 use super::{Config, Corruption, OpenRecorder};
 use crate::admission::Admission;
 use crate::telemetry::audit::AuditLog;
@@ -75,6 +76,20 @@ pub async fn start<R: ServerRuntime, D: Disk>(
     parts: ServerParts<'_, R, D>,
     place: impl Fn(Shard<R>) -> Result<(), Failure>,
 ) -> Result<RunningServer<R, D>, Failure> {
+    start_with_handover(config, parts, None, place).await
+}
+
+/// Like [`start`], in a process that may have opened the clients' ports already.
+///
+/// # Errors
+///
+/// As [`start`].
+pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
+    config: &Arc<Config>,
+    parts: ServerParts<'_, R, D>,
+    handover: Option<Handover<R>>,
+    place: impl Fn(Shard<R>) -> Result<(), Failure>,
+) -> Result<RunningServer<R, D>, Failure> {
     let ServerParts { host, disk, seed, logger, metrics, recorder, descriptors, .. } = parts;
     let (stop, cut) = (parts.stop, parts.cut);
     let (hubs, calls): (Vec<_>, Vec<_>) =
@@ -124,6 +139,7 @@ pub async fn start<R: ServerRuntime, D: Disk>(
             seed: seed.wrapping_add(number as u64),
             logger: logger.clone(),
             connections,
+            handover: handover.clone(),
             ready: ready.take(),
             stop: stop.clone(),
             cut: cut.clone(),

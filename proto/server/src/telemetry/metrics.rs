@@ -525,6 +525,11 @@ impl Metrics {
     #[must_use]
     pub fn exposition(&self, view: &View, status: &NodeStatus, quota: i64) -> String {
         self.0.gauges.set(view, status, quota);
+        self.exposition_without_state()
+    }
+
+    /// The same before the member has a state, whose gauges are then zero.
+    pub(crate) fn exposition_without_state(&self) -> String {
         self.0.calls.complete();
         TextEncoder::new().encode_to_string(&self.0.registry.gather()).unwrap_or_default()
     }

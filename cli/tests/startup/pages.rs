@@ -1,0 +1,159 @@
+//! Health pages and metrics while a member starts, and the clients that come meanwhile.
+
+use crate::{ended, on_each_runtime, run, waiting};
+use keel_load::process::{Launch, Server, free_addr};
+use keel_storage::DataDir;
+use keel_testing::certificates::Authority;
+use keel_testing::server::http_get;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+const DIRECTORY: &str = "another process uses the data directory";
+const PUT: &str = "POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"YQ==\"}";
+
+/// How long a client listens to be sure that it hears nothing.
+const SILENCE: Duration = Duration::from_millis(100);
+
+fn send<S: Write>(mut stream: S, request: &str) -> S {
+    stream.write_all(request.as_bytes()).and_then(|()| stream.flush()).expect("it is open");
+    stream
+}
+
+fn response(mut stream: impl Read) -> String {
+    let mut bytes = Vec::new();
+    // The text shows whether it has ended too early.
+    let _ = stream.read_to_end(&mut bytes);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn connect(addr: &str) -> TcpStream {
+    let stream = TcpStream::connect(addr).expect("it listens");
+    stream.set_read_timeout(Some(keel_testing::calls::TIMEOUT)).expect("it is open");
+    stream
+}
+
+fn connect_tls(
+    addr: &str,
+    authority: &Authority,
+    protocols: &[&str],
+) -> StreamOwned<ClientConnection, TcpStream> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(authority.file()).expect("PEM")).expect("a CA");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let mut config =
+        builder.expect("ring has them").with_root_certificates(roots).with_no_client_auth();
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+    let name = ServerName::try_from("localhost").expect("a name");
+    StreamOwned::new(ClientConnection::new(Arc::new(config), name).expect("valid"), connect(addr))
+}
+
+fn is_silent(stream: &TcpStream) -> bool {
+    stream.set_read_timeout(Some(SILENCE)).expect("it is open");
+    let silent = stream.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    stream.set_read_timeout(Some(keel_testing::calls::TIMEOUT)).expect("it is open");
+    silent
+}
+
+#[track_caller]
+fn assert_alive_and_not_ready<S: Read + Write>(connect: impl Fn() -> S) {
+    for (path, status, words) in [
+        ("/livez", 200, "ok\n"),
+        ("/health?exclude=NOSPACE&serializable=true", 200, "\"health\":\"true\""),
+        ("/metrics", 200, "\netcd_server_has_leader 0\n"),
+        ("/readyz", 503, "[-]linearizable_read failed: the member is starting"),
+        ("/health", 503, "\"health\":\"false\""),
+    ] {
+        let page = response(send(connect(), &format!("GET {path} HTTP/1.0\r\n\r\n")));
+        assert!(page.starts_with(&format!("HTTP/1.0 {status}")) && page.contains(words), "{page}");
+    }
+}
+
+#[test]
+fn a_member_that_waits_for_its_directory_is_alive_and_serves_its_first_clients_later() {
+    on_each_runtime(async |mut launch| {
+        let [secure, metrics] = [free_addr(), free_addr()].map(|addr| addr.expect("a port"));
+        let authority = Authority::new(&launch.dir, "ca");
+        let [cert, key] = authority.sign_for("server", 1, &["localhost"]);
+        launch.extra.extend([
+            format!("--listen-client-urls=http://{},https://{secure}", launch.client),
+            format!("--listen-metrics-urls=http://{metrics}"),
+            format!("--cert-file={cert}"),
+            format!("--key-file={key}"),
+        ]);
+        let held = DataDir::lock(&launch.dir.join("data")).expect("nobody has it");
+        let mut server = waiting(launch, DIRECTORY).await;
+        assert_alive_and_not_ready(|| connect(&server.addr));
+        assert_alive_and_not_ready(|| connect(&metrics));
+        assert_alive_and_not_ready(|| connect_tls(&secure, &authority, &["http/1.1"]));
+
+        let put = send(connect(&server.addr), PUT);
+        let secure_put = send(connect_tls(&secure, &authority, &[]), PUT);
+        let mut grpc = connect_tls(&secure, &authority, &["h2"]);
+        grpc.conn.write_tls(&mut grpc.sock).expect("it is open");
+        let late = connect(&server.addr);
+        assert!(is_silent(&put) && is_silent(&grpc.sock));
+
+        drop(held);
+        server.ready().await.expect("nobody has it any more");
+        for answer in [response(put), response(secure_put), response(send(late, PUT))] {
+            assert!(answer.contains("\"revision\""), "{answer}");
+        }
+        grpc.conn.complete_io(&mut grpc.sock).expect("the handshake goes on");
+        assert_eq!(grpc.conn.alpn_protocol(), Some(&b"h2"[..]));
+        assert!(http_get(&metrics, "/readyz").is_some_and(|page| page.ends_with("ok\n")));
+    });
+}
+
+#[test]
+fn a_member_without_a_quorum_is_alive_and_scripts_see_when_it_reaches_a_peer() {
+    on_each_runtime(async |mut first| {
+        let [client, peer] = [free_addr(), free_addr()].map(|addr| addr.expect("a port"));
+        first.cluster = format!("{},s=http://{peer}", first.cluster);
+        let (name, dir) = (String::from("s"), first.dir.join("s"));
+        std::fs::create_dir(&dir).expect("there is room");
+        let second = Launch { name, dir, client, peer, ..first.clone() };
+        let first = waiting(first, "serving peer traffic").await;
+        assert_alive_and_not_ready(|| connect(&first.addr));
+        let preface = send(connect(&first.addr), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+        assert!(is_silent(&preface), "a gRPC client would send it calls");
+
+        let _second =
+            waiting(second, "established TCP streaming connection with remote peer").await;
+        assert_eq!(preface.peek(&mut [0]).expect("its settings arrive"), 1);
+    });
+}
+
+#[test]
+fn the_configured_log_has_the_reason_of_each_end() {
+    on_each_runtime(async |mut launch| {
+        let (data, log) = (launch.dir.join("data"), launch.dir.join("etcd.log"));
+        let last_line = || {
+            let text = std::fs::read_to_string(&log).expect("it was opened");
+            text.lines().last().unwrap_or_default().to_owned()
+        };
+        let outputs = format!("--log-outputs={},stderr", log.display());
+        launch.extra.push(outputs.clone());
+
+        run(&launch.binary, &launch.dir, &[&outputs, "--runtime=x"]).expect_err("it is refused");
+        assert!(last_line().contains("unknown runtime"), "{}", last_line());
+
+        let held = DataDir::lock(&data).expect("nobody has it");
+        let mut server = waiting(launch.clone(), DIRECTORY).await;
+        server.signal("TERM").expect("it lives");
+        ended(&mut server).await;
+        assert!(last_line().contains(r#""signal":"terminated""#), "{}", last_line());
+        drop(held);
+
+        std::fs::remove_dir_all(&data).and_then(|()| std::fs::write(&data, "")).expect("a file");
+        ended(&mut Server::launch(launch).expect("it can be started")).await;
+        let line = last_line();
+        assert!(line.contains(r#""level":"fatal""#) && line.contains("/data"), "{line}");
+    });
+}
