@@ -1,7 +1,8 @@
-# Two images from one build.
+# Two images from one build, and a third for installers.
 #
 #   docker build --target runtime -t keel .        only etcd, for production
 #   docker build --target dev     -t keel:dev .    etcd, etcdctl, etcdutl, a shell, a package manager
+#   .ci/release --image=REGISTRY                   laid out as etcd's own: root, three static programs, no shell
 #
 # The base images are arguments, for companies with registries of their own:
 #   BUILD_BASE  has cargo, rustc, a C compiler, make, git, CA certificates, and glibc 2.36 or newer
@@ -90,3 +91,23 @@ STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5s --retries=3 \
     CMD ["/usr/local/bin/etcd", "healthcheck"]
 CMD ["/bin/bash"]
+
+# The programs are those of the tarball, which `.ci/release` has built. Nothing runs here, so any machine builds the
+# image for any platform.
+FROM scratch AS etcd
+ARG TARGETARCH
+ARG VERSION=unknown
+ARG REVISION=unknown
+LABEL org.opencontainers.image.title="keel" \
+      org.opencontainers.image.description="An etcd v3 server with a deterministic core, laid out as etcd's image" \
+      org.opencontainers.image.licenses="Apache-2.0 AND LGPL-2.1-or-later" \
+      org.opencontainers.image.version="${VERSION}" \
+      org.opencontainers.image.revision="${REVISION}"
+COPY target/publish/linux-${TARGETARCH}/ /
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+# The image of a build without `--target`.
+FROM dev

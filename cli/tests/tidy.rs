@@ -218,6 +218,7 @@ fn the_core_has_few_dependencies_and_no_runtime_needs_the_other() {
 #[test]
 fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
     let allowed = [
+        "cli/tools/src/name_service.rs",
         "proto/storage/src/mapped.rs",
         "proto/storage/src/disk/map.rs",
         "proto/storage/src/disk/fault.rs",

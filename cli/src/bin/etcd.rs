@@ -16,6 +16,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const DECAY_MS: isize = 1000;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        keel_tools::name_service::use_built_in_sources();
+    }
     // For the arena of this thread, and for those to come.
     for key in ["arena.0.dirty_decay_ms\0", "arenas.dirty_decay_ms\0"] {
         key.name().write(DECAY_MS).expect("jemalloc has this setting");

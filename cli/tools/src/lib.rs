@@ -18,6 +18,7 @@ pub mod key_usage;
 pub mod kubernetes;
 pub mod listing;
 pub mod live_keys;
+pub mod name_service;
 pub mod progress;
 pub mod snapshot_location;
 pub mod status;

@@ -56,6 +56,9 @@ use output::Output;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        keel_tools::name_service::use_built_in_sources();
+    }
     let (args, matches) = match command_line::parse::<CtlArgs>() {
         Ok(parsed) => parsed,
         Err(code) => return code,

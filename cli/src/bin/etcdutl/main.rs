@@ -47,6 +47,9 @@ fn tree() -> clap::Command {
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        keel_tools::name_service::use_built_in_sources();
+    }
     match command_line::parse::<UtlArgs>() {
         Ok((args, _)) => command_line::exit_code(tree, work(args)),
         Err(code) => code,
