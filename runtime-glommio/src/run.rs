@@ -42,13 +42,13 @@ pub fn serve(config: Config) -> Result<(), Failure> {
     serve_prepared(config, setup, None)
 }
 
-/// Like [`serve`], in a process that has opened its log and the clients' ports, and handles signals.
+/// Like [`serve`], in a process that has called [`probe`], has opened its log and the clients' ports,
+/// and handles signals.
 ///
 /// # Errors
 ///
 /// As [`serve`].
 pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
-    probe()?;
     let setup = ServerSetup::resume(&config, logger)?;
     serve_prepared(config, setup, Some(Handover { startup, adopt }))
 }

@@ -30,8 +30,8 @@ pub use settings::{Invocation, Settings, help};
 
 use keel_host::{Logger, signals};
 use keel_runtime_tokio::StartupThread;
-use keel_server::Config;
 use keel_server::api::VERSION;
+use keel_server::{Config, lifecycle_log};
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
 use runtime::Runtime;
@@ -80,13 +80,13 @@ fn serve_logged(
     logger: &Logger,
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
+    lifecycle_log::beginning(logger, &config);
     let pages = StartupThread::start(&config, logger)?;
     if let Some(settings) = discovery::discovered(settings)? {
-        let (_, mut discovered) = prepared(&settings)?;
-        // Only the first preparation has created certificates, and says so.
-        config.remarks.retain(|line| !discovered.remarks.contains(line));
-        discovered.remarks.append(&mut config.remarks);
-        config = discovered;
+        let logged = config.remarks;
+        (_, config) = prepared(&settings)?;
+        config.remarks.retain(|line| !logged.contains(line));
+        lifecycle_log::remarks(logger, &config);
     }
     Ok(runtime.run(config, logger.clone(), pages.startup())?)
 }

@@ -101,6 +101,7 @@ pub fn why_not_glommio() -> Option<String> {
 
 #[cfg(feature = "glommio")]
 fn glommio() -> Result<Runtime, ExitError> {
+    keel_runtime_glommio::probe()?;
     Ok(Runtime::Glommio)
 }
 

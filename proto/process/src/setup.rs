@@ -66,10 +66,12 @@ impl ServerSetup {
     ///
     /// Names the port that stays in use, or what cannot be opened, imported or locked.
     pub fn prepare(config: &Config) -> Result<ServerSetup, Failure> {
-        ServerSetup::prepare_checking(config, open_logger(&config.log)?, &all_ports(config))
+        let logger = open_logger(&config.log)?;
+        lifecycle_log::beginning(&logger, config);
+        ServerSetup::prepare_checking(config, logger, &all_ports(config))
     }
 
-    /// The same in a process that has opened its log and the clients' ports.
+    /// The same in a process that has begun its log and opened the clients' ports.
     ///
     /// # Errors
     ///
@@ -84,7 +86,6 @@ impl ServerSetup {
         ports: &[Port<'_>],
     ) -> Result<ServerSetup, Failure> {
         name_unreadable_files();
-        lifecycle_log::beginning(&logger, config);
         if config.stay_resident {
             stay_resident()?;
         }

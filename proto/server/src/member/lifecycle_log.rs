@@ -61,6 +61,11 @@ pub fn beginning(logger: &Logger, config: &Config) {
             ),
         }
     }
+    remarks(logger, config);
+}
+
+/// The remarks about the settings.
+pub fn remarks(logger: &Logger, config: &Config) {
     for StartupLine { warns, text, fields } in &config.remarks {
         if *warns {
             logger.warn(text, fields);
