@@ -152,7 +152,8 @@ async fn value_at(addr: &str) -> Option<Bytes> {
 async fn refusal(launch: &Launch) -> String {
     let mut server = Server::launch(launch.clone()).expect("it can be started");
     let error = server.ready().await.expect_err("it must not serve").to_string();
-    let lines = error.lines().filter(|line| line.contains("found data inconsistency with peers"));
+    let lines =
+        error.lines().filter(|line| line.starts_with("etcd: found data inconsistency with peers"));
     let lines: Vec<&str> = lines.collect();
     assert_eq!(lines.len(), 1, "{error}");
     lines[0].to_owned()

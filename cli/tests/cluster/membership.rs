@@ -236,7 +236,9 @@ fn refused(launch: Launch) -> String {
         assert!(begun.elapsed() < TIMEOUT, "it does not end");
         std::thread::sleep(POLL_INTERVAL);
     }
-    server.last_words()
+    // The log repeats the error.
+    let words = server.last_words();
+    words.split_inclusive('\n').filter(|line| !line.contains(r#""level":"fatal""#)).collect()
 }
 
 fn wait_for_words(server: &Server, words: &str) {

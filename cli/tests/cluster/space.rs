@@ -43,6 +43,20 @@ async fn fill(cluster: &Cluster) -> usize {
     unreachable!("a quota ends");
 }
 
+/// `defrag --cluster` calls every member.
+#[test]
+fn a_learner_defragments() {
+    with_cluster(1, &[], async |cluster| {
+        let launch = cluster.newcomer(&keel_testing::ours()).expect("there are ports");
+        let add = pb::MemberAddRequest { peer_ur_ls: vec![launch.peer_url()], is_learner: true };
+        let path = "/etcdserverpb.Cluster/MemberAdd";
+        let _: pb::MemberAddResponse = retry(&cluster.addrs()[0], path, &add).await;
+        let learner = Server::launch(launch).expect("it can be started");
+        let path = "/etcdserverpb.Maintenance/Defragment";
+        let _: pb::DefragmentResponse = retry(&learner.addr, path, &pb::DefragmentRequest {}).await;
+    });
+}
+
 /// The steps in etcd's documentation: compact, defragment each member, disarm the alarms.
 async fn make_room(cluster: &Cluster) {
     let addr = &cluster.addrs()[0];
