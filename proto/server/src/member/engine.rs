@@ -146,7 +146,8 @@ impl Engine {
             metrics.clone(),
             patience,
             urls.collect(),
-        );
+        )
+        .with_logger(logger.clone());
         let driver = Driver {
             deferred: DeferredInputs::default(),
             receptions: Receptions::new(config.authentication.passwords),
