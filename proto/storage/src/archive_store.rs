@@ -1,5 +1,6 @@
 //! An archive's objects.
 
+use crate::encryption::ArchiveKeys;
 use crate::object_storage::{self, StorageUrl, reason};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -18,6 +19,7 @@ pub struct ArchiveStore {
     url: String,
     store: Arc<dyn ObjectStore>,
     root: Path,
+    pub(crate) keys: ArchiveKeys,
 }
 
 impl fmt::Debug for ArchiveStore {
@@ -46,7 +48,7 @@ impl ArchiveStore {
             StorageUrl::File(path) => format!("file://{}", path.display()),
             object @ StorageUrl::Object { .. } => object.to_string(),
         };
-        Ok(ArchiveStore { url, store, root })
+        Ok(ArchiveStore { url, store, root, keys: ArchiveKeys::default() })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -145,7 +147,7 @@ impl ArchiveStore {
     ///
     /// The store's error.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        let payload = PutPayload::from(bytes);
+        let payload = PutPayload::from(self.keys.encrypt(bytes)?);
         match self.store.put_opts(&self.path(name), payload, PutMode::Create.into()).await {
             Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(self.failure("write", name, &error)),

@@ -6,12 +6,14 @@
 //! - [`offline`]: reads and writes the files of members that are stopped
 //! - [`EtcdDir`]: a directory that etcd wrote, which a server imports before anything else
 //! - [`object_storage`], [`ArchiveStore`]: where snapshots and archives go
+//! - [`encryption`]: of both, to public keys
 
 // What only the server calls is unused elsewhere.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 mod archive_store;
 mod data_dir;
+pub mod encryption;
 mod entropy;
 mod etcd_dir;
 mod mapped;
