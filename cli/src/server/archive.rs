@@ -4,6 +4,7 @@ use super::settings::Settings;
 use keel_process::ObjectArchive;
 use keel_server::archive::ArchiveWriter;
 use keel_storage::ArchiveStore;
+use keel_storage::encryption::Recipients;
 use keel_tools::connection::public_servers;
 use keel_tools::exit::ExitError;
 use std::sync::Arc;
@@ -16,7 +17,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWriter>>, ExitError> {
     let url = settings.text(flag!("archive-url"));
     if url.is_empty() {
-        for flag in [flag!("archive-interval"), flag!("archive-retention")] {
+        for flag in
+            [flag!("archive-interval"), flag!("archive-retention"), flag!("archive-recipients")]
+        {
             if settings.is_set(flag) {
                 return Err(ExitError::new(format!("--{flag} requires --archive-url")));
             }
@@ -37,8 +40,13 @@ pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWrite
             "--archive-retention[{retention:?}] is shorter than --archive-interval[{interval:?}]"
         )));
     }
-    let store = ArchiveStore::open(url, &public_servers())
+    let mut store = ArchiveStore::open(url, &public_servers())
         .map_err(|failure| ExitError::new(format!("--archive-url: {failure}")))?;
+    if settings.is_set(flag!("archive-recipients")) {
+        let recipients = Recipients::parse(settings.text(flag!("archive-recipients")))
+            .map_err(|failure| ExitError::new(format!("--archive-recipients: {failure}")))?;
+        store = store.with_recipients(recipients);
+    }
     Ok(Some(Arc::new(ObjectArchive { store, interval, retention })))
 }
 
@@ -58,8 +66,12 @@ mod tests {
         };
         assert_eq!(read(&[]), Ok(false));
         assert_eq!(read(&["--archive-url=file:///a", "--archive-interval=1s"]), Ok(true));
+        assert_eq!(read(&["--archive-url=file:///a", "--archive-retention=30d"]), Ok(true));
         for (args, part) in [
             (&["--archive-interval=5s"][..], "--archive-interval requires --archive-url"),
+            (&["--archive-recipients=age1"], "--archive-recipients requires --archive-url"),
+            (&["--archive-url=file:///a", "--archive-recipients=age1"], "key 1 is no public key"),
+            (&["--archive-url=file:///a", "--archive-recipients=,"], "no public key is named"),
             (&["--archive-url=/a"], "--archive-url: \"/a\" is not a URL"),
             (&["--archive-url=file:///a", "--archive-interval=0s"], "[0ns] is too short"),
             (&["--archive-url=file:///a", "--archive-retention=5s"], "is shorter than"),

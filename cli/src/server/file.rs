@@ -38,7 +38,7 @@ fn parse(text: &str) -> Result<Vec<(&'static Flag, String)>, String> {
         Some((flag, map.get(*key)?))
     });
     set.filter(|(_, value)| !value.is_null())
-        .map(|(flag, value)| match flag.kind.read_in_file(value) {
+        .map(|(flag, value)| match flag.read_in_file(value) {
             Ok(text) => Ok((flag, text)),
             Err(why) => Err(format!("{}: {why}", flag.keys().join("."))),
         })

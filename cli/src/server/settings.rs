@@ -120,7 +120,7 @@ impl Settings {
             return Ok(());
         }
         self.set.insert(flag.name, source);
-        let read = flag.kind.read(&text);
+        let read = flag.read(&text);
         self.values.insert(flag.name, text);
         self.values.insert(flag.name, read.map_err(|why| self.invalid(flag.name, why))?);
         Ok(())

@@ -1,8 +1,28 @@
 //! Converts flag values from all accepted forms to the one in the settings.
 
-use super::flags::Kind;
+use super::flags::{Flag, Kind};
 use keel_tools::command_line::values::{boolean, duration, integer, unsigned};
+use keel_tools::duration::parse_with_days;
 use serde_json::Value;
+
+impl Flag {
+    /// [`Kind::read`], for this flag.
+    pub(super) fn read(&self, text: &str) -> Result<String, &'static str> {
+        self.kind.read(text).or_else(|why| self.read_days(text).ok_or(why))
+    }
+
+    /// [`Kind::read_in_file`], for this flag.
+    pub(super) fn read_in_file(&self, value: &Value) -> Result<String, String> {
+        let days = || self.read_days(value.as_str()?);
+        self.kind.read_in_file(value).or_else(|why| days().ok_or(why))
+    }
+
+    /// The archive's retention may have days, which etcd's flags refuse.
+    fn read_days(&self, text: &str) -> Option<String> {
+        let span = parse_with_days(text).filter(|_| self.name == flag!("archive-retention"))?;
+        Some(format!("{}s", span.as_secs_f64()))
+    }
+}
 
 impl Kind {
     /// Reads a value from the command line or a variable, as Go's flag package does.

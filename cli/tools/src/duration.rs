@@ -2,9 +2,33 @@
 
 use std::time::Duration;
 
+/// Units and their seconds. Go knows the first [`GO_UNITS`].
+const UNITS: [(&str, f64); 9] = [
+    ("ns", 1e-9),
+    ("us", 1e-6),
+    ("µs", 1e-6),
+    ("ms", 1e-3),
+    ("s", 1.0),
+    ("m", 60.0),
+    ("h", 3600.0),
+    ("d", 86_400.0),
+    ("w", 604_800.0),
+];
+const GO_UNITS: usize = 7;
+
 /// Parses a duration that is not negative.
 #[must_use]
 pub fn parse(text: &str) -> Option<Duration> {
+    parse_in(text, &UNITS[..GO_UNITS])
+}
+
+/// The same with days and weeks, which Go lacks: `30d`, `1w12h`.
+#[must_use]
+pub fn parse_with_days(text: &str) -> Option<Duration> {
+    parse_in(text, &UNITS)
+}
+
+fn parse_in(text: &str, units: &[(&str, f64)]) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
@@ -18,15 +42,7 @@ pub fn parse(text: &str) -> Option<Duration> {
         let (number, behind) = rest.split_at(digits);
         let unit = behind.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(behind.len());
         let (unit, behind) = behind.split_at(unit);
-        let seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
+        let (_, seconds) = units.iter().find(|(name, _)| *name == unit)?;
         let number: f64 = number.parse().ok()?;
         sum = sum.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
         rest = behind;
@@ -44,8 +60,10 @@ mod tests {
         assert_eq!(parse("1.5s"), Some(Duration::from_millis(1500)));
         assert_eq!(parse("100ms"), Some(Duration::from_millis(100)));
         assert_eq!(parse("0"), Some(Duration::ZERO));
-        for bad in ["", "5", "s", "1x", "-1s", "1h x"] {
+        for bad in ["", "5", "s", "1x", "-1s", "1h x", "30d"] {
             assert_eq!(parse(bad), None, "{bad}");
         }
+        assert_eq!(parse_with_days("30d"), parse("720h"));
+        assert_eq!(parse_with_days("1w1d12h"), parse("204h"));
     }
 }

@@ -453,6 +453,11 @@ const OWN: &[Flag] = &[
         "How far back the archive can restore a moment; what is older is deleted.",
     ),
     text(
+        "archive-recipients",
+        "",
+        "Public keys of age to which the archive is encrypted, or files with such keys, separated by commas.",
+    ),
+    text(
         "audit-log-level",
         "none",
         "Calls with a line in the audit log: none, writes (all that change something) or all.",
