@@ -118,6 +118,20 @@ impl CtlClient {
         Ok(CtlClient { endpoints, channel, caller: Arc::default(), ..self.clone() })
     }
 
+    /// A client that has its connection, or an error after the dial timeout.
+    pub(super) async fn connected(&self) -> Result<CtlClient, ExitError> {
+        let (endpoint, dialer) =
+            endpoint(&self.endpoints, &self.secure, self.dial, self.keepalive)?;
+        let connected = tokio::time::timeout(self.dial, endpoint.connect_with_connector(dialer));
+        let Ok(Ok(channel)) = connected.await else {
+            let (endpoints, dial) = (self.endpoints.join(", "), self.dial);
+            return Err(ExitError::connection(format!(
+                "context deadline exceeded: no connection to {endpoints} within --dial-timeout ({dial:?})"
+            )));
+        };
+        Ok(CtlClient { channel, caller: Arc::default(), ..self.clone() })
+    }
+
     /// A client with another identity.
     pub(super) fn speaking_as(self, identity: Identity) -> CtlClient {
         CtlClient { identity, caller: Arc::default(), ..self }
@@ -220,8 +234,18 @@ fn channel(
     endpoints: &[String],
     secure: &TlsSettings,
     dial: Duration,
-    (every, patience): (Duration, Duration),
+    keepalive: (Duration, Duration),
 ) -> Result<Channel, ExitError> {
+    let (endpoint, dialer) = endpoint(endpoints, secure, dial, keepalive)?;
+    Ok(endpoint.connect_with_connector_lazy(dialer))
+}
+
+fn endpoint(
+    endpoints: &[String],
+    secure: &TlsSettings,
+    dial: Duration,
+    (every, patience): (Duration, Duration),
+) -> Result<(Endpoint, Dialer), ExitError> {
     let addresses = endpoints.iter().map(|endpoint| secure.address(endpoint));
     let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
     let refused = |error: &dyn Error| ExitError::new(format!("{}: {error}", endpoints[0]));
@@ -232,9 +256,9 @@ fn channel(
     // endpoint had that scheme.
     let scheme = if tls.is_some() { "https" } else { "http" };
     let origin = format!("{scheme}://{place}").parse().map_err(|error| refused(&error))?;
-    Ok(made
+    let made = made
         .origin(origin)
         .http2_keep_alive_interval(every.max(PROBE_MIN))
-        .keep_alive_timeout(patience)
-        .connect_with_connector_lazy(Dialer::new(addresses, dial)))
+        .keep_alive_timeout(patience);
+    Ok((made, Dialer::new(addresses, dial)))
 }
