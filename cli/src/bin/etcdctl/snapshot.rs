@@ -5,6 +5,7 @@ use super::interrupt::interrupted;
 use bytes::Bytes;
 use clap::Subcommand;
 use indicatif::ProgressBar;
+use keel_storage::encryption::{EncryptedStream, Recipients};
 use keel_storage::object_storage::StoredObject;
 use keel_storage::portable::private_file;
 use keel_tools::exit::ExitError;
@@ -32,15 +33,29 @@ pub(crate) enum SnapshotCommand {
     Save {
         /// Path of the file, - for standard output, or a URL such as s3://BUCKET/PATH
         words: Vec<String>,
+        /// Encrypt it to this public key of age, or to those in this file; may be repeated; not in etcd
+        #[arg(long, value_name = "KEY")]
+        recipient: Vec<String>,
     },
 }
 
+/// Who is asked for a snapshot, and for whom it is encrypted.
+struct SnapshotOrder<'a> {
+    client: &'a CtlClient,
+    recipients: Option<Recipients>,
+}
+
 pub(super) async fn run(client: &CtlClient, command: SnapshotCommand) -> Result<(), ExitError> {
-    let SnapshotCommand::Save { words } = command;
+    let SnapshotCommand::Save { words, recipient } = command;
     let [to] = words.as_slice() else {
         return Err(ExitError::arguments("snapshot save expects one argument <filename>"));
     };
     let to = SnapshotLocation::parse(to)?;
+    let recipients = (!recipient.is_empty()).then(|| Recipients::parse(&recipient.join(",")));
+    let recipients = recipients
+        .transpose()
+        .map_err(|why| ExitError::arguments(format!("--recipient: {why}")))?;
+    let order = SnapshotOrder { client, recipients };
     let (is_stdout, code) = match &to {
         SnapshotLocation::Stdio => (true, NOT_SAVED),
         SnapshotLocation::File(path) => (is_stdout(path), NOT_SAVED),
@@ -50,7 +65,7 @@ pub(super) async fn run(client: &CtlClient, command: SnapshotCommand) -> Result<
         let line = "standard output is a terminal: redirect the snapshot to a file or program";
         return Err(ExitError::new(line));
     }
-    let version = saved(client, &to).await.map_err(|failed| failed.with_code(code))?;
+    let version = saved(&order, &to).await.map_err(|failed| failed.with_code(code))?;
     let report = |line: String| {
         if is_stdout {
             eprintln!("{line}");
@@ -66,7 +81,8 @@ pub(super) async fn run(client: &CtlClient, command: SnapshotCommand) -> Result<
 }
 
 /// Saves a snapshot; returns the server's version.
-async fn saved(client: &CtlClient, to: &SnapshotLocation) -> Result<String, ExitError> {
+async fn saved(order: &SnapshotOrder<'_>, to: &SnapshotLocation) -> Result<String, ExitError> {
+    let client = order.client;
     let [endpoint] = client.endpoints.as_slice() else {
         let all = client.endpoints.join(" ");
         return Err(ExitError::new(format!(
@@ -81,11 +97,11 @@ async fn saved(client: &CtlClient, to: &SnapshotLocation) -> Result<String, Exit
         SnapshotLocation::Object(_) => None,
     };
     let (size, version) = match (to, stream) {
-        (SnapshotLocation::Object(object), _) => upload(client, object).await?,
+        (SnapshotLocation::Object(object), _) => upload(order, object).await?,
         (_, Some(mut stream)) => {
-            client.in_explicit_timeout(write(client, &shown, &mut stream)).await?
+            client.in_explicit_timeout(write(order, &shown, &mut stream)).await?
         }
-        (_, None) => replace(client, &shown).await?,
+        (_, None) => replace(order, &shown).await?,
     };
     let (size, took) = (human(size), format!("{:?}", begun.elapsed()));
     eprintln!(
@@ -148,11 +164,11 @@ fn is_stdout(_: &str) -> bool {
 }
 
 /// Saves a snapshot to a file, completely or not at all.
-async fn replace(client: &CtlClient, path: &str) -> Result<(i64, String), ExitError> {
+async fn replace(order: &SnapshotOrder<'_>, path: &str) -> Result<(i64, String), ExitError> {
     let part = format!("{path}.part");
-    let written = client.in_explicit_timeout(async {
+    let written = order.client.in_explicit_timeout(async {
         let mut file = private(&part)?;
-        let saved = write(client, &part, &mut file).await?;
+        let saved = write(order, &part, &mut file).await?;
         file.sync_all().map_err(|error| disk(&part, &error))?;
         Ok(saved)
     });
@@ -174,11 +190,11 @@ async fn replace(client: &CtlClient, path: &str) -> Result<(i64, String), ExitEr
 
 /// Writes a snapshot as it comes; returns its size and the server's version.
 async fn write(
-    client: &CtlClient,
+    order: &SnapshotOrder<'_>,
     path: &str,
     file: &mut File,
 ) -> Result<(i64, String), ExitError> {
-    let mut snapshot = IncomingSnapshot::request(client).await?;
+    let mut snapshot = IncomingSnapshot::request(order).await?;
     while let Some(piece) = snapshot.next().await? {
         file.write_all(&piece).map_err(|error| disk(path, &error))?;
     }
@@ -186,11 +202,14 @@ async fn write(
 }
 
 /// Saves a snapshot as an object, which appears only after the snapshot was verified.
-async fn upload(client: &CtlClient, object: &StoredObject) -> Result<(i64, String), ExitError> {
+async fn upload(
+    order: &SnapshotOrder<'_>,
+    object: &StoredObject,
+) -> Result<(i64, String), ExitError> {
     let interrupted = interrupted()?;
     let mut upload = object.upload();
-    let sent = client.in_explicit_timeout(async {
-        let mut snapshot = IncomingSnapshot::request(client).await?;
+    let sent = order.client.in_explicit_timeout(async {
+        let mut snapshot = IncomingSnapshot::request(order).await?;
         while let Some(piece) = snapshot.next().await? {
             upload.expect(snapshot.total);
             upload.write(&piece).await?;
@@ -213,6 +232,9 @@ async fn upload(client: &CtlClient, object: &StoredObject) -> Result<(i64, Strin
 struct IncomingSnapshot {
     pieces: Streaming<pb::SnapshotResponse>,
     bar: ProgressBar,
+    /// Encrypts it, if that is asked for, until it has ended.
+    encryption: Option<EncryptedStream>,
+    has_ended: bool,
     hash: Trailer,
     /// The hash that follows the snapshot and is saved with it.
     trailer: Option<Bytes>,
@@ -223,13 +245,17 @@ struct IncomingSnapshot {
 }
 
 impl IncomingSnapshot {
-    async fn request(client: &CtlClient) -> Result<IncomingSnapshot, ExitError> {
+    async fn request(order: &SnapshotOrder<'_>) -> Result<IncomingSnapshot, ExitError> {
+        // A snapshot may take any time, but a server that is down must not hold up a cron job.
+        let client = order.client.connected().await?;
         let request = pb::SnapshotRequest {};
         let pieces = client.maintenance().await?.snapshot(request).await;
         Ok(IncomingSnapshot {
             // Only here etcd's client shows a server's error with its code.
             pieces: pieces.map_err(refused)?.into_inner(),
             bar: progress::bytes(0),
+            encryption: order.recipients.as_ref().map(Recipients::stream).transpose()?,
+            has_ended: false,
             hash: Trailer::new(),
             trailer: None,
             size: 0,
@@ -240,7 +266,14 @@ impl IncomingSnapshot {
 
     /// The next bytes to save. The end comes only if everything before it has the server's hash.
     async fn next(&mut self) -> Result<Option<Bytes>, ExitError> {
-        let Some(piece) = self.pieces.message().await? else { return self.verify().map(|()| None) };
+        if self.has_ended {
+            return Ok(None);
+        }
+        let Some(piece) = self.pieces.message().await? else {
+            self.has_ended = true;
+            self.verify()?;
+            return Ok(self.encryption.take().map(EncryptedStream::finish).transpose()?);
+        };
         if self.trailer.is_some() {
             return Err(ExitError::new("the server sent more data after the snapshot's hash"));
         }
@@ -254,7 +287,10 @@ impl IncomingSnapshot {
         self.bar.set_length(self.total);
         self.bar.set_position(self.size);
         self.version = piece.version;
-        Ok(Some(piece.blob))
+        match &mut self.encryption {
+            Some(encryption) => Ok(Some(encryption.push(&piece.blob)?)),
+            None => Ok(Some(piece.blob)),
+        }
     }
 
     fn verify(&mut self) -> Result<(), ExitError> {

@@ -5,6 +5,7 @@ use super::inspect::Inspect;
 use super::new_member::NewMemberArgs;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use keel_tools::command_line;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// An offline administration tool for the files of etcd and keel
@@ -17,6 +18,9 @@ pub(super) struct UtlArgs {
     /// Output format: fields, json, protobuf, simple or table
     #[arg(short = 'w', long, global = true, default_value = "simple")]
     pub(super) write_out: String,
+    /// File with the secret keys of an encrypted archive or snapshot; may be repeated; not in etcd
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(super) identity: Vec<PathBuf>,
     #[command(subcommand)]
     pub(super) command: UtlCommand,
 }

@@ -2,7 +2,10 @@
 
 use keel_core::command::AlarmKind;
 use keel_host::Logger;
+use keel_storage::encryption::Identities;
+use keel_tools::archive::catalog::{ArchiveArgs, Catalog};
 use keel_tools::exit::ExitError;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// What every command needs.
@@ -12,9 +15,23 @@ pub(super) struct Common {
     /// Timeout for locking a file; zero means none.
     pub(super) patience: Duration,
     pub(super) logger: Logger,
+    /// The files that `--identity` names, and their secret keys.
+    pub(super) identity_files: Vec<PathBuf>,
+    pub(super) identities: Identities,
 }
 
 impl Common {
+    /// The archive of the only cluster at a URL, or of the one that is asked for.
+    pub(super) async fn catalog(&self, args: &ArchiveArgs) -> Result<Catalog, ExitError> {
+        Ok(Catalog::open(args).await?.with_identities(&self.identities))
+    }
+
+    /// The archives of all clusters at a URL, or of the one that is asked for.
+    pub(super) async fn catalogs(&self, args: &ArchiveArgs) -> Result<Vec<Catalog>, ExitError> {
+        let all = Catalog::all(args).await?.into_iter();
+        Ok(all.map(|catalog| catalog.with_identities(&self.identities)).collect())
+    }
+
     /// Whether a command that has only the formats `simple` and `json` prints the second.
     pub(super) fn wants_json(&self) -> Result<bool, ExitError> {
         match self.write_out.as_str() {

@@ -8,12 +8,13 @@ use std::fs;
 use std::path::Path;
 
 /// Commands without an output in each format, and the reason.
-const EXCEPTIONS: [Exception; 5] = [
+const EXCEPTIONS: [Exception; 6] = [
     Exception {
         command: "completion",
         enough: 0,
         reason: "a script in the words of the library that parses; bash runs it in `tests/utl/sessions.rs`",
     },
+    archive("archive changes"),
     archive("archive prune"),
     archive("archive restore"),
     archive("archive status"),
@@ -21,7 +22,7 @@ const EXCEPTIONS: [Exception; 5] = [
 ];
 
 const fn archive(command: &'static str) -> Exception {
-    let reason = "what a server has archived differs each time; `tests/utl/archive.rs` runs it";
+    let reason = "what a server has archived differs each time; tests with a server run it";
     Exception { command, enough: 0, reason }
 }
 

@@ -15,7 +15,6 @@ mod migrate;
 mod new_member;
 #[cfg(unix)]
 mod owner;
-mod received;
 mod report;
 mod restore;
 mod salvage;
@@ -31,8 +30,8 @@ use common::Common;
 use keel_host::Logger;
 use keel_host::logger::{Level, LogFormat};
 use keel_runtime_tokio::clock::Clock;
-use keel_tools::command_line;
 use keel_tools::exit::ExitError;
+use keel_tools::{command_line, decryption};
 use keel_wire::messages::{API_VERSION, VERSION};
 use std::process::ExitCode;
 
@@ -69,6 +68,8 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
         patience: args.timeout,
         write_out: args.write_out,
         logger: Logger::new(Level::Info, LogFormat::Console, Clock::machine(), vec![sink]),
+        identities: decryption::identities(&args.identity)?,
+        identity_files: args.identity,
     };
     match args.command {
         UtlCommand::Archive { command } => archive::run(&common, command).await,

@@ -2,11 +2,11 @@
 
 use super::common::{Common, alarm_name};
 use clap::Args;
-use keel_core::NodeId;
 use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
+use keel_core::{Keys, NodeId};
 use keel_runtime_tokio::offline::advertised_as_listed;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
@@ -141,6 +141,7 @@ impl NewMember {
             common.logger.info("marking revision compacted", &[("revision", to.into())]);
         }
         self.name_alarms(common, &state);
+        self.warn_of_kubernetes(common, &state);
         let id = self.cluster.id;
         let (write, checkpoint) = begin_anew(&state, self.cluster.clone());
         for (member, of) in &checkpoint.cluster.members {
@@ -170,6 +171,18 @@ impl NewMember {
             let fields =
                 [("alarm", alarm_name(*alarm).into()), ("member-id", member.to_string().into())];
             common.logger.warn(message, &fields);
+        }
+    }
+
+    /// Kubernetes' caches never notice that revisions went back, and go on listing what is gone.
+    fn warn_of_kubernetes(&self, common: &Common, state: &Checkpoint) {
+        let registry = Keys::Span { from: "/registry/".into(), to: "/registry0".into() };
+        if self.raise == 0 && state.kv.count(&registry, 0).is_ok_and(|keys| keys > 0) {
+            common.logger.warn(
+                "this is the store of a Kubernetes cluster, whose API servers and controllers would \
+                 keep what they have cached; if any of them runs, restore again with these flags",
+                &[("flags", "--bump-revision=1000000000 --mark-compacted".into())],
+            );
         }
     }
 

@@ -1,7 +1,6 @@
 //! What a path names: a database file, or a data directory of keel or etcd.
 
 use super::common::Common;
-use super::received::receive;
 use bytes::Bytes;
 use keel_core::disk::{Damage, File};
 use keel_core::node::still;
@@ -15,6 +14,7 @@ use keel_storage::{EtcdDir, is_stand_in_file};
 use keel_tools::database_file::{self, check_hash, spilled, split_hash};
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
+use keel_tools::received::{decrypt_file, receive};
 use keel_tools::snapshot_location::SnapshotLocation;
 use keel_wire::files::bbolt::{self, Bucket, Contents, Db};
 use keel_wire::files::wal;
@@ -126,21 +126,21 @@ impl Source {
         from: &SnapshotLocation,
         logs: Option<&str>,
     ) -> Result<Source, ExitError> {
-        match receive(from, &std::env::temp_dir()).await? {
+        match receive(from, &common.identities, &std::env::temp_dir()).await? {
             Some(received) => verified(common, split_hash(received)),
             None => Source::open_with(common, &from.to_string(), logs),
         }
     }
 
     /// The database in a snapshot, and the hash that it must have. Unless `unchecked` is set, there has to
-    /// be one. A copy of a snapshot that is no file is made in `dir`.
+    /// be one. A copy of a snapshot that is no file, or encrypted, is made in `dir`.
     pub(super) async fn snapshot(
         common: &Common,
         from: &SnapshotLocation,
         dir: &Path,
         unchecked: bool,
     ) -> Result<(Bytes, Option<Bytes>), ExitError> {
-        let (bytes, hash) = match receive(from, dir).await? {
+        let (bytes, hash) = match receive(from, &common.identities, dir).await? {
             Some(received) => split_hash(received),
             None => Source::snapshot_file(common, &from.to_string())?,
         };
@@ -230,7 +230,10 @@ pub(super) fn database_of(data_dir: &str) -> PathBuf {
 
 /// Opens a database file. If it ends with a hash, that has to match.
 fn database(common: &Common, path: &Path) -> Result<Source, ExitError> {
-    verified(common, database_file::open(path, common.patience)?)
+    match decrypt_file(path, &common.identities, &std::env::temp_dir())? {
+        Some(decrypted) => verified(common, split_hash(decrypted)),
+        None => verified(common, database_file::open(path, common.patience)?),
+    }
 }
 
 fn verified(common: &Common, (bytes, hash): (Bytes, Option<Bytes>)) -> Result<Source, ExitError> {

@@ -1,5 +1,6 @@
 //! What an archive contains, by the names of its objects.
 
+use super::lines::parse_line;
 use crate::connection::public_servers;
 use crate::exit::ExitError;
 use clap::Args;
@@ -8,10 +9,18 @@ use keel_core::archive::{
     ArchiveLine, CheckpointFolder, CheckpointObject, RunName, cluster_folder,
 };
 use keel_storage::ArchiveStore;
+use keel_storage::encryption::Identities;
+use std::fmt;
 
 /// The id of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterId(u64);
+
+impl fmt::Display for ClusterId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.0)
+    }
+}
 
 /// The archive to read.
 #[derive(Clone, Debug, Args)]
@@ -27,6 +36,24 @@ impl ArchiveArgs {
     /// The only archive at a URL.
     pub fn at(url: &str) -> ArchiveArgs {
         ArchiveArgs { url: url.to_owned(), cluster: None }
+    }
+}
+
+/// The part of an archive to read, for commands that also take other sources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
+pub struct ArchivePart {
+    /// Id of the cluster, if the archive holds several
+    #[arg(long, value_parser = hexadecimal)]
+    pub cluster: Option<ClusterId>,
+    /// Line of the archive, as `etcdutl archive status` names it
+    #[arg(long, value_parser = parse_line)]
+    pub line: Option<ArchiveLine>,
+}
+
+impl ArchivePart {
+    /// The archive of its cluster at a URL.
+    pub fn at(&self, url: &str) -> ArchiveArgs {
+        ArchiveArgs { url: url.to_owned(), cluster: self.cluster }
     }
 }
 
@@ -91,6 +118,12 @@ impl Catalog {
             )));
         }
         Ok(found.remove(0))
+    }
+
+    /// The same archive, read with these secret keys where it is encrypted.
+    #[must_use]
+    pub fn with_identities(self, identities: &Identities) -> Catalog {
+        Catalog { store: self.store.with_identities(identities.clone()), ..self }
     }
 
     /// Its lines, oldest first.

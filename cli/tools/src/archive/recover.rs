@@ -1,9 +1,12 @@
 //! Finds the checkpoint from which a moment is recovered, and reads it.
 
 use super::catalog::Catalog;
+use super::lines::LineChoice;
 use super::moment::{Moment, shown};
-use super::replay::{LineRuns, MomentReader, Position};
+use super::replay::{MomentReader, Position};
+use super::runs::LineRuns;
 use crate::database_file::split_hash;
+use crate::decryption::{is_key_error, undecryptable};
 use crate::exit::ExitError;
 use crate::progress;
 use bytes::Bytes;
@@ -18,7 +21,7 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 
 /// Pieces of a checkpoint that are read at the same time.
-const PIECES_AHEAD: usize = 3;
+const PIECES_AHEAD: usize = 8;
 
 /// Where to begin to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,14 +56,20 @@ impl<'a> Recovery<'a> {
 
     /// The state at a moment.
     pub async fn recover(&mut self, moment: Moment) -> Result<Position, ExitError> {
-        let lines = self.lines().await?;
+        let (choice, logger) = (LineChoice::of(self.catalog, self.line).await?, self.logger);
         let mut begins = None;
-        for line in lines.into_iter().rev() {
+        for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
             begins = folders.first().map(|first| first.time).or(begins);
+            if !folders.iter().any(|folder| moment.is_after(folder)) {
+                continue;
+            }
+            choice.refuse_rivals(line).await?;
             if let Some(mut reader) = self.open_line(line, folders, moment, Start::Nearest).await? {
                 while reader.next().await?.is_some() {}
+                reader.warn_of_end(logger);
                 if let Some(found) = reader.end() {
+                    choice.name_others(logger, line);
                     return Ok(found);
                 }
             }
@@ -74,11 +83,13 @@ impl<'a> Recovery<'a> {
         moment: Moment,
         start: Start,
     ) -> Result<MomentReader<'_>, ExitError> {
+        let choice = LineChoice::of(self.catalog, self.line).await?;
         let mut begins = None;
-        for line in self.lines().await?.into_iter().rev() {
+        for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
             begins = folders.first().map(|first| first.time).or(begins);
             if folders.iter().any(|folder| moment.is_after(folder)) {
+                choice.refuse_rivals(line).await?;
                 let opened = self.open_line(line, folders, moment, start).await?;
                 return opened.ok_or_else(|| {
                     ExitError::new(format!("line {line} of the archive has no whole checkpoint"))
@@ -88,13 +99,8 @@ impl<'a> Recovery<'a> {
         Err(self.unreached(moment, begins))
     }
 
-    async fn lines(&self) -> Result<Vec<ArchiveLine>, ExitError> {
-        let mut lines = self.catalog.lines().await?;
-        lines.retain(|line| self.line.is_none_or(|wanted| wanted == *line));
-        Ok(lines)
-    }
-
-    fn unreached(&self, moment: Moment, begins: Option<u64>) -> ExitError {
+    /// The error for a moment that no line has. The oldest line `begins` at that time.
+    pub fn unreached(&self, moment: Moment, begins: Option<u64>) -> ExitError {
         let store = &self.catalog.store;
         ExitError::new(match (begins, moment) {
             (Some(begins), Moment::Time(time)) if time < begins => {
@@ -124,19 +130,21 @@ impl<'a> Recovery<'a> {
         let later = folders.split_off(before);
         // What a checkpoint after the moment covers is not needed.
         let until = later.first().map(|folder| folder.index);
-        let mut damage = None;
+        let (mut damage, mut locked) = (None, None);
         for folder in folders[..newest].iter().rev().chain(&folders[newest..]) {
             if !self.catalog.contents(line, folder).await?.whole {
                 continue;
             }
             match self.checkpoint(line, folder).await {
                 Ok(replay) => {
-                    let runs = self.catalog.runs(line, folder.index, until).await?;
-                    let runs = LineRuns::new(self.catalog, line, runs);
+                    let entries = (folder.index, until);
+                    let runs = LineRuns::list(self.catalog, line, entries, moment).await?;
                     let position = Position { replay, line, time: folder.time };
-                    let spill = &mut *self.spill;
-                    return Ok(Some(MomentReader::new(runs, position, moment, spill).await?));
+                    let (moment, spill) = ((moment, later.is_empty()), &mut *self.spill);
+                    return Ok(Some(MomentReader::new(runs, position, moment, spill)));
                 }
+                // The key that is missing may be one that the servers had for a while only.
+                Err(error) if is_key_error(&error) => locked = locked.or(Some(error)),
                 // Another checkpoint leads to the same state with more entries.
                 Err(error) => {
                     let fields = [("error", error.to_string().into())];
@@ -145,10 +153,11 @@ impl<'a> Recovery<'a> {
                 }
             }
         }
-        match damage {
-            None => Ok(None),
-            // An older line does not lead to the moment.
-            Some(error) => Err(self.with_advice(&error, line, &later).await?),
+        // An older line does not lead to the moment.
+        match (locked, damage) {
+            (None, None) => Ok(None),
+            (Some(error), _) => Err(error),
+            (None, Some(error)) => Err(self.with_advice(&error, line, &later).await?),
         }
     }
 
@@ -219,8 +228,16 @@ impl<'a> Recovery<'a> {
 }
 
 impl Catalog {
-    /// The content of an object.
+    /// The content of an object, decrypted.
     pub async fn object(&self, name: &str) -> Result<Bytes, ExitError> {
+        self.decrypt(name, self.stored(name).await?).await
+    }
+
+    async fn decrypt(&self, name: &str, stored: Bytes) -> Result<Bytes, ExitError> {
+        self.store.identities().decrypt(stored).await.map_err(|why| undecryptable(name, why))
+    }
+
+    async fn stored(&self, name: &str) -> Result<Bytes, ExitError> {
         let found = self.store.get(name).await?;
         found.ok_or_else(|| ExitError::new(format!("{name} is missing")))
     }
@@ -233,13 +250,18 @@ impl Catalog {
         number: usize,
     ) -> Result<(String, Bytes), ExitError> {
         let name = piece_name(folder, number);
-        let piece = self.object(&name).await?;
+        let stored = self.stored(&name).await?;
+        // A piece may begin with a user's value, which may look encrypted.
+        if manifest.fits(number, &stored) {
+            return Ok((name, stored));
+        }
+        let piece = self.decrypt(&name, stored).await?;
         check_piece(&name, manifest, number, &piece)?;
         Ok((name, piece))
     }
 
     /// All pieces of a checkpoint, not checked yet; `None` if they have to be copied before they can be
-    /// read as one.
+    /// read as one, as encrypted ones have, which are longer than the manifest says.
     async fn pieces_in_place(&self, folder: &str, manifest: &ArchiveManifest) -> Option<Bytes> {
         let lens = manifest.pieces.iter().map(|(len, _)| *len as usize).enumerate();
         let objects: Vec<_> = lens.map(|(nth, len)| (piece_name(folder, nth), len)).collect();

@@ -1,17 +1,19 @@
 //! Applies the entries of an archive to a checkpoint, one after the other, up to a moment.
 
-use super::catalog::Catalog;
-use super::moment::Moment;
-use super::recover::{damaged, nearest};
+use super::moment::{Moment, shown};
+use super::recover::nearest;
+use super::runs::LineRuns;
+use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use crate::progress;
 use indicatif::ProgressBar;
-use keel_core::archive::{ArchiveLine, RunName, decode_run, run_before, run_with};
+use keel_core::archive::ArchiveLine;
 use keel_core::entry::Payload;
 use keel_core::mvcc::Chunk;
 use keel_core::node::EntryReplay;
 use keel_core::wal::LoggedEntry;
 use keel_core::{Event, Index};
+use keel_host::Logger;
 use keel_wire::files::Spill;
 use keel_wire::messages::convert::decode_entry;
 
@@ -38,60 +40,14 @@ pub struct AppliedEntry {
     pub events: Vec<Event>,
 }
 
-/// The runs of a line from a checkpoint on.
-pub(super) struct LineRuns<'a> {
-    catalog: &'a Catalog,
-    line: ArchiveLine,
-    names: Vec<RunName>,
-}
-
-impl<'a> LineRuns<'a> {
-    pub(super) fn new(
-        catalog: &'a Catalog,
-        line: ArchiveLine,
-        runs: Vec<(RunName, u64)>,
-    ) -> LineRuns<'a> {
-        LineRuns { catalog, line, names: runs.into_iter().map(|(run, _)| run).collect() }
-    }
-
-    async fn read(&self, run: &RunName) -> Result<Vec<LoggedEntry>, ExitError> {
-        let name = format!("{}{run}", self.line.log_folder(self.catalog.cluster));
-        let entries = decode_run(self.catalog.cluster, run, &self.catalog.object(&name).await?);
-        entries.map_err(|why| damaged(&name, why))
-    }
-
-    /// The last entry that a moment may include. `checkpoint` is the last one before the runs.
-    async fn last(&self, moment: Moment, checkpoint: Index) -> Result<Index, ExitError> {
-        let last = self.names.iter().map(|run| run.last).max().unwrap_or_default().max(checkpoint);
-        let time = match moment {
-            Moment::Newest | Moment::Revision(_) => return Ok(last),
-            Moment::Entry(index) => return Ok(index),
-            Moment::Time(time) => time,
-        };
-        let Some(run) = run_before(&self.names, time) else { return Ok(checkpoint) };
-        if run.latest <= time {
-            return Ok(run.last);
-        }
-        let entries = self.read(run).await?;
-        let before = entries.iter().rfind(|logged| logged.time <= time);
-        Ok(before.map_or(checkpoint, |logged| logged.entry.index))
-    }
-
-    /// The entries from `next` on that no run contains.
-    fn missing(&self, next: Index) -> ExitError {
-        let after = self.names.iter().map(|run| run.first).filter(|first| *first > next).min();
-        let last = after.map_or(next, Index::prev);
-        ExitError::new(format!("the entries {} to {} are missing", next.0, last.0))
-    }
-}
-
 /// Reads the entries up to a moment.
 pub struct MomentReader<'a> {
     runs: LineRuns<'a>,
     /// The state after the last entry.
     pub position: Position,
     moment: Moment,
-    last: Index,
+    /// The time at which the line ends, if that is before the moment.
+    ends_at: Option<u64>,
     entries: std::vec::IntoIter<LoggedEntry>,
     spill: &'a mut dyn Spill,
     /// Bytes of entries since versions left the heap, and the first chunk that did not.
@@ -101,35 +57,49 @@ pub struct MomentReader<'a> {
 }
 
 impl<'a> MomentReader<'a> {
-    pub(super) async fn new(
+    /// `is_last` says that no checkpoint of the line comes after the moment.
+    pub(super) fn new(
         runs: LineRuns<'a>,
         position: Position,
-        moment: Moment,
+        (moment, is_last): (Moment, bool),
         spill: &'a mut dyn Spill,
-    ) -> Result<MomentReader<'a>, ExitError> {
+    ) -> MomentReader<'a> {
         let begin = position.replay.index();
-        let last = runs.last(moment, begin).await?;
+        let end = runs.latest.max(position.time);
+        let ends_at = matches!(moment, Moment::Time(time) if is_last && end < time).then_some(end);
         let first_chunk = position.replay.sealed_chunks();
-        let bar = progress::things(last.0.saturating_sub(begin.0), "entries");
+        let bar = progress::things(runs.last.0.saturating_sub(begin.0), "entries");
         let entries = Vec::new().into_iter();
-        Ok(MomentReader {
+        MomentReader {
             runs,
             position,
             moment,
-            last,
+            ends_at,
             entries,
             spill,
             applied: 0,
             first_chunk,
             bar,
-        })
+        }
+    }
+
+    /// Warns if the line ends before the time that was asked for. That is no error, since a cluster
+    /// without writes archives nothing.
+    pub fn warn_of_end(&self, logger: &Logger) {
+        let Some(end) = self.ends_at else { return };
+        let fields = [
+            ("ends-at", shown(end).into()),
+            ("asked-for", self.moment.to_string().into()),
+            ("line", self.position.line.to_string().into()),
+        ];
+        logger.warn("the archive's line ends before that time; its last state is used", &fields);
     }
 
     /// Applies the next entry; `None` at the moment, or at the end of the archive.
     pub async fn next(&mut self) -> Result<Option<AppliedEntry>, ExitError> {
         loop {
             let next = self.position.replay.index().next();
-            if next > self.last || self.is_reached() {
+            if next > self.runs.last || self.is_reached() {
                 self.bar.finish_and_clear();
                 return Ok(None);
             }
@@ -137,15 +107,14 @@ impl<'a> MomentReader<'a> {
                 Some(logged) if logged.entry.index == next => return self.apply(logged).map(Some),
                 // Runs may overlap.
                 Some(_) => {}
-                None => self.read_run(next).await.map_err(|error| self.with_advice(&error))?,
+                None => self.read_run(next).await.map_err(|error| self.with_advice(error))?,
             }
         }
     }
 
     async fn read_run(&mut self, next: Index) -> Result<(), ExitError> {
         self.spill_chunks()?;
-        let run = run_with(&self.runs.names, next).ok_or_else(|| self.runs.missing(next))?;
-        self.entries = self.runs.read(run).await?.into_iter();
+        self.entries = self.runs.next(next).await?.into_iter();
         Ok(())
     }
 
@@ -190,7 +159,10 @@ impl<'a> MomentReader<'a> {
     }
 
     /// Names the nearest moment before the damage, which can be restored.
-    fn with_advice(&self, error: &ExitError) -> ExitError {
-        nearest(error, self.position.time, self.position.replay.revision())
+    fn with_advice(&self, error: ExitError) -> ExitError {
+        match is_key_error(&error) {
+            true => error,
+            false => nearest(&error, self.position.time, self.position.replay.revision()),
+        }
     }
 }

@@ -61,7 +61,8 @@ pub const ETCDCTL: [&str; 56] = [
 ];
 
 /// The commands of etcdutl, in alphabetical order.
-pub const ETCDUTL: [&str; 19] = [
+pub const ETCDUTL: [&str; 20] = [
+    "archive changes",
     "archive prune",
     "archive restore",
     "archive status",

@@ -17,7 +17,7 @@ use super::keys::span;
 use super::output::Output;
 use clap::Args as ClapArgs;
 use comparison::{ComparedKey, KeyComparison};
-use keel_tools::archive::catalog::{ClusterId, hexadecimal};
+use keel_tools::archive::catalog::ArchivePart;
 use keel_tools::archive::moment::MomentArgs;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::convert::keys;
@@ -25,6 +25,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use past::PastState;
 use report::PutBackReport;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::slice;
 use writer::GuardedWriter;
@@ -32,7 +33,7 @@ use writer::GuardedWriter;
 /// Arguments of `put-back`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct PutBack {
-    /// URL of an archive (the value of the server's --archive-url), or path of a snapshot
+    /// URL of an archive (the value of the server's --archive-url), or path or URL of a snapshot
     source: String,
     /// Key to put back
     #[arg(value_name = "KEY")]
@@ -42,9 +43,11 @@ pub(crate) struct PutBack {
     prefix: bool,
     #[command(flatten)]
     moment: MomentArgs,
-    /// Id of the cluster, if the archive holds several
-    #[arg(long, value_parser = hexadecimal)]
-    cluster: Option<ClusterId>,
+    #[command(flatten)]
+    part: ArchivePart,
+    /// File with the secret keys of an encrypted archive or snapshot; may be repeated
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
     /// Overwrite keys that have changed since
     #[arg(long)]
     overwrite: bool,
@@ -54,6 +57,9 @@ pub(crate) struct PutBack {
     /// Print the values, too
     #[arg(long)]
     values: bool,
+    /// Print Kubernetes' objects as YAML: missing ones whole, and what differs in changed ones
+    #[arg(long)]
+    decode: bool,
     /// Print keys and values that are UTF-8 as text; needs the output format json
     #[arg(long)]
     text: bool,

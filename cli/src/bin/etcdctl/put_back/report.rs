@@ -8,8 +8,9 @@ use crate::output::{Output, OutputFormat};
 use indicatif::ProgressBar;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, NO_TABLE, human, quoted};
+use keel_tools::object_diff::changed_lines;
 use keel_tools::stdout::print;
-use keel_tools::{listing, progress};
+use keel_tools::{kubernetes, listing, progress};
 use keel_wire::messages::pb::mvccpb::KeyValue;
 
 pub(super) struct PutBackReport<'a> {
@@ -38,6 +39,9 @@ struct KeyCounts {
 impl PutBackReport<'_> {
     pub(super) fn new(output: Output, args: &PutBack) -> Result<PutBackReport<'_>, ExitError> {
         match output.format {
+            OutputFormat::Json if args.decode => {
+                return Err(ExitError::arguments("--decode is only for `--write-out=simple`"));
+            }
             OutputFormat::Simple | OutputFormat::Json => {}
             OutputFormat::Fields => return Err(ExitError::feature(NO_FIELDS)),
             OutputFormat::Protobuf => return Err(ExitError::feature(NO_PROTOBUF)),
@@ -120,6 +124,9 @@ impl PutBackReport<'_> {
             (None, None) => String::new(),
         };
         self.text += &format!("{state:7} {name}{what}\n");
+        if self.args.decode {
+            self.text.extend(decoded(key).map(|lines| lines + "\n"));
+        }
     }
 
     fn shown(&self, bytes: &[u8], text: impl Fn(&[u8]) -> String) -> String {
@@ -191,6 +198,15 @@ impl PutBackReport<'_> {
             );
         }
         Ok(skipped)
+    }
+}
+
+/// What a key's Kubernetes object would become: all of it, or its difference from the present one.
+fn decoded(key: &ComparedKey) -> Option<String> {
+    let then = &key.then.as_ref()?.value;
+    match &key.now {
+        Some(now) => changed_lines(Some(&now.value), Some(then)),
+        None => kubernetes::object(then),
     }
 }
 

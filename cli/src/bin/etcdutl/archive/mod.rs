@@ -10,12 +10,13 @@ mod prune;
 mod restore;
 mod status;
 mod verify;
+mod walk;
 
-pub(crate) use changes::{KeyChange, changes_of_key};
 pub(crate) use moment::{Millis, parse_time};
+pub(crate) use walk::{Walk, WalkStep, shown_user};
 
 use super::common::Common;
-use catalog::{ArchiveArgs, Catalog};
+use catalog::{ArchiveArgs, ArchivePart};
 use clap::Subcommand;
 use keel_core::state::Checkpoint;
 use keel_tools::archive::{catalog, moment, recover};
@@ -28,7 +29,9 @@ use std::sync::Arc;
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveCommand {
     /// Shows which moments an archive holds, and how large it is
-    Status(ArchiveArgs),
+    Status(status::ArchiveStatus),
+    /// Lists what was deleted or changed below a prefix, when and by whom
+    Changes(changes::Changes),
     /// Restores a moment to the data directory of a new cluster's member
     Restore(Box<restore::ArchiveRestore>),
     /// Reads all objects, and compares restored states with the hashes that the cluster had
@@ -40,6 +43,7 @@ pub(super) enum ArchiveCommand {
 pub(super) async fn run(common: &Common, command: ArchiveCommand) -> Result<(), ExitError> {
     match command {
         ArchiveCommand::Status(args) => status::run(common, &args).await,
+        ArchiveCommand::Changes(args) => changes::run(common, &args).await,
         ArchiveCommand::Restore(args) => restore::run(common, *args).await,
         ArchiveCommand::Verify(args) => verify::run(common, &args).await,
         ArchiveCommand::Prune(args) => prune::run(common, &args).await,
@@ -50,9 +54,11 @@ pub(super) async fn run(common: &Common, command: ArchiveCommand) -> Result<(), 
 pub(crate) async fn state_at(
     common: &Common,
     url: &str,
+    part: ArchivePart,
     at: Option<Millis>,
 ) -> Result<Arc<Checkpoint>, ExitError> {
-    let catalog = Catalog::open(&ArchiveArgs::at(url)).await?;
+    let catalog = common.catalog(&part.at(url)).await?;
     let mut recovery = Recovery::new(&catalog, &common.logger, &std::env::temp_dir())?;
+    recovery.line = part.line;
     Ok(recovery.recover(Moment::at(at)).await?.replay.state())
 }

@@ -2,11 +2,12 @@
 
 use super::super::common::Common;
 use super::super::new_member::{NewMember, NewMemberArgs};
-use super::catalog::{ArchiveArgs, Catalog};
-use super::moment::{MomentArgs, shown};
+use super::catalog::ArchiveArgs;
+use super::moment::{Moment, MomentArgs, shown};
 use super::recover::Recovery;
 use clap::Args;
 use keel_core::archive::ArchiveLine;
+use keel_tools::archive::lines::parse_line;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
 use keel_wire::files::Spill;
@@ -21,21 +22,16 @@ pub(in super::super) struct ArchiveRestore {
     #[command(flatten)]
     moment: MomentArgs,
     /// Line of the archive; by default the newest one that reaches the moment
-    #[arg(long, value_parser = line)]
+    #[arg(long, value_parser = parse_line)]
     line: Option<ArchiveLine>,
     #[command(flatten)]
     member: NewMemberArgs,
 }
 
-pub(super) fn line(text: &str) -> Result<ArchiveLine, String> {
-    ArchiveLine::parse(text)
-        .ok_or_else(|| String::from("see `etcdutl archive status` for the lines"))
-}
-
 pub(super) async fn run(common: &Common, args: ArchiveRestore) -> Result<(), ExitError> {
     let json = common.wants_json()?;
     let member = NewMember::check(args.member).await?;
-    let catalog = Catalog::open(&args.archive).await?;
+    let catalog = common.catalog(&args.archive).await?;
     let mut restored = None;
     let create = member.create(common, async |dir| {
         // A raised state is another one, which is written after this one has been read.
@@ -56,6 +52,16 @@ pub(super) async fn run(common: &Common, args: ArchiveRestore) -> Result<(), Exi
     });
     create.await?;
     let Some((line, time, index, revision)) = restored else { return Ok(()) };
+    if member.cluster.members.len() > 1 {
+        // "10m ago" and the newest moment move on.
+        let moment = match args.moment.moment() {
+            Moment::Revision(revision) => format!("--revision={revision}"),
+            Moment::Time(asked) => format!("--at={}", shown(asked)),
+            Moment::Newest | Moment::Entry(_) => format!("--at={}", shown(time)),
+        };
+        let fields = [("flags", format!("--line={line} {moment}").into())];
+        common.logger.info("restore the other members with the same moment", &fields);
+    }
     let dir = member.data_dir.display().to_string();
     if json {
         return say(json!({

@@ -2,100 +2,200 @@
 
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
-use super::moment::shown;
+use super::moment::{Moment, shown};
+use super::recover::Recovery;
+use clap::Args;
 use keel_core::Index;
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::{ArchiveLine, CheckpointFolder};
 use keel_tools::exit::ExitError;
-use keel_tools::formats::human;
+use keel_tools::formats::{human, table};
 use keel_tools::listing::Page;
 use serde_json::{Value, json};
 
-/// What is known about a line from its names.
+/// Only a replay tells the last revision of a line. Unasked, it reads at most so many bytes and runs.
+const REPLAY_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const REPLAY_RUNS_MAX: usize = 2000;
+
+const HEADS: [&str; 9] = [
+    "CLUSTER",
+    "LINE",
+    "FROM",
+    "FIRST REVISION",
+    "TO",
+    "LAST REVISION",
+    "CHECKPOINTS",
+    "OBJECTS",
+    "SIZE",
+];
+
+/// Arguments of `archive status`.
+#[derive(Debug, Args)]
+pub(in super::super) struct ArchiveStatus {
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// Find the last revision of large lines, too, which takes as long as a restore of each
+    #[arg(long)]
+    exact: bool,
+}
+
+/// What is known about a line.
 struct LineStatus {
     line: ArchiveLine,
-    /// The time and the revision of the oldest whole checkpoint.
-    from: Option<(u64, i64)>,
-    /// The time of the newest entry.
+    /// The oldest and the newest whole checkpoint.
+    whole: Option<(CheckpointFolder, CheckpointFolder)>,
+    /// The time of the newest entry, and its revision if that is known.
     to: u64,
+    to_revision: Option<i64>,
     checkpoints: usize,
     objects: usize,
     bytes: u64,
+    /// What a restore of the newest moment reads.
+    replay_runs: usize,
+    replay_bytes: u64,
 }
 
-pub(super) async fn run(common: &Common, args: &ArchiveArgs) -> Result<(), ExitError> {
-    let json = match common.write_out.as_str() {
-        "simple" => false,
-        "json" => true,
-        other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
-    };
-    let mut page = Page::new();
+pub(super) async fn run(common: &Common, args: &ArchiveStatus) -> Result<(), ExitError> {
+    let is_table = common.write_out == "table";
+    let json = !is_table && common.wants_json()?;
     let mut clusters = Vec::new();
-    for catalog in Catalog::all(args).await? {
+    for catalog in common.catalogs(&args.archive).await? {
         let mut lines = Vec::new();
         for line in catalog.lines().await? {
-            lines.push(status(&catalog, line).await?);
+            let mut status = LineStatus::list(&catalog, line).await?;
+            status.find_last_revision(common, &catalog, args.exact).await?;
+            lines.push(status);
         }
-        if json {
-            let lines: Vec<Value> = lines.iter().map(LineStatus::json).collect();
-            clusters.push(json!({ "cluster": format!("{:x}", catalog.cluster), "lines": lines }));
-            continue;
-        }
-        page.line(format_args!("cluster {:x}", catalog.cluster))?;
-        for line in &lines {
-            page.line(line.text())?;
-        }
+        clusters.push((format!("{:x}", catalog.cluster), lines));
     }
+    let mut page = Page::new();
     if json {
-        page.line(json!({ "clusters": clusters }))?;
+        let cluster = |(id, lines): &(String, Vec<LineStatus>)| json!({ "cluster": id, "lines": lines.iter().map(LineStatus::json).collect::<Vec<_>>() });
+        page.line(json!({ "clusters": clusters.iter().map(cluster).collect::<Vec<_>>() }))?;
+    } else if is_table {
+        let rows = clusters.iter().flat_map(|(id, lines)| lines.iter().map(|line| line.row(id)));
+        page.line(table(&HEADS, &rows.collect::<Vec<_>>()).trim_end())?;
+    } else {
+        for (id, lines) in &clusters {
+            page.line(format_args!("cluster {id}"))?;
+            lines.iter().try_for_each(|line| page.line(line.text()))?;
+        }
     }
     page.turn()
 }
 
-async fn status(catalog: &Catalog, line: ArchiveLine) -> Result<LineStatus, ExitError> {
-    let mut status = LineStatus { line, from: None, to: 0, checkpoints: 0, objects: 0, bytes: 0 };
-    for folder in catalog.checkpoints(line).await? {
-        let contents = catalog.contents(line, &folder).await?;
-        status.objects += contents.objects;
-        status.bytes += contents.bytes;
-        if contents.whole {
-            status.checkpoints += 1;
-            status.from = status.from.or(Some((folder.time, folder.revision)));
-            status.to = status.to.max(folder.time);
-        }
-    }
-    for (run, bytes) in catalog.runs(line, Index(0), None).await? {
-        status.objects += 1;
-        status.bytes += bytes;
-        status.to = status.to.max(run.latest);
-    }
-    Ok(status)
-}
-
 impl LineStatus {
-    fn text(&self) -> String {
-        let LineStatus { line, from, to, checkpoints, objects, bytes } = self;
-        let Some((time, revision)) = from else {
-            return format!("line {line}: no whole checkpoint yet, {objects} objects");
+    /// What the names of a line's objects tell.
+    async fn list(catalog: &Catalog, line: ArchiveLine) -> Result<LineStatus, ExitError> {
+        let mut status = LineStatus {
+            line,
+            whole: None,
+            to: 0,
+            to_revision: None,
+            checkpoints: 0,
+            objects: 0,
+            bytes: 0,
+            replay_runs: 0,
+            replay_bytes: 0,
         };
-        let size = human(i64::try_from(*bytes).unwrap_or(i64::MAX));
+        for folder in catalog.checkpoints(line).await? {
+            let contents = catalog.contents(line, &folder).await?;
+            status.objects += contents.objects;
+            status.bytes += contents.bytes;
+            if contents.whole {
+                status.checkpoints += 1;
+                status.whole = Some((status.whole.map_or(folder, |(first, _)| first), folder));
+                status.to = status.to.max(folder.time);
+                status.replay_bytes = contents.bytes;
+            }
+        }
+        for (run, bytes) in catalog.runs(line, Index(0), None).await? {
+            status.objects += 1;
+            status.bytes += bytes;
+            status.to = status.to.max(run.latest);
+            if status.whole.is_some_and(|(_, newest)| run.last > newest.index) {
+                status.replay_runs += 1;
+                status.replay_bytes += bytes;
+            }
+        }
+        Ok(status)
+    }
+
+    async fn find_last_revision(
+        &mut self,
+        common: &Common,
+        catalog: &Catalog,
+        exact: bool,
+    ) -> Result<(), ExitError> {
+        let Some((_, newest)) = self.whole else { return Ok(()) };
+        let replay = async {
+            let mut recovery = Recovery::new(catalog, &common.logger, &std::env::temp_dir())?;
+            recovery.line = Some(self.line);
+            recovery.recover(Moment::Newest).await.map(|end| end.replay.revision())
+        };
+        let is_small = self.replay_runs <= REPLAY_RUNS_MAX && self.replay_bytes <= REPLAY_BYTES_MAX;
+        self.to_revision = match self.replay_runs {
+            0 => Some(newest.revision),
+            _ if exact => Some(replay.await?),
+            // The rest of the status needs neither a secret key nor sound objects.
+            _ if is_small => replay.await.ok(),
+            _ => None,
+        };
+        Ok(())
+    }
+
+    fn last_revision(&self, newest: CheckpointFolder) -> String {
+        self.to_revision
+            .map_or_else(|| format!("{} or later", newest.revision), |it| it.to_string())
+    }
+
+    fn size(&self) -> String {
+        human(i64::try_from(self.bytes).unwrap_or(i64::MAX))
+    }
+
+    fn text(&self) -> String {
+        let (line, objects) = (self.line, counted(self.objects, "object"));
+        let Some((first, newest)) = self.whole else {
+            return format!("line {line}: no whole checkpoint yet, {objects}");
+        };
         format!(
-            "line {line}: {} (revision {revision}) to {}, {checkpoints} checkpoints, {size} in {objects} \
-             objects",
-            shown(*time),
-            shown(*to)
+            "line {line}: {} (revision {}) to {}, {}, {} in {objects}, last revision {}",
+            shown(first.time),
+            first.revision,
+            shown(self.to),
+            counted(self.checkpoints, "checkpoint"),
+            self.size(),
+            self.last_revision(newest),
         )
     }
 
+    fn row(&self, cluster: &str) -> Vec<String> {
+        let span = self.whole.map(|(first, newest)| {
+            [
+                shown(first.time),
+                first.revision.to_string(),
+                shown(self.to),
+                self.last_revision(newest),
+            ]
+        });
+        let names = [cluster.to_owned(), self.line.to_string()];
+        let amounts = [self.checkpoints.to_string(), self.objects.to_string(), self.size()];
+        [&names[..], &span.unwrap_or_default(), &amounts].concat()
+    }
+
     fn json(&self) -> Value {
-        let LineStatus { line, from, to, checkpoints, objects, bytes } = self;
         json!({
-            "line": line.to_string(),
-            "from": from.map(|(time, _)| shown(time)),
-            "fromRevision": from.map(|(_, revision)| revision),
-            "to": from.map(|_| shown(*to)),
-            "checkpoints": checkpoints,
-            "objects": objects,
-            "bytes": bytes,
+            "line": self.line.to_string(),
+            "from": self.whole.map(|(first, _)| shown(first.time)),
+            "fromRevision": self.whole.map(|(first, _)| first.revision),
+            "to": self.whole.map(|_| shown(self.to)),
+            "toRevision": self.to_revision,
+            "checkpoints": self.checkpoints,
+            "objects": self.objects,
+            "bytes": self.bytes,
         })
     }
+}
+
+fn counted(count: usize, thing: &str) -> String {
+    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }

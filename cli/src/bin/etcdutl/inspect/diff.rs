@@ -9,12 +9,11 @@ use bytes::Bytes;
 use clap::Args;
 use keel_core::Keys;
 use keel_core::mvcc::record::{self, Fields};
+use keel_tools::archive::catalog::ArchivePart;
 use keel_tools::exit::ExitError;
-use keel_tools::kubernetes;
+use keel_tools::object_diff;
 use serde_json::{Value, json};
-use similar::TextDiff;
 use std::cmp::Ordering;
-use std::time::Duration;
 
 /// Arguments of `inspect diff`.
 #[derive(Debug, Args)]
@@ -38,9 +37,6 @@ pub(crate) struct Diff {
     decode: bool,
 }
 
-/// How long the shortest difference between two objects is searched; then a longer one is shown.
-const LONGEST_SEARCH: Duration = Duration::from_millis(500);
-
 /// How a key differs.
 enum Change {
     Added(Bytes),
@@ -59,7 +55,10 @@ pub(super) async fn run(
     }
     let before = diff.at.state(common).await?;
     let after = match diff.other.as_deref().or(of_times) {
-        Some(other) => state_at(common, other, None, diff.until).await?,
+        Some(other) => {
+            let part = if other == diff.at.path { diff.at.part } else { ArchivePart::default() };
+            state_at(common, other, None, part, diff.until).await?
+        }
         None => before.clone(),
     };
     let named = |revision: i64, view: &keel_core::mvcc::KvView| {
@@ -182,14 +181,13 @@ fn headline(change: &Change) -> String {
 
 /// The lines of a Kubernetes object that differ, with some around them; `None` if it is something else.
 fn changed_lines(change: &Change) -> Option<String> {
-    let object = |side: &Bytes| Some(kubernetes::object(record::fields(side).value)? + "\n");
     let (before, after) = match change {
-        Change::Added(after) => (String::new(), object(after)?),
-        Change::Removed(before) => (object(before)?, String::new()),
-        Change::Changed(before, after) => (object(before)?, object(after)?),
+        Change::Added(after) => (None, Some(after)),
+        Change::Removed(before) => (Some(before), None),
+        Change::Changed(before, after) => (Some(before), Some(after)),
     };
-    let lines = TextDiff::configure().timeout(LONGEST_SEARCH).diff_lines(&before, &after);
-    Some(lines.unified_diff().to_string().trim_end().to_owned())
+    let [before, after] = [before, after].map(|side| side.map(|it| record::fields(it).value));
+    object_diff::changed_lines(before, after)
 }
 
 fn json(change: &Change) -> Value {

@@ -18,6 +18,7 @@ use super::source::Source;
 use clap::{Args, Subcommand};
 use keel_core::state::Checkpoint;
 use keel_storage::object_storage::StorageUrl;
+use keel_tools::archive::catalog::ArchivePart;
 use keel_tools::exit::ExitError;
 use keel_tools::formats;
 use keel_tools::listing::{JsonList, Page, base64, shown};
@@ -35,7 +36,7 @@ pub(super) enum Inspect {
     Log(log::Log),
     /// Shows which keys take up the space
     Keys(keys::KeysBy),
-    /// Lists all stored versions of a key
+    /// Lists all stored versions of a key, or of the keys with a prefix
     History(history::History),
     /// Shows the differences between two revisions, data directories or databases
     Diff(diff::Diff),
@@ -61,14 +62,16 @@ pub(super) struct StateArgs {
     /// Directory of the log, if it is not in the data directory
     #[arg(long)]
     wal_dir: Option<String>,
-    /// Time in the archive, such as 2026-12-24T18:30:00Z; by default the newest
+    /// Time in the archive, such as 2026-12-24T18:30:00Z or "10m ago"; by default the newest
     #[arg(long, value_parser = parse_time)]
     at: Option<Millis>,
+    #[command(flatten)]
+    part: ArchivePart,
 }
 
 impl StateArgs {
     async fn state(&self, common: &Common) -> Result<Arc<Checkpoint>, ExitError> {
-        state_at(common, &self.path, self.wal_dir.as_deref(), self.at).await
+        state_at(common, &self.path, self.wal_dir.as_deref(), self.part, self.at).await
     }
 
     /// The URL of the archive, if it is one.
@@ -82,10 +85,14 @@ async fn state_at(
     common: &Common,
     path: &str,
     logs: Option<&str>,
+    part: ArchivePart,
     at: Option<Millis>,
 ) -> Result<Arc<Checkpoint>, ExitError> {
     match (StorageUrl::is_url(path), at) {
-        (true, at) => archive::state_at(common, path, at).await,
+        (true, at) => archive::state_at(common, path, part, at).await,
+        (false, None) if part != ArchivePart::default() => Err(ExitError::arguments(format!(
+            "{path} is no archive: --cluster and --line need the URL of one"
+        ))),
         (false, None) => Source::open_with(common, path, logs)?.state().await,
         (false, Some(_)) => Err(ExitError::arguments(format!(
             "{path} holds one state only: a time needs the URL of an archive"

@@ -198,7 +198,7 @@ const WIDEST: usize = "make-mirror".len();
 const HELP: [&str; 2] = ["Usage:", "options can be passed to any command"];
 
 /// Commands and flags that only keel's tools have, or only they have everywhere.
-pub(super) const OWN: [&str; 12] = [
+pub(super) const OWN: [&str; 14] = [
     "archive",
     "console",
     "inspect",
@@ -208,7 +208,9 @@ pub(super) const OWN: [&str; 12] = [
     "top",
     "usage",
     "--decode",
+    "--identity",
     "--output-dir",
+    "--recipient",
     "--text",
     "--wal-dir",
 ];

@@ -1,0 +1,163 @@
+//! How the lines of an archive relate. Those of one cluster follow each other. Lines that were written at
+//! the same time are of clusters with equal ids, and only the operator knows which one is meant.
+
+use super::catalog::Catalog;
+use super::moment::shown;
+use crate::decryption::is_key_error;
+use crate::exit::ExitError;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use keel_core::Index;
+use keel_core::archive::{ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with};
+use keel_host::Logger;
+use std::slice;
+
+/// Lines that are listed at the same time.
+const LINES_AHEAD: usize = 8;
+/// By how many milliseconds the clocks of two members may differ.
+const CLOCK_SKEW: u64 = 5000;
+/// How many other lines are named.
+const NAMED_MAX: usize = 5;
+
+/// Parses the name of a line.
+pub fn parse_line(text: &str) -> Result<ArchiveLine, String> {
+    ArchiveLine::parse(&text.trim().to_ascii_lowercase())
+        .ok_or_else(|| String::from("see `etcdutl archive status` for the lines"))
+}
+
+/// From when to when a line goes, by its names.
+struct LineSpan {
+    line: ArchiveLine,
+    /// Its oldest whole checkpoint.
+    first: Option<CheckpointFolder>,
+    /// The time of its newest entry or checkpoint.
+    end: u64,
+    /// Its newest command.
+    mark: Option<RunMark>,
+}
+
+/// The lines that a command may read.
+pub struct LineChoice<'a> {
+    catalog: &'a Catalog,
+    /// The lines, oldest first.
+    pub lines: Vec<ArchiveLine>,
+    /// Their spans, if there is more than one.
+    spans: Vec<LineSpan>,
+}
+
+impl<'a> LineChoice<'a> {
+    /// All lines, or the one that is asked for.
+    pub async fn of(
+        catalog: &'a Catalog,
+        wanted: Option<ArchiveLine>,
+    ) -> Result<LineChoice<'a>, ExitError> {
+        let mut lines = catalog.lines().await?;
+        if let Some(wanted) = wanted {
+            if !lines.contains(&wanted) {
+                let store = &catalog.store;
+                let line = format!("{store} has no line {wanted}: see `etcdutl archive status`");
+                return Err(ExitError::new(line));
+            }
+            lines = vec![wanted];
+        }
+        let several = if lines.len() > 1 { &lines[..] } else { &[] };
+        let spans = stream::iter(several).map(|line| catalog.span(*line));
+        let spans = spans.buffered(LINES_AHEAD).try_collect().await?;
+        Ok(LineChoice { catalog, lines, spans })
+    }
+
+    /// Refuses a line if another one was written at the same time.
+    pub async fn refuse_rivals(&self, line: ArchiveLine) -> Result<(), ExitError> {
+        let whole = || self.spans.iter().filter(|span| span.first.is_some());
+        let Some(chosen) = whole().find(|span| span.line == line) else { return Ok(()) };
+        let mut rivals = Vec::new();
+        for other in whole() {
+            let (older, newer) = if other.line < line { (other, chosen) } else { (chosen, other) };
+            if other.line == line || !self.follows(older, newer).await? {
+                rivals.push(format!("{} ({})", other.line, other.times()));
+            }
+        }
+        if rivals.len() == 1 {
+            return Ok(());
+        }
+        Err(ExitError::arguments(format!(
+            "{} has lines that were written at the same time, as by two clusters with equal ids: \
+             choose one with --line, of {}",
+            self.catalog.store,
+            rivals.join(", ")
+        )))
+    }
+
+    /// Whether a line may be the next one of the same cluster. Two members of it can both write for a
+    /// moment, and then the newer line has all that the older one has.
+    async fn follows(&self, older: &LineSpan, newer: &LineSpan) -> Result<bool, ExitError> {
+        if older.end <= newer.line.begun {
+            return Ok(true);
+        }
+        match older.mark.zip(newer.first) {
+            Some((mark, first)) if mark.index > first.index => {
+                self.catalog.holds(newer.line, mark).await
+            }
+            _ => Ok(older.end - newer.line.begun <= CLOCK_SKEW),
+        }
+    }
+
+    /// Warns of the lines that were not read: a member that lost its disk begins an empty one.
+    pub fn name_others(&self, logger: &Logger, read: ArchiveLine) {
+        let others: Vec<_> = self.spans.iter().rev().filter(|span| span.line != read).collect();
+        if others.is_empty() {
+            return;
+        }
+        let named = others.iter().take(NAMED_MAX).map(|it| format!("{} ({})", it.line, it.times()));
+        let mut named: Vec<String> = named.collect();
+        if others.len() > NAMED_MAX {
+            named.push(String::from("more in `etcdutl archive status`"));
+        }
+        logger.warn(
+            "the archive has other lines; if keys are missing in this one, choose with --line or --at",
+            &[("line", read.to_string().into()), ("other-lines", named.into())],
+        );
+    }
+}
+
+impl LineSpan {
+    fn times(&self) -> String {
+        let end = shown(self.end);
+        match self.first {
+            Some(first) => format!("{} at revision {} to {end}", shown(first.time), first.revision),
+            None => format!("to {end}, without a whole checkpoint"),
+        }
+    }
+}
+
+impl Catalog {
+    async fn span(&self, line: ArchiveLine) -> Result<LineSpan, ExitError> {
+        let folders = self.checkpoints(line).await?;
+        let mut first = None;
+        for folder in &folders {
+            if self.contents(line, folder).await?.whole {
+                first = Some(*folder);
+                break;
+            }
+        }
+        let (index, time) = folders.last().map_or((Index(0), line.begun), |it| (it.index, it.time));
+        let runs = self.runs(line, index, None).await?;
+        let end = runs.iter().map(|(run, _)| run.latest).fold(time, u64::max);
+        let mark = runs.iter().filter_map(|(run, _)| run.mark).max();
+        Ok(LineSpan { line, first, end, mark })
+    }
+
+    /// Whether the log of a line has a command.
+    async fn holds(&self, line: ArchiveLine, mark: RunMark) -> Result<bool, ExitError> {
+        let runs = self.runs(line, mark.index, Some(mark.index)).await?;
+        let runs: Vec<_> = runs.into_iter().map(|(run, _)| run).collect();
+        let Some(run) = run_with(&runs, mark.index) else { return Ok(false) };
+        let entries = match self.run(line, run).await {
+            // Another cluster may well have other keys.
+            Err(error) if is_key_error(&error) => return Ok(false),
+            entries => entries?,
+        };
+        let mark_of = |logged| encode_run(self.cluster, slice::from_ref(logged)).0.mark;
+        let found = entries.iter().find(|logged| logged.entry.index == mark.index);
+        Ok(found.and_then(mark_of) == Some(mark))
+    }
+}
