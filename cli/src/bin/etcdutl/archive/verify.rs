@@ -8,6 +8,7 @@ use keel_core::Index;
 use keel_core::archive::{
     ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, RunName, decode_run, run_with,
 };
+use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::Page;
 use keel_tools::progress;
@@ -24,6 +25,8 @@ struct Findings {
     /// States with the hash that the cluster had.
     equal: usize,
     damaged: Vec<String>,
+    /// The first object whose secret key is missing. That is no damage.
+    locked: Option<ExitError>,
 }
 
 /// A whole checkpoint.
@@ -36,9 +39,10 @@ pub(super) async fn run(common: &Common, args: &ArchiveArgs) -> Result<(), ExitE
         other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
     };
     let mut found = Findings::default();
-    for catalog in Catalog::all(args).await? {
+    for catalog in common.catalogs(args).await? {
         for line in catalog.lines().await? {
             let whole = found.read_line(&catalog, line).await?;
+            found.locked.take().map_or(Ok(()), Err)?;
             found.compare(common, &catalog, line, &whole).await?;
         }
     }
@@ -62,6 +66,7 @@ impl Findings {
                 whole.extend(manifest.map(|manifest| (folder, manifest)));
             }
         }
+        self.locked.take().map_or(Ok(()), Err)?;
         let found = catalog.runs(line, Index(0), None).await?;
         let bar = progress::bytes(found.iter().map(|(_, bytes)| bytes).sum());
         let mut runs = Vec::new();
@@ -85,6 +90,10 @@ impl Findings {
 
     /// Notes an error. Returns whether there was none.
     fn note(&mut self, result: Result<(), ExitError>) -> bool {
+        if result.as_ref().is_err_and(is_key_error) {
+            self.locked = self.locked.take().or(result.err());
+            return false;
+        }
         let error = result.err().map(|error| error.to_string());
         let good = error.is_none();
         self.damaged.extend(error);
@@ -172,7 +181,7 @@ impl Findings {
     }
 
     fn print(self, json: bool) -> Result<(), ExitError> {
-        let Findings { objects, bytes, equal, damaged } = self;
+        let Findings { objects, bytes, equal, damaged, .. } = self;
         let mut page = Page::new();
         if json {
             page.line(json!({
