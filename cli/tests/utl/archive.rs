@@ -236,7 +236,7 @@ fn each_moment_can_be_read_and_damage_is_named() {
         let covered = checkpoint.expect("a piece is in a checkpoint's folder").index;
         let follows = |run: &&PathBuf| RunName::parse(name_of(run)).expect("a run").last > covered;
         let kept: Vec<PathBuf> = all.iter().filter(follows).cloned().collect();
-        let pruned = utl(dir, &["archive", "prune", &url, "--retention=0s"]);
+        let pruned = utl(dir, &["archive", "prune", &url, "--retention=0s", "--force"]);
         assert_eq!(pruned, format!("deleted objects: {}\n", all.len() - kept.len()));
         assert_eq!(runs(dir), kept);
         utl(dir, &["archive", "restore", &url, "--data-dir=pruned", &advice]);

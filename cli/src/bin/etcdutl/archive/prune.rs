@@ -6,9 +6,9 @@ use super::catalog::{ArchiveArgs, Catalog};
 use clap::Args;
 use jiff::Timestamp;
 use keel_core::archive::{ArchiveSweep, ArchiveTask, TaskResult};
-use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
+use keel_tools::{command_line, duration};
 use serde_json::json;
 use std::time::Duration;
 
@@ -17,15 +17,32 @@ use std::time::Duration;
 pub(in super::super) struct Prune {
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// How far back moments must remain restorable
-    #[arg(long, value_parser = command_line::duration)]
-    retention: Duration,
+    /// How far back moments must remain restorable, such as 720h or 30d
+    #[arg(long, value_parser = retention)]
+    retention: Retention,
+    /// Accept a retention of zero, which leaves only the newest checkpoint and the log after it
+    #[arg(long)]
+    force: bool,
     /// Only list what would be deleted
     #[arg(long)]
     dry_run: bool,
 }
 
+/// A duration that may have days, unlike those of other flags.
+#[derive(Clone, Copy, Debug)]
+struct Retention(Duration);
+
+fn retention(text: &str) -> Result<Retention, String> {
+    duration::parse_with_days(text).map_or_else(|| command_line::duration(text), Ok).map(Retention)
+}
+
 pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> {
+    if args.retention.0.as_secs() == 0 && !args.force && !args.dry_run {
+        return Err(ExitError::arguments(
+            "this retention deletes all but the newest checkpoint and the log after it: see what \
+             goes with --dry-run, and add --force",
+        ));
+    }
     let json = match common.write_out.as_str() {
         "simple" => false,
         "json" => true,
@@ -36,7 +53,7 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
         return Err(ExitError::new("the archive has no line"));
     };
     let now = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
-    let retention = u64::try_from(args.retention.as_millis()).unwrap_or(u64::MAX);
+    let retention = u64::try_from(args.retention.0.as_millis()).unwrap_or(u64::MAX);
     let mut sweep = ArchiveSweep::new(catalog.cluster, newest, now.saturating_sub(retention));
     while let Some(task) = sweep.task() {
         let result = match task {
