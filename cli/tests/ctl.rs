@@ -360,6 +360,17 @@ a
     assert_eq!(output, session);
 }
 
+#[test]
+fn no_snapshot_is_waited_for_from_a_server_that_is_down() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut save = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    save.args(["--endpoints=127.0.0.1:1", "--dial-timeout=100ms", "snapshot", "save", "s.db"]);
+    let out = save.current_dir(&dir).output().expect("our own tool can be run");
+    let error = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.code() == Some(5) && error.contains("within --dial-timeout"), "{error}");
+    assert_eq!(fs::read_dir(&dir).expect("it is there").count(), 0);
+}
+
 /// etcd's puts a file in the place of the pipe or device.
 #[test]
 fn a_snapshot_can_go_into_a_pipe() {

@@ -4,9 +4,11 @@
 mod archive;
 mod azure;
 mod damage;
+mod encryption;
 mod faulty_proxy;
 mod fixtures;
 mod import;
+mod lines;
 mod locations;
 mod mock_store;
 mod put_back;

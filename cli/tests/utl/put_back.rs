@@ -17,12 +17,12 @@ fn command(server: &Server, words: &[&str]) -> Command {
     command
 }
 
-fn output(server: &Server, words: &[&str]) -> Output {
+pub(crate) fn output(server: &Server, words: &[&str]) -> Output {
     command(server, words).output().expect("our own tool can be run")
 }
 
 /// The output of a command that must succeed.
-fn ctl(server: &Server, words: &[&str]) -> String {
+pub(crate) fn ctl(server: &Server, words: &[&str]) -> String {
     let out = output(server, words);
     let stderr = String::from_utf8_lossy(&out.stderr);
     assert!(out.status.success(), "etcdctl {words:?}: {stderr}");
