@@ -56,6 +56,6 @@ fn snapshots_and_archives_go_through_azure() {
         let pruned = tool("etcdutl", &format!("archive prune {url} --retention=0s --force"));
         assert!(pruned.starts_with("deleted objects: "), "{pruned}");
         let status = tool("etcdutl", &format!("archive status {url}"));
-        assert!(status.contains(", 1 checkpoints, "), "{status}");
+        assert!(status.contains(", 1 checkpoint, "), "{status}");
     });
 }

@@ -147,3 +147,22 @@ fn what_others_write_meanwhile_stays_and_an_interrupted_command_goes_on() {
         assert!(written < KEYS && rest.contains(&counts), "{written} {rest}");
     });
 }
+
+#[test]
+fn objects_of_kubernetes_are_shown_as_they_would_come_back() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let snapshot = dir.path().join("s.db").display().to_string();
+    let server = Server::start(&ours());
+    let object = |size: u8| {
+        format!(r#"{{"apiVersion":"a.example/v1","kind":"Pool","metadata":{{}},"size":{size}}}"#)
+    };
+    for key in ["/registry/a", "/registry/b"] {
+        ctl(&server, &["put", key, &object(1)]);
+    }
+    ctl(&server, &["snapshot", "save", &snapshot]);
+    ctl(&server, &["del", "/registry/a"]);
+    ctl(&server, &["put", "/registry/b", &object(2)]);
+    let printed = ctl(&server, &["put-back", &snapshot, "/", "--prefix", "--dry-run", "--decode"]);
+    assert!(printed.contains("\nsize: 1\nchanged "), "{printed}");
+    assert!(printed.contains("\n-size: 2\n+size: 1\n"), "{printed}");
+}

@@ -233,7 +233,10 @@ impl VersionList<'_> {
 
 fn line(stored: &Stored, args: &History) -> String {
     let at = stored.revision.main;
-    let key = args.prefix.then(|| quoted(record::key_of(&stored.record)) + " ").unwrap_or_default();
+    let (key, equals) = match args.prefix {
+        true => (quoted(record::key_of(&stored.record)) + " ", "= "),
+        false => (String::new(), ""),
+    };
     if stored.tombstone {
         return format!("{at:>10}                    {key}deleted");
     }
@@ -247,7 +250,6 @@ fn line(stored: &Stored, args: &History) -> String {
         Some(yaml) => format!("a Kubernetes object{lease}\n{yaml}"),
         None => format!("{}{lease}", shown(fields.value)),
     };
-    let equals = if args.prefix { "= " } else { "" };
     format!("{at:>10} {create:>9} {version:>8}  {key}{equals}{value}")
 }
 
