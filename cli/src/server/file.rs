@@ -3,7 +3,7 @@
 //! If there is one, only the file counts: flags, environment variables and unknown keys are
 //! ignored, as in etcd.
 
-use super::flags::{ExperimentalFlag, Flag, Kind, experimental_flags, flags};
+use super::flags::{ExperimentalFlag, Flag, experimental_flags, flags};
 use keel_tools::exit::ExitError;
 use serde::Deserialize;
 use serde_json::Value;
@@ -39,19 +39,24 @@ fn parse(text: &str) -> Result<FileValues, String> {
         return Err(String::from("the file must contain a map of keys"));
     }
     for flag in flags() {
-        values.flags.extend(value_at(&file, &flag.keys(), flag.kind)?.map(|text| (flag, text)));
+        let value = value_at(&file, &flag.keys(), |value| flag.read_in_file(value))?;
+        values.flags.extend(value.map(|text| (flag, text)));
     }
     for flag in experimental_flags() {
-        let value = value_at(&file, &[flag.key()], flag.kind())?;
+        let value = value_at(&file, &[flag.key()], |value| flag.kind().read_in_file(value))?;
         values.experimental.extend(value.map(|text| (flag, text)));
     }
     Ok(values)
 }
 
 /// The value that `keys` lead to, if there is one.
-fn value_at(file: &Value, keys: &[&str], kind: Kind) -> Result<Option<String>, String> {
+fn value_at(
+    file: &Value,
+    keys: &[&str],
+    read: impl FnOnce(&Value) -> Result<String, String>,
+) -> Result<Option<String>, String> {
     let value = keys.iter().try_fold(file, |section, key| section.get(key));
-    let text = value.filter(|value| !value.is_null()).map(|value| kind.read_in_file(value));
+    let text = value.filter(|value| !value.is_null()).map(read);
     text.transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
 }
 
