@@ -14,6 +14,7 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join("install");
     let (repository, root) = (kept.join("repository"), tempfile::tempdir().expect("there is room"));
     commit_sources(&repository);
+    copy_built_dependencies(&kept.join("target/debug"));
     // Cargo looks for its configuration above the directory in which it runs.
     let mut install = Command::new(env!("CARGO"));
     install.current_dir(root.path()).env("CARGO_PROFILE_DEV_DEBUG", "0");
@@ -44,6 +45,21 @@ fn commit_sources(repository: &Path) {
     let author = ["-c", "user.name=test", "-c", "user.email=test@example.com"];
     for args in [&["init"][..], &["add", "."], &["commit", "--message=Sources", "--no-gpg-sign"]] {
         output_of(Command::new("git").current_dir(repository).args(author).args(args));
+    }
+}
+
+/// Saves minutes: cargo takes from these what has the version, features and flags that it needs.
+fn copy_built_dependencies(to: &Path) {
+    let built = Path::new(env!("CARGO_BIN_EXE_etcd")).parent().expect("it is in a folder");
+    for folder in [".fingerprint", "build", "deps"] {
+        fs::create_dir_all(to.join(folder)).expect("there is room");
+        let entries = fs::read_dir(built.join(folder)).expect("cargo has made it");
+        let paths = entries.map(|entry| entry.expect("it can be listed").path());
+        let dependencies = paths.filter(|path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            !name.contains("keel") && (folder != "deps" || name.starts_with("lib"))
+        });
+        output_of(Command::new("cp").arg("-pRu").args(dependencies).arg(to.join(folder)));
     }
 }
 
