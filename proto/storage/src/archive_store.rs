@@ -1,12 +1,12 @@
 //! An archive's objects.
 
-use crate::object_storage::{self, StorageUrl, reason};
+use crate::object_storage::{self, ObjectCreator, ObjectListing, StorageUrl, reason};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use keel_host::Failure;
 use keel_host::tls::Connector;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore, PutMode, PutPayload};
+use object_store::{Error, GetOptions, ObjectStore, PutPayload};
 use std::fmt;
 use std::sync::Arc;
 #[cfg(target_os = "linux")]
@@ -16,6 +16,7 @@ use {crate::mapped::JoinedFiles, object_store::GetResultPayload};
 #[derive(Clone)]
 pub struct ArchiveStore {
     url: String,
+    creator: Arc<ObjectCreator>,
     store: Arc<dyn ObjectStore>,
     root: Path,
 }
@@ -42,11 +43,13 @@ impl ArchiveStore {
     /// What is wrong with the URL, or with a variable that configures its store.
     pub fn open(url: &str, tls: &Connector) -> Result<ArchiveStore, Failure> {
         let (store, root) = object_storage::open(url, tls)?;
+        let with_checksums = object_storage::open_with_checksums(url, tls)?;
+        let creator = Arc::new(ObjectCreator::new(Arc::clone(&store), with_checksums));
         let url = match StorageUrl::parse(url)? {
             StorageUrl::File(path) => format!("file://{}", path.display()),
             object @ StorageUrl::Object { .. } => object.to_string(),
         };
-        Ok(ArchiveStore { url, store, root })
+        Ok(ArchiveStore { url, creator, store, root })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -72,7 +75,7 @@ impl ArchiveStore {
         Ok(names)
     }
 
-    /// The names and sizes of the objects in a folder, between two texts if they are not empty.
+    /// The names and sizes of the objects in a folder, sorted; between two texts if they are not empty.
     ///
     /// # Errors
     ///
@@ -83,24 +86,29 @@ impl ArchiveStore {
         after: &str,
         before: &str,
     ) -> Result<Vec<(String, u64)>, Failure> {
-        let prefix = self.path(folder);
-        let mut listed = match after {
-            "" => self.store.list(Some(&prefix)),
-            after => self.store.list_with_offset(Some(&prefix), &prefix.clone().join(after)),
-        };
-        // Only files are listed in any order.
-        let sorted = !self.url.starts_with("file:");
-        let mut found = Vec::new();
-        while let Some(object) = listed.next().await {
-            let object = object.map_err(|error| self.failure("list", folder, &error))?;
-            let Some(name) = object.location.filename() else { continue };
-            match before.is_empty() || name < before {
-                true => found.push((name.to_owned(), object.size)),
-                false if sorted => break,
-                false => {}
-            }
-        }
-        Ok(found)
+        let mut listing = self.listing(folder, after, before);
+        while self.read_page(folder, &mut listing).await? {}
+        Ok(listing.into_objects())
+    }
+
+    /// Begins the same listing, to be read with [`ArchiveStore::read_page`].
+    #[must_use]
+    pub fn listing(&self, folder: &str, after: &str, before: &str) -> ObjectListing {
+        let may_be_sorted = !self.url.starts_with("file:");
+        ObjectListing::new(&*self.store, &self.path(folder), (after, before), may_be_sorted)
+    }
+
+    /// Reads a page of a folder's listing. Returns whether more may follow.
+    ///
+    /// # Errors
+    ///
+    /// The store's error.
+    pub async fn read_page(
+        &self,
+        folder: &str,
+        listing: &mut ObjectListing,
+    ) -> Result<bool, Failure> {
+        listing.read_page().await.map_err(|error| self.failure("list", folder, &error))
     }
 
     /// An object's content; `None` if there is no such object.
@@ -139,17 +147,28 @@ impl ArchiveStore {
         None
     }
 
-    /// Creates an object, unless there is one of this name.
+    /// Creates an object, unless there is one of this name. A store that cannot tell replaces it.
     ///
     /// # Errors
     ///
     /// The store's error.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         let payload = PutPayload::from(bytes);
-        match self.store.put_opts(&self.path(name), payload, PutMode::Create.into()).await {
-            Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
+        match self.creator.create(&self.path(name), payload).await {
+            Ok(()) => Ok(()),
+            // S3's conflict (409) has this error, too, and leaves no object.
+            Err(Error::AlreadyExists { .. }) if self.is_listed(name).await? => Ok(()),
             Err(error) => Err(self.failure("write", name, &error)),
         }
+    }
+
+    /// Whether there is an object of this name. A server needs no right to read objects.
+    async fn is_listed(&self, name: &str) -> Result<bool, Failure> {
+        let (folder, name) = name.rsplit_once('/').unwrap_or(("", name));
+        let mut shorter = name.chars();
+        shorter.next_back();
+        let near = self.objects(folder, shorter.as_str(), &format!("{name}!")).await?;
+        Ok(near.iter().any(|(found, _)| found == name))
     }
 
     /// Deletes objects, as far as they exist.

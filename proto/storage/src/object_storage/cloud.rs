@@ -11,18 +11,20 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{Error, ObjectStore};
 use std::sync::Arc;
 
-/// Opens a bucket. No request is sent yet.
+/// Opens a bucket, with `more` options than the variables give. No request is sent yet.
 pub(super) fn open_bucket(
     provider: Provider,
     bucket: &str,
     tls: &Connector,
+    more: &[(&str, &str)],
 ) -> Result<Arc<dyn ObjectStore>, Failure> {
     let http = StoreConnector { provider, tls: tls.clone() };
     // Each of these types has its own builder, with the same methods.
     macro_rules! build {
         ($builder:ty, $bucket:literal) => {{
             let mut builder = <$builder>::new();
-            for (option, value) in variables::options(provider.prefix(), ($bucket, bucket))? {
+            let fixed = [&[($bucket, bucket)], more].concat();
+            for (option, value) in variables::options(provider.prefix(), &fixed)? {
                 builder = builder.with_config(option, value);
             }
             let built = builder.with_http_connector(http).build();

@@ -8,12 +8,16 @@
 //! ```
 
 mod cloud;
+mod create;
 mod http;
+mod listing;
 mod objects;
 mod private_files;
 mod url;
 mod variables;
 
+pub(crate) use create::ObjectCreator;
+pub use listing::ObjectListing;
 pub use objects::{Download, StoredObject, Upload};
 pub use url::{Provider, StorageUrl};
 
@@ -30,9 +34,10 @@ use std::sync::Arc;
 /// come from the environment variables that the library `object_store` reads. `tls` says which servers
 /// are trusted.
 ///
-/// Every store can create an object only if there is none of that name (`PutMode::Create`). Requests
+/// Most stores can create an object only if there is none of that name (`PutMode::Create`). Requests
 /// need a tokio runtime with I/O and time, and are retried up to ten times. So `AlreadyExists` may be the
-/// result of an attempt that had succeeded, although the store responded with an error.
+/// result of an attempt that had succeeded, although the store responded with an error; S3 also says it
+/// of a conflict after which nothing is stored.
 ///
 /// # Errors
 ///
@@ -45,9 +50,27 @@ pub fn open(url: &str, tls: &Connector) -> Result<(Arc<dyn ObjectStore>, Path), 
         }
         StorageUrl::Object { provider, bucket, key } => {
             let path = Path::parse(&key).map_err(|error| Failure::new(error.to_string()))?;
-            Ok((open_bucket(provider, &bucket, tls)?, path))
+            Ok((open_bucket(provider, &bucket, tls, &[])?, path))
         }
     }
+}
+
+/// Opens the same store so that it sends a checksum with each object; `None` if its protocol is not S3's.
+pub(crate) fn open_with_checksums(
+    url: &str,
+    tls: &Connector,
+) -> Result<Option<Arc<dyn ObjectStore>>, Failure> {
+    let StorageUrl::Object { provider: Provider::S3, bucket, .. } = StorageUrl::parse(url)? else {
+        return Ok(None);
+    };
+    open_bucket(Provider::S3, &bucket, tls, &[("checksum_algorithm", "sha256")]).map(Some)
+}
+
+/// Whether this is the [`reason`] for which a bucket with Object Lock refuses an object without a checksum.
+fn lacks_checksum(reason: &str) -> bool {
+    let reason = reason.to_ascii_lowercase();
+    reason.starts_with("400 ")
+        && ["content-md5", "x-amz-checksum"].iter().any(|it| reason.contains(it))
 }
 
 /// Why a store refused or failed a request, in one line. The library's own text has several, with the

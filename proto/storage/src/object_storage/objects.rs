@@ -1,6 +1,6 @@
 //! One object as a stream, of any size in little memory.
 
-use super::{StorageUrl, open, reason};
+use super::{StorageUrl, lacks_checksum, open, reason};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -66,7 +66,9 @@ impl StoredObject {
     }
 
     fn failure(&self, error: &object_store::Error) -> Failure {
-        Failure::new(format!("{}: {}", self.url, reason(error)))
+        let reason = reason(error);
+        let hint = if lacks_checksum(&reason) { ": set AWS_CHECKSUM_ALGORITHM=sha256" } else { "" };
+        Failure::new(format!("{}: {reason}{hint}", self.url))
     }
 }
 

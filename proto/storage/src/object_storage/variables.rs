@@ -17,10 +17,10 @@ const URLS: [&str; 7] = [
 ];
 
 /// The options of a store from the variables whose names begin with `prefix`, in the order of names;
-/// then one more.
+/// then the `fixed` ones.
 pub(super) fn options<K: FromStr>(
     prefix: &str,
-    (name, value): (&str, &str),
+    fixed: &[(&str, &str)],
 ) -> Result<Vec<(K, String)>, Failure> {
     let mut set: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
@@ -39,7 +39,9 @@ pub(super) fn options<K: FromStr>(
             options.push((option, value.to_owned()));
         }
     }
-    options.extend(name.parse().ok().map(|option| (option, value.to_owned())));
+    options.extend(
+        fixed.iter().filter_map(|(name, value)| Some((name.parse().ok()?, (*value).into()))),
+    );
     Ok(options)
 }
 
