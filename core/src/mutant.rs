@@ -226,4 +226,12 @@ mutants! {
 
     // The archive.
     LineBeginsBeforeGap: "A new line of the archive begins before a gap of the log that ended the last one.",
+    CheckTrustsCheckpoint: "The archive's writer does not notice that its checkpoint is lost.",
+    CheckTrustsRuns: "The archive's writer does not notice that a run is lost, or was never stored.",
+    HeartbeatBeforeRuns: "A heartbeat names a moment whose entries are not in the archive yet.",
+    ListingTakenForSorted: "Gaps between runs are looked for in the order of the listing.",
+    SoundWithoutCheckpoint: "A line that has lost all of its checkpoints is called sound.",
+    SweepDeletesStrangers: "The archive's writer deletes old lines of another cluster with the same id.",
+    HoleBetweenLines: "No member archives the entries that a new leader lacks.",
+    SurvivorArchivesNothing: "Without a leader, no member archives what is committed.",
 }

@@ -71,6 +71,10 @@ pub enum CoveragePoint {
     ArchiveLagged,
     /// What was too old in the archive was deleted.
     ArchiveShortened,
+    /// The archive's writer noticed that the store had lost something.
+    ArchiveLost,
+    /// A member added entries that a line of the archive lacked.
+    ArchiveFilled,
     /// A member raised the NOSPACE alarm.
     NoSpace,
     /// A lease checkpoint was committed.
@@ -85,7 +89,7 @@ pub enum CoveragePoint {
 
 impl CoveragePoint {
     /// All coverage points.
-    pub const ALL: [CoveragePoint; 37] = [
+    pub const ALL: [CoveragePoint; 39] = [
         CoveragePoint::Elected,
         CoveragePoint::LeaderGone,
         CoveragePoint::LogCut,
@@ -118,6 +122,8 @@ impl CoveragePoint {
         CoveragePoint::ArchiveContinued,
         CoveragePoint::ArchiveLagged,
         CoveragePoint::ArchiveShortened,
+        CoveragePoint::ArchiveLost,
+        CoveragePoint::ArchiveFilled,
         CoveragePoint::NoSpace,
         CoveragePoint::LeaseCheckpoint,
         CoveragePoint::TokenIssued,

@@ -138,12 +138,21 @@ pub fn guarding_scenarios() -> Result<Vec<(String, Plan)>, String> {
 #[must_use]
 pub fn check_scenario(mutant: Mutant, name: &str, story: &Plan) -> Hunt {
     arm(Some(mutant));
-    let armed = failure(story);
+    let armed = ending(story);
     arm(None);
-    let differs = armed != failure(story);
+    let differs = armed != ending(story);
     let why = || armed.unwrap_or_else(|| String::from("none")) + ": the scenario ends differently";
     let caught = differs.then(|| (Trail::Story(name.to_owned()), why()));
     Hunt { mutant, tried: 0, caught }
+}
+
+/// The invariant that a scenario violates, or else a coverage point that it names and does not reach.
+fn ending(story: &Plan) -> Option<String> {
+    failure(story).or_else(|| {
+        let reached = (!story.reach.is_empty()).then(|| crate::run(story).reached_points)?;
+        let missed = story.reach.iter().find(|place| reached.times(**place) == 0)?;
+        Some(format!("{missed} is not reached"))
+    })
 }
 
 /// The mutants with these names, or all of them; with `fast` only those of [`FAST`].

@@ -135,9 +135,20 @@ fn with_features(knobs: Knobs) -> Knobs {
         flags: sometimes(400, &[300, 1000]),
         archive: millis(sometimes(50, &[200])),
         store_faults: sometimes(500, &[100]),
-        ..knobs
+        ..with_wayward_store(knobs)
     };
     if random.happens(50) { in_slow_motion(knobs) } else { knobs }
+}
+
+/// What the store of an archive does besides failing.
+fn with_wayward_store(knobs: Knobs) -> Knobs {
+    let mut random = Random::stream(knobs.seed, "store");
+    Knobs {
+        store_losses: *random.pick(&[0, 0, 5, 30]),
+        store_refuses: *random.pick(&[0, 0, 0, 0, 0, 0, 1, 2, 4, 4]),
+        stranger: *random.pick(&[0, 30]),
+        ..knobs
+    }
 }
 
 /// The same run with long leases, whose checkpoints it reaches.

@@ -209,7 +209,7 @@ impl Action {
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.
-const CHANGEABLE_KNOBS: [&str; 9] = [
+const CHANGEABLE_KNOBS: [&str; 11] = [
     "delay",
     "drop",
     "duplicate",
@@ -219,6 +219,8 @@ const CHANGEABLE_KNOBS: [&str; 9] = [
     "write-back",
     "think",
     "store-faults",
+    "store-losses",
+    "store-refuses",
 ];
 
 fn turn(knob: &str, value: &str) -> Result<Action, String> {

@@ -75,6 +75,12 @@ pub struct Knobs {
     pub archive: Duration,
     /// Per mille of requests to the archive's store that fail; half of them have an effect.
     pub store_faults: u64,
+    /// Per mille of requests at which that store loses objects, or does not store one that it seems to have.
+    pub store_losses: u64,
+    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions.
+    pub store_refuses: u64,
+    /// Per mille of an archiver's steps at which another cluster with the same id writes to that store.
+    pub stranger: u64,
     /// Per mille of cuts that refuse connections instead of dropping packets.
     pub refuse: u64,
     /// Per mille of inputs after which the driver takes further ones before it polls.
@@ -135,6 +141,9 @@ impl Default for Knobs {
             compact_pause: Duration::ZERO,
             archive: Duration::ZERO,
             store_faults: 0,
+            store_losses: 0,
+            store_refuses: 0,
+            stranger: 0,
             refuse: 300,
             batch: 0,
             variety: Duration::ZERO,
@@ -160,7 +169,7 @@ pub enum KnobRef<'a> {
 
 impl Knobs {
     /// The names of all knobs.
-    pub const NAMES: [&'static str; 44] = [
+    pub const NAMES: [&'static str; 47] = [
         "seed",
         "network",
         "members",
@@ -194,6 +203,9 @@ impl Knobs {
         "compact-pause",
         "archive",
         "store-faults",
+        "store-losses",
+        "store-refuses",
+        "stranger",
         "refuse",
         "batch",
         "variety",
@@ -243,6 +255,9 @@ impl Knobs {
             "compact-pause" => KnobRef::Span(&mut self.compact_pause),
             "archive" => KnobRef::Span(&mut self.archive),
             "store-faults" => KnobRef::Count(&mut self.store_faults),
+            "store-losses" => KnobRef::Count(&mut self.store_losses),
+            "store-refuses" => KnobRef::Count(&mut self.store_refuses),
+            "stranger" => KnobRef::Count(&mut self.stranger),
             "refuse" => KnobRef::Count(&mut self.refuse),
             "batch" => KnobRef::Count(&mut self.batch),
             "variety" => KnobRef::Span(&mut self.variety),

@@ -15,7 +15,7 @@ pub enum Level {
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
 /// release, or a part of the server that the world leaves out.
-const CORE_ONLY: [&str; 12] = [
+const CORE_ONLY: [&str; 15] = [
     "drop",
     "duplicate",
     "in-order",
@@ -24,6 +24,9 @@ const CORE_ONLY: [&str; 12] = [
     "old",
     "archive",
     "store-faults",
+    "store-losses",
+    "store-refuses",
+    "stranger",
     "batch",
     "variety",
     "large",
