@@ -5,6 +5,8 @@
 //!   <cluster>/<line>/<checkpoint>/state-00000000 …   a snapshot, in pieces
 //!                                 manifest           written last: the snapshot is whole
 //!                    log/<first>-<last>-…            the entries, in runs
+//!                    heartbeat/<number>-<time>-…     empty: the line was seen to be restorable
+//!                    follows/<line>                  empty: an earlier line of the same cluster
 //! ```
 //!
 //! A **line** is a history without a gap. It begins with a checkpoint. A cluster that was restored
@@ -15,22 +17,31 @@
 //! [`ArchivePlanner`] decides what to do next, one [`ArchiveTask`] at a time. A runtime carries the
 //! tasks out.
 
+mod bridge;
+mod check;
+mod fill;
+mod heartbeat;
 mod manifest;
 mod names;
 mod planner;
+mod requests;
 mod run;
 mod search;
+mod survey;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod warden;
 mod writer;
 
+pub use heartbeat::{Heartbeat, StoredCheckpoint};
 pub use manifest::ArchiveManifest;
 pub use names::{
     ArchiveLine, CheckpointFolder, CheckpointObject, RunMark, RunName, cluster_folder,
 };
-pub use planner::{ArchiveNote, ArchiveOptions, ArchivePlanner};
+pub use planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner};
 pub use run::{decode_run, encode_run, run_before, run_with};
+pub use survey::{EntryGap, LineSurvey, entry_gaps};
 pub use sweep::ArchiveSweep;
 
 use crate::types::{Index, Term};
@@ -46,7 +57,7 @@ pub enum ArchiveTask {
         /// The folder, ending with `/`.
         folder: String,
     },
-    /// List the objects in a folder: [`TaskResult::Objects`].
+    /// List the objects in a folder: [`TaskResult::Objects`], or [`ArchivePlanner::listed_page`].
     Objects {
         /// The folder, ending with `/`.
         folder: String,
@@ -56,6 +67,7 @@ pub enum ArchiveTask {
         before: String,
     },
     /// Confirm with a linearizable read what was committed before now: [`TaskResult::Confirmed`].
+    /// See also [`ArchivePlanner::confirms_through_log`].
     Confirm,
     /// Call [`ArchivePlanner::read_log`], which ends the task.
     ReadLog,

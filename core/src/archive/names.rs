@@ -5,7 +5,11 @@
 use crate::types::{Index, NodeId, Term};
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::fmt;
+
+/// The folder of a line's heartbeats.
+pub(super) const HEARTBEATS: &str = "heartbeat/";
 
 /// The folder of a cluster.
 #[must_use]
@@ -37,6 +41,14 @@ impl ArchiveLine {
         (line.to_string() == name).then_some(line)
     }
 
+    /// The lines among these names, oldest first.
+    #[must_use]
+    pub fn all<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<ArchiveLine> {
+        let mut lines: Vec<_> = names.into_iter().filter_map(|it| ArchiveLine::parse(it)).collect();
+        lines.sort_unstable();
+        lines
+    }
+
     /// Its folder.
     #[must_use]
     pub fn folder(&self, cluster: u64) -> String {
@@ -47,6 +59,18 @@ impl ArchiveLine {
     #[must_use]
     pub fn log_folder(&self, cluster: u64) -> String {
         format!("{}log/", self.folder(cluster))
+    }
+
+    /// The folder of its heartbeats.
+    #[must_use]
+    pub fn heartbeat_folder(&self, cluster: u64) -> String {
+        format!("{}{HEARTBEATS}", self.folder(cluster))
+    }
+
+    /// The folder that has an object with the name of each line that this one is known to follow.
+    #[must_use]
+    pub fn follows_folder(&self, cluster: u64) -> String {
+        format!("{}follows/", self.folder(cluster))
     }
 }
 
@@ -85,6 +109,14 @@ impl CheckpointFolder {
             member: NodeId(member),
         };
         (index <= u64::MAX / 2 && folder.to_string() == name).then_some(folder)
+    }
+
+    /// The folders among these names, oldest first.
+    pub(super) fn all(names: &[String]) -> Vec<CheckpointFolder> {
+        let mut folders: Vec<_> =
+            names.iter().filter_map(|it| CheckpointFolder::parse(it)).collect();
+        folders.sort_unstable();
+        folders
     }
 }
 
@@ -182,10 +214,21 @@ impl CheckpointObject {
         };
         (object.to_string() == name).then_some(object)
     }
+
+    /// Whether the listing of a checkpoint has a manifest, and pieces without a gap.
+    pub(super) fn look_whole(objects: &[(String, u64)]) -> bool {
+        let mut found: Vec<_> =
+            objects.iter().filter_map(|it| CheckpointObject::parse(&it.0)).collect();
+        found.sort_unstable();
+        let expected =
+            [CheckpointObject::Manifest].into_iter().chain((0..).map(CheckpointObject::Piece));
+        found.len() > 1
+            && found.into_iter().zip(expected).all(|(found, expected)| found == expected)
+    }
 }
 
 /// The hexadecimal numbers of a name. The caller checks that it would write them in the same way.
-fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
+pub(super) fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
     let mut parts = name.split('-');
     let mut numbers = [0; N];
     for number in &mut numbers {

@@ -1,19 +1,26 @@
-//! The plan of an archive: which member writes, which line it continues, and when a task that failed
-//! is repeated.
+//! The plan of an archive: which member writes, which line it continues, and what the others do
+//! meanwhile. They read the heartbeats, and add the entries that only they have.
 
+use super::bridge::{BridgeOutcome, LineBridge};
+use super::fill::{FillOutcome, RunFill};
+use super::heartbeat::Heartbeat;
 use super::names::ArchiveLine;
-use super::search::{LineSearch, SearchOutcome};
+use super::requests::{Answer, Requests};
+use super::search::{LineEnd, LineSearch, SearchGoal, SearchOutcome};
+use super::survey::EntryGap;
+use super::warden::Confirmation;
 use super::writer::{LineWriter, WriterOutcome};
-use super::{ArchiveTask, TaskResult};
+use super::{ArchiveTask, SnapshotInfo, TaskResult};
 use crate::types::{Index, Instant, NodeId, Term};
 use crate::wal::{LogSource, Unreadable};
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Intervals between two looks of a member that does not write, and the longest pause after
-/// failures.
-const PAUSE: u32 = 6;
+/// Intervals in a period.
+const PERIOD: u32 = 6;
 
 /// How an archive is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +60,12 @@ impl ArchiveOptions {
             piece_bytes: 8 * MIB,
             checkpoint_log_bytes: 64 * MIB as u64,
         }
+    }
+
+    /// The time between two checks of the archive, and the longest pause after failures.
+    #[must_use]
+    pub fn period(&self) -> Duration {
+        self.interval * PERIOD
     }
 
     pub(super) fn retention_millis(&self) -> u64 {
@@ -96,16 +109,84 @@ pub enum ArchiveNote {
     },
 }
 
+/// A loss or a repair, to be logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchiveEvent {
+    /// The newest checkpoint is no longer whole. Another one follows.
+    CheckpointLost {
+        /// Its line.
+        line: ArchiveLine,
+        /// The last entry that it covered.
+        index: Index,
+    },
+    /// Runs after the newest checkpoint are missing. They are written again, or a checkpoint follows.
+    EntriesLost {
+        /// Their line.
+        line: ArchiveLine,
+        /// From the first entry that is missing to the last one.
+        entries: EntryGap,
+    },
+    /// This member has added entries that a line lacked.
+    Filled {
+        /// The line.
+        line: ArchiveLine,
+        /// The entries.
+        entries: EntryGap,
+    },
+    /// This member, too, lacks the entries between a line and the next one.
+    Unfilled {
+        /// The earlier line.
+        line: ArchiveLine,
+        /// The entries.
+        entries: EntryGap,
+    },
+}
+
+/// The newest moment that is known to be restorable.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Restorable {
+    line: ArchiveLine,
+    heartbeat: Heartbeat,
+    /// Its age at an instant. From then on it ages whatever happens to the date.
+    age: Duration,
+    at: Instant,
+}
+
+impl Restorable {
+    /// The moment `at`, for which this member has written a heartbeat.
+    pub(super) fn confirmed(line: ArchiveLine, heartbeat: Heartbeat, at: Instant) -> Restorable {
+        Restorable { line, heartbeat, age: Duration::ZERO, at }
+    }
+}
+
+/// What the planner has to tell.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    pub(super) notes: Vec<ArchiveNote>,
+    pub(super) events: Vec<ArchiveEvent>,
+    pub(super) restorable: Option<Restorable>,
+}
+
 #[derive(Debug)]
 enum ArchiveDuty {
-    /// Look for the line that the log continues.
-    Search,
+    /// Only look at the archive.
+    Watch,
+    /// Commit a command, by which the log and a line can be recognized as one cluster's.
+    Mark,
     /// Begin a line.
-    Begin,
+    Begin(Confirmation),
     /// Write a line.
     Write(Box<LineWriter>),
-    /// Another member writes. Look again at this time.
-    Wait(Instant),
+    /// Add what is committed to a line, because there is no leader to do it.
+    Rescue(Box<RunFill>),
+}
+
+/// Whose task is in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PlannerJob {
+    Duty,
+    Search,
+    Bridge,
 }
 
 /// Decides what is written to an archive, and when. Its driver polls it, carries out the task and
@@ -117,21 +198,26 @@ enum ArchiveDuty {
 pub struct ArchivePlanner {
     options: ArchiveOptions,
     duty: ArchiveDuty,
+    duty_requests: Requests,
+    /// It is repeated each period.
     search: LineSearch,
+    search_requests: Requests,
+    bridges: VecDeque<LineBridge>,
+    bridge_requests: Requests,
+    job: Option<PlannerJob>,
     writes: bool,
-    /// Whether a task is in progress.
-    busy: bool,
-    failures: u32,
-    retry_at: Instant,
-    /// The current time in milliseconds since 1970.
+    is_leaderless: bool,
+    is_stopping: bool,
+    /// When the task in progress began, also in milliseconds since 1970.
+    polled_at: Instant,
     date: u64,
-    /// Since when this member writes and has not found its line.
+    /// When this member's turn to write began, or the leader went away.
     since: Instant,
-    /// The log's entries after this one are still needed.
+    /// The log's entries after this one are still needed for the newest line.
     needed_after: Index,
     /// The entry after the newest gap that was found in the log. A line that began before it would end there.
     log_start: Index,
-    notes: Vec<ArchiveNote>,
+    report: Report,
 }
 
 impl ArchivePlanner {
@@ -141,111 +227,215 @@ impl ArchivePlanner {
         ArchivePlanner {
             search: LineSearch::new(options.cluster),
             options,
-            duty: ArchiveDuty::Search,
+            duty: ArchiveDuty::Watch,
+            duty_requests: Requests::default(),
+            search_requests: Requests::default(),
+            bridges: VecDeque::new(),
+            bridge_requests: Requests::default(),
+            job: None,
             writes: false,
-            busy: false,
-            failures: 0,
-            retry_at: now,
+            is_leaderless: false,
+            is_stopping: false,
+            polled_at: now,
             date: 0,
             since: now,
             needed_after: Index(0),
             log_start: Index(0),
-            notes: Vec::new(),
+            report: Report::default(),
         }
+    }
+
+    /// Tells whether this member knows no leader. Then it is nobody's turn, and each member archives what it
+    /// knows to be committed: it may be the only one that is left.
+    pub fn set_leaderless(&mut self, now: Instant, is_leaderless: bool) {
+        if is_leaderless && !self.is_leaderless {
+            self.since = now;
+        }
+        self.is_leaderless = is_leaderless && !mutant!(SurvivorArchivesNothing);
     }
 
     /// The next task, if one is due and none is in progress. `date` is the time in milliseconds since
     /// 1970, and `writes` whether it is this member's turn to write.
     pub fn poll(&mut self, now: Instant, date: u64, writes: bool) -> Option<ArchiveTask> {
-        if self.busy {
+        if self.job.is_some() {
             return None;
         }
-        self.date = date;
+        (self.polled_at, self.date) = (now, date);
         if writes != self.writes {
-            (self.writes, self.since, self.retry_at) = (writes, now, now);
-            self.search_again();
+            (self.writes, self.since, self.duty) = (writes, now, ArchiveDuty::Watch);
         }
-        if matches!(self.duty, ArchiveDuty::Wait(until) if until <= now) {
-            self.search_again();
-        }
-        if self.retry_at > now {
-            return None;
-        }
-        let task = match &mut self.duty {
-            ArchiveDuty::Search => Some(self.search.task()),
-            ArchiveDuty::Begin => Some(ArchiveTask::TakeSnapshot),
-            ArchiveDuty::Write(writer) => writer.task(now, date),
-            ArchiveDuty::Wait(_) => None,
+        self.aim_search(now);
+        [PlannerJob::Duty, PlannerJob::Search, PlannerJob::Bridge].into_iter().find_map(|job| {
+            let task = match job {
+                PlannerJob::Duty => self.duty_task(now),
+                PlannerJob::Search if !self.searches() => None,
+                PlannerJob::Search => self.search_requests.send(self.search.task(), now),
+                PlannerJob::Bridge => self.bridge_requests.send(self.bridges.front()?.task(), now),
+            }?;
+            self.job = Some(job);
+            Some(task)
+        })
+    }
+
+    fn aim_search(&mut self, now: Instant) {
+        let (goal, pause) = match &self.duty {
+            ArchiveDuty::Write(writer) => {
+                (SearchGoal::Newer(writer.end.line), self.options.period())
+            }
+            _ if self.writes => (SearchGoal::Write, Duration::ZERO),
+            _ if self.is_leaderless && self.is_stopping => (SearchGoal::Rescue, Duration::ZERO),
+            // An election is over sooner.
+            _ if self.is_leaderless => (SearchGoal::Rescue, self.options.interval / 4),
+            _ => (SearchGoal::Watch, Duration::ZERO),
         };
-        self.busy = task.is_some();
-        task
+        if self.search.aim_at(goal) {
+            self.search_requests.pause_until(now.after(pause));
+        }
+    }
+
+    fn searches(&self) -> bool {
+        matches!(self.duty, ArchiveDuty::Watch | ArchiveDuty::Write(_))
+    }
+
+    fn duty_task(&mut self, now: Instant) -> Option<ArchiveTask> {
+        let task = match &mut self.duty {
+            ArchiveDuty::Watch => return None,
+            ArchiveDuty::Write(writer) => return writer.task(now, self.date),
+            ArchiveDuty::Mark => ArchiveTask::Confirm,
+            ArchiveDuty::Begin(_) => ArchiveTask::TakeSnapshot,
+            ArchiveDuty::Rescue(fill) => fill.task(),
+        };
+        self.duty_requests.send(task, now)
+    }
+
+    /// Whether the [`ArchiveTask::Confirm`] in progress should commit a command that changes nothing, in
+    /// place of a read. Without a command in common, a member cannot tell its line from a stranger's.
+    #[must_use]
+    pub fn confirms_through_log(&self) -> bool {
+        matches!(self.duty, ArchiveDuty::Mark)
     }
 
     /// When the next task is due at the latest.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        let due = match &self.duty {
-            ArchiveDuty::Search | ArchiveDuty::Begin => Instant(0),
-            ArchiveDuty::Write(writer) => writer.deadline(),
-            ArchiveDuty::Wait(until) => *until,
+        let duty = match &self.duty {
+            ArchiveDuty::Watch => None,
+            ArchiveDuty::Write(writer) => Some(writer.deadline()),
+            _ => Some(self.duty_requests.ready_at()),
         };
-        due.max(self.retry_at)
+        let search = self.searches().then(|| self.search_requests.ready_at());
+        let bridge = self.bridges.front().map(|_| self.bridge_requests.ready_at());
+        [duty, search, bridge].into_iter().flatten().min().unwrap_or_default()
     }
 
     /// Takes the result of a task.
     pub fn done(&mut self, now: Instant, result: TaskResult) {
-        self.busy = false;
-        if result == TaskResult::Failed {
-            return self.pause(now);
-        }
-        self.failures = 0;
-        match &mut self.duty {
-            ArchiveDuty::Search => {
-                let outcome = self.search.done(result, self.writes);
-                self.searched(now, outcome);
+        self.answered(now, Answer::Result(result));
+    }
+
+    /// Takes the first objects of a listing, in place of its result. They are sorted, and all others come
+    /// after them. So a long listing does not hold up the runs.
+    pub fn listed_page(&mut self, now: Instant, objects: Vec<(String, u64)>) {
+        self.answered(now, Answer::Page(objects));
+    }
+
+    fn answered(&mut self, now: Instant, answer: Answer) {
+        match (self.job.take(), &mut self.duty) {
+            (None, _) => {}
+            (Some(PlannerJob::Duty), ArchiveDuty::Write(writer)) => {
+                writer.done(answer, now, self.date, &mut self.report);
+                let end = writer.end;
+                self.advance(end);
             }
-            ArchiveDuty::Begin => {
-                if let TaskResult::Snapshot(snapshot) = result {
-                    let options = self.options.clone();
-                    let line = self.search.begin_line(self.date, options.member);
-                    let writer =
-                        LineWriter::begin(options, line, snapshot, self.log_start, now, self.date);
-                    self.notes.push(ArchiveNote::Begun { line });
-                    self.duty = ArchiveDuty::Write(Box::new(writer));
+            (Some(PlannerJob::Duty), _) => {
+                if let Some(result) = self.duty_requests.receive(answer, now, &self.options) {
+                    self.duty_done(result);
                 }
             }
-            ArchiveDuty::Write(writer) => {
-                writer.done(result, now, self.date, &mut self.notes);
-                self.release();
+            (Some(PlannerJob::Search), _) => {
+                if let Some(result) = self.search_requests.receive(answer, now, &self.options) {
+                    let outcome = self.search.done(result);
+                    self.searched(now, outcome);
+                }
             }
-            ArchiveDuty::Wait(_) => {}
+            (Some(PlannerJob::Bridge), _) => {
+                let result = self.bridge_requests.receive(answer, now, &self.options);
+                if let Some((result, bridge)) = result.zip(self.bridges.front_mut()) {
+                    let outcome = bridge.done(result);
+                    self.bridged(now, outcome);
+                }
+            }
         }
+    }
+
+    fn duty_done(&mut self, result: TaskResult) {
+        match (&mut self.duty, result) {
+            (ArchiveDuty::Mark, TaskResult::Confirmed(committed)) if self.writes => {
+                let (at, date) = (self.polled_at, self.date);
+                self.duty = ArchiveDuty::Begin(Confirmation { at, date, committed });
+            }
+            (ArchiveDuty::Mark, _) => self.duty = ArchiveDuty::Watch,
+            (&mut ArchiveDuty::Begin(confirmed), TaskResult::Snapshot(snapshot)) => {
+                self.begin_line(snapshot, confirmed);
+            }
+            (ArchiveDuty::Rescue(fill), _) => fill.stored(),
+            // Only an answer to another task ends here.
+            _ => {}
+        }
+    }
+
+    fn begin_line(&mut self, snapshot: SnapshotInfo, confirmed: Confirmation) {
+        let (options, taken) = (self.options.clone(), (snapshot, self.date));
+        let line = self.search.begin_line(self.date, options.member);
+        let writer = LineWriter::begin(options, line, taken, confirmed, self.log_start);
+        self.report.notes.push(ArchiveNote::Begun { line });
+        self.duty = ArchiveDuty::Write(Box::new(writer));
+        self.join(self.search.known, line, false);
     }
 
     /// Carries out [`ArchiveTask::ReadLog`]. `applied` are the index and term of the last entry that
     /// this member has applied.
     pub fn read_log(&mut self, now: Instant, source: &mut dyn LogSource, applied: (Index, Term)) {
-        self.busy = false;
-        let read = match &mut self.duty {
-            ArchiveDuty::Search => {
-                let outcome = self.search.read_log(source, applied);
-                outcome.map(|outcome| self.searched(now, outcome))
-            }
-            ArchiveDuty::Write(writer) => match writer.read_log(source, applied, now) {
-                Ok(WriterOutcome::Gone(first)) => {
-                    let archived = writer.archived;
-                    self.notes.push(ArchiveNote::LogGone { archived, first });
-                    self.duty = ArchiveDuty::Begin;
-                    self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
-                    Ok(())
-                }
-                Ok(WriterOutcome::Going) => Ok(()),
-                Err(error) => Err(error),
+        match self.job.take() {
+            None => {}
+            Some(PlannerJob::Duty) => self.read_for_duty(now, source, applied),
+            Some(PlannerJob::Search) => match self.search.read_log(source, applied) {
+                Ok(outcome) => self.searched(now, outcome),
+                Err(Unreadable) => self.search_requests.back_off(now, &self.options),
             },
-            ArchiveDuty::Begin | ArchiveDuty::Wait(_) => Ok(()),
-        };
-        if read == Err(Unreadable) {
-            self.pause(now);
+            Some(PlannerJob::Bridge) => {
+                let Some(bridge) = self.bridges.front_mut() else { return };
+                match bridge.read_log(source, applied, &self.options) {
+                    Ok(outcome) => self.bridged(now, outcome),
+                    Err(Unreadable) => self.bridge_requests.back_off(now, &self.options),
+                }
+            }
+        }
+    }
+
+    fn read_for_duty(&mut self, now: Instant, source: &mut dyn LogSource, applied: (Index, Term)) {
+        match &mut self.duty {
+            ArchiveDuty::Write(writer) => {
+                let outcome = writer.read_log(source, applied, now, &mut self.report.events);
+                if let WriterOutcome::Gone(first) = outcome {
+                    let archived = writer.end.last;
+                    self.report.notes.push(ArchiveNote::LogGone { archived, first });
+                    self.duty = ArchiveDuty::Mark;
+                    self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
+                }
+            }
+            ArchiveDuty::Rescue(fill) => match fill.read_log(source, applied, &self.options) {
+                Ok(FillOutcome::Going) => {}
+                Ok(FillOutcome::Done | FillOutcome::Exhausted | FillOutcome::Gone(_)) => {
+                    if let Some((entries, known)) = fill.filled().zip(self.search.known.as_mut()) {
+                        known.extend(entries.last, known.time, None);
+                        self.report.events.push(ArchiveEvent::Filled { line: fill.line, entries });
+                    }
+                    self.duty = ArchiveDuty::Watch;
+                }
+                Err(Unreadable) => self.duty_requests.back_off(now, &self.options),
+            },
+            ArchiveDuty::Watch | ArchiveDuty::Mark | ArchiveDuty::Begin(_) => {}
         }
     }
 
@@ -258,83 +448,168 @@ impl ArchivePlanner {
     /// The log's entries after this one are still needed.
     #[must_use]
     pub fn needed_after(&self) -> Index {
-        self.needed_after
+        let filling = self.bridges.iter().filter(|bridge| bridge.fills);
+        filling.map(|bridge| bridge.earlier.last).fold(self.needed_after, Index::min)
     }
 
     /// The newest entry in the archive, if this member writes it.
     #[must_use]
     pub fn archived(&self) -> Option<Index> {
         match &self.duty {
-            ArchiveDuty::Write(writer) => Some(writer.archived),
+            ArchiveDuty::Write(writer) => Some(writer.end.last),
             _ => None,
         }
     }
 
-    /// How far the archive is behind, if this member writes it; `applied` is the last applied entry.
+    /// How far the archive is behind, if this member writes it or there is no leader; `applied` is the last
+    /// applied entry.
     #[must_use]
     pub fn lag(&self, now: Instant, applied: Index) -> Duration {
+        let is_behind = self.search.known.is_some_and(|known| known.last < applied);
         match &self.duty {
-            _ if !self.writes => Duration::ZERO,
             ArchiveDuty::Write(writer) => {
                 writer.incomplete_since(applied).map_or(Duration::ZERO, |since| now.since(since))
             }
-            _ => now.since(self.since),
+            _ if self.writes || self.is_leaderless && is_behind => now.since(self.since),
+            _ => Duration::ZERO,
         }
+    }
+
+    /// The age of the newest moment that is known to be restorable; `None` if none is known.
+    #[must_use]
+    pub fn restorable_age(&self, now: Instant) -> Option<Duration> {
+        self.report.restorable.map(|known| known.age.saturating_add(now.since(known.at)))
+    }
+
+    /// The heartbeat by which that is known, and its line.
+    #[must_use]
+    pub fn heartbeat(&self) -> Option<(ArchiveLine, Heartbeat)> {
+        self.report.restorable.map(|known| (known.line, known.heartbeat))
     }
 
     /// Makes everything due at once, because the member stops.
     pub fn finish(&mut self, now: Instant) {
-        self.retry_at = now;
-        if let ArchiveDuty::Write(writer) = &mut self.duty {
-            writer.read_now(now);
+        self.is_stopping = true;
+        self.duty_requests.pause_until(now);
+        match &mut self.duty {
+            ArchiveDuty::Write(writer) => writer.read_now(now),
+            _ => self.search_requests.pause_until(now),
         }
+    }
+
+    /// Whether a member that stops has nothing left to write.
+    #[must_use]
+    pub fn is_finished(&self, now: Instant, applied: Index) -> bool {
+        let owes = matches!(&self.duty, ArchiveDuty::Write(writer) if writer.owes_heartbeat());
+        !owes && self.lag(now, applied).is_zero()
+    }
+
+    /// The notes since the last call.
+    pub fn take_notes(&mut self) -> Vec<ArchiveNote> {
+        core::mem::take(&mut self.report.notes)
     }
 
     /// The events since the last call.
-    pub fn take_notes(&mut self) -> Vec<ArchiveNote> {
-        core::mem::take(&mut self.notes)
-    }
-
-    fn search_again(&mut self) {
-        self.search.restart();
-        self.duty = ArchiveDuty::Search;
+    pub fn take_events(&mut self) -> Vec<ArchiveEvent> {
+        core::mem::take(&mut self.report.events)
     }
 
     fn searched(&mut self, now: Instant, outcome: SearchOutcome) {
-        match outcome {
-            SearchOutcome::Going => {}
-            SearchOutcome::Later => self.retry_at = now.after(self.options.interval / 10),
-            SearchOutcome::NotFound if self.writes => self.duty = ArchiveDuty::Begin,
-            SearchOutcome::Found(end) if self.writes => {
-                self.notes.push(ArchiveNote::Continued { line: end.line, after: end.last });
-                let writer = LineWriter::resume(self.options.clone(), &end, now);
-                self.duty = ArchiveDuty::Write(Box::new(writer));
-                self.release();
+        let (interval, period) = (self.options.interval, self.options.period());
+        let pause = match outcome {
+            SearchOutcome::Going => return,
+            SearchOutcome::Later => interval / 10,
+            SearchOutcome::Found(end, earlier) => {
+                self.join(earlier.map(|it| *it), end.line, true);
+                self.found(now, *end);
+                // The next heartbeat comes a period after the last one, unless nobody writes them.
+                match self.restorable_age(now) {
+                    Some(age) if age < period => period - age + interval / 2,
+                    Some(age) if age > period * 2 => period,
+                    _ => interval,
+                }
             }
-            SearchOutcome::Found(end) => {
-                self.needed_after = end.mark.map_or(self.needed_after, |it| it.index.prev());
-                self.duty = ArchiveDuty::Wait(now.after(self.options.interval * PAUSE));
-            }
+            SearchOutcome::NotFound if self.archived().is_some() => period,
             SearchOutcome::NotFound => {
-                self.duty = ArchiveDuty::Wait(now.after(self.options.interval));
+                self.not_found();
+                interval
             }
+        };
+        self.search_requests.pause_until(now.after(pause));
+    }
+
+    fn found(&mut self, now: Instant, end: LineEnd) {
+        let LineEnd { line, heartbeat, last, time, .. } = end;
+        // An earlier line stays restorable until this one is.
+        let is_current = self.heartbeat().is_some_and(|(known, _)| known == line);
+        if self.heartbeat() != heartbeat.map(|it| (line, it)) && (is_current || heartbeat.is_some())
+        {
+            self.report.restorable = heartbeat.map(|heartbeat| {
+                let age = Duration::from_millis(self.date.saturating_sub(heartbeat.time));
+                Restorable { line, heartbeat, age, at: self.polled_at }
+            });
+        }
+        self.advance(end);
+        if self.writes {
+            self.report.notes.push(ArchiveNote::Continued { line, after: last });
+            let writer = LineWriter::resume(self.options.clone(), end, now);
+            self.duty = ArchiveDuty::Write(Box::new(writer));
+        } else if self.is_leaderless {
+            let rest = EntryGap { first: last.next(), last: Index(u64::MAX) };
+            self.duty = ArchiveDuty::Rescue(Box::new(RunFill::new(line, rest, time)));
+        } else {
+            self.mark_after_gap();
         }
     }
 
-    /// The log may lose what is archived, except the command by which the next writer recognizes it.
-    fn release(&mut self) {
-        if let ArchiveDuty::Write(writer) = &self.duty
-            && let Some(mark) = writer.mark
+    fn not_found(&mut self) {
+        self.report.restorable = None;
+        if self.writes {
+            let gone = |(archived, first)| ArchiveNote::LogGone { archived, first };
+            self.report.notes.extend(self.search.unreached.map(gone));
+            self.duty = ArchiveDuty::Mark;
+        } else if !self.is_leaderless {
+            self.mark_after_gap();
+        }
+    }
+
+    /// Where no client writes, a line would never get a command that this log holds.
+    fn mark_after_gap(&mut self) {
+        if let Some((_, first)) = self.search.unreached.filter(|(_, first)| *first > self.log_start)
         {
+            (self.log_start, self.duty) = (first, ArchiveDuty::Mark);
+        }
+    }
+
+    /// The line reaches this far. The log may lose what is archived, except the command by which it
+    /// recognizes the line after a restart.
+    fn advance(&mut self, end: LineEnd) {
+        if let Some(mark) = end.mark {
+            self.search.known = Some(end);
             self.needed_after = self.needed_after.max(mark.index.prev());
         }
     }
 
-    /// Waits after a failure, longer each time.
-    fn pause(&mut self, now: Instant) {
-        self.failures += 1;
-        let factor = 1 << self.failures.min(10);
-        let pause = (self.options.interval / 20 * factor).min(self.options.interval * PAUSE);
-        self.retry_at = now.after(pause);
+    /// Joins the earlier lines of this cluster with the one that is written now.
+    fn join(&mut self, earlier: Option<LineEnd>, line: ArchiveLine, fills: bool) {
+        let is_new = |end: &LineEnd| self.bridges.iter().all(|it| it.earlier.line != end.line);
+        let earlier = earlier.filter(is_new);
+        self.bridges
+            .extend(earlier.map(|end| LineBridge::new(self.options.cluster, end, line, fills)));
+        self.bridges.retain(|bridge| bridge.earlier.line < line);
+        self.bridges.iter_mut().for_each(|bridge| bridge.lead_to(line));
+    }
+
+    fn bridged(&mut self, now: Instant, outcome: BridgeOutcome) {
+        match outcome {
+            BridgeOutcome::Going => {}
+            BridgeOutcome::Later => {
+                self.bridge_requests.pause_until(now.after(self.options.interval))
+            }
+            BridgeOutcome::Done(event) => {
+                self.report.events.extend(event);
+                self.bridges.pop_front();
+            }
+        }
     }
 }

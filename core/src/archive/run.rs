@@ -47,6 +47,12 @@ pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
     (name, Bytes::from(out))
 }
 
+/// The size of a run whose entries are all empty.
+pub(super) fn least_bytes(run: &RunName) -> u64 {
+    let entries = run.last.0 - run.first.0 + 1;
+    entries.saturating_mul(ENTRY_BYTES as u64).saturating_add(HEADER_BYTES as u64)
+}
+
 impl RunMark {
     /// The mark of an entry.
     pub(super) fn of(entry: &RawEntry) -> RunMark {

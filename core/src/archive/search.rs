@@ -1,39 +1,46 @@
 //! Finds the line of an archive that this member's log continues, and where that line ends.
 //!
-//! Another cluster may have written to the same place: the one from which this one was restored with
-//! the same flags. So a line is continued only if the log holds its newest command.
+//! Another cluster may write to the same place with the same ids: the one from which this one was
+//! restored, or one with the same flags. So a line is continued only if the log holds its newest command.
 
-use super::names::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, RunMark, RunName, cluster_folder,
-};
+use super::heartbeat::Heartbeat;
+use super::names::{ArchiveLine, CheckpointFolder, RunMark, RunName, cluster_folder};
+use super::requests::{list, list_after};
 use super::{ArchiveTask, TaskResult};
 use crate::types::{Index, NodeId, Term};
 use crate::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 /// How often the log is read again for an entry that is committed and not in it yet.
 const READS_MAX: u32 = 20;
 
 /// Where a line ends.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct LineEnd {
     pub(super) line: ArchiveLine,
-    /// The newest checkpoint, whether it is whole, and its bytes.
-    pub(super) checkpoint: CheckpointFolder,
-    pub(super) whole: bool,
-    pub(super) state_bytes: u64,
-    /// The bytes of the runs after it.
-    pub(super) log_bytes: u64,
-    /// The newest entry, and its time in milliseconds since 1970.
+    /// The newest heartbeat.
+    pub(super) heartbeat: Option<Heartbeat>,
+    /// The newest entry, and a time that is not later than that of the next one, in milliseconds since 1970.
     pub(super) last: Index,
     pub(super) time: u64,
     /// The newest command.
     pub(super) mark: Option<RunMark>,
-    /// The name of the newest run.
-    newest_run: String,
+}
+
+/// What a member searches for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SearchGoal {
+    /// Its line and the newest heartbeat, because another member writes.
+    Watch,
+    /// The last entry of its line, because no member writes.
+    Rescue,
+    /// The last entry of its line, to write after it.
+    Write,
+    /// A line of its cluster that is newer than the one that it writes: readers take the newest.
+    Newer(ArchiveLine),
 }
 
 /// The result of a step.
@@ -41,9 +48,9 @@ pub(super) struct LineEnd {
 pub(super) enum SearchOutcome {
     /// There is another task.
     Going,
-    /// The log continues this line.
-    Found(LineEnd),
-    /// It continues none.
+    /// The log continues this line. It was also found to have continued the other one, an older line.
+    Found(Box<LineEnd>, Option<Box<LineEnd>>),
+    /// It continues none, as far as can be told.
     NotFound,
     /// The same task is to be repeated a little later.
     Later,
@@ -52,35 +59,51 @@ pub(super) enum SearchOutcome {
 #[derive(Debug)]
 enum SearchStep {
     Lines,
-    /// List the checkpoints of the last line.
-    Checkpoints,
-    /// List the objects of its newest checkpoint.
-    Checkpoint(LineEnd),
+    /// List the heartbeats of the last line.
+    Heartbeats(LineEnd),
+    /// List its checkpoints, since it has no heartbeat.
+    Checkpoints(LineEnd),
     /// List its runs, those after a name first.
     Runs(LineEnd, String),
     Confirm(LineEnd, RunMark),
-    Compare(LineEnd, RunMark, LogCursor),
+    Compare(LineEnd, RunMark, Box<LogCursor>),
 }
 
 #[derive(Debug)]
 pub(super) struct LineSearch {
     cluster: u64,
-    /// The lines that remain, oldest first. The last one is examined.
+    goal: SearchGoal,
+    /// The lines that remain to be examined, oldest first.
     lines: Vec<ArchiveLine>,
     /// The newest line, whoever began it.
     newest: Option<ArchiveLine>,
     step: SearchStep,
     reads: u32,
     /// The line that the log was found to continue.
-    known: Option<LineEnd>,
-    /// The lines that it does not continue.
+    pub(super) known: Option<LineEnd>,
+    /// Whether that was found just now, and the line before it is looked for.
+    looks_back: bool,
+    /// If the log begins too late to tell whether it continues a newer line than the one that was found: the
+    /// end of the newest such line, and the log's first entry.
+    pub(super) unreached: Option<(Index, Index)>,
+    /// The lines that the log does not continue.
     foreign: BTreeSet<ArchiveLine>,
 }
 
 impl LineSearch {
     pub(super) fn new(cluster: u64) -> LineSearch {
-        let (lines, newest, known, foreign) = Default::default();
-        LineSearch { cluster, lines, newest, step: SearchStep::Lines, reads: 0, known, foreign }
+        LineSearch {
+            cluster,
+            goal: SearchGoal::Watch,
+            lines: Vec::new(),
+            newest: None,
+            step: SearchStep::Lines,
+            reads: 0,
+            known: None,
+            looks_back: false,
+            unreached: None,
+            foreign: BTreeSet::new(),
+        }
     }
 
     /// A line that `member` begins at `date`. Readers take the last line for the newest, so it comes
@@ -92,80 +115,64 @@ impl LineSearch {
         line
     }
 
-    /// Begins again.
-    pub(super) fn restart(&mut self) {
-        self.step = SearchStep::Lines;
+    /// Begins again if the goal is a new one. Returns whether it is.
+    pub(super) fn aim_at(&mut self, goal: SearchGoal) -> bool {
+        let is_new = self.goal != goal;
+        if is_new {
+            (self.goal, self.step) = (goal, SearchStep::Lines);
+        }
+        is_new
     }
 
     pub(super) fn task(&self) -> ArchiveTask {
-        let line = |end: &LineEnd| end.line.folder(self.cluster);
+        let cluster = self.cluster;
         match &self.step {
-            SearchStep::Lines => ArchiveTask::Folders { folder: cluster_folder(self.cluster) },
-            SearchStep::Checkpoints => {
-                let line = self.lines.last().map(|line| line.folder(self.cluster));
-                ArchiveTask::Folders { folder: line.unwrap_or_default() }
+            SearchStep::Lines => ArchiveTask::Folders { folder: cluster_folder(cluster) },
+            SearchStep::Heartbeats(end) => list(end.line.heartbeat_folder(cluster)),
+            SearchStep::Checkpoints(end) => {
+                ArchiveTask::Folders { folder: end.line.folder(cluster) }
             }
-            SearchStep::Checkpoint(end) => ArchiveTask::Objects {
-                folder: format!("{}{}/", line(end), end.checkpoint),
-                after: String::new(),
-                before: String::new(),
-            },
-            SearchStep::Runs(end, after) => ArchiveTask::Objects {
-                folder: end.line.log_folder(self.cluster),
-                after: after.clone(),
-                before: String::new(),
-            },
+            SearchStep::Runs(end, after) => list_after(end.line.log_folder(cluster), after.clone()),
             SearchStep::Confirm(..) => ArchiveTask::Confirm,
             SearchStep::Compare(..) => ArchiveTask::ReadLog,
         }
     }
 
-    /// Takes the result of a task. A member that does not write needs no confirmation.
-    pub(super) fn done(&mut self, result: TaskResult, writes: bool) -> SearchOutcome {
-        let step = core::mem::replace(&mut self.step, SearchStep::Lines);
-        match (step, result) {
-            (SearchStep::Lines, TaskResult::Names(names)) => {
-                self.lines = names.iter().filter_map(|name| ArchiveLine::parse(name)).collect();
-                self.lines.sort_unstable();
-                self.newest = self.newest.max(self.lines.last().copied());
-                self.lines.retain(|line| !self.foreign.contains(line));
-                return self.examine_newest();
-            }
-            (SearchStep::Checkpoints, TaskResult::Names(names)) => {
-                let newest = names.iter().filter_map(|name| CheckpointFolder::parse(name)).max();
-                let Some((&line, checkpoint)) = self.lines.last().zip(newest) else {
-                    return self.skip(false);
+    /// Takes the result of a task.
+    pub(super) fn done(&mut self, result: TaskResult) -> SearchOutcome {
+        match (core::mem::replace(&mut self.step, SearchStep::Lines), result) {
+            (SearchStep::Lines, TaskResult::Names(names)) => return self.examine(&names),
+            (SearchStep::Heartbeats(mut end), TaskResult::Objects(objects)) => {
+                end.add_heartbeat(Heartbeat::all(&objects).pop());
+                let is_enough = self.goal == SearchGoal::Watch && end.heartbeat.is_some();
+                self.step = match end.mark {
+                    Some(_) if is_enough && self.is_known(&end) => return self.found(end),
+                    Some(_) => SearchStep::Runs(end, RunName::bound(end.last)),
+                    None => SearchStep::Checkpoints(end),
                 };
-                self.step = SearchStep::Checkpoint(LineEnd::new(line, checkpoint));
             }
-            (SearchStep::Checkpoint(mut end), TaskResult::Objects(objects)) => {
-                end.add_checkpoint(&objects);
-                let mut after = RunName::bound_with(end.checkpoint.index);
-                if let Some(known) = self.known.as_ref().filter(|known| known.line == end.line) {
-                    let same = known.checkpoint == end.checkpoint;
-                    end.log_bytes = if same { known.log_bytes } else { 0 };
-                    (end.last, end.time, end.mark) = (known.last, known.time, known.mark);
-                    end.newest_run.clone_from(&known.newest_run);
-                    after.clone_from(&known.newest_run);
-                }
-                self.step = SearchStep::Runs(end, after);
+            (SearchStep::Checkpoints(mut end), TaskResult::Names(names)) => {
+                let Some(newest) = CheckpointFolder::all(&names).pop() else {
+                    return self.examine_next();
+                };
+                end.time = newest.time;
+                self.step = SearchStep::Runs(end, RunName::bound_with(newest.index));
             }
             (SearchStep::Runs(mut end, after), TaskResult::Objects(objects)) => {
                 end.add_runs(&objects);
-                match end.mark {
-                    None if after.is_empty() => return self.skip(true),
+                match (end.mark, self.goal) {
+                    // Its first command may still be on its way.
+                    (None, _) if after.is_empty() => return self.examine_next(),
                     // Perhaps nothing but elections followed the checkpoint.
-                    None => self.step = SearchStep::Runs(end, String::new()),
-                    Some(_) if self.known.as_ref().is_some_and(|it| it.line == end.line) => {
-                        return self.found(end);
-                    }
-                    Some(mark) if writes => self.step = SearchStep::Confirm(end, mark),
-                    Some(mark) => self.compare_next(end, mark),
+                    (None, _) => self.step = SearchStep::Runs(end, String::new()),
+                    _ if self.is_known(&end) => return self.found(end),
+                    (Some(mark), SearchGoal::Write) => self.step = SearchStep::Confirm(end, mark),
+                    (Some(mark), _) => self.compare_next(end, mark),
                 }
             }
             (SearchStep::Confirm(end, mark), TaskResult::Confirmed(committed)) => {
                 if mark.index > committed {
-                    return self.skip(true);
+                    return self.reject(end.line);
                 }
                 self.compare_next(end, mark);
             }
@@ -175,9 +182,13 @@ impl LineSearch {
         SearchOutcome::Going
     }
 
+    fn is_known(&self, end: &LineEnd) -> bool {
+        self.known.is_some_and(|known| known.line == end.line)
+    }
+
     fn compare_next(&mut self, end: LineEnd, mark: RunMark) {
         self.reads = 0;
-        self.step = SearchStep::Compare(end, mark, LogCursor::new(mark.index));
+        self.step = SearchStep::Compare(end, mark, Box::new(LogCursor::new(mark.index)));
     }
 
     /// Looks for the line's newest command in the log.
@@ -189,82 +200,94 @@ impl LineSearch {
         let SearchStep::Compare(end, mark, cursor) = &mut self.step else {
             return Ok(SearchOutcome::Going);
         };
-        match cursor.read(source, applied, 1, 1)? {
+        let (end, mark) = (*end, *mark);
+        // This member is behind, and may hold it later.
+        if applied.0 < mark.index {
+            return Ok(self.examine_next());
+        }
+        let first = match cursor.read(source, applied, 1, 1)? {
             CommittedEntries::Read { entries, .. } => match entries.first() {
-                Some(found) if RunMark::of(&found.entry) == *mark => {
-                    let end = end.clone();
-                    Ok(self.found(end))
-                }
-                // This member is behind, and may hold it later.
-                None if applied.0 < mark.index => Ok(self.skip(false)),
+                Some(found) if RunMark::of(&found.entry) == mark => return Ok(self.found(end)),
+                Some(_) => return Ok(self.reject(end.line)),
                 None if self.reads < READS_MAX => {
                     self.reads += 1;
-                    Ok(SearchOutcome::Later)
+                    return Ok(SearchOutcome::Later);
                 }
-                None => Ok(self.skip(false)),
-                Some(_) => Ok(self.skip(true)),
+                None => applied.0.next(),
             },
-            // After a snapshot from the leader, the log begins later. It may hold a later command.
-            CommittedEntries::Gone(_) => Ok(self.skip(false)),
-        }
+            CommittedEntries::Gone(first) => first,
+        };
+        // After a snapshot from the leader, the log begins later. It may hold a later command.
+        self.unreached = self.unreached.or((!self.looks_back).then_some((end.last, first)));
+        Ok(self.examine_next())
     }
 
     fn found(&mut self, end: LineEnd) -> SearchOutcome {
         self.step = SearchStep::Lines;
-        self.known = Some(end.clone());
-        SearchOutcome::Found(end)
+        let (newer, older) = match self.known {
+            Some(known) if self.looks_back => (known, Some(end)),
+            // A member that has just started may have the entries that the line before this one lacks.
+            None if matches!(self.goal, SearchGoal::Watch | SearchGoal::Rescue) => {
+                (self.known, self.looks_back) = (Some(end), true);
+                return self.examine_next();
+            }
+            known => (end, known.filter(|known| known.line < end.line)),
+        };
+        self.known = Some(newer);
+        SearchOutcome::Found(Box::new(newer), older.map(Box::new))
     }
 
-    /// Goes on with the line before this one, which the log does not continue.
-    fn skip(&mut self, for_ever: bool) -> SearchOutcome {
-        self.foreign.extend(self.lines.pop().filter(|_| for_ever));
-        self.examine_newest()
+    fn reject(&mut self, line: ArchiveLine) -> SearchOutcome {
+        self.foreign.insert(line);
+        self.examine_next()
     }
 
-    fn examine_newest(&mut self) -> SearchOutcome {
-        if self.lines.is_empty() {
-            self.step = SearchStep::Lines;
-            return SearchOutcome::NotFound;
+    fn examine(&mut self, names: &[String]) -> SearchOutcome {
+        self.lines = ArchiveLine::all(names);
+        self.newest = self.newest.max(self.lines.last().copied());
+        self.lines.retain(|line| !self.foreign.contains(line));
+        if let SearchGoal::Newer(own) = self.goal {
+            self.lines.retain(|line| *line > own);
         }
-        self.step = SearchStep::Checkpoints;
+        (self.looks_back, self.unreached) = (false, None);
+        self.examine_next()
+    }
+
+    /// Goes on with the newest line that remains.
+    fn examine_next(&mut self) -> SearchOutcome {
+        let Some(line) = self.lines.pop() else {
+            self.step = SearchStep::Lines;
+            return match self.known.filter(|_| self.looks_back) {
+                Some(end) => SearchOutcome::Found(Box::new(end), None),
+                None => SearchOutcome::NotFound,
+            };
+        };
+        let unknown =
+            LineEnd { line, heartbeat: None, last: Index(0), time: line.begun, mark: None };
+        self.step =
+            SearchStep::Heartbeats(self.known.filter(|it| it.line == line).unwrap_or(unknown));
         SearchOutcome::Going
     }
 }
 
 impl LineEnd {
-    fn new(line: ArchiveLine, checkpoint: CheckpointFolder) -> LineEnd {
-        LineEnd {
-            line,
-            checkpoint,
-            whole: false,
-            state_bytes: 0,
-            log_bytes: 0,
-            last: Index(0),
-            time: checkpoint.time,
-            mark: None,
-            newest_run: String::new(),
+    fn add_heartbeat(&mut self, heartbeat: Option<Heartbeat>) {
+        self.heartbeat = heartbeat;
+        if let Some(Heartbeat { last, time, mark, .. }) = heartbeat {
+            self.extend(last, time, mark);
         }
     }
 
-    fn add_checkpoint(&mut self, objects: &[(String, u64)]) {
-        for (name, bytes) in objects {
-            match CheckpointObject::parse(name) {
-                Some(CheckpointObject::Manifest) => self.whole = true,
-                Some(CheckpointObject::Piece(_)) => self.state_bytes += bytes,
-                None => {}
-            }
+    pub(super) fn add_runs(&mut self, objects: &[(String, u64)]) {
+        for run in objects.iter().filter_map(|(name, _)| RunName::parse(name)) {
+            self.extend(run.last, run.latest, run.mark);
         }
     }
 
-    fn add_runs(&mut self, objects: &[(String, u64)]) {
-        for (name, bytes) in objects {
-            let Some(run) = RunName::parse(name) else { continue };
-            if run.last > self.last {
-                (self.last, self.time) = (run.last, run.latest);
-            }
-            self.mark = self.mark.max(run.mark);
-            self.log_bytes += if run.first > self.checkpoint.index { *bytes } else { 0 };
-            self.newest_run = name.to_string().max(core::mem::take(&mut self.newest_run));
+    pub(super) fn extend(&mut self, last: Index, time: u64, mark: Option<RunMark>) {
+        if last > self.last {
+            (self.last, self.time) = (last, time);
         }
+        self.mark = self.mark.max(mark);
     }
 }

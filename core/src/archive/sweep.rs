@@ -1,24 +1,37 @@
 //! Deletes what an archive no longer has to keep: everything before the newest whole checkpoint that
 //! is old enough, so that each moment since then can still be restored.
+//!
+//! Whatever looks whole at any time during a sweep can be restored: a line loses its heartbeats before
+//! its checkpoints, a checkpoint its manifest before its pieces, and runs go last.
 
+use super::heartbeat::Heartbeat;
 use super::names::{ArchiveLine, CheckpointFolder, CheckpointObject, RunName, cluster_folder};
+use super::requests::{list, list_after};
 use super::{ArchiveTask, TaskResult};
 use crate::types::Index;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec;
 use alloc::vec::Vec;
 
 /// The most objects in one request.
 const DELETED_MAX: usize = 1000;
+/// The end of the runs to delete in a line that goes as a whole.
+const ALL: Index = Index(u64::MAX);
 
 #[derive(Debug)]
 enum SweepStep {
+    /// List all lines.
     Lines,
+    /// List the lines that the last of these follows.
+    Ancestors(Vec<ArchiveLine>),
     /// List the checkpoints of the last line.
     Checkpoints,
-    /// List the newest runs of a line that has ended: is it too old as a whole?
-    Age(Vec<CheckpointFolder>),
+    /// List the heartbeats of a line that is not the current one: is it still written?
+    Heartbeats(Vec<CheckpointFolder>),
+    /// List its newest runs: is it too old as a whole? Then these heartbeats go first.
+    Age(Vec<CheckpointFolder>, Vec<Heartbeat>),
     /// List the objects of the last of these checkpoints: is it whole?
     Keep(Vec<CheckpointFolder>),
     /// List the objects of the last of these checkpoints, and delete them; after all of them, the runs
@@ -26,6 +39,8 @@ enum SweepStep {
     Empty(Vec<CheckpointFolder>, Index),
     /// List the runs up to this entry, and delete them.
     Runs(Index),
+    /// List the links of a line that is gone, and delete them.
+    Links,
     /// Delete these objects, then go on with that step.
     Delete(Vec<String>, Box<SweepStep>),
 }
@@ -36,11 +51,12 @@ pub struct ArchiveSweep {
     cluster: u64,
     /// The line that is still written.
     current: ArchiveLine,
-    /// Whether other lines lose their old checkpoints, too. Otherwise they go only as a whole: a
-    /// cluster with the same id may still write them.
+    /// Whether all lines lose their old checkpoints. Otherwise only the current one does, and those that
+    /// it follows go as a whole: any other may belong to a cluster with the same id.
     thorough: bool,
     /// What is older has to go, in milliseconds since 1970.
     before: u64,
+    /// The lines that remain, oldest last: a line is found only through the ones after it.
     lines: Vec<ArchiveLine>,
     step: SweepStep,
     deleted: usize,
@@ -49,14 +65,19 @@ pub struct ArchiveSweep {
 impl ArchiveSweep {
     /// The sweep of the member that writes `current`.
     pub(super) fn of_writer(cluster: u64, current: ArchiveLine, before: u64) -> ArchiveSweep {
-        let (lines, step) = (Vec::new(), SweepStep::Lines);
+        let step = match mutant!(SweepDeletesStrangers) {
+            true => SweepStep::Lines,
+            false => SweepStep::Ancestors(vec![current]),
+        };
+        let lines = vec![current];
         ArchiveSweep { cluster, current, thorough: false, before, lines, step, deleted: 0 }
     }
 
-    /// A sweep for an operator. The newest line, `current`, always keeps a checkpoint.
+    /// A sweep for an operator. The line `current` always keeps a checkpoint.
     #[must_use]
     pub fn new(cluster: u64, current: ArchiveLine, before: u64) -> ArchiveSweep {
-        ArchiveSweep { thorough: true, ..ArchiveSweep::of_writer(cluster, current, before) }
+        let sweep = ArchiveSweep::of_writer(cluster, current, before);
+        ArchiveSweep { thorough: true, step: SweepStep::Lines, ..sweep }
     }
 
     /// The number of deleted objects.
@@ -68,32 +89,27 @@ impl ArchiveSweep {
     /// The next task; `None` at the end.
     #[must_use]
     pub fn task(&self) -> Option<ArchiveTask> {
-        let (after, before) = (String::new(), String::new());
-        let line = match &self.step {
-            SweepStep::Lines => {
-                return Some(ArchiveTask::Folders { folder: cluster_folder(self.cluster) });
-            }
-            SweepStep::Delete(names, _) => {
-                let names = names.iter().take(DELETED_MAX).cloned().collect();
-                return Some(ArchiveTask::Delete { names });
-            }
-            _ => self.lines.last()?,
-        };
+        let (cluster, line) = (self.cluster, self.lines.last());
         Some(match &self.step {
-            SweepStep::Lines | SweepStep::Delete(..) | SweepStep::Checkpoints => {
-                ArchiveTask::Folders { folder: line.folder(self.cluster) }
-            }
-            SweepStep::Age(folders) => {
-                let after = RunName::bound_with(folders.last()?.index);
-                ArchiveTask::Objects { folder: line.log_folder(self.cluster), after, before }
-            }
-            SweepStep::Runs(end) => {
-                let before = RunName::bound(*end);
-                ArchiveTask::Objects { folder: line.log_folder(self.cluster), after, before }
+            SweepStep::Lines => ArchiveTask::Folders { folder: cluster_folder(cluster) },
+            SweepStep::Ancestors(open) => list(open.last()?.follows_folder(cluster)),
+            SweepStep::Checkpoints => ArchiveTask::Folders { folder: line?.folder(cluster) },
+            SweepStep::Heartbeats(_) => list(line?.heartbeat_folder(cluster)),
+            SweepStep::Age(folders, _) => {
+                let after = RunName::bound_with(folders.last().map_or(Index(0), |it| it.index));
+                list_after(line?.log_folder(cluster), after)
             }
             SweepStep::Keep(folders) | SweepStep::Empty(folders, _) => {
-                let folder = format!("{}{}/", line.folder(self.cluster), folders.last()?);
-                ArchiveTask::Objects { folder, after, before }
+                list(format!("{}{}/", line?.folder(cluster), folders.last()?))
+            }
+            SweepStep::Runs(end) => ArchiveTask::Objects {
+                folder: line?.log_folder(cluster),
+                after: String::new(),
+                before: RunName::bound(*end),
+            },
+            SweepStep::Links => list(line?.follows_folder(cluster)),
+            SweepStep::Delete(names, _) => {
+                ArchiveTask::Delete { names: names.iter().take(DELETED_MAX).cloned().collect() }
             }
         })
     }
@@ -103,69 +119,97 @@ impl ArchiveSweep {
         let step = core::mem::replace(&mut self.step, SweepStep::Checkpoints);
         self.step = match (step, result) {
             (SweepStep::Lines, TaskResult::Names(names)) => {
-                self.lines = names.iter().filter_map(|name| ArchiveLine::parse(name)).collect();
+                self.lines = ArchiveLine::all(&names);
+                self.lines.reverse();
                 SweepStep::Checkpoints
             }
             (SweepStep::Checkpoints, TaskResult::Names(names)) => {
-                let mut folders: Vec<_> =
-                    names.iter().filter_map(|name| CheckpointFolder::parse(name)).collect();
-                folders.sort_unstable();
                 match self.lines.last() == Some(&self.current) {
-                    _ if folders.is_empty() => self.next_line(),
-                    true => self.keep(folders),
-                    false => SweepStep::Age(folders),
+                    true => self.keep(CheckpointFolder::all(&names)),
+                    false => SweepStep::Heartbeats(CheckpointFolder::all(&names)),
                 }
-            }
-            (SweepStep::Age(folders), TaskResult::Objects(objects)) => {
-                let runs = objects.iter().filter_map(|(name, _)| RunName::parse(name));
-                let latest =
-                    runs.map(|run| run.latest).chain(folders.last().map(|it| it.time)).max();
-                match latest.is_some_and(|latest| latest >= self.before) {
-                    true if self.thorough => self.keep(folders),
-                    true => self.next_line(),
-                    false => SweepStep::Empty(folders, Index(u64::MAX)),
-                }
-            }
-            (SweepStep::Keep(mut folders), TaskResult::Objects(objects)) => {
-                let manifest = CheckpointObject::Manifest.to_string();
-                let whole = objects.iter().any(|(name, _)| *name == manifest);
-                match folders.pop() {
-                    Some(kept) if whole && folders.is_empty() => SweepStep::Runs(kept.index),
-                    Some(kept) if whole => SweepStep::Empty(folders, kept.index),
-                    _ if folders.is_empty() => self.next_line(),
-                    _ => SweepStep::Keep(folders),
-                }
-            }
-            (SweepStep::Runs(end), TaskResult::Objects(objects)) => {
-                let folder = self.lines.last().map(|line| line.log_folder(self.cluster));
-                let folder = folder.unwrap_or_default();
-                let runs = objects.iter().filter_map(|(name, _)| RunName::parse(name));
-                let old = runs.filter(|run| run.last <= end).map(|run| format!("{folder}{run}"));
-                let (old, next) = (old.collect(), self.next_line());
-                delete(old, next)
-            }
-            (SweepStep::Empty(mut folders, end), TaskResult::Objects(objects)) => {
-                let line = self.lines.last().map(|line| line.folder(self.cluster));
-                let folder = folders.pop().map(|it| format!("{}{it}/", line.unwrap_or_default()));
-                let folder = folder.unwrap_or_default();
-                let mut objects: Vec<_> =
-                    objects.iter().filter_map(|(name, _)| CheckpointObject::parse(name)).collect();
-                // The manifest is the first: without it, a checkpoint does not look whole.
-                objects.sort_unstable();
-                let names = objects.into_iter().map(|object| format!("{folder}{object}"));
-                let next = match folders.is_empty() {
-                    true => SweepStep::Runs(end),
-                    false => SweepStep::Empty(folders, end),
-                };
-                delete(names.collect(), next)
             }
             (SweepStep::Delete(mut names, next), TaskResult::Done) => {
                 self.deleted += names.drain(..names.len().min(DELETED_MAX)).count();
                 delete(names, *next)
             }
+            (step, TaskResult::Objects(objects)) => self.listed(step, &objects),
             // Only an answer to another task ends here.
             (step, _) => step,
         };
+    }
+
+    fn listed(&mut self, step: SweepStep, objects: &[(String, u64)]) -> SweepStep {
+        let Some(&line) = self.lines.last() else { return step };
+        let cluster = self.cluster;
+        let names = || objects.iter().map(|(name, _)| name);
+        let runs = || names().filter_map(|name| RunName::parse(name));
+        match step {
+            SweepStep::Ancestors(open) => self.add_ancestors(open, ArchiveLine::all(names())),
+            SweepStep::Heartbeats(folders) => {
+                let heartbeats = Heartbeat::all(objects);
+                let times = heartbeats.last().map(|it| it.time).into_iter();
+                match self.is_young(times.chain(folders.last().map(|it| it.time))) {
+                    true => self.spare(folders),
+                    false => SweepStep::Age(folders, heartbeats),
+                }
+            }
+            SweepStep::Age(folders, _) if self.is_young(runs().map(|run| run.latest)) => {
+                self.spare(folders)
+            }
+            SweepStep::Age(folders, heartbeats) => {
+                delete(paths(&line.heartbeat_folder(cluster), heartbeats), empty(folders, ALL))
+            }
+            SweepStep::Keep(mut folders) => match folders.pop() {
+                Some(kept) if CheckpointObject::look_whole(objects) => empty(folders, kept.index),
+                _ if folders.is_empty() => self.next_line(),
+                _ => SweepStep::Keep(folders),
+            },
+            SweepStep::Empty(mut folders, end) => {
+                let folder = folders.pop().map(|it| format!("{}{it}/", line.folder(cluster)));
+                let folder = folder.unwrap_or_default();
+                let found = names().filter_map(|name| CheckpointObject::parse(name));
+                // A store deletes the objects of one request in any order.
+                let (manifest, pieces): (Vec<_>, _) =
+                    found.partition(|object| *object == CheckpointObject::Manifest);
+                delete(
+                    paths(&folder, manifest),
+                    delete(paths(&folder, pieces), empty(folders, end)),
+                )
+            }
+            SweepStep::Runs(end) => {
+                let old = paths(&line.log_folder(cluster), runs().filter(|run| run.last <= end));
+                delete(old, if end == ALL { SweepStep::Links } else { self.next_line() })
+            }
+            SweepStep::Links => {
+                let links = paths(&line.follows_folder(cluster), ArchiveLine::all(names()));
+                delete(links, self.next_line())
+            }
+            SweepStep::Lines | SweepStep::Checkpoints | SweepStep::Delete(..) => step,
+        }
+    }
+
+    /// Adds the lines that the last of the `open` ones follows.
+    fn add_ancestors(
+        &mut self,
+        mut open: Vec<ArchiveLine>,
+        mut found: Vec<ArchiveLine>,
+    ) -> SweepStep {
+        open.pop();
+        found.retain(|line| !self.lines.contains(line));
+        open.extend(&found);
+        self.lines.extend(found);
+        self.lines.sort_unstable_by(|one, other| other.cmp(one));
+        if open.is_empty() { SweepStep::Checkpoints } else { SweepStep::Ancestors(open) }
+    }
+
+    fn is_young(&self, mut times: impl Iterator<Item = u64>) -> bool {
+        times.any(|time| time >= self.before)
+    }
+
+    /// Goes on in a line that has moments to keep.
+    fn spare(&mut self, folders: Vec<CheckpointFolder>) -> SweepStep {
+        if self.thorough { self.keep(folders) } else { self.next_line() }
     }
 
     /// Looks for the checkpoint to keep: the last one that is old enough, or one before it. The times of two
@@ -183,7 +227,16 @@ impl ArchiveSweep {
     }
 }
 
+/// Deletes checkpoints, and then the runs up to an entry.
+fn empty(folders: Vec<CheckpointFolder>, end: Index) -> SweepStep {
+    if folders.is_empty() { SweepStep::Runs(end) } else { SweepStep::Empty(folders, end) }
+}
+
 /// Deletes objects, if there are any, before the next step.
 fn delete(names: Vec<String>, next: SweepStep) -> SweepStep {
     if names.is_empty() { next } else { SweepStep::Delete(names, Box::new(next)) }
+}
+
+fn paths<T: ToString>(folder: &str, objects: impl IntoIterator<Item = T>) -> Vec<String> {
+    objects.into_iter().map(|object| [folder, &object.to_string()].concat()).collect()
 }

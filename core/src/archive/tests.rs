@@ -1,8 +1,8 @@
 //! Tests of the names and formats.
 
 use super::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, RunName, SnapshotInfo,
-    decode_run, encode_run, run_before, run_with,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName,
+    SnapshotInfo, decode_run, encode_run, run_before, run_with,
 };
 use crate::entry::{EntryKind, RawEntry};
 use crate::types::{Index, NodeId, Term};
@@ -121,6 +121,13 @@ fn names_lead_back_and_others_are_none() {
     ] {
         assert_eq!(RunName::parse(other), None, "{other}");
     }
+    let name = "fffffffd-18c00000009-104-103-8ecaead4-2-8050_00000000000000ff-3-c8-18c00000001-1";
+    let heartbeat = Heartbeat::parse(name).expect("a heartbeat");
+    assert_eq!(
+        (heartbeat.number, heartbeat.last, heartbeat.checkpoint.folder),
+        (2, Index(260), folder)
+    );
+    assert_eq!(Heartbeat::parse(&name.replace("-103-", "-105-")), None, "a command after the end");
     assert_eq!(ArchiveLine::parse("18c00000001-beef"), None);
     assert_eq!(CheckpointFolder::parse("ff-3-c8-18c00000001-1"), None);
 }

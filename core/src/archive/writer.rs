@@ -1,16 +1,18 @@
 //! Writes one line of an archive: runs of the log as they come, checkpoints when the log since the
-//! last one has grown, and what is too old goes.
+//! last one has grown, and what is too old goes. Its warden sees to it that all this stays in the store.
 
-use super::names::{ArchiveLine, CheckpointFolder, CheckpointObject, RUN_ENTRIES_MAX, RunMark};
-use super::planner::{ArchiveNote, ArchiveOptions};
+use super::heartbeat::StoredCheckpoint;
+use super::names::{ArchiveLine, CheckpointFolder, CheckpointObject, RUN_ENTRIES_MAX, RunName};
+use super::planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, Report, Restorable};
+use super::requests::{Answer, Requests};
 use super::run::encode_run;
 use super::search::LineEnd;
 use super::sweep::ArchiveSweep;
+use super::warden::{Confirmation, Finding, LineWarden};
 use super::{ArchiveManifest, ArchiveTask, SnapshotInfo, TaskResult};
 use crate::types::{Index, Instant, Term};
 use crate::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -28,10 +30,8 @@ const BUSY_RUN_FRACTION: usize = 4;
 /// A run that is being written.
 #[derive(Debug)]
 struct PendingRun {
-    name: String,
+    name: RunName,
     bytes: Bytes,
-    mark: Option<RunMark>,
-    last: Index,
     /// Whether nothing else was committed when the log was read.
     end: bool,
 }
@@ -48,6 +48,7 @@ struct CheckpointUpload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriterJob {
     Run,
+    Check,
     Checkpoint,
     Sweep,
 }
@@ -64,9 +65,11 @@ pub(super) enum WriterOutcome {
 #[derive(Debug)]
 pub(super) struct LineWriter {
     options: ArchiveOptions,
-    line: ArchiveLine,
-    /// The newest checkpoint, whole or not.
-    checkpoint: CheckpointFolder,
+    /// The line, as far as it is stored.
+    pub(super) end: LineEnd,
+    /// The index and the time of the newest checkpoint, whole or not.
+    checkpoint_index: Index,
+    checkpoint_time: u64,
     /// The time of the checkpoint before it; zero if there was none.
     previous_time: u64,
     cursor: LogCursor,
@@ -76,94 +79,80 @@ pub(super) struct LineWriter {
     read_at: Instant,
     /// Everything that was committed at this time is archived.
     complete_at: Instant,
-    /// Whether there is a whole checkpoint, without which no run is of use.
-    restorable: bool,
-    /// The newest entry in the archive, and the newest command.
-    pub(super) archived: Index,
-    pub(super) mark: Option<RunMark>,
     upload: Option<CheckpointUpload>,
     /// Whether a checkpoint is due however short the log is.
     needs_checkpoint: bool,
-    state_bytes: u64,
     log_bytes: u64,
     /// Bytes of runs since the log was read to its end.
     recent_bytes: usize,
     /// Whether the log has grown fast before its last read.
     is_busy: bool,
+    warden: LineWarden,
+    /// What is older goes when the new checkpoint has been seen in the store.
+    sweep_before: Option<u64>,
     sweep: Option<ArchiveSweep>,
     job: WriterJob,
-    /// Whether a run was written since the last piece of a checkpoint: they take turns.
+    run_requests: Requests,
+    checkpoint_requests: Requests,
+    sweep_requests: Requests,
+    /// Whether a run was written since the last task of another job: they take turns.
     yields: bool,
     /// Since when the log lacks entries that are applied.
     stalled: Option<Instant>,
 }
 
 impl LineWriter {
-    /// Continues a line.
-    pub(super) fn resume(options: ArchiveOptions, end: &LineEnd, now: Instant) -> LineWriter {
+    /// Continues a line. Without a heartbeat, no listing tells whether a checkpoint has all its pieces, so
+    /// it takes a new one.
+    pub(super) fn resume(options: ArchiveOptions, end: LineEnd, now: Instant) -> LineWriter {
+        let relied = end.heartbeat.map(|heartbeat| heartbeat.checkpoint);
         LineWriter {
-            line: end.line,
-            checkpoint: end.checkpoint,
+            end,
+            checkpoint_index: relied.map_or(Index(0), |it| it.folder.index),
+            checkpoint_time: relied.map_or(0, |it| it.folder.time),
             previous_time: 0,
             cursor: LogCursor::new(end.last.next()).with_time(end.time),
             run: None,
             read_due: now,
             read_at: now,
             complete_at: now,
-            restorable: true,
-            archived: end.last,
-            mark: end.mark,
             upload: None,
-            needs_checkpoint: !end.whole,
-            state_bytes: end.state_bytes,
-            log_bytes: end.log_bytes,
+            needs_checkpoint: false,
+            log_bytes: 0,
             recent_bytes: 0,
             is_busy: false,
+            warden: LineWarden::new(options.clone(), relied, None),
+            sweep_before: None,
             sweep: None,
             job: WriterJob::Run,
+            run_requests: Requests::default(),
+            checkpoint_requests: Requests::default(),
+            sweep_requests: Requests::default(),
             yields: false,
             stalled: None,
             options,
         }
     }
 
-    /// Begins a line with a snapshot that was taken at `date`, in milliseconds since 1970. The log
-    /// is known to lack the entry before `log_start`.
+    /// Begins a line with a snapshot that was taken at `date`, in milliseconds since 1970, after a
+    /// confirmation. The log is known to lack the entry before `log_start`.
     pub(super) fn begin(
         options: ArchiveOptions,
         line: ArchiveLine,
-        snapshot: SnapshotInfo,
+        (snapshot, date): (SnapshotInfo, u64),
+        confirmed: Confirmation,
         log_start: Index,
-        now: Instant,
-        date: u64,
     ) -> LineWriter {
-        let upload = CheckpointUpload::new(&options, snapshot, date);
         let first = Index(snapshot.index.0.saturating_sub(ENTRIES_BEFORE) + 1);
         let first = first.max(log_start.min(snapshot.index.next()));
-        LineWriter {
-            line,
-            checkpoint: upload.folder,
-            previous_time: 0,
+        let end = LineEnd { line, heartbeat: None, last: Index(0), time: date, mark: None };
+        let mut writer = LineWriter {
             cursor: LogCursor::new(first).with_time(date),
-            run: None,
-            read_due: now,
-            read_at: now,
-            complete_at: now,
-            restorable: false,
-            archived: Index(0),
-            mark: None,
-            upload: Some(upload),
-            needs_checkpoint: false,
-            state_bytes: 0,
-            log_bytes: 0,
-            recent_bytes: 0,
-            is_busy: false,
-            sweep: None,
-            job: WriterJob::Run,
-            yields: false,
-            stalled: None,
-            options,
-        }
+            warden: LineWarden::new(options.clone(), None, Some(confirmed)),
+            ..LineWriter::resume(options, end, confirmed.at)
+        };
+        writer.begin_upload(snapshot, date);
+        writer
     }
 
     /// Whether the snapshot is still being read.
@@ -171,94 +160,124 @@ impl LineWriter {
         self.upload.as_ref().is_some_and(|upload| !upload.is_read())
     }
 
-    /// Since when the archive may lack entries; `None` if it holds everything up to `applied`.
-    pub(super) fn incomplete_since(&self, applied: Index) -> Option<Instant> {
-        (self.archived < applied || !self.restorable).then_some(self.complete_at)
+    /// Whether there is a whole checkpoint, without which no run is of use.
+    fn is_restorable(&self) -> bool {
+        self.warden.relied().is_some()
     }
 
-    /// Reads the log at once.
+    /// Since when the archive may lack entries; `None` if it holds everything up to `applied`.
+    pub(super) fn incomplete_since(&self, applied: Index) -> Option<Instant> {
+        (self.end.last < applied || !self.is_restorable()).then_some(self.complete_at)
+    }
+
+    /// Whether the line's first heartbeat is on its way. Without it the next writer has more to do.
+    pub(super) fn owes_heartbeat(&self) -> bool {
+        self.end.heartbeat.is_none() && self.warden.is_checking()
+    }
+
+    /// Reads the log at once, and ends all pauses but that of the sweep.
     pub(super) fn read_now(&mut self, now: Instant) {
         self.read_due = now;
+        self.run_requests.pause_until(now);
+        self.checkpoint_requests.pause_until(now);
+        self.warden.end_pause(now);
     }
 
     /// When the next task is due at the latest.
     pub(super) fn deadline(&self) -> Instant {
-        self.read_due
+        let others = [
+            self.warden.deadline(),
+            self.upload.as_ref().map(|_| self.checkpoint_requests.ready_at()),
+            self.sweep.as_ref().map(|_| self.sweep_requests.ready_at()),
+        ];
+        others
+            .into_iter()
+            .flatten()
+            .fold(self.read_due.max(self.run_requests.ready_at()), Instant::min)
     }
 
-    /// The next task. Runs come first, but a checkpoint gets its turn even if the log grows as fast
+    /// The next task. Runs come first, but the other jobs get their turn even if the log grows as fast
     /// as it is written.
     pub(super) fn task(&mut self, now: Instant, date: u64) -> Option<ArchiveTask> {
-        let yields = core::mem::take(&mut self.yields);
-        if !yields && let Some(task) = self.run_task(now) {
-            return Some(task);
-        }
-        self.job = WriterJob::Checkpoint;
-        if let Some(upload) = &self.upload {
-            let folder = self.line.folder(self.options.cluster);
-            return Some(upload.task(&folder, self.options.piece_bytes));
-        }
-        if self.is_checkpoint_due(date) {
-            return Some(ArchiveTask::TakeSnapshot);
-        }
-        if let Some(task) = self.run_task(now) {
-            return Some(task);
-        }
-        self.job = WriterJob::Sweep;
-        let task = self.sweep.as_ref().and_then(ArchiveSweep::task);
-        if task.is_none() {
-            self.sweep = None;
-        }
-        task
+        use WriterJob::{Check, Checkpoint, Run, Sweep};
+        let jobs = match core::mem::take(&mut self.yields) {
+            true => [Check, Checkpoint, Sweep, Run],
+            false => [Run, Check, Checkpoint, Sweep],
+        };
+        jobs.into_iter().find_map(|job| {
+            self.job = job;
+            match job {
+                Run => self.run_task(now),
+                Check => self.warden.task(now, date, &self.end),
+                Checkpoint => self.checkpoint_task(now, date),
+                Sweep => self.sweep_requests.send(self.sweep.as_ref()?.task()?, now),
+            }
+        })
     }
 
     fn run_task(&mut self, now: Instant) -> Option<ArchiveTask> {
-        self.job = WriterJob::Run;
-        if let Some(run) = &self.run {
-            return Some(ArchiveTask::Put { name: run.name.clone(), bytes: run.bytes.clone() });
-        }
-        (now >= self.read_due).then_some(ArchiveTask::ReadLog)
+        let task = match &self.run {
+            Some(PendingRun { name, bytes, .. }) => {
+                let name = format!("{}{name}", self.end.line.log_folder(self.options.cluster));
+                ArchiveTask::Put { name, bytes: bytes.clone() }
+            }
+            None if now >= self.read_due => ArchiveTask::ReadLog,
+            None => return None,
+        };
+        self.run_requests.send(task, now)
+    }
+
+    fn checkpoint_task(&mut self, now: Instant, date: u64) -> Option<ArchiveTask> {
+        let task = match &self.upload {
+            Some(upload) => {
+                upload.task(&self.end.line.folder(self.options.cluster), self.options.piece_bytes)
+            }
+            // A snapshot holds memory, so none is taken for a store that fails.
+            None if self.run_requests.is_paused(now) => return None,
+            // Checkpoints that follow each other closely would keep the sweep from ever ending.
+            None if self.sweep.is_some() && !self.sweep_requests.is_paused(now) => return None,
+            None if self.is_checkpoint_due(now, date) => ArchiveTask::TakeSnapshot,
+            None => return None,
+        };
+        self.checkpoint_requests.send(task, now)
     }
 
     /// A checkpoint is due when the log since the last one weighs as much as that, which bounds
     /// what a restore replays; and a few times in the retention, so that old ones can go. One that
     /// was taken while the clock was ahead says nothing about its age.
-    fn is_checkpoint_due(&self, date: u64) -> bool {
-        let quarter = u64::try_from(self.options.retention.as_millis() / 4).unwrap_or(u64::MAX);
-        let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint.time) > quarter;
-        let enough = self.state_bytes.max(self.options.checkpoint_log_bytes);
+    fn is_checkpoint_due(&self, now: Instant, date: u64) -> bool {
+        let Some(relied) = self.warden.relied() else { return self.warden.needs_checkpoint(now) };
+        let quarter = self.options.retention_millis() / 4;
+        let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint_time) > quarter;
+        let enough = relied.bytes.max(self.options.checkpoint_log_bytes);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
         self.needs_checkpoint || long || old
     }
 
-    /// Takes the result of the task.
-    pub(super) fn done(
-        &mut self,
-        result: TaskResult,
-        now: Instant,
-        date: u64,
-        notes: &mut Vec<ArchiveNote>,
-    ) {
-        match (self.job, result) {
-            (WriterJob::Run, TaskResult::Done) => self.run_done(now),
-            (WriterJob::Checkpoint, TaskResult::Snapshot(snapshot)) => {
-                let upload = CheckpointUpload::new(&self.options, snapshot, date);
-                self.previous_time = self.checkpoint.time;
-                self.checkpoint = upload.folder;
-                self.upload = Some(upload);
-                (self.needs_checkpoint, self.log_bytes) = (false, 0);
-            }
-            (WriterJob::Checkpoint, result) => self.checkpoint_done(result, date, notes),
-            (WriterJob::Sweep, result) => {
-                if let Some(sweep) = &mut self.sweep {
-                    sweep.done(result);
-                    if sweep.task().is_none() && sweep.deleted() > 0 {
-                        notes.push(ArchiveNote::Removed { objects: sweep.deleted() });
-                    }
+    /// Takes the answer to the task.
+    pub(super) fn done(&mut self, answer: Answer, now: Instant, date: u64, report: &mut Report) {
+        match self.job {
+            WriterJob::Run => {
+                if self.run_requests.receive(answer, now, &self.options).is_some() {
+                    self.run_done(now);
                 }
             }
-            (WriterJob::Run, _) => {}
+            WriterJob::Check => {
+                if let Some(finding) = self.warden.done(answer, now, &self.end) {
+                    self.check_done(finding, report);
+                }
+            }
+            WriterJob::Checkpoint => {
+                if let Some(result) = self.checkpoint_requests.receive(answer, now, &self.options) {
+                    self.checkpoint_done(result, date, report);
+                }
+            }
+            WriterJob::Sweep => {
+                if let Some(result) = self.sweep_requests.receive(answer, now, &self.options) {
+                    self.sweep_done(result, report);
+                }
+            }
         }
     }
 
@@ -266,9 +285,8 @@ impl LineWriter {
         let Some(run) = self.run.take() else { return };
         self.log_bytes += run.bytes.len() as u64;
         self.count_growth(run.bytes.len(), run.end);
-        self.archived = self.archived.max(run.last);
-        self.mark = run.mark.or(self.mark);
-        if run.end && self.restorable {
+        self.end.extend(run.name.last, run.name.latest, run.name.mark);
+        if run.end && self.is_restorable() {
             self.complete_at = self.read_at;
         }
         self.yields = true;
@@ -282,7 +300,39 @@ impl LineWriter {
         self.recent_bytes = if end { 0 } else { recent };
     }
 
-    fn checkpoint_done(&mut self, result: TaskResult, date: u64, notes: &mut Vec<ArchiveNote>) {
+    fn check_done(&mut self, finding: Finding, report: &mut Report) {
+        match finding {
+            Finding::Restorable(heartbeat, at, log_bytes) => {
+                let (cluster, line) = (self.options.cluster, self.end.line);
+                self.end.heartbeat = Some(heartbeat);
+                report.restorable = Some(Restorable::confirmed(line, heartbeat, at));
+                // The runs of earlier writers count, too.
+                if let Some(bytes) = log_bytes.filter(|_| self.upload.is_none()) {
+                    self.log_bytes = self.log_bytes.max(bytes);
+                }
+                if let Some(before) = self.sweep_before.take() {
+                    self.sweep = Some(ArchiveSweep::of_writer(cluster, line, before));
+                }
+            }
+            Finding::Lost(event) => {
+                // Older objects may now be all that leads to a moment.
+                (self.sweep, self.end.heartbeat, report.restorable) = (None, None, None);
+                report.events.push(event);
+            }
+        }
+    }
+
+    fn begin_upload(&mut self, snapshot: SnapshotInfo, date: u64) {
+        self.previous_time = self.checkpoint_time;
+        (self.checkpoint_index, self.checkpoint_time) = (snapshot.index, date);
+        self.upload = Some(CheckpointUpload::new(&self.options, snapshot, date));
+        (self.needs_checkpoint, self.log_bytes) = (false, 0);
+    }
+
+    fn checkpoint_done(&mut self, result: TaskResult, date: u64, report: &mut Report) {
+        if let TaskResult::Snapshot(snapshot) = result {
+            return self.begin_upload(snapshot, date);
+        }
         let Some(upload) = &mut self.upload else { return };
         match result {
             TaskResult::Piece(piece) if piece.is_empty() => {
@@ -295,19 +345,47 @@ impl LineWriter {
             }
             TaskResult::Done if upload.piece.take().is_none() => {
                 let SnapshotInfo { index, bytes, .. } = upload.manifest.snapshot;
-                notes.push(ArchiveNote::CheckpointArchived { index, bytes });
-                (self.state_bytes, self.upload, self.restorable) = (bytes, None, true);
+                report.notes.push(ArchiveNote::CheckpointArchived { index, bytes });
+                self.warden.rely_on(upload.stored());
+                self.upload = None;
                 // If the clock has jumped ahead since, nothing is too old yet.
                 let known = date.min(self.previous_time);
-                let before = known.saturating_sub(self.options.retention_millis());
-                self.sweep = Some(ArchiveSweep::of_writer(self.options.cluster, self.line, before));
+                self.sweep_before = Some(known.saturating_sub(self.options.retention_millis()));
             }
             _ => {}
         }
     }
 
-    /// Reads the next run from the log.
+    fn sweep_done(&mut self, result: TaskResult, report: &mut Report) {
+        let Some(sweep) = &mut self.sweep else { return };
+        sweep.done(result);
+        if sweep.task().is_none() {
+            let objects = sweep.deleted();
+            report.notes.extend((objects > 0).then_some(ArchiveNote::Removed { objects }));
+            self.sweep = None;
+        }
+    }
+
+    /// Carries out [`ArchiveTask::ReadLog`].
     pub(super) fn read_log(
+        &mut self,
+        source: &mut dyn LogSource,
+        applied: (Index, Term),
+        now: Instant,
+        events: &mut Vec<ArchiveEvent>,
+    ) -> WriterOutcome {
+        if self.job == WriterJob::Check {
+            events.extend(self.warden.read_log(source, applied, now));
+            return WriterOutcome::Going;
+        }
+        self.read_run(source, applied, now).unwrap_or_else(|Unreadable| {
+            self.run_requests.back_off(now, &self.options);
+            WriterOutcome::Going
+        })
+    }
+
+    /// Reads the next run from the log.
+    fn read_run(
         &mut self,
         source: &mut dyn LogSource,
         applied: (Index, Term),
@@ -322,7 +400,7 @@ impl LineWriter {
                 self.count_growth(0, end);
                 if applied.0 < next && end {
                     self.stalled = None;
-                    self.complete_at = if self.restorable { now } else { self.complete_at };
+                    self.complete_at = if self.is_restorable() { now } else { self.complete_at };
                     return Ok(WriterOutcome::Going);
                 }
                 // Usually they follow at once. After a snapshot from the leader they never come.
@@ -331,17 +409,16 @@ impl LineWriter {
                 Ok(if lost { WriterOutcome::Gone(applied.0.next()) } else { WriterOutcome::Going })
             }
             CommittedEntries::Read { entries, end } => {
-                let (run, bytes) = encode_run(self.options.cluster, &entries);
-                let name = format!("{}{run}", self.line.log_folder(self.options.cluster));
-                self.run = Some(PendingRun { name, bytes, mark: run.mark, last: run.last, end });
+                let (name, bytes) = encode_run(self.options.cluster, &entries);
+                self.run = Some(PendingRun { name, bytes, end });
                 self.stalled = None;
                 Ok(WriterOutcome::Going)
             }
             // A new line begins with the oldest entries that are there.
             CommittedEntries::Gone(first)
-                if self.archived == Index(0) && first <= self.checkpoint.index.next() =>
+                if self.end.last == Index(0) && first <= self.checkpoint_index.next() =>
             {
-                self.cursor = LogCursor::new(first).with_time(self.checkpoint.time);
+                self.cursor = LogCursor::new(first).with_time(self.checkpoint_time);
                 Ok(WriterOutcome::Going)
             }
             CommittedEntries::Gone(first) => Ok(WriterOutcome::Gone(first)),
@@ -360,6 +437,13 @@ impl CheckpointUpload {
 
     fn is_read(&self) -> bool {
         self.manifest.bytes() >= self.manifest.snapshot.bytes
+    }
+
+    /// What a listing shows of it in the end.
+    fn stored(&self) -> StoredCheckpoint {
+        let objects = self.manifest.pieces.len() as u64 + 1;
+        let bytes = self.manifest.bytes() + self.manifest.encode().len() as u64;
+        StoredCheckpoint { folder: self.folder, objects, bytes }
     }
 
     fn task(&self, line: &str, piece_bytes: usize) -> ArchiveTask {

@@ -38,7 +38,7 @@ impl LogSource for DiskLog<'_> {
 }
 
 /// A member's log: its entries' terms and data, and how many are committed.
-struct MemberLog {
+pub(crate) struct MemberLog {
     runner: Runner,
     entries: Vec<(u64, Bytes)>,
     committed: usize,
@@ -47,7 +47,7 @@ struct MemberLog {
 }
 
 impl MemberLog {
-    fn new() -> MemberLog {
+    pub(crate) fn new() -> MemberLog {
         let runner = Runner::new(Planner::create(options()), Disk::default());
         MemberLog { runner, entries: Vec::new(), committed: 0, term: 1, marks: 0 }
     }
@@ -71,7 +71,16 @@ impl MemberLog {
         while self.runner.step(Lane::Log).is_some() | self.runner.step(Lane::Bulk).is_some() {}
     }
 
-    fn applied(&self) -> (Index, Term) {
+    /// Removes the segments but for the last ones, which have room for what comes next.
+    pub(crate) fn drop_old_segments(&mut self) {
+        let files = self.runner.disk.files().into_iter().map(|(file, _)| file);
+        let mut segments: Vec<_> = files.filter(|file| matches!(file, File::Segment(_))).collect();
+        let kept = segments.split_off(segments.len() - 3);
+        assert!(kept.len() < segments.len());
+        segments.into_iter().for_each(|old| self.runner.disk.remove(old));
+    }
+
+    pub(crate) fn applied(&self) -> (Index, Term) {
         let term = self.committed.checked_sub(1).map_or(0, |last| self.entries[last].0);
         (Index(self.committed as u64), Term(term))
     }
@@ -128,16 +137,23 @@ fn only_committed_entries_are_read_and_each_once() {
     }
 }
 
+/// The most objects that the store lists at once.
+const PAGE: usize = 1000;
+
 /// A store in memory.
 #[derive(Default)]
-struct ObjectMap {
-    objects: BTreeMap<String, Bytes>,
+pub(crate) struct ObjectMap {
+    pub(crate) objects: BTreeMap<String, Bytes>,
     /// Whether every request fails.
     is_away: bool,
     /// The size of the largest object that was sent.
     largest: usize,
     /// How often an object was written that existed.
     repeated: usize,
+    pub(crate) refuses_lists: bool,
+    pub(crate) refuses_deletes: bool,
+    /// The number of objects that were listed.
+    pub(crate) listed: usize,
 }
 
 impl ObjectMap {
@@ -145,12 +161,12 @@ impl ObjectMap {
         let named = |(name, bytes): (&String, &Bytes)| {
             Some((name.strip_prefix(folder)?.to_owned(), bytes.len() as u64))
         };
-        self.objects.iter().filter_map(named).collect()
+        self.objects.range(folder.to_owned()..).map_while(named).collect()
     }
 
     /// Lets a member write its archive until there is nothing to do. Times are in seconds. Returns the
     /// notes.
-    fn archive(
+    pub(crate) fn archive(
         &mut self,
         log: &MemberLog,
         now: u64,
@@ -161,15 +177,26 @@ impl ObjectMap {
     }
 
     /// Carries out one task of a member, whose clock says `date`. Returns whether there was one.
-    fn step(
+    pub(crate) fn step(
+        &mut self,
+        log: &MemberLog,
+        times: (u64, u64),
+        planner: &mut ArchivePlanner,
+    ) -> bool {
+        self.step_as(log, times, planner, true)
+    }
+
+    /// The same for a member whose turn it is to write, or not.
+    pub(crate) fn step_as(
         &mut self,
         log: &MemberLog,
         (now, date): (u64, u64),
         planner: &mut ArchivePlanner,
+        writes: bool,
     ) -> bool {
         let applied = log.applied();
         let now = Instant(now * 1_000_000_000);
-        let Some(task) = planner.poll(now, date * 1000, true) else { return false };
+        let Some(task) = planner.poll(now, date * 1000, writes) else { return false };
         if let ArchiveTask::Put { bytes, .. } = &task {
             self.largest = self.largest.max(bytes.len());
         }
@@ -186,12 +213,23 @@ impl ObjectMap {
             {
                 TaskResult::Failed
             }
+            ArchiveTask::Objects { .. } if self.refuses_lists => TaskResult::Failed,
+            ArchiveTask::Delete { .. } if self.refuses_deletes => TaskResult::Failed,
             ArchiveTask::Folders { folder } => {
                 let names = self.below(&folder).into_iter();
                 let folders = names.filter_map(|(name, _)| Some(name.split_once('/')?.0.into()));
                 TaskResult::Names(folders.collect::<BTreeSet<String>>().into_iter().collect())
             }
-            ArchiveTask::Objects { folder, .. } => TaskResult::Objects(self.below(&folder)),
+            ArchiveTask::Objects { folder, after, .. } => {
+                let later = self.below(&folder).into_iter().filter(|(name, _)| *name > after);
+                let page: Vec<_> = later.take(PAGE).collect();
+                self.listed += page.len();
+                if page.len() == PAGE {
+                    planner.listed_page(now, page);
+                    return true;
+                }
+                TaskResult::Objects(page)
+            }
             ArchiveTask::Confirm => TaskResult::Confirmed(applied.0),
             ArchiveTask::TakeSnapshot => TaskResult::Snapshot(SnapshotInfo {
                 index: applied.0,
@@ -217,7 +255,7 @@ impl ObjectMap {
     }
 
     /// The lines, and the whole checkpoints of each.
-    fn lines(&self) -> BTreeMap<ArchiveLine, Vec<CheckpointFolder>> {
+    pub(crate) fn lines(&self) -> BTreeMap<ArchiveLine, Vec<CheckpointFolder>> {
         let mut lines: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, _) in self.below(&cluster_folder(CLUSTER)) {
             let mut parts = name.split('/');
@@ -230,7 +268,7 @@ impl ObjectMap {
     }
 
     /// Checks that a line has all entries of a log from a checkpoint on. Returns the last one.
-    fn check_entries(&self, line: ArchiveLine, from: Index, log: &MemberLog) -> Index {
+    pub(crate) fn check_entries(&self, line: ArchiveLine, from: Index, log: &MemberLog) -> Index {
         let folder = line.log_folder(CLUSTER);
         let runs: Vec<_> =
             self.below(&folder).iter().filter_map(|it| RunName::parse(&it.0)).collect();
@@ -252,12 +290,12 @@ impl ObjectMap {
     }
 }
 
-const CLUSTER: u64 = 5;
-const INTERVAL: Duration = Duration::from_secs(10);
-const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const CLUSTER: u64 = 5;
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Commits some entries.
-fn write(log: &mut MemberLog, seed: u64, count: u64) {
+pub(crate) fn write(log: &mut MemberLog, seed: u64, count: u64) {
     let added: Vec<_> = (0..count).map(|at| payload(seed + at, 20)).collect();
     log.append(log.entries.len(), &added);
     log.committed = log.entries.len();
@@ -360,8 +398,8 @@ fn planner_with_least_log(checkpoint_log_bytes: u64) -> ArchivePlanner {
 
 #[test]
 fn a_checkpoint_follows_when_the_log_outweighs_the_last_one_and_the_least_size() {
-    // Each checkpoint of this store has 100 bytes. Of the last case, a full run and a short one are read.
-    let cases = [(1, 1, 100), (1000, 1, 1000), (1, 5, 400), (1000, 5, 4000), (1000, 31, 4000)];
+    // Each checkpoint of this store has 180 bytes. Of the last case, a full run and a short one are read.
+    let cases = [(1, 1, 180), (1000, 1, 1000), (1, 5, 720), (1000, 5, 4000), (1000, 31, 4000)];
     for (least, entries, expected) in cases {
         let mut planner = planner_with_least_log(least);
         let (mut log, mut store) = (MemberLog::new(), ObjectMap::default());
@@ -447,13 +485,7 @@ fn after_hours_without_the_store_the_archive_catches_up_or_begins_anew() {
         }
         assert_eq!(planner.archived(), Some(Index(3)));
         if !log_is_kept {
-            let files = log.runner.disk.files().into_iter().map(|(file, _)| file);
-            let mut segments: Vec<_> =
-                files.filter(|file| matches!(file, File::Segment(_))).collect();
-            // The last ones have room for what comes next.
-            let kept = segments.split_off(segments.len() - 3);
-            assert!(kept.len() < segments.len());
-            segments.into_iter().for_each(|old| log.runner.disk.remove(old));
+            log.drop_old_segments();
         }
         store.is_away = false;
         // It tries again after a minute at most.

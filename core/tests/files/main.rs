@@ -2,6 +2,7 @@
 
 mod ahead;
 mod archive;
+mod archive_checks;
 mod codec;
 mod crash;
 mod damage;

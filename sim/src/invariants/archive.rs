@@ -1,11 +1,12 @@
-//! Every state that an archive can restore is one that the cluster had.
+//! Every state that an archive can restore is one that the cluster had. What a heartbeat calls restorable
+//! was so when it was checked. The survey on which `verify` rests finds all damage, and nothing else.
 
 use super::Violation;
 use super::committed::CommittedHistory;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, RunName, cluster_folder,
-    decode_run, run_with,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
+    RunName, cluster_folder, decode_run, run_with,
 };
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
@@ -24,29 +25,170 @@ type Objects<'a> = BTreeMap<CheckpointObject, &'a Bytes>;
 struct LineObjects<'a> {
     checkpoints: BTreeMap<CheckpointFolder, Objects<'a>>,
     runs: BTreeMap<RunName, &'a Bytes>,
+    heartbeat: Option<Heartbeat>,
 }
 
 impl<'a> LineObjects<'a> {
     /// Adds the object with this name in the line's folder.
     fn add(&mut self, name: &str, bytes: &'a Bytes) -> Option<()> {
         match name.split_once('/')? {
-            ("log", run) => self.runs.insert(RunName::parse(run)?, bytes),
+            ("log", run) => drop(self.runs.insert(RunName::parse(run)?, bytes)),
+            ("heartbeat", name) => {
+                self.heartbeat = self.heartbeat.max(Some(Heartbeat::parse(name)?))
+            }
+            ("follows", line) => drop(ArchiveLine::parse(line)?),
             (folder, object) => {
                 let checkpoint =
                     self.checkpoints.entry(CheckpointFolder::parse(folder)?).or_default();
-                checkpoint.insert(CheckpointObject::parse(object)?, bytes)
+                checkpoint.insert(CheckpointObject::parse(object)?, bytes);
             }
-        };
+        }
         Some(())
+    }
+
+    /// The checkpoints that have a manifest and all of its pieces.
+    fn whole(&self) -> Vec<CheckpointFolder> {
+        let is_whole = |objects: &Objects<'_>| {
+            let manifest =
+                objects.get(&CheckpointObject::Manifest).map(|it| ArchiveManifest::decode(it));
+            manifest.is_some_and(|it| it.is_ok_and(|it| it.pieces.len() + 1 == objects.len()))
+        };
+        self.checkpoints.iter().filter(|(_, it)| is_whole(it)).map(|(folder, _)| *folder).collect()
+    }
+
+    /// The last entry to which runs lead from this one.
+    fn reach(&self, mut index: Index) -> Index {
+        let names: Vec<RunName> = self.runs.keys().copied().collect();
+        while let Some(run) = run_with(&names, index.next()) {
+            index = run.last;
+        }
+        index
+    }
+
+    fn last(&self) -> Index {
+        self.runs.keys().map(|run| run.last).max().unwrap_or_default()
     }
 }
 
-fn violation(what: impl Into<String>) -> Violation {
+pub(crate) fn violation(what: impl Into<String>) -> Violation {
     Violation::new("archive", what)
 }
 
-/// Restores every checkpoint, and applies the entries after it up to the next one; after the last one
-/// of a line, all that there are.
+/// The line of an object, and its name in the line's folder.
+fn place(name: &str, cluster: u64) -> Option<(ArchiveLine, &str)> {
+    let (line, name) = name.strip_prefix(&cluster_folder(cluster))?.split_once('/')?;
+    Some((ArchiveLine::parse(line)?, name))
+}
+
+/// The heartbeat that an object is, and its line.
+pub(crate) fn heartbeat_of(name: &str, cluster: u64) -> Option<(ArchiveLine, Heartbeat)> {
+    let (line, name) = place(name, cluster)?;
+    Some((line, Heartbeat::parse(name.strip_prefix("heartbeat/")?)?))
+}
+
+fn lines(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+) -> Result<BTreeMap<ArchiveLine, LineObjects<'_>>, Violation> {
+    let mut lines: BTreeMap<ArchiveLine, LineObjects<'_>> = BTreeMap::new();
+    for (name, bytes) in objects {
+        let added = place(name, cluster)
+            .and_then(|(line, name)| lines.entry(line).or_default().add(name, bytes));
+        added.ok_or_else(|| violation(format!("what is {name}?")))?;
+    }
+    Ok(lines)
+}
+
+/// The last entry that a restore of the newest moment yields.
+pub(crate) fn newest_restorable(objects: &BTreeMap<String, Bytes>, cluster: u64) -> Option<Index> {
+    let lines = lines(objects, cluster).ok()?;
+    lines.values().rev().find_map(|line| Some(line.reach(line.whole().last()?.index)))
+}
+
+/// Checks a heartbeat against the objects that there were since its time, at which `applied` was applied.
+pub(crate) fn check_heartbeat(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+    line: ArchiveLine,
+    heartbeat: &Heartbeat,
+    applied: Index,
+) -> Result<(), Violation> {
+    let found = lines(objects, cluster)?.remove(&line).unwrap_or_default();
+    let reach = found.whole().iter().map(|folder| found.reach(folder.index)).max();
+    match reach >= Some(applied.max(heartbeat.last)) {
+        true => Ok(()),
+        false => Err(violation(format!(
+            "{line} gets the heartbeat {heartbeat} while {applied:?} is applied, but restores {reach:?}"
+        ))),
+    }
+}
+
+/// Compares the survey of each line with what can be restored from it. Unless the store `has_lost` objects,
+/// no line may be damaged.
+pub(crate) fn check_verdict(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+    has_lost: bool,
+) -> Result<(), Violation> {
+    for (line, found) in lines(objects, cluster)? {
+        let (whole, last) = (found.whole(), found.last());
+        let end = found.heartbeat.map_or(last, |it| it.last.max(last));
+        let is_sound = match whole.first() {
+            Some(first) => found.reach(first.index) >= end,
+            None => found.heartbeat.is_none(),
+        };
+        let reach = whole.last().map(|folder| found.reach(folder.index));
+        let runs: Vec<RunName> = found.runs.keys().rev().copied().collect();
+        let survey = LineSurvey::new(&whole, &runs, found.heartbeat.as_ref(), last);
+        if (survey.is_sound(), survey.newest.map(|(last, _)| last)) != (is_sound, reach) {
+            return Err(violation(format!(
+                "{line} restores {reach:?}, but its survey is {survey:?}"
+            )));
+        }
+        let manifests =
+            found.checkpoints.values().filter(|it| it.contains_key(&CheckpointObject::Manifest));
+        if !has_lost && (!is_sound || manifests.count() != whole.len()) {
+            return Err(violation(format!(
+                "{line} is damaged although nothing was lost: {survey:?}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Restores every whole checkpoint, and applies the entries after it up to the next one, as far as there
+/// are any. Returns the number of checkpoints.
+///
+/// # Errors
+///
+/// If a state differs from the one that the cluster had, or an entry was not committed.
+pub(crate) fn check_states(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+    committed: Index,
+    history: &mut CommittedHistory,
+) -> Result<usize, Violation> {
+    let mut restored = 0;
+    for (line, found) in lines(objects, cluster)? {
+        let (whole, last) = (found.whole(), found.last());
+        let ends = whole.iter().skip(1).map(|next| next.index).chain([last]);
+        for (folder, end) in whole.iter().zip(ends) {
+            let replay = restore(cluster, folder, &found.checkpoints[folder])?;
+            let what = |why| violation(format!("after {folder} in {line}: {why}"));
+            apply(cluster, replay, &found.runs, end.min(found.reach(folder.index)), history)
+                .map_err(what)?;
+            restored += 1;
+        }
+        if last > committed {
+            return Err(violation(format!(
+                "{line} ends at {last:?}, but {committed:?} is committed"
+            )));
+        }
+    }
+    Ok(restored)
+}
+
+/// Checks an archive whose store has lost nothing. Returns the number of its checkpoints.
 ///
 /// # Errors
 ///
@@ -57,33 +199,8 @@ pub fn check(
     committed: Index,
     history: &mut CommittedHistory,
 ) -> Result<usize, Violation> {
-    let mut lines: BTreeMap<ArchiveLine, LineObjects<'_>> = BTreeMap::new();
-    for (name, bytes) in objects {
-        let place = name.strip_prefix(&cluster_folder(cluster)).and_then(|it| it.split_once('/'));
-        let added = place.and_then(|(line, name)| {
-            lines.entry(ArchiveLine::parse(line)?).or_default().add(name, bytes)
-        });
-        added.ok_or_else(|| violation(format!("what is {name}?")))?;
-    }
-    let mut restored = 0;
-    for (line, LineObjects { checkpoints, runs }) in &lines {
-        let is_whole = |it: &Objects<'_>| it.contains_key(&CheckpointObject::Manifest);
-        let whole = || checkpoints.iter().filter(|(_, objects)| is_whole(objects));
-        let last = runs.keys().map(|run| run.last).max().unwrap_or_default();
-        let ends = whole().skip(1).map(|(next, _)| next.index).chain([last]);
-        for ((folder, objects), end) in whole().zip(ends) {
-            let replay = restore(cluster, folder, objects)?;
-            let what = |why| violation(format!("after {folder} in {line}: {why}"));
-            apply(cluster, replay, runs, end.min(last), history).map_err(what)?;
-            restored += 1;
-        }
-        if last > committed {
-            return Err(violation(format!(
-                "{line} ends at {last:?}, but {committed:?} is committed"
-            )));
-        }
-    }
-    Ok(restored)
+    check_verdict(objects, cluster, false)?;
+    check_states(objects, cluster, committed, history)
 }
 
 fn restore(

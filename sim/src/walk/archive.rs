@@ -1,40 +1,92 @@
-//! Members that archive the cluster in a store, which fails at times.
+//! Members that archive the cluster in a store, and what they claim about it.
 
 use super::member::Process;
+use super::object_store::{ObjectStore, Response, STRANGER, StoreFaults, is_strangers};
+use super::repair::alarms;
 use super::serve::Requester;
 use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::device::Device;
 use crate::invariants::Violation;
+use crate::invariants::archive::{self as invariant, violation};
 use crate::member::CLUSTER;
-use crate::random::Random;
+use crate::plan::Knobs;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
+    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, EntryGap, Heartbeat,
+    SnapshotInfo, TaskResult,
 };
 use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
-use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
+use keel_core::{Index, Input, Instant, NodeId, Order, Status, Ticket};
 use keel_wire::files::bbolt::{Contents, export};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// When a simulation begins, in milliseconds since 1970.
 const BEGIN: u64 = 1_700_000_000_000;
+/// The most intervals for which a heartbeat of a healthy archive is the newest that a member knows.
+const AGE_INTERVALS: u32 = 8;
+/// A gap in the log also ends the search for a line, in each turn to write; but not this often.
+const LINES_AT_GAP_MAX: u32 = 8;
 /// The most segments of the log that are kept for the archive.
 const SEGMENTS_MAX: u64 = 32;
 
-/// The store, which all members share.
-pub(super) struct ArchiveStore {
-    pub(super) objects: BTreeMap<String, Bytes>,
-    random: Random,
+/// The archive of the cluster.
+pub(super) struct SharedArchive {
+    store: ObjectStore,
+    /// The last entry that any member had applied, by the dates at which an archiver asked for that.
+    applied: BTreeMap<u64, Index>,
+}
+
+impl SharedArchive {
+    pub(super) fn new(seed: u64) -> SharedArchive {
+        SharedArchive { store: ObjectStore::new(seed), applied: BTreeMap::new() }
+    }
+
+    /// Carries out a request, and checks what it claims and what it leaves.
+    fn request(
+        &mut self,
+        task: ArchiveTask,
+        wrong: StoreFaults,
+        date: u64,
+    ) -> Result<Response, Violation> {
+        let changed = match &task {
+            ArchiveTask::Put { name, .. } => std::slice::from_ref(name),
+            ArchiveTask::Delete { names } => names,
+            _ => &[],
+        };
+        if let Some(name) = changed.iter().find(|name| is_strangers(name)) {
+            return Err(violation(format!("{name} belongs to another cluster")));
+        }
+        if let ArchiveTask::Put { name, .. } = &task
+            && let Some((line, heartbeat)) = invariant::heartbeat_of(name, CLUSTER)
+        {
+            let objects = self.store.own_since(heartbeat.time);
+            invariant::check_heartbeat(
+                &objects,
+                CLUSTER,
+                line,
+                &heartbeat,
+                self.applied[&heartbeat.time],
+            )?;
+        }
+        let had = self.store.objects.len();
+        let response = self.store.carry_out(task, wrong, date);
+        if self.store.objects.len() < had {
+            invariant::check_verdict(&self.store.own(), CLUSTER, self.store.has_lost)?;
+        }
+        Ok(response)
+    }
 }
 
 /// The part of a process that writes the archive.
 pub(super) struct Archiver {
     pub(super) planner: ArchivePlanner,
     snapshot: Bytes,
+    /// The entry after the last gap that has ended a line, and how many lines it has ended.
+    gap: (Index, u32),
 }
 
 impl Archiver {
@@ -45,13 +97,18 @@ impl Archiver {
             checkpoint_log_bytes: 16 << 10,
             ..ArchiveOptions::new(CLUSTER, member, interval, interval * 20)
         };
-        Archiver { planner: ArchivePlanner::new(options, now), snapshot: Bytes::new() }
+        Archiver {
+            planner: ArchivePlanner::new(options, now),
+            snapshot: Bytes::new(),
+            gap: (Index(0), 0),
+        }
     }
 
     /// Takes the node's reply.
-    pub(super) fn on_reply(&mut self, now: Instant, reply: Result<Reply, Refusal>) {
+    pub(super) fn on_reply(&mut self, now: Instant, reply: Result<Reply, Refusal>, applied: Index) {
         let result = match reply {
             Ok(Reply::Point(view)) => TaskResult::Confirmed(view.index),
+            Ok(Reply::Alarms(_)) => TaskResult::Confirmed(applied),
             Ok(Reply::Export(state)) => {
                 let mut file = export(Contents::of(&state));
                 let len = usize::try_from(file.total_len()).expect("it fits memory");
@@ -71,51 +128,31 @@ impl Archiver {
         };
         self.planner.done(now, result);
     }
-}
 
-impl ArchiveStore {
-    pub(super) fn new(seed: u64) -> ArchiveStore {
-        ArchiveStore { objects: BTreeMap::new(), random: Random::stream(seed, "archive") }
-    }
-
-    /// Carries out a request. It may fail without an effect, or look as if it had.
-    fn carry_out(&mut self, task: ArchiveTask, faults: u64) -> TaskResult {
-        let fails = self.random.happens(faults);
-        if fails && self.random.happens(500) {
-            return TaskResult::Failed;
+    /// A new line begins behind the gap in the log that has ended the last one.
+    fn check_gaps(&mut self, notes: &[ArchiveNote]) -> Result<(), Violation> {
+        for note in notes {
+            let ArchiveNote::LogGone { first, .. } = *note else { continue };
+            self.gap = (first, if self.gap.0 == first { self.gap.1 + 1 } else { 1 });
         }
-        let result = match task {
-            ArchiveTask::Folders { folder } => {
-                let inside =
-                    self.below(&folder).filter_map(|(name, _)| Some(name.split_once('/')?.0));
-                let folders: BTreeSet<&str> = inside.collect();
-                TaskResult::Names(folders.into_iter().map(str::to_owned).collect())
+        match self.gap {
+            (first, LINES_AT_GAP_MAX..) => {
+                Err(violation(format!("line after line ends before {first:?}")))
             }
-            ArchiveTask::Objects { folder, after, before } => {
-                let is_between = |name: &str| {
-                    name > after.as_str() && (before.is_empty() || name < before.as_str())
-                };
-                let inside = self.below(&folder).filter(|(name, _)| is_between(name));
-                TaskResult::Objects(inside.map(|(name, size)| (name.to_owned(), size)).collect())
-            }
-            ArchiveTask::Put { name, bytes } => {
-                self.objects.entry(name).or_insert(bytes);
-                TaskResult::Done
-            }
-            ArchiveTask::Delete { names } => {
-                for name in names {
-                    self.objects.remove(&name);
-                }
-                TaskResult::Done
-            }
-            other => unreachable!("{other:?} is not for the store"),
-        };
-        if fails { TaskResult::Failed } else { result }
+            _ => Ok(()),
+        }
     }
 
-    fn below<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
-        let from = self.objects.range(folder.to_owned()..);
-        from.map_while(move |(name, bytes)| Some((name.strip_prefix(folder)?, bytes.len() as u64)))
+    /// The age that it reports is that of a heartbeat of its own cluster, give or take the rounding of dates.
+    fn check_age(&self, now: Instant, date: u64) -> Result<(), Violation> {
+        let known = self.planner.heartbeat().zip(self.planner.restorable_age(now));
+        let Some(((line, Heartbeat { time, .. }), age)) = known else { return Ok(()) };
+        match line.member == STRANGER || age.as_millis().abs_diff((date - time).into()) > 2 {
+            true => {
+                Err(violation(format!("the moment {time} of {line} is not {age:?} old at {date}")))
+            }
+            false => Ok(()),
+        }
     }
 }
 
@@ -159,6 +196,7 @@ impl Walk {
         }
         let Some(life) = &mut member.running_process else { return };
         life.archiver = Some(Archiver::new(interval, Walk::id(at), now));
+        life.planner.hold_log(Index(0), self.plan.knobs.segment * SEGMENTS_MAX);
         let boot = member.boot;
         self.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
     }
@@ -181,19 +219,23 @@ impl Walk {
     /// An archiver takes its next step.
     pub(super) fn archive(&mut self, at: usize, boot: u64) -> Result<(), Violation> {
         let (now, date, writes) = (self.now, self.date(), self.writes_archive(at));
-        let faults = if self.quiet { 0 } else { self.plan.knobs.store_faults };
+        let (wrong, applied) = (self.store_faults(), self.newest_status(|it| it.applied));
+        if self.archive.store.random.happens(self.plan.knobs.stranger) {
+            self.archive.store.let_stranger_write(date);
+        }
         let kept = self.plan.knobs.segment * SEGMENTS_MAX;
         let member = &mut self.members[at];
         let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
             return Ok(());
         };
         let Some(archiver) = &mut life.archiver else { return Ok(()) };
-        let pause = self.store.random.span(self.plan.knobs.archive / 40);
+        let pause = self.archive.store.random.span(self.plan.knobs.archive / 40);
         let next = now.after(pause).max(member.suspended_until);
         if member.suspended_until > now {
             self.schedule_at(next, WalkEvent::Archive { member: at, boot });
             return Ok(());
         }
+        archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
         let task = archiver.planner.poll(now, date, writes);
         let mut question: Option<fn(Ticket) -> Input> = None;
         match task {
@@ -203,7 +245,13 @@ impl Walk {
                 let mut log = DeviceLog(&member.device);
                 archiver.planner.read_log(now, &mut log, (view.index, view.term));
             }
-            Some(ArchiveTask::Confirm) => question = Some(|ticket| Input::Read { ticket }),
+            Some(ArchiveTask::Confirm) => {
+                self.archive.applied.entry(date).or_insert(applied);
+                question = Some(match archiver.planner.confirms_through_log() {
+                    true => alarms,
+                    false => |ticket| Input::Read { ticket },
+                });
+            }
             Some(ArchiveTask::TakeSnapshot) => {
                 question = Some(|ticket| Input::Admin { ticket, order: Order::Export });
             }
@@ -211,20 +259,65 @@ impl Walk {
                 let piece = archiver.snapshot.split_to(bytes.min(archiver.snapshot.len()));
                 archiver.planner.done(now, TaskResult::Piece(piece));
             }
-            Some(task) => {
-                let result = self.store.carry_out(task, faults);
-                archiver.planner.done(now, result);
-            }
+            Some(task) => match self.archive.request(task, wrong, date)? {
+                Response::Result(result) => archiver.planner.done(now, result),
+                Response::Page(objects) => archiver.planner.listed_page(now, objects),
+            },
         }
-        let notes = archiver.planner.take_notes();
+        archiver.check_age(now, date)?;
+        let (notes, events) = (archiver.planner.take_notes(), archiver.planner.take_events());
+        archiver.check_gaps(&notes)?;
         life.planner.hold_log(archiver.planner.needed_after(), kept);
         self.schedule_at(next, WalkEvent::Archive { member: at, boot });
         for note in notes {
             self.on_archive_note(at, note);
         }
+        for event in events {
+            self.on_archive_event(at, event);
+        }
         let Some(question) = question else { return Ok(()) };
         let ticket = self.ticket();
         self.submit_request(at, ticket, Requester::Archiver, question(ticket))
+    }
+
+    fn store_faults(&self) -> StoreFaults {
+        let Knobs { store_faults, store_losses, store_refuses, .. } = self.plan.knobs;
+        let wrong =
+            StoreFaults { faults: store_faults, losses: store_losses, refuses: store_refuses };
+        if self.quiet { StoreFaults::default() } else { wrong }
+    }
+
+    /// The highest of an index among the members that run.
+    fn newest_status(&self, index: fn(Status) -> Index) -> Index {
+        let lives = self.members.iter().filter_map(|member| member.running_process.as_ref());
+        lives.map(|life| index(life.node.status())).max().unwrap_or_default()
+    }
+
+    fn on_archive_event(&mut self, at: usize, event: ArchiveEvent) {
+        let span =
+            |entries: EntryGap| format!("the entries {} to {}", entries.first.0, entries.last.0);
+        match event {
+            ArchiveEvent::Filled { .. } => {
+                self.reached_points.count_reached(CoveragePoint::ArchiveFilled)
+            }
+            ArchiveEvent::Unfilled { .. } => {}
+            _ => self.reached_points.count_reached(CoveragePoint::ArchiveLost),
+        }
+        let what = match event {
+            ArchiveEvent::CheckpointLost { index, .. } => {
+                format!("misses the checkpoint of entry {} in the archive", index.0)
+            }
+            ArchiveEvent::EntriesLost { entries, .. } => {
+                format!("misses {} in the archive", span(entries))
+            }
+            ArchiveEvent::Filled { entries, .. } => {
+                format!("adds {} to the archive", span(entries))
+            }
+            ArchiveEvent::Unfilled { entries, .. } => {
+                format!("cannot add {} to the archive", span(entries))
+            }
+        };
+        self.log_event(&format!("{} {what}", Walk::name(at)));
     }
 
     fn on_archive_note(&mut self, at: usize, note: ArchiveNote) {
@@ -234,6 +327,9 @@ impl Walk {
                 Some(CoveragePoint::ArchiveContinued),
                 format!("continues the archive after entry {}", after.0),
             ),
+            ArchiveNote::LogGone { archived, first } if first <= archived.next() => {
+                (None, String::from("lacks the command by which it would know the archive"))
+            }
             ArchiveNote::LogGone { archived, first } => (
                 Some(CoveragePoint::ArchiveLagged),
                 format!("lacks the entries {} to {} for the archive", archived.0 + 1, first.0 - 1),
@@ -249,18 +345,37 @@ impl Walk {
         self.log_event(&format!("{} {what}", Walk::name(at)));
     }
 
-    /// Whether the archive holds everything that was committed; the error says what is missing.
+    /// Whether everything that was committed can be restored, and each member knows that it recently could;
+    /// the error says what is missing.
     pub(super) fn check_archived(&self, lives: &[&Process]) -> Result<(), String> {
         let applied = lives.iter().map(|life| life.node.status().applied).max().unwrap_or(Index(0));
         let archivers = || lives.iter().filter_map(|life| life.archiver.as_ref());
         if archivers().next().is_none() {
             return Ok(());
         }
-        let archived = archivers().filter_map(|it| it.planner.archived()).max();
-        match archived {
-            Some(archived) if archived >= applied => Ok(()),
-            _ => Err(format!("the archive ends at {archived:?}, and {applied:?} is applied")),
+        let ages: Vec<_> = archivers().map(|it| it.planner.restorable_age(self.now)).collect();
+        if !ages
+            .iter()
+            .all(|age| age.is_some_and(|age| age < self.plan.knobs.archive * AGE_INTERVALS))
+        {
+            return Err(format!("the newest restorable moment has the ages {ages:?}"));
         }
+        match invariant::newest_restorable(&self.archive.store.own(), CLUSTER) {
+            Some(archived) if archived >= applied => Ok(()),
+            archived => {
+                Err(format!("the archive ends at {archived:?}, and {applied:?} is applied"))
+            }
+        }
+    }
+
+    /// Restores all that the archive holds. Returns the number of its checkpoints.
+    pub(super) fn restore_archive(&mut self) -> Result<usize, Violation> {
+        let (objects, committed) = (self.archive.store.own(), self.newest_status(|it| it.commit));
+        if !self.archive.store.has_lost {
+            return invariant::check(&objects, CLUSTER, committed, &mut self.committed_history);
+        }
+        invariant::check_verdict(&objects, CLUSTER, true)?;
+        invariant::check_states(&objects, CLUSTER, committed, &mut self.committed_history)
     }
 }
 
@@ -268,7 +383,7 @@ impl Walk {
 mod tests {
     use super::*;
     use crate::invariants::archive::check;
-    use crate::plan::{Knobs, Plan};
+    use crate::plan::Plan;
 
     /// A cluster that was archived without faults.
     fn archived(seed: u64) -> Walk {
@@ -285,7 +400,7 @@ mod tests {
         let broken = |objects: &BTreeMap<String, Bytes>, history: &Walk| {
             check(objects, CLUSTER, Index(1 << 40), &mut history.committed_history.clone()).is_err()
         };
-        let objects = &world.store.objects;
+        let objects = &world.archive.store.objects;
         assert!(!broken(objects, &world));
         assert!(broken(objects, &archived(2)), "another cluster had other keys");
         let runs = objects.keys().filter(|name| name.contains("/log/"));

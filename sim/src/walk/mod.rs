@@ -19,6 +19,7 @@ mod clock;
 mod disk;
 mod faults;
 mod member;
+mod object_store;
 mod queue;
 mod quiescence;
 mod recorder;
@@ -36,7 +37,6 @@ mod ways;
 
 use crate::coverage::Coverage;
 use crate::history::History;
-use crate::invariants::archive as archive_invariant;
 use crate::invariants::committed::CommittedHistory;
 use crate::invariants::durability::Leaders;
 use crate::invariants::event_rate::Events;
@@ -45,12 +45,11 @@ use crate::invariants::once::ProposalLog;
 use crate::invariants::quorum::Quorum;
 use crate::invariants::reference::Reference;
 use crate::invariants::{Violation, bounds, equal, lease, linear, search, versions, watch};
-use crate::member::CLUSTER;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::time_limit::TimeLimit;
 use crate::trace::Trace;
-use archive::ArchiveStore;
+use archive::SharedArchive;
 use bus::Bus;
 use client::WalkClient;
 use keel_core::disk::Lane;
@@ -164,7 +163,7 @@ struct Walk {
     members: Vec<Member>,
     bus: Bus,
     /// The archive of the cluster, if it has one.
-    store: ArchiveStore,
+    archive: SharedArchive,
     clients: Vec<WalkClient>,
     watchers: Vec<WalkWatcher>,
     disks: Random,
@@ -216,7 +215,7 @@ impl Walk {
             queue: Queue::new(),
             members,
             bus: Bus::new(knobs),
-            store: ArchiveStore::new(seed),
+            archive: SharedArchive::new(seed),
             clients,
             watchers,
             disks: Random::stream(seed, "disk"),
@@ -380,12 +379,7 @@ impl Walk {
             bounds::log(&Walk::name(at), life.node.log_entries(), &self.plan.knobs)?;
         }
         if self.is_archived() {
-            let committed =
-                self.members.iter().filter_map(|member| member.running_process.as_ref());
-            let committed = committed.map(|life| life.node.status().commit).max();
-            let (objects, history) = (&self.store.objects, &mut self.committed_history);
-            let restored =
-                archive_invariant::check(objects, CLUSTER, committed.unwrap_or_default(), history)?;
+            let restored = self.restore_archive()?;
             self.log_event(&format!("{restored} checkpoints of the archive were restored"));
         }
         let line = format!(

@@ -174,7 +174,7 @@ impl Walk {
 }
 
 /// A request that is committed through the log and changes nothing.
-fn alarms(ticket: keel_core::Ticket) -> Input {
+pub(super) fn alarms(ticket: keel_core::Ticket) -> Input {
     let request =
         pb::InternalRaftRequest { alarm: Some(pb::AlarmRequest::default()), ..Default::default() };
     let proposal = proposal(ticket, request, None).expect("it is small");

@@ -162,7 +162,7 @@ impl Walk {
             }
             (Requester::Archiver, reply) => {
                 if let Some(archiver) = &mut life.archiver {
-                    archiver.on_reply(self.now, reply);
+                    archiver.on_reply(self.now, reply, life.node.status().applied);
                 }
             }
             (Requester::Change(wish), Ok(_)) => self.changed(wish),

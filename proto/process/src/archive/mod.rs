@@ -5,6 +5,8 @@
 //!   node ── snapshot of the state ─────────────────────┘
 //! ```
 
+mod age;
+mod log;
 mod segments;
 mod thread;
 

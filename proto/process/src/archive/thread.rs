@@ -1,17 +1,16 @@
 //! The thread that writes an archive: it carries out the planner's tasks, one after the other.
 
+use super::age::SharedAge;
+use super::log::{ArchiveLog, RequestKind};
 use super::segments::SegmentDir;
 use crate::clock::SystemClock;
 use crate::clock::executor;
-use keel_core::archive::{
-    ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
-};
-use keel_core::{Index, Order, Reply};
+use keel_core::archive::{ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult};
+use keel_core::{Index, NodeId, Order, Reply};
 use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
 use keel_wire::files::bbolt::{Contents, Export, check_names, export};
-use serde_json::Value;
 use std::thread;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use std::time::Duration;
 const NICENESS: i32 = 10;
 /// How often the thread looks whose turn it is to write.
 const TURN_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout of a request to the store.
+/// The timeout of a request to the store, and of each page of a listing.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Versions that are hashed at once.
 const HASH_STEP: usize = 1 << 12;
@@ -39,11 +38,12 @@ impl ArchiveWriter for ObjectArchive {
     fn start(&self, parts: ArchiveParts) -> Result<(), Failure> {
         let runtime = executor()?;
         let ObjectArchive { store, interval, retention } = self.clone();
+        let thread = ArchiveThread::new(store, interval, retention, parts);
         let body = move || {
             // Without the right to change it, the thread has the usual priority.
             let _ = rustix::process::setpriority_process(None, NICENESS);
-            let finished = parts.finished.clone();
-            runtime.block_on(ArchiveThread::new(store, interval, retention, parts).run());
+            let finished = thread.parts.finished.clone();
+            runtime.block_on(thread.run());
             finished.trigger();
         };
         let thread = thread::Builder::new().name(String::from("keel-archive")).spawn(body);
@@ -58,8 +58,8 @@ struct ArchiveThread {
     segments: SegmentDir,
     snapshot: Option<Export>,
     clock: SystemClock,
-    /// Whether the last request to the store failed.
-    fails: bool,
+    log: ArchiveLog,
+    age: SharedAge,
 }
 
 impl ArchiveThread {
@@ -73,7 +73,11 @@ impl ArchiveThread {
         let options = ArchiveOptions::new(parts.cluster, parts.member, interval, retention);
         let planner = ArchivePlanner::new(options, clock.now());
         let segments = SegmentDir::new(parts.log_dir.clone());
-        ArchiveThread { store, parts, planner, segments, snapshot: None, clock, fails: false }
+        let log = ArchiveLog::new(parts.logger.clone(), store.to_string());
+        let age = SharedAge::new(clock.clone());
+        let watched = age.clone();
+        parts.metrics.watch_archive_age(move || watched.get());
+        ArchiveThread { store, parts, planner, segments, snapshot: None, clock, log, age }
     }
 
     /// Writes until the member stops, and then what is missing.
@@ -93,20 +97,23 @@ impl ArchiveThread {
         }
         // A task that was interrupted is repeated.
         self.planner.done(self.clock.now(), TaskResult::Failed);
+        self.tell_leader();
         self.planner.finish(self.clock.now());
-        while self.lag() > Duration::ZERO && self.step().await {}
+        while !self.planner.is_finished(self.clock.now(), self.applied()) && self.step().await {}
     }
 
     fn applied(&self) -> Index {
         self.parts.handle.latest().index
     }
 
-    fn lag(&self) -> Duration {
-        self.planner.lag(self.clock.now(), self.applied())
+    fn tell_leader(&mut self) {
+        let is_leaderless = self.parts.handle.status().leader == NodeId::NONE;
+        self.planner.set_leaderless(self.clock.now(), is_leaderless);
     }
 
     /// Carries out the next task. Returns `false` if none is due.
     async fn step(&mut self) -> bool {
+        self.tell_leader();
         let date = u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX);
         let task = self.planner.poll(self.clock.now(), date, self.parts.turn.writes());
         let found = task.is_some();
@@ -117,10 +124,11 @@ impl ArchiveThread {
             self.snapshot = None;
         }
         self.parts.turn.keep_after(self.planner.needed_after());
-        self.parts.metrics.archive_lag(self.lag());
-        for note in self.planner.take_notes() {
-            self.log(note);
-        }
+        let now = self.clock.now();
+        self.parts.metrics.archive_lag(self.planner.lag(now, self.applied()));
+        self.age.set(self.planner.restorable_age(now), now);
+        self.planner.take_notes().into_iter().for_each(|note| self.log.note(note));
+        self.planner.take_events().into_iter().for_each(|event| self.log.event(event));
         found
     }
 
@@ -132,9 +140,15 @@ impl ArchiveThread {
                 drop(view);
                 self.planner.read_log(self.clock.now(), &mut self.segments, applied);
                 if let Some(error) = self.segments.take_error() {
-                    self.failed(&error);
+                    self.failed(RequestKind::Write, &error);
                 }
                 return;
+            }
+            ArchiveTask::Confirm if self.planner.confirms_through_log() => {
+                match self.parts.commit_nothing().await {
+                    true => TaskResult::Confirmed(self.applied()),
+                    false => TaskResult::Failed,
+                }
             }
             ArchiveTask::Confirm => {
                 let read = self.parts.handle.read().await;
@@ -145,57 +159,68 @@ impl ArchiveThread {
                 let piece = self.snapshot.as_mut().and_then(|file| file.next_piece(bytes));
                 TaskResult::Piece(piece.unwrap_or_default())
             }
-            task => self.request(task).await,
+            ArchiveTask::Objects { folder, after, before } => {
+                return self.list(&folder, &after, &before).await;
+            }
+            ArchiveTask::Folders { folder } => {
+                let names = self.in_time(self.store.folders(&folder)).await;
+                self.noted(RequestKind::List, names).map_or(TaskResult::Failed, TaskResult::Names)
+            }
+            ArchiveTask::Put { name, bytes } => {
+                let len = bytes.len();
+                let put = self.in_time(self.store.put(&name, bytes)).await;
+                let put = put.inspect(|()| self.parts.metrics.archive_wrote(len));
+                self.noted(RequestKind::Write, put)
+                    .map_or(TaskResult::Failed, |()| TaskResult::Done)
+            }
+            ArchiveTask::Delete { names } => {
+                let deleted = self.in_time(self.store.delete(names)).await;
+                self.noted(RequestKind::Delete, deleted)
+                    .map_or(TaskResult::Failed, |()| TaskResult::Done)
+            }
         };
         self.planner.done(self.clock.now(), result);
     }
 
-    /// Sends a request to the store.
-    async fn request(&mut self, task: ArchiveTask) -> TaskResult {
-        let wrote = if let ArchiveTask::Put { bytes, .. } = &task { bytes.len() } else { 0 };
-        let store = &self.store;
-        let answer = async {
-            Ok::<_, Failure>(match task {
-                ArchiveTask::Folders { folder } => TaskResult::Names(store.folders(&folder).await?),
-                ArchiveTask::Objects { folder, after, before } => {
-                    TaskResult::Objects(store.objects(&folder, &after, &before).await?)
+    /// Lists objects up to their end, or until the rest can wait for another task.
+    async fn list(&mut self, folder: &str, after: &str, before: &str) {
+        let mut listing = self.store.listing(folder, after, before);
+        loop {
+            let read = self.in_time(self.store.read_page(folder, &mut listing)).await;
+            let now = self.clock.now();
+            return match self.noted(RequestKind::List, read) {
+                None => self.planner.done(now, TaskResult::Failed),
+                Some(false) => self.planner.done(now, TaskResult::Objects(listing.into_objects())),
+                Some(true) if listing.is_resumable() => {
+                    self.planner.listed_page(now, listing.into_objects());
                 }
-                ArchiveTask::Put { name, bytes } => {
-                    store.put(&name, bytes).await?;
-                    TaskResult::Done
-                }
-                ArchiveTask::Delete { names } => {
-                    store.delete(names).await?;
-                    TaskResult::Done
-                }
-                other => unreachable!("{other:?} is not for the store"),
-            })
-        };
-        let error = match self.clock.within(REQUEST_TIMEOUT, answer).await {
-            Ok(Ok(result)) => {
-                self.parts.metrics.archive_wrote(wrote);
-                if std::mem::take(&mut self.fails) {
-                    self.parts.logger.info("the archive can be written again", &self.url());
-                }
-                return result;
-            }
-            Ok(Err(failure)) => failure.to_string(),
-            Err(_) => format!("{store} did not answer within {REQUEST_TIMEOUT:?}"),
-        };
-        self.failed(&error);
-        TaskResult::Failed
+                Some(true) => continue,
+            };
+        }
     }
 
-    fn url(&self) -> [(&'static str, Value); 1] {
-        [("archive-url", self.store.to_string().into())]
+    /// Waits for a request to the store.
+    async fn in_time<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let late =
+            |_| Failure::new(format!("{} did not answer within {REQUEST_TIMEOUT:?}", self.store));
+        self.clock.within(REQUEST_TIMEOUT, request).await.map_err(late)?
     }
 
-    fn failed(&mut self, error: &str) {
-        self.fails = true;
+    /// Logs and counts how a request has ended.
+    fn noted<T>(&mut self, kind: RequestKind, result: Result<T, Failure>) -> Option<T> {
+        match &result {
+            Ok(_) => self.log.succeeded(kind),
+            Err(failure) => self.failed(kind, &failure.to_string()),
+        }
+        result.ok()
+    }
+
+    fn failed(&mut self, kind: RequestKind, error: &str) {
         self.parts.metrics.archive_failed();
-        self.parts
-            .logger
-            .warn("the archive cannot be written; trying again", &[("error", error.into())]);
+        self.log.failed(kind, error);
     }
 
     async fn take_snapshot(&mut self) -> TaskResult {
@@ -204,7 +229,7 @@ impl ArchiveThread {
             return TaskResult::Failed;
         };
         if let Err(why) = check_names(&state.auth) {
-            self.failed(&why);
+            self.failed(RequestKind::Write, &why);
             return TaskResult::Failed;
         }
         let Ok(hasher) = state.kv.hasher(0) else { return TaskResult::Failed };
@@ -224,31 +249,5 @@ impl ArchiveThread {
         };
         self.snapshot = Some(file);
         TaskResult::Snapshot(info)
-    }
-
-    fn log(&self, note: ArchiveNote) {
-        let logger = &self.parts.logger;
-        let [url] = self.url();
-        match note {
-            ArchiveNote::Begun { line } => {
-                logger.info("began a line of the archive", &[url, ("line", line.to_string().into())]);
-            }
-            ArchiveNote::Continued { line, after } => {
-                let fields = [url, ("line", line.to_string().into()), ("after-index", after.0.into())];
-                logger.info("continuing the archive", &fields);
-            }
-            ArchiveNote::LogGone { archived, first } => logger.warn(
-                "the log no longer holds what the archive lacks: it begins anew with a checkpoint, and \
-                 the moments between cannot be restored",
-                &[url, ("archived-index", archived.0.into()), ("first-index", first.0.into())],
-            ),
-            ArchiveNote::CheckpointArchived { index, bytes } => {
-                let fields = [url, ("index", index.0.into()), ("bytes", bytes.into())];
-                logger.info("archived a checkpoint", &fields);
-            }
-            ArchiveNote::Removed { objects } => {
-                logger.info("deleted old objects of the archive", &[url, ("objects", objects.into())]);
-            }
-        }
     }
 }

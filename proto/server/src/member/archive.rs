@@ -2,8 +2,11 @@
 
 use super::config::{Config, QUOTA_DEFAULT};
 use crate::{Handle, Metrics};
-use keel_core::{Index, NodeId, Status};
+use keel_core::command::{AlarmAction, Command};
+use keel_core::{Index, NodeId, Status, Ticket};
 use keel_host::{Failure, Logger, Stop, Time};
+use keel_wire::messages::convert::propose;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,6 +47,19 @@ pub struct ArchiveParts {
     pub finish: Stop,
     /// Set by the thread when it has done so.
     pub finished: Stop,
+}
+
+impl ArchiveParts {
+    /// Commits a command that changes nothing: a request for the alarms. Returns whether it was applied.
+    pub async fn commit_nothing(&self) -> bool {
+        let command = Command::Alarm { action: AlarmAction::Get, member: NodeId::NONE, kind: None };
+        let alarm = Some(pb::AlarmRequest::default());
+        let request = pb::InternalRaftRequest { alarm, ..Default::default() };
+        match propose(Ticket(self.handle.next_id()), command, request, None, usize::MAX) {
+            Ok(proposal) => self.handle.propose(proposal).await.is_ok(),
+            Err(_) => false,
+        }
+    }
 }
 
 /// What the driver and the archive's thread tell each other.

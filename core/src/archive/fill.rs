@@ -1,0 +1,82 @@
+//! Copies entries of the log into a line, apart from the runs that its writer adds at the end.
+
+use super::ArchiveTask;
+use super::names::{ArchiveLine, RUN_ENTRIES_MAX};
+use super::planner::ArchiveOptions;
+use super::run::encode_run;
+use super::survey::EntryGap;
+use crate::types::{Index, Term};
+use crate::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
+use alloc::format;
+
+/// The result of reading the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FillOutcome {
+    /// There is another task.
+    Going,
+    /// All entries are stored.
+    Done,
+    /// The log has no further entry that is known to be committed.
+    Exhausted,
+    /// The log no longer holds the next entry. It begins with this one.
+    Gone(Index),
+}
+
+#[derive(Debug)]
+pub(super) struct RunFill {
+    pub(super) line: ArchiveLine,
+    wanted: EntryGap,
+    cursor: LogCursor,
+    /// The run that is being written.
+    put: Option<ArchiveTask>,
+}
+
+impl RunFill {
+    /// `time` is for entries that have none in the log, and not later than theirs.
+    pub(super) fn new(line: ArchiveLine, wanted: EntryGap, time: u64) -> RunFill {
+        RunFill { line, wanted, cursor: LogCursor::new(wanted.first).with_time(time), put: None }
+    }
+
+    /// The last entry that was read from the log.
+    pub(super) fn position(&self) -> Index {
+        self.cursor.next_index().prev()
+    }
+
+    /// The entries that were read from the log, if any.
+    pub(super) fn filled(&self) -> Option<EntryGap> {
+        let (first, last) = (self.wanted.first, self.position());
+        (first <= last).then_some(EntryGap { first, last })
+    }
+
+    pub(super) fn task(&self) -> ArchiveTask {
+        self.put.clone().unwrap_or(ArchiveTask::ReadLog)
+    }
+
+    /// The run is stored.
+    pub(super) fn stored(&mut self) {
+        self.put = None;
+    }
+
+    pub(super) fn read_log(
+        &mut self,
+        source: &mut dyn LogSource,
+        applied: (Index, Term),
+        options: &ArchiveOptions,
+    ) -> Result<FillOutcome, Unreadable> {
+        let left = self.wanted.last.0.saturating_sub(self.position().0);
+        let count = usize::try_from(left).unwrap_or(usize::MAX).min(RUN_ENTRIES_MAX);
+        if count == 0 {
+            return Ok(FillOutcome::Done);
+        }
+        Ok(match self.cursor.read(source, applied, count, options.run_bytes)? {
+            CommittedEntries::Read { entries, .. } if entries.is_empty() => FillOutcome::Exhausted,
+            CommittedEntries::Read { entries, .. } => {
+                let (run, bytes) = encode_run(options.cluster, &entries);
+                let name = format!("{}{run}", self.line.log_folder(options.cluster));
+                self.put = Some(ArchiveTask::Put { name, bytes });
+                FillOutcome::Going
+            }
+            CommittedEntries::Gone(first) => FillOutcome::Gone(first),
+        })
+    }
+}

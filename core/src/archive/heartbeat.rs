@@ -1,0 +1,72 @@
+//! Heartbeats: empty objects whose names say that a line was seen to be restorable, and up to which
+//! moment. They tell a cluster in which nobody writes from one that is no longer archived, and they
+//! spare the next writer a long listing.
+
+use super::names::{CheckpointFolder, RunMark, numbers};
+use crate::types::Index;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+/// A checkpoint as a listing shows it while it is whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredCheckpoint {
+    /// Its folder.
+    pub folder: CheckpointFolder,
+    /// The number of its objects.
+    pub objects: u64,
+    /// Their size, at least: encryption adds to what was sent.
+    pub bytes: u64,
+}
+
+/// The name of a heartbeat. Heartbeats are ordered by their number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Heartbeat {
+    /// One more than that of the heartbeat before. A clock may be set back, so it orders nothing.
+    pub number: u32,
+    /// Every write that was acknowledged at this time is in the line; in milliseconds since 1970.
+    pub time: u64,
+    /// The newest entry in the line.
+    pub last: Index,
+    /// The newest command in the line.
+    pub mark: Option<RunMark>,
+    /// The checkpoint from which runs lead to `last`.
+    pub checkpoint: StoredCheckpoint,
+}
+
+impl fmt::Display for Heartbeat {
+    /// The number counts down, so that a listing begins with the newest, also where none can be deleted.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Heartbeat { number, time, last, mark, checkpoint } = self;
+        let StoredCheckpoint { folder, objects, bytes } = checkpoint;
+        let (mark, crc) = mark.map_or((0, 0), |mark| (mark.index.0, mark.crc));
+        write!(f, "{:08x}-{time:x}-{:x}-{mark:x}-{crc:x}-", !number, last.0)?;
+        write!(f, "{objects:x}-{bytes:x}_{folder}")
+    }
+}
+
+impl Heartbeat {
+    /// The heartbeat of this name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Heartbeat> {
+        let (own, folder) = name.split_once('_')?;
+        let [number, time, last, mark, crc, objects, bytes] = numbers(own)?;
+        let (folder, crc) = (CheckpointFolder::parse(folder)?, u32::try_from(crc).ok()?);
+        let heartbeat = Heartbeat {
+            number: !u32::try_from(number).ok()?,
+            time,
+            last: Index(last),
+            mark: (mark != 0).then_some(RunMark { index: Index(mark), crc }),
+            checkpoint: StoredCheckpoint { folder, objects, bytes },
+        };
+        (mark <= last && last <= u64::MAX / 2 && heartbeat.to_string() == name).then_some(heartbeat)
+    }
+
+    /// The heartbeats of a listing, oldest first.
+    #[must_use]
+    pub fn all(objects: &[(String, u64)]) -> Vec<Heartbeat> {
+        let mut all: Vec<_> = objects.iter().filter_map(|it| Heartbeat::parse(&it.0)).collect();
+        all.sort_unstable();
+        all
+    }
+}
