@@ -15,23 +15,23 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 /// The URL of the archive in a test's directory.
-fn url(dir: &Path) -> String {
+pub(crate) fn url(dir: &Path) -> String {
     format!("file://{}/archive", dir.display())
 }
 
-async fn archived_cluster(dir: &Path, members: usize) -> Cluster {
+pub(crate) async fn archived_cluster(dir: &Path, members: usize) -> Cluster {
     let flags = [format!("--archive-url={}", url(dir)), String::from("--archive-interval=1s")];
     let started = Cluster::start(&dir.join("old"), &vec![ours(); members], None, &flags).await;
     started.expect("all members start")
 }
 
-async fn put(addr: &str, key: &str, value: &str) -> i64 {
+pub(crate) async fn put(addr: &str, key: &str, value: &str) -> i64 {
     let put: pb::PutResponse = retry(addr, "/etcdserverpb.KV/Put", &put_request(key, value)).await;
     put.header.expect("a header").revision
 }
 
 /// Waits until the archive holds a revision.
-async fn wait_for_revision(dir: &Path, revision: i64) {
+pub(crate) async fn wait_for_revision(dir: &Path, revision: i64) {
     let begun = Instant::now();
     let (revision, url) = (format!("--revision={revision}"), url(dir));
     let probe = ["archive", "restore", &url, "--data-dir=probe", &revision];
@@ -117,7 +117,7 @@ fn unpack(name: &str, dir: &Path) {
 }
 
 /// The objects of an archive, in order.
-fn objects(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn objects(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut dirs = vec![dir.join("archive")];
     while let Some(next) = dirs.pop() {
@@ -151,7 +151,7 @@ fn flip(path: &Path) {
 }
 
 /// What `verify` finds in a damaged archive.
-fn damage(dir: &Path, url: &str) -> String {
+pub(crate) fn damage(dir: &Path, url: &str) -> String {
     let out = crate::output(dir, &["archive", "verify", url]);
     assert_eq!(out.status.code(), Some(1));
     String::from_utf8_lossy(&out.stdout).into_owned()

@@ -18,6 +18,15 @@ pub(crate) struct MockStore {
 
 impl MockStore {
     pub(crate) fn start(respond: Respond) -> MockStore {
+        MockStore::serve(respond, false)
+    }
+
+    /// The same, but each request is followed by the names of its headers, each after a space.
+    pub(crate) fn start_with_headers(respond: Respond) -> MockStore {
+        MockStore::serve(respond, true)
+    }
+
+    fn serve(respond: Respond, with_headers: bool) -> MockStore {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
         let (sender, requests) = channel();
@@ -25,7 +34,8 @@ impl MockStore {
             for stream in listener.incoming().map_while(Result::ok) {
                 let sender = sender.clone();
                 thread::spawn(move || {
-                    let Some(request) = read_request(&stream) else { return };
+                    let Some((request, headers)) = read_request(&stream) else { return };
+                    let request = if with_headers { request + &headers } else { request };
                     let response = respond(&request);
                     // The test may have ended.
                     let _ = sender.send(request);
@@ -50,24 +60,25 @@ impl MockStore {
     }
 }
 
-/// Reads a request with its body; returns the method and the path.
-fn read_request(stream: &TcpStream) -> Option<String> {
+/// Reads a request with its body; returns the method and the path, and the names of the headers.
+fn read_request(stream: &TcpStream) -> Option<(String, String)> {
     let mut reader = BufReader::new(stream);
     let mut first = String::new();
     reader.read_line(&mut first).ok()?;
-    let mut len = 0;
+    let (mut len, mut headers) = (0, String::new());
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).ok()?;
         if line.trim().is_empty() {
             break;
         }
+        headers = format!("{headers} {}", line.split_once(':')?.0.to_ascii_lowercase());
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             len = value.trim().parse().ok()?;
         }
     }
     std::io::copy(&mut reader.take(len), &mut std::io::sink()).ok()?;
-    Some(first.trim_end().strip_suffix(" HTTP/1.1")?.to_owned())
+    Some((first.trim_end().strip_suffix(" HTTP/1.1")?.to_owned(), headers))
 }
 
 /// A whole response.

@@ -6,6 +6,7 @@
 //! ```
 
 mod changes;
+mod freshness;
 mod prune;
 mod restore;
 mod status;
@@ -32,7 +33,7 @@ pub(super) enum ArchiveCommand {
     /// Restores a moment to the data directory of a new cluster's member
     Restore(Box<restore::ArchiveRestore>),
     /// Reads all objects, and compares restored states with the hashes that the cluster had
-    Verify(ArchiveArgs),
+    Verify(verify::Verify),
     /// Deletes what is too old
     Prune(prune::Prune),
 }

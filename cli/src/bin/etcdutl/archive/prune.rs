@@ -1,11 +1,11 @@
 //! `archive prune`: deletes what is too old, in all lines. A server does that only for the line that it
-//! writes, and for lines that are too old as a whole.
+//! writes, and for the lines that this one follows.
 
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use clap::Args;
 use jiff::Timestamp;
-use keel_core::archive::{ArchiveSweep, ArchiveTask, TaskResult};
+use keel_core::archive::{ArchiveLine, ArchiveSweep, ArchiveTask, TaskResult};
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
@@ -32,8 +32,8 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
         other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
     };
     let catalog = Catalog::open(&args.archive).await?;
-    let Some(&newest) = catalog.lines().await?.last() else {
-        return Err(ExitError::new("the archive has no line"));
+    let Some(newest) = newest_restorable(&catalog).await? else {
+        return Err(ExitError::new("the archive has no line with a whole checkpoint"));
     };
     let now = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
     let retention = u64::try_from(args.retention.as_millis()).unwrap_or(u64::MAX);
@@ -65,4 +65,16 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
         (false, true) => say(format_args!("objects to delete: {deleted}")),
         (false, false) => say(format_args!("deleted objects: {deleted}")),
     }
+}
+
+/// The newest line with a whole checkpoint. A newer one may never get one.
+async fn newest_restorable(catalog: &Catalog) -> Result<Option<ArchiveLine>, ExitError> {
+    for line in catalog.lines().await?.into_iter().rev() {
+        for folder in catalog.checkpoints(line).await? {
+            if catalog.contents(line, &folder).await?.whole {
+                return Ok(Some(line));
+            }
+        }
+    }
+    Ok(None)
 }

@@ -1,24 +1,57 @@
 //! `archive verify`: reads every object, and compares restored states with the hashes that the cluster had.
+//!
+//! Servers write and delete meanwhile. So what seems to be missing is listed again before it counts.
 
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
-use super::moment::Moment;
+use super::freshness::{RestorableLine, current, holes, staleness};
+use super::moment::{Moment, shown};
 use super::recover::{Recovery, Start, damaged};
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use jiff::Timestamp;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, RunName, decode_run, run_with,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
+    RunName, decode_run, entry_gaps,
 };
+use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::Page;
 use keel_tools::progress;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Checkpoints of a line whose state is restored and compared.
 const SAMPLES: usize = 3;
+/// Runs that are read at the same time.
+const RUNS_AHEAD: usize = 32;
+
+/// Arguments of `archive verify`.
+#[derive(Debug, Args)]
+pub(in super::super) struct Verify {
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// Fail if the newest restorable moment is older than this, such as 5m
+    #[arg(long, value_parser = command_line::duration)]
+    max_age: Option<Duration>,
+    /// Only this line, as `etcdutl archive status` names it
+    #[arg(long)]
+    line: Option<String>,
+}
 
 /// What was found.
 #[derive(Default)]
 struct Findings {
+    /// The lines of the cluster that is being read.
+    lines: Vec<RestorableLine>,
+    /// The newest restorable moment of the cluster that is furthest behind, in milliseconds since 1970.
+    until: Option<u64>,
+    /// Why that is too old.
+    stale: Vec<String>,
+    /// Times that no line holds. That is no damage.
+    holes: Vec<String>,
     objects: usize,
     bytes: u64,
     /// States with the hash that the cluster had.
@@ -27,9 +60,20 @@ struct Findings {
 }
 
 /// A whole checkpoint.
-type Whole = (CheckpointFolder, ArchiveManifest);
+struct Whole {
+    folder: CheckpointFolder,
+    manifest: ArchiveManifest,
+    /// Where its restore begins: at the checkpoint before it, if runs lead from there to it.
+    base: CheckpointFolder,
+}
 
-pub(super) async fn run(common: &Common, args: &ArchiveArgs) -> Result<(), ExitError> {
+/// The runs that were read, and whether each is good.
+type Runs = BTreeMap<RunName, bool>;
+
+pub(super) async fn run(common: &Common, verify: &Verify) -> Result<(), ExitError> {
+    let args = &verify.archive;
+    // Not at the end: reading a large archive takes long, and its servers go on meanwhile.
+    let begun = now();
     let json = match common.write_out.as_str() {
         "simple" => false,
         "json" => true,
@@ -37,12 +81,36 @@ pub(super) async fn run(common: &Common, args: &ArchiveArgs) -> Result<(), ExitE
     };
     let mut found = Findings::default();
     for catalog in Catalog::all(args).await? {
-        for line in catalog.lines().await? {
+        for line in verify.lines(&catalog).await? {
             let whole = found.read_line(&catalog, line).await?;
             found.compare(common, &catalog, line, &whole).await?;
         }
+        found.judge(&catalog, begun, verify.max_age);
+    }
+    for hole in &found.holes {
+        common.logger.warn(
+            "no line of the archive holds these moments",
+            &[("moments", hole.as_str().into())],
+        );
     }
     found.print(json)
+}
+
+impl Verify {
+    async fn lines(&self, catalog: &Catalog) -> Result<Vec<ArchiveLine>, ExitError> {
+        let mut lines = catalog.lines().await?;
+        if let Some(wanted) = &self.line {
+            lines.retain(|line| line.to_string().eq_ignore_ascii_case(wanted.trim()));
+            if lines.is_empty() {
+                let Catalog { store, cluster } = catalog;
+                return Err(ExitError::arguments(format!(
+                    "cluster {cluster:x} in {store} has no such line: see `etcdutl archive status`, and \
+                     --cluster"
+                )));
+            }
+        }
+        Ok(lines)
+    }
 }
 
 impl Findings {
@@ -52,35 +120,119 @@ impl Findings {
         catalog: &Catalog,
         line: ArchiveLine,
     ) -> Result<Vec<Whole>, ExitError> {
-        let mut whole: Vec<Whole> = Vec::new();
+        let mut heartbeat = newest_heartbeat(catalog, line).await?;
+        let (mut whole, mut runs) = (self.read_checkpoints(catalog, line).await?, Runs::new());
+        self.read_runs(catalog, line, None, &mut runs).await?;
+        let end = runs.keys().map(|run| run.last).max().unwrap_or_default();
+        let mut found = survey(&whole, &runs, heartbeat.as_ref(), end);
+        if !found.is_sound() {
+            // A sweep deletes heartbeats, then checkpoints, then runs: this order sees what it has done.
+            self.read_runs(catalog, line, Some(end), &mut runs).await?;
+            whole = still_whole(catalog, line, whole).await?;
+            if whole.is_empty() && found.newest.is_some() {
+                whole = self.read_checkpoints(catalog, line).await?;
+            }
+            heartbeat = newest_heartbeat(catalog, line).await?.and(heartbeat);
+            found = survey(&whole, &runs, heartbeat.as_ref(), end);
+        }
+        self.report(catalog, line, &found, &whole).await?;
+        let good = good(&runs);
+        for at in 1..whole.len() {
+            let before = whole[at - 1].folder;
+            if entry_gaps(&good, before.index, whole[at].folder.index).is_empty() {
+                whole[at].base = before;
+            }
+        }
+        Ok(whole)
+    }
+
+    async fn read_checkpoints(
+        &mut self,
+        catalog: &Catalog,
+        line: ArchiveLine,
+    ) -> Result<Vec<Whole>, ExitError> {
+        let mut whole = Vec::new();
         for folder in catalog.checkpoints(line).await? {
             let contents = catalog.contents(line, &folder).await?;
             self.objects += contents.objects;
             self.bytes += contents.bytes;
-            if contents.whole {
-                let manifest = self.read_checkpoint(catalog, &catalog.folder(line, &folder)).await;
-                whole.extend(manifest.map(|manifest| (folder, manifest)));
+            if !contents.whole {
+                continue;
+            }
+            let known = self.damaged.len();
+            match self.read_checkpoint(catalog, &catalog.folder(line, &folder)).await {
+                Some(manifest) => whole.push(Whole { folder, manifest, base: folder }),
+                None if catalog.contents(line, &folder).await?.whole => {}
+                // It was swept meanwhile.
+                None => self.damaged.truncate(known),
             }
         }
-        let found = catalog.runs(line, Index(0), None).await?;
+        Ok(whole)
+    }
+
+    /// Reads the runs up to an entry that were not read yet.
+    async fn read_runs(
+        &mut self,
+        catalog: &Catalog,
+        line: ArchiveLine,
+        until: Option<Index>,
+        runs: &mut Runs,
+    ) -> Result<(), ExitError> {
+        let mut found = catalog.runs(line, Index(0), until).await?;
+        found.retain(|(run, _)| !runs.contains_key(run));
         let bar = progress::bytes(found.iter().map(|(_, bytes)| bytes).sum());
-        let mut runs = Vec::new();
-        for (run, bytes) in found {
-            let name = format!("{}{run}", line.log_folder(catalog.cluster));
-            let read = catalog.object(&name).await.and_then(|object| {
-                let entries = decode_run(catalog.cluster, &run, &object);
-                entries.map(drop).map_err(|why| damaged(&name, why))
-            });
-            if self.note(read) {
-                runs.push(run);
+        let read = stream::iter(&found)
+            .map(async |(run, bytes)| (*run, *bytes, read_run(catalog, line, run).await));
+        let mut read = read.buffered(RUNS_AHEAD);
+        while let Some((run, bytes, result)) = read.next().await {
+            if let Some(result) = result? {
+                runs.insert(run, self.note(result));
+                self.objects += 1;
+                self.bytes += bytes;
             }
-            self.objects += 1;
-            self.bytes += bytes;
             bar.inc(bytes);
         }
         bar.finish_and_clear();
-        self.find_gaps(line, &runs, whole.first().map(|(folder, _)| folder.index));
-        Ok(whole)
+        Ok(())
+    }
+
+    /// Notes what a line lacks, and what can be restored from it.
+    async fn report(
+        &mut self,
+        catalog: &Catalog,
+        line: ArchiveLine,
+        found: &LineSurvey,
+        whole: &[Whole],
+    ) -> Result<(), ExitError> {
+        let lacks = |first: Index, last: Index| {
+            format!("line {line} lacks the entries {} to {}", first.0, last.0)
+        };
+        self.damaged.extend(found.gaps.iter().map(|gap| lacks(gap.first, gap.last)));
+        if found.has_lost_checkpoints {
+            self.damaged.push(format!("line {line} has no whole checkpoint left"));
+        }
+        if let Some(((last, until), first)) = found.newest.zip(whole.first().map(|it| it.folder)) {
+            let links =
+                catalog.store.objects(&line.follows_folder(catalog.cluster), "", "").await?;
+            let follows = ArchiveLine::all(links.iter().map(|(name, _)| name));
+            self.lines.push(RestorableLine { line, follows, first, last, until });
+        }
+        Ok(())
+    }
+
+    /// Judges the lines of a cluster together.
+    fn judge(&mut self, catalog: &Catalog, begun: u64, max_age: Option<Duration>) {
+        let lines = std::mem::take(&mut self.lines);
+        if lines.is_empty() {
+            let cluster = catalog.cluster;
+            self.damaged.push(format!(
+                "nothing of cluster {cluster:x} can be restored: it has no whole checkpoint"
+            ));
+        }
+        let current = current(&lines);
+        self.until = current.iter().map(|it| it.until).chain(self.until).min();
+        self.stale.extend(max_age.and_then(|max_age| staleness(&current, begun..now(), max_age)));
+        self.holes.extend(holes(&lines));
     }
 
     /// Notes an error. Returns whether there was none.
@@ -112,26 +264,6 @@ impl Findings {
         whole.then_some(manifest)
     }
 
-    /// Entries that are missing between the first whole checkpoint of a line and its end.
-    fn find_gaps(&mut self, line: ArchiveLine, runs: &[RunName], checkpoint: Option<Index>) {
-        let Some(mut next) = checkpoint.map(Index::next) else { return };
-        let last = runs.iter().map(|run| run.last).max().unwrap_or_default();
-        while next <= last {
-            if let Some(run) = run_with(runs, next) {
-                next = run.last.next();
-                continue;
-            }
-            let after = runs.iter().map(|run| run.first).filter(|first| *first > next).min();
-            let after = after.unwrap_or(last.next());
-            self.damaged.push(format!(
-                "line {line} lacks the entries {} to {}",
-                next.0,
-                after.prev().0
-            ));
-            next = after;
-        }
-    }
-
     /// Restores some checkpoints of a line, the newest among them: from the one before, with the entries
     /// between the two, if there is one.
     async fn compare(
@@ -143,12 +275,10 @@ impl Findings {
     ) -> Result<(), ExitError> {
         let step = whole.len().div_ceil(SAMPLES).max(1);
         for at in (0..whole.len()).rev().step_by(step) {
-            let (folder, manifest) = &whole[at];
+            let Whole { folder, manifest, base } = &whole[at];
             let mut recovery = Recovery::new(catalog, &common.logger, &std::env::temp_dir())?;
-            let mut folders = catalog.checkpoints(line).await?;
-            folders.retain(|other| other < folder || at == 0 && other == folder);
             let moment = Moment::Entry(folder.index);
-            let opened = recovery.open_line(line, folders, moment, Start::Nearest).await;
+            let opened = recovery.open_line(line, vec![*base], moment, Start::Nearest).await;
             let compared = match opened {
                 Ok(Some(mut reader)) => loop {
                     match reader.next().await {
@@ -162,6 +292,8 @@ impl Findings {
             };
             match compared {
                 Ok(()) => self.equal += 1,
+                // It was swept meanwhile.
+                Err(_) if !catalog.contents(line, base).await?.whole => {}
                 Err(why) => {
                     let name = catalog.folder(line, folder);
                     self.damaged.push(format!("{name} cannot be restored: {why}"));
@@ -172,7 +304,7 @@ impl Findings {
     }
 
     fn print(self, json: bool) -> Result<(), ExitError> {
-        let Findings { objects, bytes, equal, damaged } = self;
+        let Findings { objects, bytes, equal, damaged, .. } = self;
         let mut page = Page::new();
         if json {
             page.line(json!({
@@ -180,23 +312,83 @@ impl Findings {
                 "objects": objects,
                 "bytes": bytes,
                 "statesCompared": equal,
+                "restorableUntil": self.until.map(shown),
+                "tooOld": self.stale,
+                "holes": self.holes,
                 "damaged": damaged.iter().map(|line| Value::from(line.as_str())).collect::<Vec<_>>(),
             }))?;
         } else if damaged.is_empty() {
             page.line(format_args!(
                 "sound: {objects} objects with {bytes} bytes; {equal} restored states have the cluster's \
-                 hash"
+                 hash; restorable until {}",
+                shown(self.until.unwrap_or_default())
             ))?;
         } else {
             damaged.iter().try_for_each(|line| page.line(line))?;
         }
         page.turn()?;
         match damaged.len() {
-            0 => Ok(()),
+            0 if self.stale.is_empty() => Ok(()),
             _ if json => Err(ExitError::silent()),
+            0 => Err(ExitError::new(self.stale.join("; "))),
             count => Err(ExitError::new(format!("the archive is damaged in {count} places"))),
         }
     }
+}
+
+/// In milliseconds since 1970.
+fn now() -> u64 {
+    u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default()
+}
+
+async fn newest_heartbeat(
+    catalog: &Catalog,
+    line: ArchiveLine,
+) -> Result<Option<Heartbeat>, ExitError> {
+    let (store, folder) = (&catalog.store, line.heartbeat_folder(catalog.cluster));
+    let mut listing = store.listing(&folder, "", "");
+    while store.read_page(&folder, &mut listing).await? && !listing.is_resumable() {}
+    Ok(Heartbeat::all(&listing.into_objects()).pop())
+}
+
+/// Whether a run is good; `None` if it is no longer there. A store that fails says nothing about it.
+async fn read_run(
+    catalog: &Catalog,
+    line: ArchiveLine,
+    run: &RunName,
+) -> Result<Option<Result<(), ExitError>>, ExitError> {
+    let name = format!("{}{run}", line.log_folder(catalog.cluster));
+    let object = match catalog.object(&name).await {
+        Err(_) if catalog.store.get(&name).await?.is_none() => return Ok(None),
+        Err(_) => catalog.object(&name).await,
+        object => object,
+    };
+    let decode =
+        |object| decode_run(catalog.cluster, run, &object).map_err(|why| damaged(&name, why));
+    Ok(Some(object.and_then(decode).map(drop)))
+}
+
+async fn still_whole(
+    catalog: &Catalog,
+    line: ArchiveLine,
+    checkpoints: Vec<Whole>,
+) -> Result<Vec<Whole>, ExitError> {
+    let mut whole = Vec::new();
+    for checkpoint in checkpoints {
+        if catalog.contents(line, &checkpoint.folder).await?.whole {
+            whole.push(checkpoint);
+        }
+    }
+    Ok(whole)
+}
+
+fn good(runs: &Runs) -> Vec<RunName> {
+    runs.iter().filter(|(_, is_good)| **is_good).map(|(run, _)| *run).collect()
+}
+
+fn survey(whole: &[Whole], runs: &Runs, heartbeat: Option<&Heartbeat>, end: Index) -> LineSurvey {
+    let folders: Vec<_> = whole.iter().map(|it| it.folder).collect();
+    LineSurvey::new(&folders, &good(runs), heartbeat, end)
 }
 
 /// Compares a restored state with the hash in a manifest.
