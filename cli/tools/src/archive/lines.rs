@@ -7,7 +7,7 @@ use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with};
+use keel_core::archive::{ArchiveLine, CheckpointFolder, Heartbeat, RunMark, encode_run, run_with};
 use keel_host::Logger;
 use std::slice;
 
@@ -29,10 +29,12 @@ struct LineSpan {
     line: ArchiveLine,
     /// Its oldest whole checkpoint.
     first: Option<CheckpointFolder>,
-    /// The time of its newest entry or checkpoint.
+    /// The time of its newest entry, checkpoint or heartbeat.
     end: u64,
     /// Its newest command.
     mark: Option<RunMark>,
+    /// The lines that a member has seen to be of the same cluster.
+    follows: Vec<ArchiveLine>,
 }
 
 /// The lines that a command may read.
@@ -90,7 +92,7 @@ impl<'a> LineChoice<'a> {
     /// Whether a line may be the next one of the same cluster. Two members of it can both write for a
     /// moment, and then the newer line has all that the older one has.
     async fn follows(&self, older: &LineSpan, newer: &LineSpan) -> Result<bool, ExitError> {
-        if older.end <= newer.line.begun {
+        if older.end <= newer.line.begun || newer.follows.contains(&older.line) {
             return Ok(true);
         }
         match older.mark.zip(newer.first) {
@@ -143,7 +145,11 @@ impl Catalog {
         let runs = self.runs(line, index, None).await?;
         let end = runs.iter().map(|(run, _)| run.latest).fold(time, u64::max);
         let mark = runs.iter().filter_map(|(run, _)| run.mark).max();
-        Ok(LineSpan { line, first, end, mark })
+        let heartbeats = self.store.objects(&line.heartbeat_folder(self.cluster), "", "").await?;
+        let end = Heartbeat::all(&heartbeats).pop().map_or(end, |newest| end.max(newest.time));
+        let links = self.store.objects(&line.follows_folder(self.cluster), "", "").await?;
+        let follows = ArchiveLine::all(links.iter().map(|(name, _)| name));
+        Ok(LineSpan { line, first, end, mark, follows })
     }
 
     /// Whether the log of a line has a command.
