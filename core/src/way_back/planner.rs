@@ -290,11 +290,12 @@ impl WayBackPlanner {
         }
         let records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
         self.log_flight = Some(LogFlight::SnapshotRecord);
-        if !database.is_received {
+        if !database.is_received && self.end.last > *index {
             return Some(vec![EtcdOp::Append(records)]);
         }
-        // Each of the two records is wrong without the other, and the entries before them may be of another
-        // history. A new file has both or neither, and etcd reads no file before it.
+        // etcd skips the entries up to a snapshot, so they replace nothing: without one after it, the end of a
+        // longer log that they have replaced would count again. And of a received snapshot each record is wrong
+        // without the other. A new file has both or neither, and etcd reads no file before it.
         self.end.last = *index;
         Some(vec![self.begin_log(self.end.last, records)])
     }

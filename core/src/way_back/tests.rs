@@ -127,6 +127,19 @@ fn a_new_database_follows_the_log_and_frees_the_files_before_it() {
     assert_eq!(run(&mut planner), expected);
 }
 
+/// etcd would take the entries 5 to 9 of term 1 for the log after the database.
+#[test]
+fn a_database_at_the_end_of_the_log_leaves_replaced_entries_behind() {
+    let mut planner = planner(WayBackOptions::default());
+    planner.queue(write(1, 1, 2, 1..=9));
+    planner.queue(write(2, 2, 4, 3..=4));
+    run(&mut planner);
+    planner.write_database(state(4, 2, 0));
+    let expected =
+        ["write database 4", "begin log 1-4: t2c4 s4", "use database 4", "remove log 0-0"];
+    assert_eq!(run(&mut planner), expected);
+}
+
 #[test]
 fn an_idle_log_gets_the_commit_index() {
     let mut planner = planner(WayBackOptions::default());

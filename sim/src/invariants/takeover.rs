@@ -4,8 +4,8 @@
 
 use super::Violation;
 use bytes::Bytes;
-use keel_core::Index;
 use keel_core::way_back::EtcdFile;
+use keel_core::{Index, RawEntry};
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::names::file_name;
 use keel_wire::files::wal::{Wal, WalRecord, parse_name};
@@ -36,15 +36,32 @@ fn start(files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Box<dyn Error>> {
     let begins_before = |name: &String| parse_name(name).is_some_and(|(_, first)| first <= index.0);
     let first =
         wal.files.iter().rposition(begins_before).ok_or("no file of the log reaches back")?;
-    let mut read = wal.records.iter().filter(|(file, ..)| *file >= first);
-    if !read.any(|(.., record)| *record == WalRecord::Snapshot(snapshot.clone())) {
+    let read = wal.records.iter().filter(|(file, ..)| *file >= first).map(|(.., record)| record);
+    if !read.clone().any(|record| *record == WalRecord::Snapshot(snapshot.clone())) {
         return Err("the snapshot's record is in a file that is not read".into());
     }
     let (hard, entries) = (wal.hard(), wal.entries_after(index)?);
+    if entries_after(index, read) != entries {
+        return Err("it would read entries that were replaced".into());
+    }
     let last = entries.last().map_or((index, term), |entry| (entry.index, entry.term));
     let terms = [term].into_iter().chain(entries.iter().map(|entry| entry.term));
     if hard.commit > last.0 || !terms.chain([hard.term]).is_sorted() {
         return Err(format!("{hard:?} does not fit a log that ends with {last:?}").into());
     }
     Ok(())
+}
+
+/// The log as etcd reads it: an entry up to the snapshot replaces nothing.
+fn entries_after<'a>(start: Index, records: impl Iterator<Item = &'a WalRecord>) -> Vec<RawEntry> {
+    let mut entries: Vec<RawEntry> = Vec::new();
+    for record in records {
+        if let WalRecord::Entry(entry) = record
+            && entry.index > start
+        {
+            entries.truncate(entries.partition_point(|known| known.index < entry.index));
+            entries.push(entry.clone());
+        }
+    }
+    entries
 }
