@@ -17,6 +17,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 
 const RELEASES: [(&str, &str); 3] = [("v3.5.36", "3.5"), ("v3.6.17", "3.6"), ("v3.7.5", "3.7")];
 
@@ -121,6 +122,23 @@ fn it_opens_for_any_member_and_closes_for_good() {
             assert_eq!(hash(&member.addr).await, written);
         });
     }
+}
+
+#[test]
+fn salvage_has_what_etcd_has_written() {
+    with_peers(async |etcd| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut member = start("member", &ours(), dir.path(), &["--way-back=3.7".into()]).await;
+        write(&member, 3).await;
+        replace(&mut member, &etcd.etcd, &[]).await;
+        let (_, revision) = write(&member, 3).await;
+        member.stop().expect("it stops");
+        let mut salvage = Command::new(ours().with_file_name("etcdutl"));
+        salvage.args(["snapshot", "salvage", "data", "saved"]).current_dir(&member.launched().dir);
+        let said = salvage.output().expect("it can be started");
+        let text = String::from_utf8_lossy(&said.stdout);
+        assert!(text.contains(&format!("up to revision {revision} ")), "{said:?}");
+    });
 }
 
 #[test]

@@ -3,9 +3,11 @@
 use super::args::Salvage;
 use super::common::Common;
 use super::database::write_snapshot;
-use super::source::{Source, contents, replayed};
+use super::source::{Source, contents, replayed, state_and_log};
 use keel_core::Index;
 use keel_core::planner::Salvaged;
+use keel_core::state::Checkpoint;
+use keel_storage::StoppedDataDir;
 use keel_storage::portable::sync_dir;
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
@@ -13,6 +15,7 @@ use keel_tools::stdout::say;
 use keel_wire::files::bbolt::{Contents, export};
 use serde_json::json;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
 pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
@@ -29,12 +32,7 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
         is_damaged = true;
         common.logger.warn("passing over damage", &[("error", error.into())]);
     };
-    let Salvaged { recovered, last_known, damage } = stopped.salvage(&mut warn)?;
-    for found in damage {
-        let path = stopped.path_of(found.file);
-        warn(format!("{}: damaged at offset {}: {}", path.display(), found.at, found.why));
-    }
-    let state = replayed(recovered)?;
+    let (state, last_known) = newest_sound(&stopped, &mut warn)?;
     if state.index == Index(0) {
         return Err(ExitError::new(format!(
             "{data_dir} holds neither a whole checkpoint nor the beginning of its log: restore a backup"
@@ -60,6 +58,27 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
         count => format!("later entries that are lost or not known as committed: {count}"),
     };
     say(format_args!("salvaged everything up to revision {revision} to {file}; {rest}"))
+}
+
+/// The newest sound state, and the last entry that the files name.
+fn newest_sound(
+    stopped: &StoppedDataDir,
+    warn: &mut impl FnMut(String),
+) -> Result<(Arc<Checkpoint>, Index), ExitError> {
+    match stopped.way_back().map(|_| state_and_log(stopped)) {
+        Some(Ok((state, log))) => {
+            let last = log.entries.last().map_or(state.index, |entry| entry.index);
+            return Ok((state, last));
+        }
+        Some(Err(error)) => warn(format!("{error}; keel's own files lack what etcd has written")),
+        None => {}
+    }
+    let Salvaged { recovered, last_known, damage } = stopped.salvage(warn)?;
+    for found in damage {
+        let path = stopped.path_of(found.file);
+        warn(format!("{}: damaged at offset {}: {}", path.display(), found.at, found.why));
+    }
+    Ok((replayed(recovered)?, last_known))
 }
 
 /// The file gets its name when it is complete.
