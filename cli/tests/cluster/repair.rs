@@ -167,8 +167,6 @@ fn a_repair_waits_until_every_other_voter_has_named_its_term() {
 fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
     with_cluster(3, &EXTRA, async |cluster| {
         let (addr, root) = (cluster.addrs()[0].clone(), || String::from("root"));
-        let put = put_request("kept", "yes");
-        let _: pb::PutResponse = retry(&addr, "/etcdserverpb.KV/Put", &put).await;
         let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
         let _: pb::AuthUserAddResponse = retry(&addr, "/etcdserverpb.Auth/UserAdd", &user).await;
         let grant = pb::AuthUserGrantRoleRequest { user: root(), role: root() };
@@ -185,13 +183,10 @@ fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
         launch.extra.extend([String::from("--self-repair"), from]);
         let mut repaired = Server::launch(launch).expect("it can be started");
         repaired.ready().await.expect("it takes the others' state");
-        let range = pb::RangeRequest { key: "kept".into(), ..Default::default() };
-        let refused =
-            call::<pb::RangeResponse>(&repaired.addr, "/etcdserverpb.KV/Range", &range).await;
-        assert!(
-            format!("{refused:?}").contains("user name is empty"),
-            "it has the users: {refused:?}"
-        );
+        let login = pb::AuthenticateRequest { name: root(), password: root() };
+        let known: pb::AuthenticateResponse =
+            retry(&repaired.addr, "/etcdserverpb.Auth/Authenticate", &login).await;
+        assert!(!known.token.is_empty(), "it has the users");
     });
 }
 

@@ -77,7 +77,7 @@ fn a_member_that_cannot_apply_an_entry_stops_and_names_it() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let log = cluster.members[2].last_words();
-        let line = log.lines().find(|line| line.contains("cannot be applied here"));
+        let line = log.lines().rfind(|line| line.contains("cannot be applied here"));
         let line = line.unwrap_or_else(|| panic!("{log}"));
         assert!(line.contains("entry ") && line.contains(" of term "), "{line}");
         assert!(line.contains("PUT \"/1/a\" of the v2 API"), "{line}");

@@ -146,7 +146,7 @@ fn it_stays_open_through_a_repair_and_a_forced_cluster() {
     with_peers(async |etcd| {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster =
-            Cluster::start(dir.path(), &vec![ours(); 3], None, &["--way-back=3.7".into()]).await;
+            Cluster::start(dir.path(), &[etcd.etcd.clone(), ours(), ours()], None, &[]).await;
         let mut cluster = cluster.expect("three members start");
         let member = &mut cluster.members[0];
         let (id, written) = (member_id(member).await, write(member, 30).await);
@@ -155,11 +155,15 @@ fn it_stays_open_through_a_repair_and_a_forced_cluster() {
             member.launched().dir.join("data/member/wal/0000000000000000-0000000000000000.wal");
         let mut bytes = fs::read(&log).expect("it has a log");
         let used = bytes.iter().rposition(|byte| *byte != 0).expect("with records");
-        bytes[used - 1000..=used].fill(0);
+        bytes[used - 1000] ^= 1;
         fs::write(&log, bytes).expect("it can be written");
         let error = refusal(member, &ours(), &[]).await;
         assert!(error.contains("--self-repair"), "{error}");
-        let launch = Launch { extra: vec!["--self-repair".into()], ..member.launched().clone() };
+        let launch = Launch {
+            binary: ours(),
+            extra: vec!["--self-repair".into()],
+            ..member.launched().clone()
+        };
         begin(member, launch).await;
         replace(member, &etcd.etcd, &[]).await;
         assert_eq!((member_id(member).await, hash(&member.addr).await), (id, written));

@@ -6,7 +6,9 @@ use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
-use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, segments_in, sync_dir};
+use crate::data_dir::{
+    DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, is_stand_in_file, segments_in, sync_dir,
+};
 use crate::etcd_dir::EtcdDir;
 use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
@@ -177,8 +179,11 @@ impl Files {
             move |source| DiskFailure { action: "set aside", path, source }
         };
         let mark = root.join(REPAIR_MARKER);
-        // It carries the marker of the way back across the repair.
-        let way_back = fs::read(self.dir.layout().way_back_marker()).unwrap_or_default();
+        // It carries the marker of the way back across the repair. Before the first import there is none yet.
+        let database = EtcdDir::of(root, None).database_path();
+        let is_etcds = database.exists() && !is_stand_in_file(&database);
+        let way_back = fs::read(self.dir.layout().way_back_marker())
+            .unwrap_or_else(|_| if is_etcds { b"#\n".to_vec() } else { Vec::new() });
         let opened = private_file().write(true).create(true).truncate(false).open(&mark);
         let marked =
             opened.and_then(|it| it.write_all_at(&way_back, 0).and_then(|()| it.sync_all()));

@@ -13,13 +13,13 @@ use std::str::FromStr;
 pub struct EtcdVersion(u64);
 
 impl EtcdVersion {
-    const OLDEST: EtcdVersion = EtcdVersion(5);
+    pub(super) const OLDEST: EtcdVersion = EtcdVersion(5);
     const NEWEST: EtcdVersion = EtcdVersion(7);
 
-    /// The oldest one that may be a member of a cluster of this version.
-    pub(super) fn of_cluster(version: &str) -> EtcdVersion {
-        let minor = minor(version).map_or(0, |(_, minor)| minor);
-        EtcdVersion(minor).clamp(EtcdVersion::OLDEST, EtcdVersion::NEWEST)
+    /// The oldest one that may be a member of a cluster of this version; `None` before that is decided.
+    pub(super) fn of_cluster(version: &str) -> Option<EtcdVersion> {
+        let version = EtcdVersion(minor(version)?.1);
+        (version >= EtcdVersion::OLDEST).then(|| version.min(EtcdVersion::NEWEST))
     }
 
     /// As a member reports it to its peers.

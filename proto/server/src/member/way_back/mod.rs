@@ -23,8 +23,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use writer::EtcdWriter;
 
-/// The room that a new database must leave on the disk, for the logs.
-const RESERVE_BYTES: u64 = 256 * 1024 * 1024;
+/// The room that a new database must leave on the disk, for the logs: as much as the store takes, within these
+/// bounds. Only a new database frees etcd's log, so a small one must not wait for much.
+const RESERVE_BYTES_MIN: u64 = 4 * 1024 * 1024;
+const RESERVE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The end of a lane's operations.
 #[derive(Debug)]
@@ -81,11 +83,12 @@ impl WayBack {
         free_bytes: impl Fn() -> u64,
     ) -> Option<Instant> {
         let view = node.view();
-        self.announce(EtcdVersion::of_cluster(&view.cluster.version).max(self.version));
+        self.announce(EtcdVersion::of_cluster(&view.cluster.version).unwrap_or(self.version));
         self.planner.tick(now, view.index);
         if self.planner.wants_database(&view) {
             // etcd's pages take up to twice the bytes of their records.
-            let needed = 2 * view.kv.usage().in_use.cast_unsigned() + RESERVE_BYTES;
+            let store = view.kv.usage().in_use.cast_unsigned();
+            let needed = 2 * store + store.clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
             let had_room = !std::mem::replace(&mut self.lacks_room, free_bytes() < needed);
             if !self.lacks_room {
                 self.planner.write_database(node.checkpoint());

@@ -309,7 +309,16 @@ impl FoundWayBack {
             (Some(WayBackSetting::Off), Some(_)) => {
                 return close(&*files.expect("a marker was read"), logger).map(|()| None);
             }
-            (Some(WayBackSetting::To(asked)), _) => check_version(asked, boot)?,
+            (Some(WayBackSetting::To(asked)), None) => check_version(asked, boot)?,
+            // The setting may stay from a start as a new member, which did not know the cluster's version.
+            (Some(WayBackSetting::To(asked)), Some(_)) => check_version(asked, boot)
+                .unwrap_or_else(|why| {
+                    logger.warn(
+                        "the way back does not reach so far",
+                        &[("error", why.to_string().into())],
+                    );
+                    lowest_version(boot)
+                }),
             (None, Some(marker)) => marker.version.into_iter().fold(lowest_version(boot), Ord::max),
         };
         let files = files
@@ -342,6 +351,7 @@ fn lowest_version(boot: &Boot) -> EtcdVersion {
     });
     let stored = boot.checkpoint.as_ref().map(|state| &state.cluster.version);
     EtcdVersion::of_cluster(logged.or(stored).map_or("", String::as_str))
+        .unwrap_or(EtcdVersion::OLDEST)
 }
 
 fn check_version(asked: EtcdVersion, boot: &Boot) -> Result<EtcdVersion, Failure> {
