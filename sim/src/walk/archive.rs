@@ -187,6 +187,12 @@ impl Walk {
         if self.is_archived() { BEGIN + self.now.0 / 1_000_000 } else { 0 }
     }
 
+    /// The most bytes of a member's log that wait for the archive, if it has one.
+    pub(super) fn log_held_for_archive(&self, at: usize) -> Option<u64> {
+        let has_archive = !self.plan.knobs.archive.is_zero() && !self.members[at].old;
+        has_archive.then_some(self.plan.knobs.segment * SEGMENTS_MAX)
+    }
+
     /// Starts the archiver of a process that has just started.
     pub(super) fn start_archiver(&mut self, at: usize) {
         let (interval, now) = (self.plan.knobs.archive, self.now);

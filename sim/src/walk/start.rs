@@ -91,7 +91,7 @@ impl Walk {
 
     /// Recovers a member's files, and carries out the plans that must come first.
     fn recover(&mut self, at: usize) -> DiskContents {
-        let options = self.options(at);
+        let (options, held) = (self.options(at), self.log_held_for_archive(at));
         let member = &mut self.members[at];
         let mut recovery = Recovery::new(options, member.device.list());
         let damaged = |damage: Damage| {
@@ -108,6 +108,9 @@ impl Walk {
             Err(damage) => return damaged(damage),
         };
         planner.set_free_space(member.device.free_bytes());
+        if let Some(bytes_max) = held {
+            planner.hold_log(keel_core::Index(0), bytes_max);
+        }
         while let Some(plan) = planner.poll(Lane::Log) {
             for op in &plan.ops {
                 if member.count_disk_op() {

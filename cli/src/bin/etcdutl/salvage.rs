@@ -7,7 +7,7 @@ use super::source::{Source, contents, replayed, state_and_log};
 use keel_core::Index;
 use keel_core::planner::Salvaged;
 use keel_core::state::Checkpoint;
-use keel_storage::StoppedDataDir;
+use keel_storage::offline::StoppedDataDir;
 use keel_storage::portable::sync_dir;
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;

@@ -1,5 +1,6 @@
 //! Recovers a node's state from the files of a data directory.
 
+use super::archive::log_bytes_max;
 use super::config::{Config, InitialMembership};
 use super::failure::{Failure, REPAIR_ADVICE};
 use keel_core::disk::{Damage, File, Lane};
@@ -16,6 +17,30 @@ use std::path::Path;
 /// `options` names the owner of new files; a directory with an owner keeps it.
 pub async fn recover<D: Disk>(
     disk: &mut D,
+    options: FileOptions,
+    dir: &Path,
+) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_files(disk, options, dir)?;
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+/// The same for a member, whose archive may lack any entry of the log.
+pub(super) async fn recover_member<D: Disk>(
+    disk: &mut D,
+    options: FileOptions,
+    config: &Config,
+) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_files(disk, options, &config.data_dir)?;
+    if config.archive.is_some() {
+        planner.hold_log(Index(0), log_bytes_max(config));
+    }
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+fn read_files(
+    disk: &mut impl Disk,
     mut options: FileOptions,
     dir: &Path,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -34,7 +59,6 @@ pub async fn recover<D: Disk>(
     let (mut planner, recovered) =
         recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
     planner.set_free_space(disk.free_bytes());
-    write_log(disk, &mut planner).await?;
     Ok((planner, recovered))
 }
 

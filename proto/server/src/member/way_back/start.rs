@@ -72,7 +72,7 @@ pub(in crate::member) async fn recover<D: Disk>(
             return Err(damaged(files.path_of(EtcdFile::Database), "it is missing"));
         }
     }
-    let (planner, recovered) = recovery::recover(disk, options, &config.data_dir).await?;
+    let (planner, recovered) = recovery::recover_member(disk, options, config).await?;
     Ok((planner, recovered, found))
 }
 
@@ -123,7 +123,7 @@ impl EtcdStart<'_> {
                 self.import(disk, &contents, version).await?;
                 *marker = Marker { version, imported: Some(found) };
                 marker.write(self.files)?;
-                recovery::recover(disk, self.options.clone(), &self.config.data_dir).await?
+                recovery::recover_member(disk, self.options.clone(), self.config).await?
             }
         };
         let EtcdContents { wal, database, log, database_file, mut end, tail, unfinished, .. } =
@@ -216,7 +216,7 @@ impl EtcdStart<'_> {
         disk: &mut D,
         log: &EtcdLog,
     ) -> Result<Option<(Planner, Recovered)>, Failure> {
-        let own = recovery::recover(disk, self.options.clone(), &self.config.data_dir).await;
+        let own = recovery::recover_member(disk, self.options.clone(), self.config).await;
         let (mut planner, mut own) = match own {
             Ok(own) => own,
             Err(failure) if failure.is_damage() => {
