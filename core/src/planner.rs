@@ -215,6 +215,13 @@ impl Planner {
         self.receptions.take_stored()
     }
 
+    /// Whether a disk with this free space takes more chunks of the open reception. If not, the reception has
+    /// to end: an operation that fails would end the member.
+    #[must_use]
+    pub fn has_room_for(&self, chunks: &[ReceivedChunk], free_bytes: u64) -> bool {
+        !self.is_disk_full && free_bytes >= self.receptions.room_for(chunks)
+    }
+
     /// Ends a reception. If the node has installed its state as a [lineage](Checkpoint::lineage), whose
     /// checkpoint is not queued yet, that takes over the files. Otherwise they are removed.
     pub fn end_reception(&mut self, reception: Reception, installed_as: Option<u64>) {

@@ -311,6 +311,11 @@ impl StateFiles {
         stored
     }
 
+    /// The most bytes of new files that the next few batches of this size need.
+    pub(super) fn room_for(&self, received: u64, batch: u64) -> u64 {
+        2 * received.min(self.options.state_bytes).max(batch).max(self.file_bytes_min())
+    }
+
     /// Takes a sibling whose state the node has installed as this lineage.
     pub(crate) fn adopt(&mut self, lineage: u64, sibling: StateFiles) {
         self.received.push((lineage, sibling));

@@ -19,6 +19,8 @@ pub(crate) struct Receptions {
     newest: Reception,
     /// Its files, until it ends.
     files: Option<StateFiles>,
+    /// The bytes of its chunks so far.
+    bytes: u64,
     /// Its chunks that are not written yet.
     queued: VecDeque<Vec<ReceivedChunk>>,
     /// Where the plan in flight puts its chunks.
@@ -40,7 +42,14 @@ impl Receptions {
     }
 
     pub(crate) fn queue(&mut self, chunks: Vec<ReceivedChunk>) {
+        self.bytes += bytes_of(&chunks);
         self.queued.push_back(chunks);
+    }
+
+    /// The free space that more chunks need.
+    pub(crate) fn room_for(&self, chunks: &[ReceivedChunk]) -> u64 {
+        let batch = bytes_of(chunks);
+        self.files.as_ref().map_or(0, |files| files.room_for(self.bytes + batch, batch))
     }
 
     pub(crate) fn poll(&mut self, beside: &mut StateFiles) -> Option<Vec<DiskOp>> {
@@ -64,4 +73,8 @@ impl Receptions {
         *self = Receptions { newest: self.newest, ..Receptions::default() };
         Some(files)
     }
+}
+
+fn bytes_of(chunks: &[ReceivedChunk]) -> u64 {
+    chunks.iter().map(|chunk| chunk.bytes() as u64).sum()
 }

@@ -143,6 +143,8 @@ impl StateDecoder {
         }
         let Some(header) = &self.header else { return Ok(None) };
         let (crc, mut frame, len) = read_header(header).ok_or("a bad frame")?;
+        // Its checksum comes too late to keep a wrong length from filling the memory.
+        u32::try_from(len).map_err(|_| "a frame is too long")?;
         let padded = len.checked_next_multiple_of(8).ok_or("a bad frame")?;
         if self.unread.len < padded {
             return Ok(None);
@@ -266,6 +268,9 @@ mod tests {
             assert!(decode(&frames[..lost].concat(), 4096).is_err(), "{lost} frames");
         }
         let mut bytes = frames.concat();
+        let mut header = bytes[..PAGE + FRAME_BYTES].to_vec();
+        header[PAGE + FRAME_BYTES - 3] ^= 1;
+        assert_eq!(decode(&header, 4096).err(), Some("a frame is too long"));
         bytes[3 * PAGE] ^= 1;
         assert_eq!(decode(&bytes, 4096).err(), Some("a frame has a wrong checksum"));
     }

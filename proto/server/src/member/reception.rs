@@ -26,12 +26,16 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 const BATCHES_MAX: usize = 2;
 
 const REPLACED: &str = "another snapshot has begun";
+const NO_ROOM: &str = "the disk has no room for the snapshot: free space on it";
+
+/// Takes chunks as parts of their files, or why they were not stored.
+type StoredReply = oneshot::Sender<Result<Vec<Chunk>, &'static str>>;
 
 /// What the task of a reception asks of the driver.
 #[derive(Debug)]
 pub(super) enum ReceptionCall {
     /// To store chunks, and to return them as parts of their files.
-    Store(Reception, Vec<ReceivedChunk>, oneshot::Sender<Vec<Chunk>>),
+    Store(Reception, Vec<ReceivedChunk>, StoredReply),
     /// To take the state, or to log why there is none.
     End(Reception, PeerInput),
 }
@@ -43,7 +47,7 @@ pub(super) struct Receptions {
     pub(super) calls: mpsc::UnboundedReceiver<ReceptionCall>,
     sender: mpsc::UnboundedSender<ReceptionCall>,
     /// Those who wait for the chunks that the planner has.
-    waiting: VecDeque<oneshot::Sender<Vec<Chunk>>>,
+    waiting: VecDeque<StoredReply>,
     /// The index is built on one of their threads.
     threads: Passwords,
 }
@@ -65,18 +69,24 @@ impl Receptions {
         &mut self,
         planner: &mut Planner,
         (reception, chunks): (Reception, Vec<ReceivedChunk>),
-        reply: oneshot::Sender<Vec<Chunk>>,
+        reply: StoredReply,
+        free_bytes: u64,
     ) {
-        if planner.is_receiving(reception) {
-            planner.receive(reception, chunks);
-            self.waiting.push_back(reply);
+        if !planner.is_receiving(reception) {
+            return;
         }
+        self.waiting.push_back(reply);
+        if planner.has_room_for(&chunks, free_bytes) {
+            return planner.receive(reception, chunks);
+        }
+        planner.end_reception(reception, None);
+        self.waiting.drain(..).for_each(|reply| drop(reply.send(Err(NO_ROOM))));
     }
 
     /// The oldest chunks that waited are written.
     pub(super) fn stored(&mut self, chunks: Vec<Chunk>) {
         // The task may have failed since.
-        let _ = self.waiting.pop_front().expect("each batch has a caller").send(chunks);
+        let _ = self.waiting.pop_front().expect("each batch has a caller").send(Ok(chunks));
     }
 }
 
@@ -135,18 +145,21 @@ impl ReceptionTask {
             }
             if writing.len() > BATCHES_MAX {
                 let oldest = writing.pop_front().expect("there are some");
-                stored.extend(oldest.await.map_err(|_| REPLACED)?);
+                stored.extend(oldest.await.unwrap_or(Err(REPLACED))?);
             }
             piece = next_piece(time, &mut pieces).await?;
         }
         writing.push_back(self.store(batch));
         for batch in writing {
-            stored.extend(batch.await.map_err(|_| REPLACED)?);
+            stored.extend(batch.await.unwrap_or(Err(REPLACED))?);
         }
         Ok((decoder, stored))
     }
 
-    fn store(&self, chunks: Vec<ReceivedChunk>) -> oneshot::Receiver<Vec<Chunk>> {
+    fn store(
+        &self,
+        chunks: Vec<ReceivedChunk>,
+    ) -> oneshot::Receiver<Result<Vec<Chunk>, &'static str>> {
         let (reply, stored) = oneshot::channel();
         self.call(ReceptionCall::Store(self.reception, chunks, reply));
         stored

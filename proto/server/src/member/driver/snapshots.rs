@@ -41,7 +41,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
     ) -> Result<(), Failure> {
         match call {
             ReceptionCall::Store(reception, chunks, reply) => {
-                self.receptions.store(&mut self.planner, (reception, chunks), reply);
+                self.receptions.store(
+                    &mut self.planner,
+                    (reception, chunks),
+                    reply,
+                    self.disk.free_bytes(),
+                );
             }
             ReceptionCall::End(reception, result) => {
                 let before = self.node.lineage();
