@@ -18,7 +18,7 @@ use super::listener::connections;
 use super::peers::unread_counters;
 use super::runtime::{ServerRuntime, Socket};
 use super::{BoxedService, HttpServer, SocketFile, Traffic};
-use crate::api::{Access, RequestBody, StartupPages};
+use crate::api::{Access, RequestBody, StartupPages, page_response};
 use crate::telemetry::audit::ClientInfo;
 use crate::telemetry::metrics::Process;
 use crate::{Metrics, Services};
@@ -29,7 +29,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::body::Body;
 
 /// The most connections of a port that wait, and the most that are served: as many as the kernel
@@ -131,8 +131,11 @@ impl Startup {
         mut arrivals: mpsc::Receiver<(Socket<R>, SocketAddr)>,
     ) -> Result<BoxedTask, Failure> {
         let (startup, access) = (self.clone(), Arc::new(config.limits.access.clone()));
+        // The other half of the connections stays free for probes.
+        let places = Arc::new(Semaphore::new(most / 2));
         let service = BoxedService::for_clients(move |request, client| {
-            startup.clone().answer(traffic, Arc::clone(&access), request, client)
+            let place = Arc::clone(&places).try_acquire_owned().ok();
+            startup.clone().answer(traffic, Arc::clone(&access), request, client, place)
         });
         let server = HttpServer {
             answer: service.into_handler(),
@@ -163,13 +166,15 @@ impl Startup {
     }
 
     /// Answers health pages and metrics at once, and anything else when the member is ready: what a
-    /// client wants behind TLS is only known after the handshake.
+    /// client wants behind TLS is only known after the handshake. A request without a `place` to wait in is
+    /// refused.
     async fn answer(
         self,
         traffic: Traffic,
         access: Arc<Access>,
         request: Request<RequestBody>,
         client: Arc<ClientInfo>,
+        place: Option<OwnedSemaphorePermit>,
     ) -> Response<Body> {
         let version = request.version();
         let metrics = || match self.0.services.get() {
@@ -181,6 +186,10 @@ impl Startup {
         let page = if self.0.ready.is_triggered() { None } else { pages.answer(&request) };
         let mut response = match page {
             Some(page) => page,
+            None if place.is_none() && !self.0.ready.is_triggered() => {
+                let text = String::from("the member is starting\n");
+                page_response(StatusCode::SERVICE_UNAVAILABLE, "text/plain; charset=utf-8", text)
+            }
             None => {
                 self.ready().await;
                 let services = self.0.services.get().expect("they are set before it is ready");
