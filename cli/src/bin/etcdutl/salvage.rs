@@ -73,7 +73,7 @@ fn newest_sound(
         Some(Err(error)) => warn(format!("{error}; keel's own files lack what etcd has written")),
         None => {}
     }
-    let Salvaged { recovered, last_known, damage } = stopped.salvage(warn)?;
+    let Salvaged { recovered, last_known, damage } = stopped.salvage(&mut *warn)?;
     for found in damage {
         let path = stopped.path_of(found.file);
         warn(format!("{}: damaged at offset {}: {}", path.display(), found.at, found.why));

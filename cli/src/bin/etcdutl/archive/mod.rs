@@ -17,7 +17,7 @@ pub(crate) use moment::{Millis, parse_time};
 pub(crate) use walk::{Walk, WalkStep, shown_user};
 
 use super::common::Common;
-use catalog::{ArchiveArgs, ArchivePart};
+use catalog::ArchivePart;
 use clap::Subcommand;
 use keel_core::state::Checkpoint;
 use keel_tools::archive::{catalog, moment, recover};
