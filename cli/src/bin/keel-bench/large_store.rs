@@ -119,7 +119,13 @@ pub(crate) async fn huge(
     }
     member.cluster.members[0].kill()?;
     let begun = Instant::now();
-    member.cluster.members[0].revive().await?;
+    let server = &mut member.cluster.members[0];
+    let mut started = server.revive().await;
+    // A store of this size may take longer than one waits for other servers.
+    while started.is_err() && !server.has_ended()? && begun.elapsed() < PATIENCE {
+        started = server.ready().await;
+    }
+    started?;
     figures.push(cost("start s", begun.elapsed().as_secs_f64()));
     if header(member).await?.revision < after.revision {
         return Err(io::Error::other("the kill has lost writes"));
