@@ -114,19 +114,36 @@ impl Frame {
 
     /// The encoded parts, and the chain after them. The body is shared, not copied.
     pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes> + use<>, u32) {
-        let len = self.body_bytes();
-        let mut front = [0; FRAME_BYTES];
-        front[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
-        front[8..16].copy_from_slice(&self.number.to_le_bytes());
-        front[16..24].copy_from_slice(&self.version.to_le_bytes());
-        front[24..32].copy_from_slice(&(len as u64).to_le_bytes());
-        let crc = checksum(chain, &[&front[4..], &self.body]);
-        let (crc, unread) = self.checksum.continue_from(crc, &self.records);
+        let (crc, unread) = self.begin_checksum(chain);
         let crc = checksum(crc, &unread.iter().map(AsRef::as_ref).collect::<Vec<_>>());
-        front[..4].copy_from_slice(&crc.to_le_bytes());
+        (self.parts(crc), crc)
+    }
+
+    /// The checksum as far as it needs nothing large to be read, and the bytes that it lacks.
+    pub(super) fn begin_checksum(&self, chain: u32) -> (u32, &[Bytes]) {
+        let crc = checksum(chain, &[&self.header(0)[4..]]);
+        match self.records.is_empty() {
+            true => (crc, core::slice::from_ref(&self.body)),
+            false => self.checksum.continue_from(checksum(crc, &[&self.body]), &self.records),
+        }
+    }
+
+    /// The encoded parts, given the checksum.
+    pub(super) fn parts(&self, crc: u32) -> impl Iterator<Item = Bytes> + use<> {
+        let len = self.body_bytes();
         let fill = Bytes::from_static(&[0; 8]).slice(..len.next_multiple_of(8) - len);
-        let begin = [Bytes::from(front.to_vec()), self.body.clone()];
-        (begin.into_iter().chain(self.records.clone()).chain([fill]), crc)
+        let begin = [Bytes::from(self.header(crc).to_vec()), self.body.clone()];
+        begin.into_iter().chain(self.records.clone()).chain([fill])
+    }
+
+    fn header(&self, crc: u32) -> [u8; FRAME_BYTES] {
+        let mut header = [0; FRAME_BYTES];
+        header[..4].copy_from_slice(&crc.to_le_bytes());
+        header[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
+        header[8..16].copy_from_slice(&self.number.to_le_bytes());
+        header[16..24].copy_from_slice(&self.version.to_le_bytes());
+        header[24..].copy_from_slice(&(self.body_bytes() as u64).to_le_bytes());
+        header
     }
 }
 

@@ -14,6 +14,7 @@ use crate::limits::PAGE;
 use crate::mvcc::{Chunk, KvView};
 use crate::state::Checkpoint;
 use crate::types::NodeId;
+use crate::wal::checksum;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -22,7 +23,11 @@ use bytes::Bytes;
 /// The version of the format. A member sends it only to a peer that names the same.
 pub const TRANSFER_VERSION: u64 = VERSION;
 
-/// Encodes a state, frame by frame. Each item is the consecutive pieces of one.
+/// The most bytes whose checksum is computed in one step. They may have to come from the disk.
+const STEP_BYTES: usize = 1024 * 1024;
+
+/// Encodes a state, frame by frame. Each item is the consecutive pieces of one, or a single empty piece: a step
+/// towards the checksum of a large one, after which other work should have its turn.
 #[derive(Debug)]
 pub struct StateEncoder {
     front: Option<Bytes>,
@@ -30,6 +35,8 @@ pub struct StateEncoder {
     kv: KvView,
     next_chunk: u64,
     others: VecDeque<Frame>,
+    /// The frame that is next, and what `chain` lacks of it.
+    begun: Option<(Frame, Unread)>,
     chain: u32,
 }
 
@@ -56,8 +63,18 @@ impl StateEncoder {
             kv: state.kv.clone(),
             next_chunk: 0,
             others: singles(&image).map(|(kind, body)| Frame::single(kind, body.clone())).into(),
+            begun: None,
             chain: 0,
         }
+    }
+
+    fn begin_frame(&mut self) -> Option<(Frame, Unread)> {
+        let frame = self.head.take().or_else(|| self.next_chunk());
+        let (frame, mut unread) = (frame.or_else(|| self.others.pop_front())?, Unread::default());
+        let (chain, records) = frame.begin_checksum(self.chain);
+        records.iter().for_each(|record| unread.push(record.clone()));
+        self.chain = chain;
+        Some((frame, unread))
     }
 
     fn next_chunk(&mut self) -> Option<Frame> {
@@ -74,10 +91,14 @@ impl Iterator for StateEncoder {
         if let Some(front) = self.front.take() {
             return Some(vec![front]);
         }
-        let frame = self.head.take().or_else(|| self.next_chunk());
-        let (pieces, chain) = frame.or_else(|| self.others.pop_front())?.encode(self.chain);
-        self.chain = chain;
-        Some(pieces.filter(|piece| !piece.is_empty()).collect())
+        let (frame, mut unread) = self.begun.take().or_else(|| self.begin_frame())?;
+        let step = unread.take(unread.len.min(STEP_BYTES)).expect("they are there");
+        self.chain = checksum(self.chain, &step.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        if unread.len > 0 {
+            self.begun = Some((frame, unread));
+            return Some(vec![Bytes::new()]);
+        }
+        Some(frame.parts(self.chain).filter(|piece| !piece.is_empty()).collect())
     }
 }
 
@@ -185,7 +206,7 @@ impl StateDecoder {
     }
 }
 
-/// Bytes that have arrived, without a copy.
+/// A queue of bytes, without a copy.
 #[derive(Debug, Default)]
 struct Unread {
     pieces: VecDeque<Bytes>,
@@ -257,6 +278,24 @@ mod tests {
             assert!(got.kv.records().eq(sent.kv.records()));
             assert_eq!(got.kv.unfinished_compaction(), sent.kv.unfinished_compaction());
         }
+    }
+
+    #[test]
+    fn a_large_chunk_takes_several_steps() {
+        let mut store = Store::new();
+        let put = Put { key: "k".into(), value: vec![7; STEP_BYTES / 16].into(), ..Put::default() };
+        (0..65).for_each(|_| drop(store.put(&put, &|_| true)));
+        let (leases, alarms, cluster, auth, config) = Default::default();
+        let (index, term) = (Index(9), Term(2));
+        let sent =
+            Restored { index, term, store, leases, alarms, cluster, auth, config }.checkpoint();
+        let bytes = StateEncoder::new(&sent).flatten().collect::<Vec<_>>().concat();
+        // A state that was read from files has no checksums at hand.
+        let read = decode(&bytes, usize::MAX).expect("it is sound").checkpoint();
+        let pieces: Vec<_> = StateEncoder::new(&read).flatten().collect();
+        assert_eq!(pieces.iter().filter(|piece| piece.is_empty()).count(), 4);
+        let again = decode(&pieces.concat(), usize::MAX).expect("it is sound").checkpoint();
+        assert!(again.kv.records().eq(sent.kv.records()));
     }
 
     #[test]

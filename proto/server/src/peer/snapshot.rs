@@ -117,6 +117,10 @@ impl HttpBody for SnapshotBody {
             Content::Database(export) => export.next_piece(PIECE),
             Content::Native(pieces) => pieces.next(),
         };
+        if piece.as_ref().is_some_and(Bytes::is_empty) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         self.unrested += piece.as_ref().map_or(0, Bytes::len);
         Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
