@@ -24,8 +24,8 @@ struct SharedFiles(Mutex<Files>);
 
 #[derive(Clone, Debug, Default)]
 struct Files {
-    named: BTreeMap<EtcdFile, Image>,
-    temporary: BTreeMap<EtcdFile, Image>,
+    named: BTreeMap<EtcdFile, EtcdImage>,
+    temporary: BTreeMap<EtcdFile, EtcdImage>,
     is_barred: bool,
     /// The operations until the power fails; zero once it has.
     power_left: Option<u64>,
@@ -34,7 +34,7 @@ struct Files {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Image {
+struct EtcdImage {
     visible: Vec<u8>,
     durable: Vec<u8>,
 }
@@ -85,7 +85,7 @@ impl EtcdDevice {
     pub fn forget_import(&self) {
         let mut files = self.0.files();
         if files.named.contains_key(&EtcdFile::Database) {
-            files.named.insert(EtcdFile::Marker, Image::default());
+            files.named.insert(EtcdFile::Marker, EtcdImage::default());
         }
     }
 
@@ -110,7 +110,7 @@ impl EtcdDevice {
     /// The power fails.
     pub fn lose_power(&self, random: &mut Random) {
         self.lose_process();
-        for Image { visible, durable } in self.0.files().named.values_mut() {
+        for EtcdImage { visible, durable } in self.0.files().named.values_mut() {
             durable.resize(visible.len(), 0);
             for (old, new) in durable.chunks_mut(SECTOR).zip(visible.chunks(SECTOR)) {
                 if old != new && random.happens(500) {
@@ -141,7 +141,7 @@ impl SharedFiles {
 }
 
 impl Files {
-    fn image(&mut self, file: EtcdFile) -> &mut Image {
+    fn image(&mut self, file: EtcdFile) -> &mut EtcdImage {
         let image = self.temporary.get_mut(&file).or_else(|| self.named.get_mut(&file));
         image.expect("the file was created")
     }
@@ -163,7 +163,7 @@ impl EtcdFiles for SharedFiles {
     fn create(&self, file: EtcdFile, len: u64) -> Result<(), DiskFailure> {
         let visible = vec![0; usize::try_from(len).expect("a simulated file fits into memory")];
         self.change(file, |files| {
-            drop(files.temporary.insert(file, Image { visible, durable: Vec::new() }))
+            drop(files.temporary.insert(file, EtcdImage { visible, durable: Vec::new() }))
         })
     }
 
@@ -178,7 +178,7 @@ impl EtcdFiles for SharedFiles {
 
     fn sync(&self, file: EtcdFile) -> Result<(), DiskFailure> {
         self.change(file, |files| {
-            let Image { visible, durable } = files.image(file);
+            let EtcdImage { visible, durable } = files.image(file);
             durable.clone_from(visible);
         })
     }

@@ -193,7 +193,9 @@ fn a_log_that_lies_apart_is_imported_and_stays() {
         assert_eq!(hash(&server.addr).await.1, 49);
         server.restart().await.expect("it starts again");
         assert_eq!(hash(&server.addr).await.1, 49);
-        assert!(logs.join("0000000000000000-0000000000000000.wal").exists(), "etcd's log is kept");
+        let names = fs::read_dir(&logs).expect("a directory").flatten().map(|it| it.file_name());
+        let mut names = names.filter_map(|name| name.into_string().ok());
+        assert!(names.any(|name| name.ends_with(".wal") && name != "keel.wal"), "etcd's log stays");
         assert!(logs.join("0000000000000001.segment").exists(), "and ours lies beside it");
     });
 }

@@ -56,12 +56,12 @@ struct NewDatabase {
     state: Arc<Checkpoint>,
     /// Whether it is a received snapshot, which the log does not lead to.
     is_received: bool,
-    stage: Stage,
+    stage: DatabaseStage,
 }
 
 /// What is next, or in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum DatabaseStage {
     Write,
     Log,
     Use,
@@ -222,7 +222,7 @@ impl WayBackPlanner {
 
     fn begin_database(&mut self, state: Arc<Checkpoint>, is_received: bool) {
         (self.end.log_bytes, self.database_due) = (0, None);
-        self.database = Some(NewDatabase { state, is_received, stage: Stage::Write });
+        self.database = Some(NewDatabase { state, is_received, stage: DatabaseStage::Write });
     }
 
     /// The lane's next operations; `None` while some are in flight or if there is nothing to do.
@@ -282,7 +282,7 @@ impl WayBackPlanner {
     }
 
     fn poll_snapshot_record(&mut self) -> Option<Vec<EtcdOp>> {
-        let database = self.database.as_ref().filter(|it| it.stage == Stage::Log)?;
+        let database = self.database.as_ref().filter(|it| it.stage == DatabaseStage::Log)?;
         let (Checkpoint { index, term, .. }, hard) = (&*database.state, &mut self.end.hard);
         hard.commit = hard.commit.max(*index);
         if *term > hard.term {
@@ -304,9 +304,9 @@ impl WayBackPlanner {
         let NewDatabase { state, stage, .. } = self.database.as_ref()?;
         let (index, term) = (state.index, state.term);
         match stage {
-            Stage::Write => Some(vec![EtcdOp::WriteDatabase(Arc::clone(state))]),
-            Stage::Log => None,
-            Stage::Use => {
+            DatabaseStage::Write => Some(vec![EtcdOp::WriteDatabase(Arc::clone(state))]),
+            DatabaseStage::Log => None,
+            DatabaseStage::Use => {
                 (self.end.database, self.end.cluster) = (index, Arc::clone(&state.cluster));
                 let first = self.logs().rfind(|(_, first)| *first <= index);
                 let first = first.map_or(0, |(sequence, _)| sequence);
@@ -335,8 +335,8 @@ impl WayBackPlanner {
                     core::mem::take(&mut self.is_bulk_in_flight),
                     "only a plan in flight is done"
                 );
-                self.database.take_if(|database| database.stage == Stage::Use);
-                self.database.iter_mut().for_each(|database| database.stage = Stage::Log);
+                self.database.take_if(|database| database.stage == DatabaseStage::Use);
+                self.database.iter_mut().for_each(|database| database.stage = DatabaseStage::Log);
                 None
             }
         };
@@ -349,7 +349,7 @@ impl WayBackPlanner {
             LogFlight::Writes(count) => count,
             LogFlight::SnapshotRecord => {
                 let database = self.database.as_mut().expect("the record is of a database");
-                database.stage = Stage::Use;
+                database.stage = DatabaseStage::Use;
                 self.lineage = database.state.lineage;
                 return None;
             }

@@ -1,3 +1,5 @@
+//! The plans of the way back, step by step.
+
 use super::*;
 use crate::disk::Lane;
 use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};

@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn what_cannot_be_measured_is_refused_in_one_line() {
         let rows = "put, put-1, put-1000, range-lin, range-ser, txn, get-while-put, keepalive, \
-                    watch, put-large, no-leader, big, soak, kubernetes, connections, neighbour, join, tight";
+                    watch, put-large, no-leader, big, soak, kubernetes, connections, neighbour, join, tight, huge";
         let options = "--server, --members, --rounds, --seconds, --interleave, --pace, --keys, \
                        --megabytes, --cgroup, --server-core, --client-core, --awake, --dir, --server-arg";
         let server = "for '--server <SERVERS>'";
