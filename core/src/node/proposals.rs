@@ -93,4 +93,13 @@ impl Node {
         };
         self.propose_internal(command, InternalProposal::Publish);
     }
+
+    /// Repeats that proposal after a snapshot, which may cover it. Otherwise a new member would serve
+    /// only after its timeout. It does no harm if both are applied.
+    pub(super) fn publish_self_again(&mut self) {
+        let pending = self.own.iter().find(|(_, own)| **own == InternalProposal::Publish);
+        if let Some((&ticket, _)) = pending {
+            self.send_reply(ticket, Err(Refusal::Timeout));
+        }
+    }
 }

@@ -109,6 +109,7 @@ impl Node {
         }
         self.note(Note::StateInstalled { from, index });
         self.emit_members();
+        self.publish_self_again();
     }
 
     /// Acknowledges an installed snapshot to the leader once a checkpoint with it is durable.

@@ -412,6 +412,19 @@ fn snapshot(node: &Node, from: u64, term: u64, index: u64) -> Input {
     Input::State { from: NodeId(from), term, state: Box::new(state) }
 }
 
+/// A new member proposes its name and URLs as soon as it knows the leader, so its snapshot mostly has them.
+#[test]
+fn a_member_publishes_itself_again_after_a_snapshot() {
+    let mut world = World::new(3, true);
+    world.step(append(2, 2, 4..=4, 3));
+    let World { mut node, now, .. } = world;
+    node.step(now, snapshot(&node, 2, 2, 100));
+    let proposals = std::iter::from_fn(|| node.poll()).filter(|output| {
+        matches!(output, Output::Send { message: Message { body: Body::Propose { .. }, .. }, .. })
+    });
+    assert_eq!(proposals.count(), 1);
+}
+
 /// The driver passes many inputs before it polls.
 #[test]
 fn what_leaves_the_log_within_a_turn_is_not_acknowledged() {
