@@ -91,6 +91,7 @@ fn the_top_level_is_the_one_that_was_drawn() {
         "runtime-glommio",
         "sim",
         "cli",
+        "deploy",
         "docs",
         "target",
     ];

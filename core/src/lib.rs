@@ -32,6 +32,7 @@ pub mod mutant;
 
 pub mod archive;
 pub mod auth;
+pub mod autopilot;
 mod code;
 pub mod command;
 pub mod disk;

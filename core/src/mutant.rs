@@ -226,6 +226,10 @@ mutants! {
     OldLineageStays: "The state files keep chunks of a replaced store.",
     HalfDeadIsDead: "A state file is deleted when half of its content is dead.",
 
+    // The autopilot.
+    SilenceMeansNew: "A cluster is founded without the members that do not answer.",
+    OverruledSizeCounts: "A size that was overruled counts again, although no flag has changed.",
+
     // The way back to etcd.
     EtcdLogTooShort: "The file of etcd's log in which a new database ends is removed.",
     EtcdLogUnsynced: "Appends to etcd's log are not synced.",

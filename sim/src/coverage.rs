@@ -85,11 +85,23 @@ pub enum CoveragePoint {
     InputsBatched,
     /// A state was sent one of the ways by which it can reach a member.
     WayChecked,
+    /// The autopilot founded an empty cluster.
+    Founded,
+    /// It restored the archive.
+    Restored,
+    /// It made a new cluster of a survivor.
+    Recovered,
+    /// It committed another size.
+    Resized,
+    /// It removed a member that had lost its volume.
+    Replaced,
+    /// It put the files of a removed member aside.
+    PutAside,
 }
 
 impl CoveragePoint {
     /// All coverage points.
-    pub const ALL: [CoveragePoint; 39] = [
+    pub const ALL: [CoveragePoint; 45] = [
         CoveragePoint::Elected,
         CoveragePoint::LeaderGone,
         CoveragePoint::LogCut,
@@ -129,7 +141,19 @@ impl CoveragePoint {
         CoveragePoint::TokenIssued,
         CoveragePoint::InputsBatched,
         CoveragePoint::WayChecked,
+        CoveragePoint::Founded,
+        CoveragePoint::Restored,
+        CoveragePoint::Recovered,
+        CoveragePoint::Resized,
+        CoveragePoint::Replaced,
+        CoveragePoint::PutAside,
     ];
+
+    /// Whether only the level `autopilot` reaches it.
+    #[must_use]
+    pub fn needs_the_autopilot(self) -> bool {
+        (CoveragePoint::Founded..=CoveragePoint::PutAside).contains(&self)
+    }
 
     /// The coverage point with this name, as plans write it.
     #[must_use]

@@ -199,6 +199,10 @@ pub struct Device {
     recycled: Option<Image>,
     /// etcd's files, for the way back. The faults below spare them.
     pub etcds: EtcdDevice,
+    /// The autopilot's note, which is replaced at once.
+    pub note: Option<String>,
+    /// What was put aside last.
+    aside: Option<Box<Device>>,
     /// Whether allocations fail.
     pub full: bool,
     /// Whether syncs fail.
@@ -225,7 +229,21 @@ impl Device {
     /// have to wait.
     #[must_use]
     pub fn emptied(&self) -> Device {
-        Device { full: self.full, etcds: self.etcds.emptied(), ..Device::default() }
+        let (etcds, note) = (self.etcds.emptied(), self.note.clone());
+        Device { full: self.full, etcds, note, ..Device::default() }
+    }
+
+    /// Empties the disk, and keeps its files elsewhere.
+    pub fn set_aside(&mut self) {
+        let former = std::mem::replace(self, self.emptied());
+        self.aside = Some(Box::new(Device { aside: None, ..former }));
+    }
+
+    /// Undoes that, unless the disk has files again.
+    pub fn take_back(&mut self) {
+        if let Some(aside) = self.aside.take_if(|_| self.files.is_empty()) {
+            (self.files, self.etcds) = (aside.files, aside.etcds);
+        }
     }
 
     /// Removes all files but etcd's.

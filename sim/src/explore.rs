@@ -26,7 +26,7 @@ pub struct SeedOutcome {
     pub reached_points: Coverage,
 }
 
-/// On the world level every n-th seed runs twice, to check that equal plans give equal runs.
+/// With whole servers every n-th seed runs twice, to check that equal plans give equal runs.
 const TWICE: u64 = 16;
 
 /// A run that takes longer (in real time) is stuck in one step: otherwise its own limits would have
@@ -39,7 +39,9 @@ pub fn explore(level: Level, seed: u64) -> SeedOutcome {
     let run = move || {
         let plan = draw(level, seed);
         match level {
-            Level::World if seed.is_multiple_of(TWICE) => world_twice(&plan, None),
+            Level::World | Level::Autopilot if seed.is_multiple_of(TWICE) => {
+                world_twice(&plan, None)
+            }
             _ => run(&plan),
         }
     };

@@ -22,7 +22,8 @@
 //! trace, bit for bit. The world is the slow level: it runs the production servers, and replaces
 //! only the network, the disk, the clock and the seed. Both levels use the same plans, clients and
 //! commands, and the same checks of clients' responses. The invariants of logs and disks are
-//! checked only on the walk.
+//! checked only on the walk. A third level runs the world's servers with the autopilot, and has
+//! invariants of its own, since the ids of clusters and members change there.
 
 mod any_request;
 mod client_model;
@@ -60,7 +61,7 @@ pub use world::world;
 pub fn run(plan: &Plan) -> Verdict {
     match plan.level {
         plan::Level::Core => walk(plan),
-        plan::Level::World => world(plan),
+        plan::Level::World | plan::Level::Autopilot => world(plan),
     }
 }
 
@@ -69,6 +70,6 @@ pub fn run(plan: &Plan) -> Verdict {
 pub fn run_filmed(plan: &Plan) -> (Verdict, walk::Timeline) {
     match plan.level {
         plan::Level::Core => walk_filmed(plan),
-        plan::Level::World => world::world_filmed(plan),
+        plan::Level::World | plan::Level::Autopilot => world::world_filmed(plan),
     }
 }

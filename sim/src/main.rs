@@ -39,7 +39,8 @@ enum Command {
     },
     /// Run random plans, one for each seed, and save the plans that fail.
     Explore {
-        /// Level to simulate: core (raft cores on a message bus, fast) or world (whole servers).
+        /// Level to simulate: core (raft cores on a message bus, fast), world (whole servers) or
+        /// autopilot (whole servers that look after their cluster).
         #[arg(long, default_value = "core", value_parser = Level::named)]
         level: Level,
         /// Range of seeds without its end, such as 1..1000.

@@ -53,6 +53,7 @@ pub fn hunt(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Hunt {
         | Mutant::ReceivedUnsynced
         | Mutant::EtcdLogTooShort
         | Mutant::EtcdLogUnsynced => Level::World,
+        Mutant::SilenceMeansNew | Mutant::OverruledSizeCounts => Level::Autopilot,
         _ => Level::Core,
     };
     let mut tried = 0;
@@ -123,7 +124,8 @@ pub fn guarding_scenarios() -> Result<Vec<(String, Plan)>, String> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let unread = |error| format!("cannot read {}: {error}", dir.display());
     let mut scenarios = Vec::new();
-    for entry in fs::read_dir(&dir).map_err(unread)? {
+    let autopilots = fs::read_dir(dir.join("autopilot")).map_err(unread)?;
+    for entry in fs::read_dir(&dir).map_err(unread)?.chain(autopilots) {
         let path = entry.map_err(unread)?.path();
         if !path.is_file() {
             continue;

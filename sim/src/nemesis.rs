@@ -2,6 +2,8 @@
 //! frequency. Faults may target roles, which are resolved when the fault happens: "the leader" is
 //! the leader at that time.
 
+mod autopilot;
+
 use crate::plan::{Action, Knobs, Level, Plan, Rights, Target};
 use crate::random::Random;
 use keel_core::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_BYTES_MAX};
@@ -22,6 +24,7 @@ pub fn draw(level: Level, seed: u64) -> Plan {
     knobs = match level {
         Level::Core => with_features(knobs),
         Level::World => adapt_to_world(knobs),
+        Level::Autopilot => return autopilot::draw(seed),
     };
     let end = knobs.run;
     let mut plan = Plan { level, ..Plan::without_actions(knobs) };
@@ -264,7 +267,9 @@ impl FaultKind {
     fn is_on(self, level: Level) -> bool {
         match level {
             Level::Core => !matches!(self, FaultKind::LostDisk | FaultKind::DateJump),
-            Level::World => !matches!(self, FaultKind::LossyNetwork | FaultKind::Users),
+            Level::World | Level::Autopilot => {
+                !matches!(self, FaultKind::LossyNetwork | FaultKind::Users)
+            }
         }
     }
 
@@ -477,7 +482,8 @@ mod tests {
 
     #[test]
     fn a_seed_draws_one_plan_and_it_can_be_written_down() {
-        for (seed, level) in (0..50).flat_map(|seed| [(seed, Level::Core), (seed, Level::World)]) {
+        let levels = [Level::Core, Level::World, Level::Autopilot];
+        for (seed, level) in (0..50).flat_map(|seed| levels.map(|level| (seed, level))) {
             let plan = draw(level, seed);
             assert_eq!(plan, draw(level, seed));
             let (read, _) = Plan::parse(&plan.to_string()).expect("what is drawn is clear");

@@ -206,6 +206,8 @@ mod tests {
             ("level sky\n", 1),
             ("level world\ndrop 5\n", 0),
             ("level world\nat 1s turn drop 5\n", 0),
+            ("level world\nat 1s recover\n", 0),
+            ("level autopilot\nat 1s resize 4\n", 0),
             ("at 1s set-back n1 5s\n", 0),
             ("at 1s turn members 5\n", 1),
         ] {

@@ -48,6 +48,13 @@ impl Random {
         &from[at]
     }
 
+    /// Puts a slice into any order.
+    pub fn shuffle<T>(&mut self, all: &mut [T]) {
+        for last in (1..all.len()).rev() {
+            all.swap(last, usize::try_from(self.0.below(last as u64 + 1)).expect("it is an index"));
+        }
+    }
+
     /// A duration with this mean and a long tail: half of them are shorter, some are several times
     /// longer.
     pub fn span(&mut self, mean: Duration) -> Duration {

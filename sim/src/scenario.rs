@@ -27,7 +27,7 @@ pub fn run_scenario(text: &str) -> Result<ScenarioResult, String> {
     let verdict = run(&plan);
     let happened = match plan.level {
         Level::Core => verdict.event_log.join("\n") + "\n",
-        Level::World => String::new(),
+        Level::World | Level::Autopilot => String::new(),
     };
     let ended = match (&plan.expect, verdict.violation) {
         (Expect::Ok, None) => None,
@@ -44,7 +44,7 @@ pub fn run_scenario(text: &str) -> Result<ScenarioResult, String> {
     let script = text.split_once("\n---\n").map_or(text.trim_end(), |(script, _)| script);
     let text = match plan.level {
         Level::Core => format!("{script}\n---\n{happened}"),
-        Level::World => format!("{script}\n"),
+        Level::World | Level::Autopilot => format!("{script}\n"),
     };
     Ok(ScenarioResult { text, failure_reason: wrong, reached_points: verdict.reached_points })
 }

@@ -76,8 +76,8 @@ fn scenarios_happen_as_they_are_told() {
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
     // A coverage point that no scenario reaches is not tested.
-    let never: Vec<CoveragePoint> =
-        CoveragePoint::ALL.into_iter().filter(|place| places.times(*place) == 0).collect();
+    let wanted = CoveragePoint::ALL.into_iter().filter(|place| !place.needs_the_autopilot());
+    let never: Vec<CoveragePoint> = wanted.filter(|place| places.times(*place) == 0).collect();
     assert_eq!(never, []);
 }
 

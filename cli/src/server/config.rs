@@ -2,6 +2,7 @@
 
 use super::archive::archive;
 use super::authentication::authentication;
+use super::autopilot::{autopilot, overruled};
 use super::discovery::{self, has_begun};
 use super::gates::FeatureGates;
 use super::log::logs;
@@ -44,6 +45,8 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
         ));
     }
+    let settings = &overruled(settings);
+    let autopilot = autopilot(settings)?;
     discovery::check(settings)?;
     let name = settings.text(flag!("name")).to_owned();
     let client_urls = advertised(settings, flag!("advertise-client-urls"))?;
@@ -88,6 +91,7 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
             keel_wire::messages::urls::list,
         )?
         .unwrap_or_default(),
+        autopilot,
         way_back: optional(settings, flag!("way-back"), |text| Ok(text.parse()?))?,
         stay_resident: settings.parsed(flag!("memory-mlock"))?,
         checks: CorruptionChecks {

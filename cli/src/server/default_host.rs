@@ -39,7 +39,7 @@ const THIS_END: u16 = 2;
 pub(super) fn advertised(settings: Settings) -> Settings {
     let mut settings = settings;
     let mut ways = vec![(flag!("advertise-client-urls"), flag!("listen-client-urls"))];
-    if settings.text(flag!("initial-cluster")).is_empty() {
+    if settings.text(flag!("initial-cluster")).is_empty() || super::autopilot::is_on(&settings) {
         // Otherwise the list names this member's URL, too, and they have to agree.
         ways.push((flag!("initial-advertise-peer-urls"), flag!("listen-peer-urls")));
     }

@@ -9,6 +9,7 @@ pub mod flags;
 
 mod archive;
 mod authentication;
+mod autopilot;
 mod config;
 mod container;
 mod default_host;
@@ -19,6 +20,7 @@ pub mod gates;
 mod log;
 mod memory;
 mod remarks;
+mod restart;
 mod runtime;
 mod settings;
 mod tls;
@@ -34,6 +36,7 @@ use keel_server::api::VERSION;
 use keel_server::{Config, lifecycle_log};
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
+use restart::Program;
 use runtime::Runtime;
 use std::env::consts::{ARCH, OS};
 use std::ffi::OsString;
@@ -81,14 +84,22 @@ fn serve_logged(
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
     lifecycle_log::beginning(logger, &config);
+    let program = Program::own();
     let pages = StartupThread::start(&config, logger)?;
+    autopilot::complete(&settings, &mut config, logger)?;
     if let Some(settings) = discovery::discovered(settings)? {
         let logged = config.remarks;
         (_, config) = prepared(&settings)?;
         config.remarks.retain(|line| !logged.contains(line));
         lifecycle_log::remarks(logger, &config);
     }
-    Ok(runtime.run(config, logger.clone(), pages.startup())?)
+    let restart = config.autopilot.as_ref().map(|autopilot| autopilot.restart.clone());
+    runtime.run(config, logger.clone(), pages.startup())?;
+    drop(pages);
+    match restart {
+        Some(restart) if restart.is_triggered() => program.restart(logger),
+        _ => Ok(()),
+    }
 }
 
 /// The environment variables. One that is not valid UTF-8 must not end the server.

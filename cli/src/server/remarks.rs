@@ -19,6 +19,7 @@ pub(super) fn remarks(
     Ok(settings
         .origins()
         .chain(idle)
+        .chain(super::autopilot::remarks(settings))
         .chain(deprecated(settings))
         .chain(discovered(settings))
         .chain(harmful(settings)?)
@@ -26,7 +27,7 @@ pub(super) fn remarks(
 }
 
 /// The line for a flag that has no effect here.
-fn without_effect((flag, why): (&'static str, &'static str)) -> StartupLine {
+pub(super) fn without_effect((flag, why): (&'static str, &'static str)) -> StartupLine {
     let fields = vec![("flag", flag.into()), ("why", why.into())];
     StartupLine { warns: true, text: "a flag has no effect here", fields }
 }

@@ -6,20 +6,20 @@ use crate::with_cluster;
 use keel_load::cluster::Cluster;
 use keel_load::process::{Launch, Server};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
+use keel_testing::server::http_get;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 use std::{fs, thread};
 
 const MEMBERS: usize = 3;
-
-/// Whether the domain has records for members and endpoints.
-static KNOWS_SERVICES: AtomicBool = AtomicBool::new(true);
 
 /// Runs the following command with another /etc/resolv.conf.
 const ASKING: &str = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
@@ -27,11 +27,8 @@ const ASKING: &str = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
 #[test]
 fn a_domain_names_who_begins_a_cluster_and_where_it_is_reached() {
     let Some(net) = Net::enter(MEMBERS, 0) else { return };
-    let names = UdpSocket::bind((address(MEMBERS), 53)).expect("this network has no other server");
-    thread::spawn(move || answer(&names));
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let asked = dir.path().join("resolv.conf");
-    fs::write(&asked, format!("nameserver {}\n", address(MEMBERS))).expect("there is room");
+    let (asked, knows_services) = name_server(dir.path());
     let asking = ["sh", "-c", ASKING, asked.to_str().expect("a plain path")];
     block_on(async {
         let mut members: Vec<Server> = (0..MEMBERS)
@@ -52,8 +49,47 @@ fn a_domain_names_who_begins_a_cluster_and_where_it_is_reached() {
             assert!(begun.elapsed() < TIMEOUT, "{:?}", listed(&asking));
         }
         // A member that has started before knows the others: it only looks up their hosts.
-        KNOWS_SERVICES.store(false, Relaxed);
+        knows_services.store(false, Relaxed);
         members[0].restart().await.expect("it knows the others");
+    });
+}
+
+#[test]
+fn the_autopilot_waits_for_srv_records_unless_a_quorum_may_depend_on_it() {
+    let Some(net) = Net::enter(MEMBERS, 0) else { return };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (asked, knows_services) = name_server(dir.path());
+    knows_services.store(false, Relaxed);
+    let start = |member: usize| {
+        let mut launch = net.launch(member, &ours(), dir.path());
+        fs::create_dir(&launch.dir).expect("there is room");
+        launch
+            .under
+            .extend(["sh", "-c", ASKING, asked.to_str().expect("a plain path")].map(String::from));
+        launch.extra.extend([
+            String::from("--autopilot-peers=srv+http://_etcd-server._tcp.example.com"),
+            format!("--autopilot-size={MEMBERS}"),
+            format!("--initial-advertise-peer-urls=http://m{}.example.com:2380", member + 1),
+            String::from("--log-level=warn"),
+        ]);
+        Server::launch(launch).expect("it can be started")
+    };
+    block_on(async {
+        let mut members: Vec<Server> = (0..MEMBERS).map(start).collect();
+        let begun = Instant::now();
+        while !members[0].last_words().contains("waiting for DNS to name the peers") {
+            assert!(begun.elapsed() < TIMEOUT, "{}", members[0].last_words());
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let alive = http_get(&members[0].addr, "/livez");
+        assert!(alive.is_some_and(|response| response.starts_with("HTTP/1.1 200")));
+        knows_services.store(true, Relaxed);
+        for member in &mut members {
+            member.ready().await.expect("they found each other");
+        }
+        knows_services.store(false, Relaxed);
+        members[0].restart().await.expect("it knows the others");
+        assert!(members[0].last_words().contains("running without the autopilot"));
     });
 }
 
@@ -134,8 +170,18 @@ fn listed(asking: &[&str]) -> Vec<String> {
     names
 }
 
+/// Starts a DNS server. Returns a resolv.conf that names it, and whether it has records for members and endpoints.
+fn name_server(dir: &Path) -> (PathBuf, Arc<AtomicBool>) {
+    let names = UdpSocket::bind((address(MEMBERS), 53)).expect("this network has no other server");
+    let (file, knows_services) = (dir.join("resolv.conf"), Arc::new(AtomicBool::new(true)));
+    let shared = Arc::clone(&knows_services);
+    thread::spawn(move || answer(&names, &shared));
+    fs::write(&file, format!("nameserver {}\n", address(MEMBERS))).expect("there is room");
+    (file, knows_services)
+}
+
 /// A DNS server for the members' hosts and services in one domain.
-fn answer(names: &UdpSocket) {
+fn answer(names: &UdpSocket, knows_services: &AtomicBool) {
     let mut packet = [0; 512];
     while let Ok((len, from)) = names.recv_from(&mut packet) {
         let asked = Packet::parse(&packet[..len]).expect("a question");
@@ -144,7 +190,7 @@ fn answer(names: &UdpSocket) {
         let name = question.qname.to_string();
         let host = |member: usize| format!("m{}.example.com", member + 1);
         let service_of = name.strip_suffix("._tcp.example.com");
-        let found = match service_of.filter(|_| KNOWS_SERVICES.load(Relaxed)) {
+        let found = match service_of.filter(|_| knows_services.load(Relaxed)) {
             Some("_etcd-server") => (0..MEMBERS).map(|one| service(&host(one), 2380)).collect(),
             Some("_etcd-client") => (0..MEMBERS).map(|one| service(&host(one), 2379)).collect(),
             _ => match (0..MEMBERS).find(|member| host(*member) == name) {

@@ -1,6 +1,7 @@
 //! Clusters of real processes: members are killed, lag, join and leave while clients write, and no
 //! acknowledged write is lost.
 
+mod autopilot;
 mod beneath;
 mod compaction;
 mod corruption;

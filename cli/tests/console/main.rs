@@ -5,6 +5,7 @@ mod browser;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use browser::Page;
+use keel_testing::autopilot::Places;
 use keel_testing::calls::{put_request, retry};
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours, skipped};
@@ -22,8 +23,12 @@ struct Console {
 
 impl Console {
     fn start(server: &Server, flags: &[&str]) -> Console {
+        Console::at(server.endpoint(), flags)
+    }
+
+    fn at(endpoint: &str, flags: &[&str]) -> Console {
         let mut program = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-            .args(["--endpoints", server.endpoint(), "console"])
+            .args(["--endpoints", endpoint, "console"])
             .args(flags)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -178,6 +183,25 @@ const EDITOR: &str = "document.querySelector('textarea').value";
 /// Whether the element with this id shows a text.
 fn shows(id: &str, text: &str) -> String {
     format!("document.getElementById('{id}').innerText.includes({})", Value::from(text))
+}
+
+#[test]
+fn the_page_shows_the_autopilot_from_before_the_founding() {
+    let Some(program) = browser::installed() else {
+        return skipped("there is no Chromium that starts here");
+    };
+    block_on(async {
+        let mut places = Places::new(2, 2);
+        places.start(0);
+        places.waits_for(0, "to answer").await;
+        let console = Console::at(places.addr(0), &[]);
+        let mut page = Page::open(&program, &console.url).await;
+        for text in ["There is no cluster yet.", "to answer", "silent"] {
+            page.until(&shows("autopilot", text), true).await;
+        }
+        places.start(1);
+        page.until(&shows("autopilot", "Declared members: 2. Autopilot: at rest."), true).await;
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! folders next to it that have their names (`v3.5.36`).
 
 mod archive;
+mod autopilot;
 mod beside;
 mod chains;
 mod clients;

@@ -64,9 +64,18 @@ pub fn endpoints(domain: &str, suffix: &str) -> Result<Vec<(&'static str, Servic
 ///
 /// Go's message, if there are none.
 pub fn look_up(service: &str, domain: &str) -> Result<Vec<ServiceTarget>, String> {
+    look_up_name(&format!("_{service}._tcp.{domain}"))
+}
+
+/// The targets in the SRV records of a name, in the order in which to try them.
+///
+/// # Errors
+///
+/// Go's message, if there are none.
+pub fn look_up_name(name: &str) -> Result<Vec<ServiceTarget>, String> {
     // Without the file, the DNS server of this machine is used, as usual.
     let file = fs::read("/etc/resolv.conf").unwrap_or_default();
-    Resolver::of(&settings(&file)).places(&format!("_{service}._tcp.{domain}"))
+    Resolver::of(&settings(&file)).places(name)
 }
 
 /// What the file says. As in Go, lines and options that cannot be read are skipped: other programs

@@ -24,6 +24,7 @@ pub use permit::{Identity, Use};
 pub use request::{Access, AuthReply, Denial, Permission, Request};
 pub use tokens::{Token, Tokens};
 
+use crate::autopilot::Declaration;
 use crate::code::{Code, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -56,7 +57,7 @@ crate::code::code!(struct User { hash, no_password, roles });
 /// The permissions of a role, ordered by key.
 pub type Role = Vec<Permission>;
 
-/// Users, roles and the authentication setting.
+/// Who is admitted: users, roles and the authentication setting, and the peers of the autopilot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
     /// `None` until authentication was enabled for the first time.
@@ -70,6 +71,8 @@ pub struct Auth {
     /// members cached them at different moments, they could decide differently about the same entry
     /// (etcd issue 14571).
     rights: BTreeMap<String, Rights>,
+    /// `None` without the autopilot, and in a state that has been etcd's database since it was declared.
+    declaration: Option<Declaration>,
 }
 
 impl Default for Auth {
@@ -88,7 +91,8 @@ impl Auth {
         users: BTreeMap<String, User>,
         roles: BTreeMap<String, Role>,
     ) -> Auth {
-        let mut auth = Auth { enabled, revision, users, roles, rights: BTreeMap::new() };
+        let (rights, declaration) = (BTreeMap::new(), None);
+        let mut auth = Auth { enabled, revision, users, roles, rights, declaration };
         if !mutant!(RightsNotRestored) {
             auth.derive_rights();
         }
@@ -125,6 +129,16 @@ impl Auth {
         &self.roles
     }
 
+    /// The peers that the autopilot admits as members.
+    #[must_use]
+    pub fn declaration(&self) -> Option<&Declaration> {
+        self.declaration.as_ref()
+    }
+
+    pub(crate) fn declare(&mut self, declaration: Option<Declaration>) {
+        self.declaration = declaration;
+    }
+
     fn derive_rights(&mut self) {
         let rights = |user: &User| Rights::of(user, &self.roles);
         self.rights = self.users.iter().map(|(name, user)| (name.clone(), rights(user))).collect();
@@ -133,16 +147,18 @@ impl Auth {
 
 impl Code for Auth {
     fn encode(&self, out: &mut Writer) {
-        let Auth { enabled, revision, users, roles, rights: _ } = self;
+        let Auth { enabled, revision, users, roles, rights: _, declaration } = self;
         enabled.encode(out);
         revision.encode(out);
         users.encode(out);
         roles.encode(out);
+        declaration.encode(out);
     }
 
     fn decode(from: &mut Reader) -> Option<Auth> {
         let (enabled, revision) = Code::decode(from)?;
         let (users, roles) = Code::decode(from)?;
-        Some(Auth::new(enabled, revision, users, roles))
+        let declaration = Code::decode(from)?;
+        Some(Auth { declaration, ..Auth::new(enabled, revision, users, roles) })
     }
 }

@@ -4,7 +4,7 @@
 //! request also checks its links to the peers. When it is applied, all members check nothing but
 //! the membership itself, so that all reach the same decision.
 
-use super::{Node, learner_limit};
+use super::{Node, change_fields};
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::Payload;
 use crate::input::Order;
@@ -105,8 +105,8 @@ impl Node {
 
     /// Proposes a membership change, with this member's limit of learners.
     pub(super) fn admit_change(&mut self, ticket: Ticket, bytes: Bytes, change: Arc<Change>) {
-        let bytes = match learner_limit::applies_to(&change) {
-            true => learner_limit::append(&bytes, self.config.learners_max),
+        let bytes = match change_fields::needs_learner_limit(&change) {
+            true => change_fields::with_learner_limit(&bytes, self.config.learners_max),
             false => bytes,
         };
         self.propose_change(ticket, bytes, change);
@@ -210,8 +210,8 @@ impl Node {
     /// Applies a committed membership change to raft's configuration and to the list of members. If
     /// the change is invalid, neither changes.
     pub(super) fn apply_change(&mut self, bytes: &[u8], change: &Change) {
-        let stated = learner_limit::find(bytes).filter(|_| !mutant!(LearnerLimitOfToday));
-        if stated.is_none() && learner_limit::applies_to(change) {
+        let stated = change_fields::learner_limit(bytes).filter(|_| !mutant!(LearnerLimitOfToday));
+        if stated.is_none() && change_fields::needs_learner_limit(change) {
             // The next start may have another flag, and must not decide again.
             self.checkpoints.require(self.applied.0.next());
         }
@@ -220,6 +220,9 @@ impl Node {
             Ok(()) => {
                 self.raft.apply_change(change);
                 self.change_members(change);
+                if let Some(declaration) = change_fields::declaration(bytes) {
+                    Arc::make_mut(&mut self.auth).declare(Some(declaration));
+                }
                 Ok(Reply::Members(Arc::clone(&self.cluster)))
             }
             Err(refusal) => Err(refusal),

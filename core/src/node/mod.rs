@@ -11,6 +11,7 @@ mod admit;
 mod alarms;
 mod apply;
 mod auth;
+mod change_fields;
 mod checkpoints;
 mod compaction;
 mod compactor;
@@ -20,7 +21,6 @@ mod digest;
 mod internal;
 mod large_write;
 mod leadership;
-mod learner_limit;
 mod members;
 mod offline;
 mod proposals;
@@ -35,6 +35,7 @@ mod start;
 mod tickets;
 mod timers;
 
+pub use change_fields::with_declaration;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
 pub use offline::{EntryReplay, begin_anew, reborn, still};
 pub use quota::{cost, put_cost};
@@ -299,6 +300,13 @@ impl Node {
             applied: self.applied.0,
             alone: self.leads && self.raft.config().only_voter_is(self.config.id),
         }
+    }
+
+    /// The term and index of the last entry in the log.
+    #[must_use]
+    pub fn last_entry(&self) -> (Term, Index) {
+        let last = self.raft.last();
+        (self.raft.term_at(last).unwrap_or(self.applied.1), last)
     }
 
     /// How many bytes of proposals this member's clients may have in flight. It falls while the disk or the

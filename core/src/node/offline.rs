@@ -158,7 +158,12 @@ pub fn begin_anew(state: &Checkpoint, cluster: Cluster) -> (Write, Arc<Checkpoin
     // The versions describe the data, so they are kept. The old cluster's members are not.
     let (version, downgrade) = (state.cluster.version.clone(), state.cluster.downgrade.clone());
     let cluster = Arc::new(Cluster { version, downgrade, ..cluster });
-    (write, Arc::new(Checkpoint { index, term, cluster, config, lineage: 0, ..state.clone() }))
+    let mut auth = Arc::clone(&state.auth);
+    Arc::make_mut(&mut auth).declare(None);
+    (
+        write,
+        Arc::new(Checkpoint { index, term, cluster, auth, config, lineage: 0, ..state.clone() }),
+    )
 }
 
 #[cfg(test)]

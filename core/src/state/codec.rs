@@ -7,6 +7,7 @@
 mod auth;
 
 pub use auth::{decode_auth, encode_auth};
+pub(crate) use auth::{decode_declaration, encode_declaration};
 
 use crate::command::AlarmKind;
 use crate::members::{Cluster, Member};

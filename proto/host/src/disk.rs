@@ -109,6 +109,16 @@ pub trait Disk: 'static {
         Err(DiskFailure { action: "set aside", path: String::from("everything"), source })
     }
 
+    /// Gives a disk without a member the files that were moved aside last. It stays unsettled.
+    ///
+    /// # Errors
+    ///
+    /// Names what cannot be moved.
+    fn take_back(&mut self) -> Result<(), DiskFailure> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(DiskFailure { action: "take back", path: String::from("everything"), source })
+    }
+
     /// Whether files were moved aside and no complete state has taken their place yet.
     fn is_unsettled(&self) -> bool {
         false
@@ -121,6 +131,25 @@ pub trait Disk: 'static {
     /// The system's error.
     fn settled(&mut self) -> Result<(), DiskFailure> {
         Ok(())
+    }
+
+    /// The text that the autopilot keeps beside the files. It stays when those are moved aside.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
+        Ok(None)
+    }
+
+    /// Replaces or removes that text, as a whole and durably.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    fn set_autopilot_note(&mut self, _text: Option<&str>) -> Result<(), DiskFailure> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(DiskFailure { action: "write", path: String::from("the autopilot's note"), source })
     }
 
     /// etcd's files in the same directory; `None` if the disk has no place for them.
@@ -199,12 +228,24 @@ impl Disk for Box<dyn PolledDisk> {
         (**self).set_aside()
     }
 
+    fn take_back(&mut self) -> Result<(), DiskFailure> {
+        (**self).take_back()
+    }
+
     fn is_unsettled(&self) -> bool {
         (**self).is_unsettled()
     }
 
     fn settled(&mut self) -> Result<(), DiskFailure> {
         (**self).settled()
+    }
+
+    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
+        (**self).autopilot_note()
+    }
+
+    fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
+        (**self).set_autopilot_note(text)
     }
 
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {

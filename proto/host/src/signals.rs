@@ -73,6 +73,12 @@ pub fn disable_exit_on_signals() {
     UNHANDLED.store(false, Ordering::SeqCst);
 }
 
+/// Whether one of the signals has arrived since [`log_and_exit_on_signals`], whoever has handled it.
+#[must_use]
+pub fn has_arrived() -> bool {
+    ARRIVED.load(Ordering::SeqCst) != 0
+}
+
 /// Ends the process if a signal has arrived. Later ones are no longer logged here.
 fn exit_if_signalled() {
     let mut logger = LOGGER.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,7 @@
 //! The data directory: its lock, and where its files are.
 
+#[cfg(target_os = "linux")]
+mod autopilot_note;
 mod change;
 mod identity;
 mod layout;

@@ -267,6 +267,18 @@ impl Disk for MapDisk {
         self.files.set_aside()
     }
 
+    fn take_back(&mut self) -> Result<(), DiskFailure> {
+        self.files.take_back()
+    }
+
+    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
+        self.files.dir().autopilot_note()
+    }
+
+    fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
+        self.files.dir().set_autopilot_note(text)
+    }
+
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
         Some(Arc::clone(&self.etcd_files) as _)
     }

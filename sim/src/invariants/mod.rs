@@ -3,6 +3,7 @@
 //! An invariant checks what a member sends, stores or returns to clients, never its internal state.
 
 pub mod archive;
+pub mod autopilot;
 pub mod bounds;
 pub mod check_quorum;
 pub mod committed;

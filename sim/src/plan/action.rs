@@ -88,6 +88,16 @@ pub enum Action {
     Promote(Target),
     /// Ask the leader to remove this member.
     Remove(Target),
+    /// Begin a rollout of this declared size. One that is under way is given up.
+    Resize(u64),
+    /// Ask the best survivor for a recovery, if a status page names one.
+    Recover,
+    /// Cut the power, and give the machine another address. Its name has the old one until [`Action::Heal`].
+    Move(Target),
+    /// Point the names of these members to an address that nobody has.
+    Unname(Target),
+    /// Point the names of the first members to the address of the second.
+    Misname(Target, Target),
 }
 
 /// Permissions of clients.
@@ -125,6 +135,8 @@ impl Action {
             | Action::Doom(_)
             | Action::Strike(_)
             | Action::Permit(_)
+            | Action::Resize(_)
+            | Action::Recover
             | Action::Turn(..) => None,
             Action::Forget(these)
             | Action::Defragment(these)
@@ -157,6 +169,9 @@ impl Action {
             | Action::Add(these)
             | Action::Teach(these)
             | Action::Promote(these)
+            | Action::Move(these)
+            | Action::Unname(these)
+            | Action::Misname(these, _)
             | Action::Remove(these) => Some(*these),
         }
     }
@@ -203,6 +218,11 @@ impl Action {
             ["teach", this] => Action::Teach(target(this)?),
             ["promote", this] => Action::Promote(target(this)?),
             ["remove", this] => Action::Remove(target(this)?),
+            ["resize", size] => Action::Resize(number(size)?),
+            ["recover"] => Action::Recover,
+            ["move", these] => Action::Move(target(these)?),
+            ["unname", these] => Action::Unname(target(these)?),
+            ["misname", these, "as", that] => Action::Misname(target(these)?, target(that)?),
             _ => return Err(format!("{:?} is not an action", words.join(" "))),
         })
     }
@@ -303,6 +323,11 @@ impl fmt::Display for Action {
             Action::Teach(this) => write!(f, "teach {this}"),
             Action::Promote(this) => write!(f, "promote {this}"),
             Action::Remove(this) => write!(f, "remove {this}"),
+            Action::Resize(size) => write!(f, "resize {size}"),
+            Action::Recover => write!(f, "recover"),
+            Action::Move(these) => write!(f, "move {these}"),
+            Action::Unname(these) => write!(f, "unname {these}"),
+            Action::Misname(these, that) => write!(f, "misname {these} as {that}"),
         }
     }
 }

@@ -11,6 +11,8 @@ pub enum Level {
     Core,
     /// Whole servers on simulated hosts.
     World,
+    /// Whole servers that found, mend and resize their cluster by themselves.
+    Autopilot,
 }
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
@@ -47,13 +49,17 @@ impl Level {
         match name {
             "core" => Ok(Level::Core),
             "world" => Ok(Level::World),
-            _ => Err(format!("{name:?} is not a level: use core or world")),
+            "autopilot" => Ok(Level::Autopilot),
+            _ => Err(format!("{name:?} is not a level: use core, world or autopilot")),
         }
     }
 
     /// Checks that a plan contains only what its level supports.
     pub(super) fn check(self, plan: &Plan) -> Result<(), String> {
+        let machines = plan.knobs.members + plan.knobs.spare;
         let lacks = |action: &&Action| match self {
+            Level::Autopilot => !suits_the_autopilot(action, machines),
+            _ if needs_the_autopilot(action) => true,
             // The core does not use the date.
             Level::Core => matches!(action, Action::SetBack(..) | Action::SetAhead(..)),
             // The world's clients do not authenticate.
@@ -65,9 +71,11 @@ impl Level {
         let (level, unsupported) = match self {
             Level::Core => ("core", &WORLD_ONLY[..]),
             Level::World => ("world", &CORE_ONLY[..]),
+            Level::Autopilot => ("autopilot", &CORE_ONLY[..]),
         };
         let (mut mine, mut calm) = (plan.knobs.clone(), Knobs::default());
-        for name in unsupported {
+        // The autopilot only reads an archive, which its level makes up.
+        for name in unsupported.iter().filter(|it| (self, **it) != (Level::Autopilot, "archive")) {
             let differs = match (mine.knob_mut(name), calm.knob_mut(name)) {
                 (Some(KnobRef::Count(mine)), Some(KnobRef::Count(calm))) => mine != calm,
                 (Some(KnobRef::Span(mine)), Some(KnobRef::Span(calm))) => mine != calm,
@@ -81,12 +89,28 @@ impl Level {
     }
 }
 
+fn needs_the_autopilot(action: &Action) -> bool {
+    use Action::{Misname, Move, Recover, Resize, Unname};
+    matches!(action, Resize(_) | Recover | Move(_) | Unname(_) | Misname(..))
+}
+
+fn suits_the_autopilot(action: &Action, machines: u64) -> bool {
+    use Action::{Cut, Forget, Heal, Hold, Kill, Mute, Pause, PowerOff, Slow, Start, Trip};
+    match action {
+        Action::Resize(size) => *size <= machines,
+        Cut(..) | Mute(..) | Hold(..) | Heal | Pause(..) | Slow(..) => true,
+        Kill(_) | PowerOff(_) | Trip(..) | Forget(_) | Start(_) => true,
+        _ => needs_the_autopilot(action),
+    }
+}
+
 impl fmt::Display for Level {
     /// Prints only a level that is not the default.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Level::Core => Ok(()),
             Level::World => writeln!(f, "level world"),
+            Level::Autopilot => writeln!(f, "level autopilot"),
         }
     }
 }

@@ -76,6 +76,11 @@ impl Walk {
                 }
             }
             Action::SetBack(..) | Action::SetAhead(..) => unreachable!("a core has no date"),
+            Action::Resize(_)
+            | Action::Recover
+            | Action::Move(_)
+            | Action::Unname(_)
+            | Action::Misname(..) => unreachable!("only the level autopilot has this"),
             Action::Short(these) => {
                 self.each(these, |world, at| world.members[at].device.truncates_next_write = true);
             }

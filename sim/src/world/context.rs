@@ -1,6 +1,7 @@
 //! The shared data of a run: the time, the log of events, the operations and the committed history.
 
 use super::Leak;
+use super::addresses::Addresses;
 use super::capture::Captures;
 use super::net::OpenWires;
 use crate::coverage::{Coverage, CoveragePoint};
@@ -8,7 +9,7 @@ use crate::history::{Call, History, Outcome};
 use crate::invariants::Violation;
 use crate::invariants::committed::CommittedHistory;
 use crate::invariants::event_rate::Events;
-use crate::plan::Knobs;
+use crate::plan::{Knobs, Level, Plan};
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::walk::Timeline;
@@ -21,6 +22,8 @@ use std::time::Duration;
 
 /// Simulation steps in a raft tick: a round trip is short compared to a heartbeat, as in reality.
 const STEPS: u32 = 50;
+/// The same with the autopilot, whose runs are long and have few requests.
+const AUTOPILOT_STEPS: u32 = 10;
 
 /// The data of one run, which has a single thread.
 pub(super) struct RunContext {
@@ -47,6 +50,7 @@ pub(super) struct RunContext {
     /// The captured connections, if a timeline is recorded.
     pub(super) captures: Option<RefCell<Captures>>,
     pub(super) wires: OpenWires,
+    pub(super) addresses: RefCell<Addresses>,
     event_log: RefCell<Vec<String>>,
     reached_points: RefCell<Coverage>,
     trace: Cell<Trace>,
@@ -56,16 +60,17 @@ pub(super) struct RunContext {
 }
 
 /// In whole milliseconds, which is the resolution of tokio's timers.
-fn step(knobs: &Knobs) -> Duration {
-    let millis = (knobs.tick / STEPS).as_millis();
+fn step(plan: &Plan) -> Duration {
+    let steps = if plan.level == Level::Autopilot { AUTOPILOT_STEPS } else { STEPS };
+    let millis = (plan.knobs.tick / steps).as_millis();
     Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX).max(1))
 }
 
 impl RunContext {
-    pub(super) fn new(knobs: Knobs, leak: Option<Leak>, filmed: bool) -> RunContext {
+    pub(super) fn new(plan: &Plan, leak: Option<Leak>, filmed: bool) -> RunContext {
         RunContext {
-            step: step(&knobs),
-            knobs,
+            step: step(plan),
+            knobs: plan.knobs.clone(),
             leak,
             now: Cell::new(Instant(0)),
             quiet: Cell::new(false),
@@ -78,6 +83,7 @@ impl RunContext {
             recorded_timeline: RefCell::default(),
             captures: filmed.then(RefCell::default),
             wires: OpenWires::default(),
+            addresses: RefCell::default(),
             event_log: RefCell::default(),
             reached_points: RefCell::default(),
             trace: Cell::default(),

@@ -178,10 +178,14 @@ impl Disk for WorldDisk {
     }
 
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
-        let mut device = self.machine.device.borrow_mut();
-        *device = device.emptied();
+        self.machine.device.borrow_mut().set_aside();
         self.machine.unsettled.set(true);
         Ok(String::from("aside"))
+    }
+
+    fn take_back(&mut self) -> Result<(), DiskFailure> {
+        self.machine.device.borrow_mut().take_back();
+        Ok(())
     }
 
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
@@ -199,6 +203,24 @@ impl Disk for WorldDisk {
 
     fn settled(&mut self) -> Result<(), DiskFailure> {
         self.machine.unsettled.set(false);
+        Ok(())
+    }
+
+    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
+        Ok(self.machine.device.borrow().note.clone())
+    }
+
+    fn set_autopilot_note(&mut self, note: Option<&str>) -> Result<(), DiskFailure> {
+        let had_power = !self.machine.tripped.get();
+        let loses_power = self.machine.count_disk_op();
+        if !loses_power || had_power && self.machine.with_random(|random| random.happens(500)) {
+            self.machine.device.borrow_mut().note = note.map(String::from);
+        }
+        if loses_power {
+            // The call cannot stay pending. The process is ended after this step.
+            let source = io::Error::from_raw_os_error(EIO);
+            return Err(DiskFailure { action: "write", path: String::from("note"), source });
+        }
         Ok(())
     }
 

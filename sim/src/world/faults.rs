@@ -102,6 +102,11 @@ impl World {
             Action::Turn(..) | Action::Permit(_) => {
                 unreachable!("the world has neither this weather nor users")
             }
+            Action::Resize(_)
+            | Action::Recover
+            | Action::Move(_)
+            | Action::Unname(_)
+            | Action::Misname(..) => unreachable!("only the level autopilot has this"),
             Action::Spoil(these) => self.each(these, |_, machine| {
                 machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
             }),
@@ -125,7 +130,7 @@ impl World {
     }
 
     /// An action as a line of the log, with the members that it targets.
-    fn describe_action(&self, action: &Action) -> String {
+    pub(super) fn describe_action(&self, action: &Action) -> String {
         match action.first_target() {
             Some(these @ (Target::Leader | Target::Follower)) => {
                 let names: Vec<String> = self.resolve_target(these).into_iter().map(name).collect();

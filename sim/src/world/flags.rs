@@ -31,7 +31,8 @@ impl Machine {
         let knobs = &context.knobs;
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
-        let usual = Config { way_back: self.way_back(knobs), ..self.usual_config(context) };
+        let (way_back, autopilot) = (self.way_back(knobs), self.autopilot.borrow().clone());
+        let usual = Config { way_back, autopilot, ..self.usual_config(context) };
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
     }
 

@@ -19,6 +19,7 @@ use keel_host::logger::{Level, LogFormat};
 use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::{World, start};
+use keel_server::config::AutopilotConfig;
 use keel_server::{Config, Handle};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -67,6 +68,8 @@ pub(super) struct Machine {
     pub(super) dragged: Cell<bool>,
     /// Whether the process should run. If not, the machine may still refuse connections.
     pub(super) should_run: Cell<bool>,
+    /// The autopilot's settings for the last start, if it has them.
+    pub(super) autopilot: RefCell<Option<AutopilotConfig>>,
     /// The number of starts.
     pub(super) boots: Cell<u64>,
     /// Access to the running server, once it is up.
@@ -116,6 +119,7 @@ impl Machine {
             known_voters: Cell::new(0),
             dragged: Cell::new(false),
             should_run: Cell::new(first && late.is_none()),
+            autopilot: RefCell::default(),
             boots: Cell::new(0),
             handle: RefCell::default(),
             ended: RefCell::default(),

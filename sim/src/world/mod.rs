@@ -14,6 +14,8 @@
 //! turmoil's TCP does not retransmit: a connection that lost data in a cut stays silent, and both
 //! ends must detect that by themselves, unless the cut resets it.
 
+mod addresses;
+mod autopilot;
 mod backup;
 mod capture;
 mod client;
@@ -38,10 +40,10 @@ mod watcher;
 use crate::explore::panic_message;
 use crate::invariants::durability::Leaders;
 use crate::invariants::{Violation, equal, lease, linear, search, versions, watch};
-use crate::plan::Plan;
+use crate::plan::{Level, Plan};
 use crate::random::Random;
 use crate::time_limit::TimeLimit;
-use crate::walk::{Timeline, Verdict};
+use crate::walk::{MembershipState, Timeline, Verdict};
 use crate::watch_model::WatchModel;
 use client::WorldClient;
 use clients_host::ClientsHost;
@@ -104,7 +106,10 @@ fn on_a_thread(plan: &Plan, leak: Option<Leak>, filmed: bool) -> (Verdict, Timel
     let thread = thread::Builder::new().stack_size(STACK);
     let run = move || {
         let mut world = World::new(plan, leak, filmed);
-        let lived = catch_unwind(AssertUnwindSafe(|| world.simulate()));
+        let lived = catch_unwind(AssertUnwindSafe(|| match world.plan.level {
+            Level::Autopilot => autopilot::simulate(&mut world),
+            Level::Core | Level::World => world.simulate(),
+        }));
         let broken = match lived {
             Ok(lived) => lived.err(),
             Err(panic) => {
@@ -116,6 +121,11 @@ fn on_a_thread(plan: &Plan, leak: Option<Leak>, filmed: bool) -> (Verdict, Timel
     };
     let run = thread.spawn(run).expect("the system gives a thread");
     run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// A number of members or clients.
+fn size(count: u64) -> usize {
+    usize::try_from(count).expect("clusters are small")
 }
 
 /// The state of the simulation.
@@ -152,7 +162,7 @@ struct World {
 impl World {
     fn new(plan: Plan, leak: Option<Leak>, filmed: bool) -> World {
         let knobs = plan.knobs.clone();
-        let context = Rc::new(RunContext::new(knobs.clone(), leak, filmed));
+        let context = Rc::new(RunContext::new(&plan, leak, filmed));
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + WORLD_EPOCH)
             .rng_seed(Random::stream(knobs.network_seed(), "network").number())
@@ -162,12 +172,16 @@ impl World {
             .max_message_latency(knobs.delay / 2 + knobs.delay * 8)
             .tcp_capacity(4096)
             .build();
-        let size = |count: u64| usize::try_from(count).expect("clusters are small");
         let machines = 0..size(knobs.members + knobs.spare);
         let machines: Vec<Rc<Machine>> =
             machines.map(|at| Rc::new(Machine::new(at, &knobs))).collect();
         context.cluster.replace(Arc::new(flags::first_cluster(&knobs)));
         for machine in &machines {
+            if plan.level == Level::Autopilot {
+                // Its plans start the members.
+                machine.should_run.set(false);
+                machine.membership.set(MembershipState::In);
+            }
             let (context, machine) = (Rc::clone(&context), Rc::clone(machine));
             sim.host(machine.name(), move || {
                 let config = machine.config(&context);
@@ -184,41 +198,14 @@ impl World {
             });
         }
         let crowd = ClientsHost::new(&mut sim);
-        let net = |host| WorldNet::new(&context, host);
-        crowd.spawn_task(backup::save_snapshots(net(299)));
-        let mut successes = Vec::new();
-        for number in 0..size(knobs.clients) {
-            let answered = Rc::new(Cell::new(0));
-            let client = WorldClient {
-                context: Rc::clone(&context),
-                net: net(100 + number as u64),
-                number,
-                successes: Rc::clone(&answered),
-            };
-            crowd.spawn_task(client.live());
-            successes.push(answered);
-        }
-        let (mut watchers, proxy) = (Vec::new(), watcher::proxy(net(298), machines.len()));
-        for number in 0..size(knobs.watchers) {
-            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64)));
-            let watcher = WorldWatcher {
-                context: Rc::clone(&context),
-                net: net(200 + number as u64),
-                number,
-                model: Rc::clone(&model),
-                proxy: proxy.clone(),
-            };
-            crowd.spawn_task(watcher.live());
-            watchers.push(model);
-        }
         let world = World {
             plan,
             sim,
             crowd,
             context,
             machines,
-            successes,
-            watchers,
+            successes: Vec::new(),
+            watchers: Vec::new(),
             links: Links::default(),
             cuts: Random::stream(knobs.seed, "cuts"),
             operators: 0,
@@ -235,7 +222,39 @@ impl World {
         world
     }
 
+    /// Starts the clients, the watchers and the operator who saves snapshots.
+    fn start_clients(&mut self) {
+        let (context, knobs) = (&self.context, &self.plan.knobs);
+        let net = |host| WorldNet::new(context, host);
+        self.crowd.spawn_task(backup::save_snapshots(net(299)));
+        for number in 0..size(knobs.clients) {
+            let answered = Rc::new(Cell::new(0));
+            let client = WorldClient {
+                context: Rc::clone(context),
+                net: net(100 + number as u64),
+                number,
+                successes: Rc::clone(&answered),
+            };
+            self.crowd.spawn_task(client.live());
+            self.successes.push(answered);
+        }
+        let proxy = watcher::proxy(net(298), self.machines.len());
+        for number in 0..size(knobs.watchers) {
+            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64)));
+            let watcher = WorldWatcher {
+                context: Rc::clone(context),
+                net: net(200 + number as u64),
+                number,
+                model: Rc::clone(&model),
+                proxy: proxy.clone(),
+            };
+            self.crowd.spawn_task(watcher.live());
+            self.watchers.push(model);
+        }
+    }
+
     fn simulate(&mut self) -> Result<(), Violation> {
+        self.start_clients();
         for (at, action) in self.plan.actions.clone() {
             self.run_until(Instant(0).after(at.min(self.plan.knobs.run)))?;
             self.run_plan_action(&action);
@@ -254,6 +273,15 @@ impl World {
     }
 
     fn step(&mut self) -> Result<(), Violation> {
+        self.run_hosts()?;
+        self.check_machines()?;
+        self.run_leader_faults();
+        self.run_membership_tasks();
+        Ok(())
+    }
+
+    /// Runs all hosts for one step.
+    fn run_hosts(&mut self) -> Result<(), Violation> {
         let stepped = self.sim.step();
         self.context.take_violation()?;
         if let Some(message) = panics::take() {
@@ -261,9 +289,6 @@ impl World {
         }
         stepped.map_err(|error| Violation::new("assertion", error.to_string()))?;
         self.context.now.set(Instant(0).after(self.sim.elapsed()));
-        self.check_machines()?;
-        self.run_leader_faults();
-        self.run_membership_tasks();
         if self.patience.is_over() {
             return Err(Violation::new("livelock", "the run exceeds its time limit"));
         }

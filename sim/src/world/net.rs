@@ -83,14 +83,20 @@ impl Net for WorldNet {
     }
 
     async fn connect(&self, to: &str) -> io::Result<Connected<WorldNet>> {
-        self.wire(TcpStream::connect(to).await?)
+        let to = self.look_up(to).await?;
+        let Some(host) = self.context.addresses.borrow().host_at(to.ip()) else {
+            // Nothing comes back from an address that nobody has.
+            return std::future::pending().await;
+        };
+        self.wire(TcpStream::connect((host, to.port())).await?)
     }
 
     async fn look_up(&self, place: &str) -> io::Result<SocketAddr> {
         let found =
             place.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
         let (name, port) = found.ok_or(io::ErrorKind::NotFound)?;
-        Ok(SocketAddr::new(turmoil::lookup(name), port))
+        let named = || self.context.addresses.borrow().named(turmoil::lookup(name));
+        Ok(SocketAddr::new(name.parse().unwrap_or_else(|_| named()), port))
     }
 }
 
@@ -105,7 +111,8 @@ impl Listener for Port {
 
     async fn accept(&mut self) -> io::Result<(Wire, SocketAddr)> {
         let (stream, peer) = self.inner.accept().await?;
-        Ok((self.net.wire(stream)?, peer))
+        let from = self.net.context.addresses.borrow().of(peer.ip());
+        Ok((self.net.wire(stream)?, SocketAddr::new(from, peer.port())))
     }
 
     fn serve(wire: Wire) -> io::Result<Wire> {

@@ -21,11 +21,7 @@ impl World {
             }
             self.applied(&machine)?;
             self.film(&machine);
-            if machine.tripped.get() || machine.device.borrow().etcds.has_lost_power() {
-                self.context.count_reached(CoveragePoint::PowerLostAtWork);
-                self.context.log_event(&format!("{} loses its power", machine.name()));
-                self.end_process(&machine, true);
-            }
+            self.check_power(&machine);
             let ended = machine.ended.borrow().clone();
             if let Some(ended) = ended {
                 self.ended(&machine, ended);
@@ -35,8 +31,17 @@ impl World {
         Ok(())
     }
 
+    /// Ends a process whose power has failed during a disk operation.
+    pub(super) fn check_power(&mut self, machine: &Machine) {
+        if machine.tripped.get() || machine.device.borrow().etcds.has_lost_power() {
+            self.context.count_reached(CoveragePoint::PowerLostAtWork);
+            self.context.log_event(&format!("{} loses its power", machine.name()));
+            self.end_process(machine, true);
+        }
+    }
+
     /// Records a member's state in the timeline.
-    fn film(&self, machine: &Machine) {
+    pub(super) fn film(&self, machine: &Machine) {
         if !self.context.has_timeline() {
             return;
         }

@@ -2,6 +2,7 @@
 //! its file.
 
 use super::auth::Auth;
+use super::autopilot::AutopilotCommand;
 use super::check::Check;
 use super::client::LIMIT;
 use super::console::ConsoleArgs;
@@ -87,6 +88,11 @@ pub(crate) enum CtlCommand {
     Member {
         #[command(subcommand)]
         command: MemberCommand,
+    },
+    /// Shows how a cluster with the autopilot is, and recovers it
+    Autopilot {
+        #[command(subcommand)]
+        command: AutopilotCommand,
     },
     /// Transfers the leadership to another member
     MoveLeader {

@@ -4,7 +4,9 @@ use super::connect::Dialer;
 use super::global::Global;
 use super::login::{AuthenticatedChannel, Identity};
 use bytes::Bytes;
+use hyper::{HeaderMap, Method, StatusCode};
 use keel_host::http1;
+use keel_host::tls::go_error_text;
 use keel_runtime_tokio::ClientHost;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
@@ -19,10 +21,12 @@ use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
 use prost::Message;
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::task::LocalSet;
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
@@ -128,7 +132,7 @@ impl CtlClient {
     pub(super) async fn connected(&self) -> Result<CtlClient, ExitError> {
         let (endpoint, dialer) =
             endpoint(&self.endpoints, &self.secure, self.dial, self.keepalive)?;
-        let connected = tokio::time::timeout(self.dial, endpoint.connect_with_connector(dialer));
+        let connected = timeout(self.dial, endpoint.connect_with_connector(dialer));
         let Ok(Ok(channel)) = connected.await else {
             let (endpoints, dial) = (self.endpoints.join(", "), self.dial);
             return Err(ExitError::connection(format!(
@@ -161,6 +165,27 @@ impl CtlClient {
         let tasks = LocalSet::new();
         let page = tasks.run_until(http1::get(&host, &url, path, PAGE_MAX, timeout)).await?;
         Ok(page.1)
+    }
+
+    /// Sends one HTTP request to the first endpoint, within the dial and command timeouts.
+    pub(super) async fn http(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), ExitError> {
+        let address = self.secure.address(&self.endpoints[0])?;
+        let url = address.url();
+        let host = ClientHost::new(address.tls);
+        let exchange = async {
+            let opened = timeout(self.dial, http1::Connection::open(&host, &url));
+            let response =
+                opened.await??.send(method, path, HeaderMap::new(), http1::full(body)).await?;
+            Ok((response.status(), http1::read_response_body(response, PAGE_MAX).await?))
+        };
+        let answer = LocalSet::new().run_until(timeout(self.limit, exchange)).await;
+        let answer = answer.unwrap_or_else(|elapsed| Err(io::Error::from(elapsed)));
+        answer.map_err(|error| ExitError::connection(go_error_text(&error)))
     }
 
     /// Logs in on the first call.
@@ -230,7 +255,7 @@ impl CtlClient {
         &self,
         work: impl Future<Output = Result<T, ExitError>>,
     ) -> Result<T, ExitError> {
-        match tokio::time::timeout(self.limit, work).await {
+        match timeout(self.limit, work).await {
             Ok(done) => done,
             Err(_) => Err(ExitError::new("context deadline exceeded")),
         }

@@ -8,7 +8,12 @@ use std::fs;
 use std::path::Path;
 
 /// Commands without an output in each format, and the reason.
-const EXCEPTIONS: [Exception; 5] = [
+const EXCEPTIONS: [Exception; 6] = [
+    Exception {
+        command: "autopilot",
+        enough: 0,
+        reason: "it needs members that come and go, which `tests/cluster/autopilot.rs` has",
+    },
     Exception {
         command: "check datascale",
         enough: 1,

@@ -6,6 +6,7 @@
 
 mod args;
 mod auth;
+mod autopilot;
 mod check;
 mod client;
 mod connect;
@@ -79,7 +80,7 @@ fn remote(matches: &clap::ArgMatches) -> ExitCode {
     if let Err(failure) = keel_host::signals::exit_on_signals() {
         return command_line::exit_code(tree, Err(failure.into()));
     }
-    let known = &watch::WATCH_KEYS;
+    let known = &[&watch::WATCH_KEYS[..], &autopilot::PEER_VARIABLES].concat();
     match command_line::with_environment::<CtlArgs>(args::PREFIX, known, matches) {
         Ok((args, matches)) => {
             if args.global.debug {
@@ -124,6 +125,9 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
             endpoint::run(&client.of(cluster).await?, output, command).await
         }
         CtlCommand::Member { command } => member::run(&client, output, command).await,
+        CtlCommand::Autopilot { command } => {
+            autopilot::run(&client, &global, output, command).await
+        }
         CtlCommand::MoveLeader { words } => member::move_leader(&client, output, &words).await,
         CtlCommand::Downgrade { command } => downgrade::run(&client, output, command).await,
         CtlCommand::Alarm { command } => maintenance::alarm(&client, output, command).await,

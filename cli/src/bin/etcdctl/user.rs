@@ -10,6 +10,8 @@ use keel_tools::stdout::print;
 use keel_wire::messages::pb::authpb::UserAddOptions;
 use keel_wire::messages::pb::etcdserverpb as pb;
 
+const USER_EXISTS: &str = "etcdserver: user name already exists";
+
 /// Subcommands of `user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum User {
@@ -67,6 +69,9 @@ pub(crate) struct Add {
     /// Create a user without a password, who authenticates with a certificate only
     #[arg(long)]
     no_password: bool,
+    /// Succeed if the user exists, and leave it as it is
+    #[arg(long)]
+    if_missing: bool,
 }
 
 pub(super) async fn run(
@@ -102,7 +107,10 @@ async fn add(client: &CtlClient, output: Output, user: &Add) -> Result<(), ExitE
         options: Some(UserAddOptions { no_password: user.no_password }),
         hashed_password: String::new(),
     };
-    let added = client.auth().await?.user_add(request).await?.into_inner();
+    let added = match client.auth().await?.user_add(request).await {
+        Err(status) if user.if_missing && status.message() == USER_EXISTS => return Ok(()),
+        added => added?.into_inner(),
+    };
     output.done(&added, added.header.as_ref(), &format!("User {name} created"))?;
     Ok(())
 }

@@ -40,6 +40,7 @@ pub const GROUPS: &[Group] = &[
     Group { name: "Distributed tracing", flags: TRACING },
     Group { name: "Features", flags: FEATURES },
     Group { name: "Unsafe features", flags: UNSAFE },
+    Group { name: "Autopilot", flags: AUTOPILOT },
     Group { name: "Beyond etcd", flags: OWN },
 ];
 
@@ -433,6 +434,35 @@ const UNSAFE: &[Flag] = &[
     ),
     switch("unsafe-no-fsync", "false", "Acknowledges writes before they are synced to disk.")
         .moot("acknowledged writes are always durable"),
+];
+
+const AUTOPILOT: &[Flag] = &[
+    text(
+        "autopilot-peers",
+        "",
+        "Turns the autopilot on: the peer URLs of all members, one URL with {n} for 0 to size-1, or \
+         srv+http://NAME or srv+https://NAME for the SRV records of a DNS name.",
+    ),
+    count(
+        "autopilot-size",
+        "0",
+        "Number of members, at most 9. Required with {n} or a DNS name; of a list, the first so many, or all if 0.",
+    ),
+    switch(
+        "autopilot-found-alone",
+        "false",
+        "Lets an empty member found a cluster of one, although nobody can tell it that it has lost its data.",
+    ),
+    switch(
+        "autopilot-restore",
+        "false",
+        "Lets members that are all empty restore the newest moment of --archive-url.",
+    ),
+    text(
+        "archive-identity",
+        "",
+        "Files with the secret keys of age with which --autopilot-restore reads the archive, separated by commas.",
+    ),
 ];
 
 const OWN: &[Flag] = &[

@@ -4,18 +4,22 @@
 //!   server, proxy, terminal, shells    a program of this workspace, alone
 //!   releases                           etcd's own programs
 //!   calls, members, history,           clusters of both
-//!   kill, large_state, open_calls
+//!   kill, large_state, open_calls,
+//!   autopilot
 //!   certificates, openssl, disks,      what surrounds them
-//!   chains, collector, minio, azurite
+//!   chains, collector, minio, azurite,
+//!   helm
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
+pub mod autopilot;
 pub mod azurite;
 pub mod calls;
 pub mod certificates;
 pub mod chains;
 pub mod collector;
 pub mod disks;
+pub mod helm;
 pub mod history;
 mod installed;
 pub mod kill;

@@ -1,12 +1,14 @@
 //! The commands of etcd's tools, so that each program can name another one that has what it lacks.
 
 /// The commands of etcdctl, in alphabetical order.
-pub const ETCDCTL: [&str; 56] = [
+pub const ETCDCTL: [&str; 58] = [
     "alarm disarm",
     "alarm list",
     "auth disable",
     "auth enable",
     "auth status",
+    "autopilot recover",
+    "autopilot status",
     "check datascale",
     "check perf",
     "compaction",

@@ -1,14 +1,15 @@
-//! The encoding of users and roles.
+//! The encoding of users and roles, and of the autopilot's declaration.
 
 use super::{FieldReader, VERSION, put_count, put_string, put_strings, versioned};
 use crate::auth::{Access, Auth, Permission, Role, User};
+use crate::autopilot::Declaration;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Encodes users and roles: version, whether authentication is enabled, the auth revision; count
 /// and users, ordered by name, with password hash and roles; count and roles, ordered by name, with
-/// their permissions.
+/// their permissions; then the declaration, if there is one.
 #[must_use]
 pub fn encode_auth(auth: &Auth) -> Vec<u8> {
     let mut out = Vec::new();
@@ -32,6 +33,7 @@ pub fn encode_auth(auth: &Auth) -> Vec<u8> {
             put_bytes(&mut out, range_end);
         }
     }
+    out.extend(auth.declaration().into_iter().flat_map(encode_declaration));
     out
 }
 
@@ -55,7 +57,32 @@ pub fn decode_auth(bytes: &[u8]) -> Option<Auth> {
         let role: Option<Role> = (0..count).map(|_| permission(&mut reader)).collect();
         roles.insert(name, role?);
     }
-    reader.is_empty().then(|| Auth::new(enabled, revision, users, roles))
+    let mut auth = Auth::new(enabled, revision, users, roles);
+    if !reader.is_empty() {
+        auth.declare(Some(decode_declaration(reader.rest)?));
+    }
+    Some(auth)
+}
+
+/// Encodes a declaration: version, count and peers, then count, URLs and digests of those that are outdated.
+pub(crate) fn encode_declaration(declaration: &Declaration) -> Vec<u8> {
+    let mut out = Vec::from([VERSION]);
+    put_strings(&mut out, &Vec::from_iter(declaration.peers.iter().cloned()));
+    put_count(&mut out, declaration.outdated.len());
+    for (url, digest) in &declaration.outdated {
+        put_string(&mut out, url);
+        out.extend_from_slice(&digest.to_le_bytes());
+    }
+    out
+}
+
+/// Decodes the output of [`encode_declaration`]; `None` for anything else.
+pub(crate) fn decode_declaration(bytes: &[u8]) -> Option<Declaration> {
+    let mut reader = versioned(bytes)?;
+    let peers = reader.strings()?.into_iter().collect();
+    let outdated = (0..reader.count(8)?).map(|_| Some((reader.string()?, reader.u32()?)));
+    let outdated = outdated.collect::<Option<_>>()?;
+    reader.is_empty().then_some(Declaration { peers, outdated })
 }
 
 fn permission(reader: &mut FieldReader<'_>) -> Option<Permission> {

@@ -47,6 +47,7 @@ use crate::node::handle::Handle;
 use crate::node::hub::HubHandle;
 use crate::rpcs::{self, RPCS};
 use crate::telemetry::audit::{AuditLog, CallRecord, CallRecorder, ClientInfo};
+use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::metrics::{Call, Metrics};
 use crate::telemetry::spans::{Span, Spans};
 use crate::telemetry::timing::Timing;
@@ -141,6 +142,8 @@ pub(crate) struct ServiceContext {
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
     admission: Admission,
+    /// What the autopilot shows, if there is one.
+    autopilot: Option<AutopilotStatus>,
 }
 
 impl Services {
@@ -161,12 +164,18 @@ impl Services {
             open_streams: leaderless,
             cleanups,
             admission: Admission::default(),
+            autopilot: None,
         })
     }
 
     /// The same services, for clients that share the member with those of other shards.
     pub(crate) fn with_admission(&self, admission: Admission) -> Services {
         Services::of(ServiceContext { admission, ..ServiceContext::clone(&self.context) })
+    }
+
+    /// The same services, which also show what an autopilot does.
+    pub(crate) fn with_autopilot(&self, autopilot: Option<AutopilotStatus>) -> Services {
+        Services::of(ServiceContext { autopilot, ..ServiceContext::clone(&self.context) })
     }
 
     pub(crate) fn admission(&self) -> &Admission {

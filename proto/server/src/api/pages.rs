@@ -1,11 +1,13 @@
 //! etcd's HTTP pages.
 
 use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths};
+use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
 use http::{Method, Request, Response, StatusCode};
 use keel_core::NodeId;
 use keel_core::command::{AlarmKind, Keys, Range};
 use keel_wire::files::bbolt::storage_version;
+use keel_wire::messages::autopilot::STATUS_PATH;
 use percent_encoding::percent_decode_str;
 use tonic::body::Body;
 
@@ -25,6 +27,7 @@ enum HttpPage {
     Vars,
     Health,
     Version,
+    Autopilot(AutopilotStatus),
     /// All checks of a kind, except for those that the query excludes.
     Checks(&'static str, &'static [&'static str]),
     /// One check of a kind.
@@ -32,12 +35,13 @@ enum HttpPage {
 }
 
 impl HttpPage {
-    fn at(path: &str) -> Option<HttpPage> {
+    fn at(path: &str, autopilot: Option<&AutopilotStatus>) -> Option<HttpPage> {
         Some(match path {
             "/metrics" => HttpPage::Metrics,
             debug_vars::PATH => HttpPage::Vars,
             "/health" => HttpPage::Health,
             "/version" => HttpPage::Version,
+            STATUS_PATH => HttpPage::Autopilot(autopilot?.clone()),
             "/livez" => HttpPage::Checks("livez", &LIVE),
             "/readyz" => HttpPage::Checks("readyz", &READY),
             _ => {
@@ -90,6 +94,7 @@ fn checks_response(results: &[(&str, Result<(), String>)], query: &Query) -> Res
 pub(crate) struct StartupPages<'a> {
     /// Who may ask, on a port that checks it.
     pub(crate) access: Option<&'a Access>,
+    pub(crate) autopilot: Option<&'a AutopilotStatus>,
     /// Makes the text of `/metrics`.
     pub(crate) metrics: &'a dyn Fn() -> String,
 }
@@ -97,7 +102,7 @@ pub(crate) struct StartupPages<'a> {
 impl StartupPages<'_> {
     /// Answers a request for a health page or metrics; `None` for any other.
     pub(crate) fn answer<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
-        let page = HttpPage::at(request.uri().path())?;
+        let page = HttpPage::at(request.uri().path(), self.autopilot)?;
         if let Some(refusal) = self.access.and_then(|access| access.reject_unknown_host(request)) {
             return Some(refusal);
         }
@@ -111,6 +116,7 @@ impl StartupPages<'_> {
             _ if request.method() == Method::OPTIONS => Response::new(Body::empty()),
             HttpPage::Metrics => page_response(StatusCode::OK, CONTENT_TYPE, (self.metrics)()),
             _ if request.method() != Method::GET => only_get(),
+            HttpPage::Autopilot(status) => page_response(StatusCode::OK, JSON, status.json()),
             // The liveness probe of installers that are older than `/livez`.
             HttpPage::Health if query.is_serializable() => health_response(None),
             HttpPage::Health => health_response(Some("STARTING")),
@@ -158,7 +164,9 @@ impl ServiceContext {
         if let Some(redirect) = paths::redirect(request) {
             return redirect;
         }
-        let Some(page) = HttpPage::at(&paths::decoded(request.uri().path())) else {
+        let Some(page) =
+            HttpPage::at(&paths::decoded(request.uri().path()), self.autopilot.as_ref())
+        else {
             return text(StatusCode::NOT_FOUND, "404 page not found\n");
         };
         if request.method() != Method::GET && !matches!(page, HttpPage::Metrics) {
@@ -172,6 +180,7 @@ impl ServiceContext {
             }
             HttpPage::Health => self.health(&query).await,
             HttpPage::Version => self.version_page(VERSION),
+            HttpPage::Autopilot(status) => page_response(StatusCode::OK, JSON, status.json()),
             HttpPage::Check(kind, name) => self.checks(kind, &[name], &query).await,
             HttpPage::Checks(kind, names) => {
                 let names = names.iter().copied().filter(|name| !query.excludes(name));
@@ -275,7 +284,9 @@ impl ServiceContext {
     pub(crate) fn exposition(&self) -> String {
         let (view, status) = (self.handle.latest(), self.handle.status());
         self.admission.show_in(&self.metrics);
-        self.metrics.exposition(&view, &status, self.info.quota_bytes)
+        let autopilot =
+            self.autopilot.as_ref().map(AutopilotStatus::exposition).unwrap_or_default();
+        self.metrics.exposition(&view, &status, self.info.quota_bytes) + &autopilot
     }
 }
 

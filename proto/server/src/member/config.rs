@@ -2,6 +2,7 @@
 
 use super::Traffic;
 use super::archive::ArchiveWriter;
+pub use super::autopilot::config::{ArchiveReader, AutopilotConfig};
 pub use super::way_back::{EtcdVersion, WayBackSetting};
 use crate::api::Access;
 use crate::identity::Authentication;
@@ -47,6 +48,8 @@ pub struct Config {
     pub self_repair: bool,
     /// The peer URLs of members to ask for that, besides those of `--initial-cluster` (`--self-repair-from`).
     pub repair_from: Vec<String>,
+    /// The autopilot, which then decides how a member without data starts (`--autopilot-peers`).
+    pub autopilot: Option<AutopilotConfig>,
     /// Opens or closes the way back to etcd; `None` leaves it as the directory has it (`--way-back`).
     pub way_back: Option<WayBackSetting>,
     /// Whether memory stays resident once it was used (`--memory-mlock`).
@@ -157,6 +160,7 @@ impl Config {
             initial: InitialMembership::New,
             self_repair: false,
             repair_from: Vec::new(),
+            autopilot: None,
             way_back: None,
             stay_resident: false,
             checks: CorruptionChecks::default(),

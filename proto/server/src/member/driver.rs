@@ -9,6 +9,7 @@ mod files;
 mod snapshots;
 
 use super::archive::ArchiveTurn;
+use super::autopilot::PeerHost;
 use super::deferred::DeferredInputs;
 use super::links::PeerLinks;
 use super::reception::{ReceptionCall, Receptions};
@@ -74,9 +75,11 @@ pub(super) struct Driver<H, D> {
     /// Events that wait until the messages of linearizable reads are sent.
     pub(super) deferred: DeferredInputs,
     /// The links to the peers.
-    pub(super) links: PeerLinks<H>,
+    pub(super) links: PeerLinks<PeerHost<H>>,
     /// Stops the whole server, after the member was removed from the cluster.
     pub(super) leave: Stop,
+    /// Whether it was.
+    pub(super) has_left: bool,
     /// Until when a removed member continues.
     pub(super) linger_until: Option<Instant>,
     /// The number of plans in flight.
@@ -140,11 +143,11 @@ impl<H: Host, D: Disk> Driver<H, D> {
     ///
     /// The disk has failed or has lost entries that this member acknowledged, or the log holds an
     /// entry that cannot be applied.
-    pub(super) async fn run(mut self) -> Result<(), Failure>
+    pub(super) async fn run(&mut self) -> Result<(), Failure>
     where
         H: ServerRuntime,
     {
-        let mut timer = self.links.host().timer();
+        let mut timer = self.links.host().runtime.timer();
         let mut budget = LoopBudget::new::<H>(TURNS_PER_YIELD);
         if self.planner.is_disk_full() {
             self.notes.log_full_disk(self.disk.free_bytes());
@@ -378,6 +381,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
             }
             PeerInput::RemovedFromCluster => {
                 self.notes.log_removal();
+                self.has_left = true;
                 self.leave.trigger();
                 return Ok(());
             }
@@ -389,6 +393,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// Closes the connections of clients at once, so that they continue at another member, and the
     /// links to peers a little later.
     fn leave(&mut self) {
+        self.has_left = true;
         self.linger_until = Some(self.now().after(REMOVED_LINGER));
         self.leave.trigger();
     }
@@ -450,6 +455,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
         self.notes.update_status(status);
         if let Some((turn, _)) = &self.archive {
             turn.decide(status, self.links.peers_of_this_release());
+        }
+        if status.leader == NodeId::NONE {
+            self.publisher.set_last_entry(self.node.last_entry());
         }
         self.publisher.publish_if_changed(status);
         self.publisher.restore(|| self.node.view());

@@ -1,6 +1,7 @@
 //! The parts that a server has once: recovery, the node in its driver, and the handle to both.
 
 use super::archive::{ArchiveEnd, log_bytes_max, start_archive};
+use super::autopilot::{PeerHost, Pilot};
 use super::collector::Collector;
 use super::config::CompactionPace;
 use super::deferred::DeferredInputs;
@@ -60,7 +61,7 @@ impl Engine {
     #[expect(clippy::too_many_arguments, reason = "each is a part of the server")]
     pub(super) async fn make<H: ServerRuntime, D: Disk>(
         config: &Config,
-        host: H,
+        (host, pilot): (PeerHost<H>, Option<&mut Pilot<H>>),
         mut disk: D,
         seed: u64,
         logger: &Logger,
@@ -72,8 +73,12 @@ impl Engine {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
-        let (state, way_back) =
-            initial_state::load(config, &host, &host, &mut disk, logger).await?;
+        let (state, way_back) = match pilot {
+            Some(pilot) => Box::pin(pilot.load(config, &mut disk)).await?,
+            None => {
+                initial_state::load(config, &host.runtime, &host.runtime, &mut disk, logger).await?
+            }
+        };
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
             state;
         let way_back = way_back.map(|way_back| way_back.with_metrics(&metrics));
@@ -174,6 +179,7 @@ impl Engine {
             peer_inputs: news,
             links,
             leave: stop,
+            has_left: false,
             linger_until: None,
             plans: 0,
             group_commit: GroupCommit::default(),

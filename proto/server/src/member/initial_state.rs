@@ -129,7 +129,8 @@ fn is_fresh<D: Disk>(disk: &mut D) -> Result<bool, Failure> {
     Ok(!has_log && !has_etcd_files(disk)?)
 }
 
-async fn read<H: Host, D: Disk>(
+/// Reads the disk as it is.
+pub(super) async fn read<H: Host, D: Disk>(
     config: &Config,
     host: &H,
     disk: &mut D,

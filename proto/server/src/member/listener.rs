@@ -11,6 +11,7 @@ use http::{Request, Response, StatusCode};
 use hyper::server::conn::http1;
 use keel_host::tls::Endpoint;
 use keel_host::{Failure, FailureKind};
+use keel_wire::messages::autopilot::STATUS_PATH;
 use keel_wire::messages::grpc_call::is_grpc;
 use std::io;
 use std::sync::Arc;
@@ -80,7 +81,9 @@ impl Traffic {
             Traffic::Both => true,
             Traffic::Grpc => grpc,
             Traffic::Http => !grpc,
-            Traffic::Metrics => !grpc && (path == "/metrics" || path == "/health" || health),
+            Traffic::Metrics => {
+                !grpc && (["/metrics", "/health", STATUS_PATH].contains(&path) || health)
+            }
         };
         if there && self == Traffic::Metrics {
             return services.answer_without_access_check(request).await;

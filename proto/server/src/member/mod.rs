@@ -10,6 +10,7 @@
 
 mod acceptor;
 pub mod archive;
+mod autopilot;
 mod balancer;
 mod collector;
 pub mod config;

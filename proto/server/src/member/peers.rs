@@ -2,6 +2,7 @@
 //! beside the driver, and start before the first election.
 
 use super::acceptor::serve_alone;
+use super::autopilot::{Exchange, PeerHost};
 use super::config::{LISTEN_PEER, Limits, Listen};
 use super::links::serve_leader_calls;
 use super::peer_reports::{LogState, MEMBERS_PATH};
@@ -18,6 +19,7 @@ use prometheus::IntCounter;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -47,14 +49,14 @@ impl PeerServices {
     /// Starts the listeners and returns. They serve until the server stops.
     pub(super) async fn listen<R: ServerRuntime>(
         self,
-        host: &R,
+        peer_host: &PeerHost<R>,
         config: &Config,
-        services: &Services,
+        (services, autopilot): (&Services, Option<Rc<Exchange<R>>>),
         logger: &Logger,
         stop: &Stop,
     ) -> Result<(), Failure> {
-        let handle = self.handle.clone();
-        let answers = self.answer(host, config, services);
+        let (host, handle) = (&peer_host.runtime, self.handle.clone());
+        let answers = self.answer(peer_host, config, services);
         let service = BoxedService::new(move |request| {
             let log = (request.uri().path() == MEMBERS_PATH).then(|| LogState::of(&handle));
             let answers = answers.clone();
@@ -66,6 +68,10 @@ impl PeerServices {
                 response
             }
         });
+        let service = match autopilot {
+            Some(exchange) => exchange.before(service),
+            None => service,
+        };
         for listen in &config.listen_peer {
             host.spawn_boxed(open_port(host, config, listen, &service, logger, stop).await?);
             let fields = [("address", listen.addr.to_string().into())];
@@ -128,18 +134,31 @@ impl<R: ServerRuntime> EarlyPorts for R {
         log: LogState,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
-        let (service, never) = (log.service(), Stop::new());
-        let mut ports = Vec::new();
-        for listen in &config.listen_peer {
-            ports.push(open_port(self, config, listen, &service, logger, &never).await?);
-        }
-        let mut work = pin!(work);
-        let both = poll_fn(|cx| {
-            ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
-            work.as_mut().poll(cx)
-        });
-        Ok(both.await)
+        while_serving(self, config, logger, log.service(), work).await
     }
+}
+
+/// Does a member's work while a service has its peer ports. They are closed when this returns.
+pub(super) async fn while_serving<R: ServerRuntime, T>(
+    host: &R,
+    config: &Config,
+    logger: &Logger,
+    service: BoxedService,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let (closed, mut ports) = (Stop::new(), Vec::new());
+    for listen in &config.listen_peer {
+        ports.push(open_port(host, config, listen, &service, logger, &closed).await?);
+    }
+    let mut work = pin!(work);
+    let both = poll_fn(|cx| {
+        ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
+        work.as_mut().poll(cx)
+    });
+    let done = both.await;
+    // Peers keep their connections, and must not get this service's answers there for ever.
+    closed.trigger();
+    Ok(done)
 }
 
 /// Listens on an address for peers. Returns the task that serves it.

@@ -3,7 +3,7 @@
 use crate::{HubHandle, PublishedState};
 use keel_core::auth::Token;
 use keel_core::output::Batch;
-use keel_core::{Instant, Status, View};
+use keel_core::{Index, Instant, Status, Term, View};
 use std::sync::Arc;
 
 /// The driver's side of the published state.
@@ -54,6 +54,11 @@ impl StatePublisher {
     /// Notes that the member list shows this member.
     pub fn set_listed(&self) {
         self.shared.set_listed();
+    }
+
+    /// Publishes where the log ends.
+    pub(super) fn set_last_entry(&self, last: (Term, Index)) {
+        self.shared.set_last_entry(last);
     }
 
     /// Updates the auth tokens.

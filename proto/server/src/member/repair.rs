@@ -18,10 +18,12 @@ use super::peer_reports::{LogState, PeerReport, ask, ask_all};
 use super::peers::EarlyPorts;
 use crate::api::debug_vars;
 use crate::peer::headers::PeerIdentity;
+use crate::peer::snapshot::{copy_path, repair_path};
 use keel_core::members::Member;
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::planner::FileOptions;
-use keel_core::{Index, Mark, NodeId, Planner, Term};
+use keel_core::state::Checkpoint;
+use keel_core::{Index, Mark, NodeId, Planner, Term, Write};
 use keel_host::disk::{Disk, carry_out};
 use keel_host::logger::Logger;
 use keel_host::{Host, Time, http1};
@@ -31,6 +33,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls;
 use pb::maintenance_client::MaintenanceClient;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause between two attempts.
@@ -42,7 +45,6 @@ const PAGE_MAX: usize = 1024 * 1024;
 
 /// What the other members have returned.
 struct FetchedState {
-    cluster: u64,
     me: NodeId,
     state: Restored,
     named: Named,
@@ -60,19 +62,53 @@ pub(super) async fn repair<H: Host, D: Disk>(
     logger.warn("taking the state from the other members", &[]);
     let fetch = fetch_state(host, disk, config, logger);
     let found = ports.while_answering(config, logger, LogState::Repairing, fetch).await??;
-    let FetchedState { cluster, me, state, named } = found;
+    let FetchedState { me, state, named } = found;
     let index = state.index;
-    let (write, checkpoint) = repaired(me, state, &named).map_err(Failure::new)?;
+    let first = repaired(me, state, &named).map_err(Failure::new)?;
     let aside = disk.set_aside()?;
-    let options = FileOptions { cluster, node: me, ..config.files };
-    let mut planner = Planner::create(options);
-    planner.persist(Mark(1), write);
-    planner.store(Mark(1), checkpoint);
-    carry_out(disk, &mut planner).await?;
+    write_state(disk, config, me, first).await?;
     disk.settled()?;
     let fields = [("index", index.0.into()), ("damaged-data", aside.into())];
     logger.info("took the state from the other members", &fields);
     Ok(())
+}
+
+/// Writes a member's first log write and checkpoint to an empty disk.
+pub(super) async fn write_state<D: Disk>(
+    disk: &mut D,
+    config: &Config,
+    me: NodeId,
+    (write, checkpoint): (Write, Arc<Checkpoint>),
+) -> Result<(), Failure> {
+    let options = FileOptions { cluster: checkpoint.cluster.id, node: me, ..config.files };
+    let mut planner = Planner::create(options);
+    planner.persist(Mark(1), write);
+    planner.store(Mark(1), checkpoint);
+    Ok(carry_out(disk, &mut planner).await?)
+}
+
+/// One attempt to get what a repair writes, for a member that knows its id and its cluster.
+pub(super) async fn fetch_as<H: Host, D: Disk>(
+    host: &H,
+    disk: &mut D,
+    config: &Config,
+    me: NodeId,
+    remote: &ClusterAnswer,
+) -> Result<(Write, Arc<Checkpoint>), String> {
+    let FetchedState { me, state, named } = attempt_as(host, disk, config, me, remote).await?;
+    Ok(repaired(me, state, &named)?)
+}
+
+/// The state that a peer has applied. That is enough for a member that has never run.
+pub(super) async fn copy_state<H: Host, D: Disk>(
+    host: &H,
+    disk: &mut D,
+    me: &PeerIdentity,
+    peer: NodeId,
+    url: &str,
+) -> Result<Restored, String> {
+    let state = over_peer_port::fetch(host, disk, me, peer, (url, &copy_path())).await;
+    state.map_err(|why| why.text)?.ok_or_else(|| String::from("it runs another version"))
 }
 
 async fn fetch_state<H: Host, D: Disk>(
@@ -106,14 +142,23 @@ async fn attempt<H: Host, D: Disk>(
         )));
     }
     let (me, remote) = find_me(host, config).await?;
+    attempt_as(host, disk, config, me, &remote).await.map_err(AttemptError::Transient)
+}
+
+async fn attempt_as<H: Host, D: Disk>(
+    host: &H,
+    disk: &mut D,
+    config: &Config,
+    me: NodeId,
+    remote: &ClusterAnswer,
+) -> Result<FetchedState, String> {
     let to_clients = &host.clone().with_tls(config.tls.to_clients.clone());
     let identity = PeerIdentity {
         cluster: remote.cluster,
         member: me,
         peer_urls: config.advertise_peer_urls.clone().into(),
     };
-    let state = fetch_from_any((host, to_clients), disk, &identity, &remote).await;
-    let state = state.map_err(AttemptError::Transient)?;
+    let state = fetch_from_any((host, to_clients), disk, &identity, remote).await?;
     // The voters are those in the state: the list of members may come from one that lags behind.
     let mut named = Named::default();
     for (id, member) in state.cluster.voters().filter(|(id, _)| *id != me) {
@@ -125,9 +170,9 @@ async fn attempt<H: Host, D: Disk>(
             Some(PeerReport { log: None, .. }) | None => fetch_term(to_clients, member).await,
         };
         let why = || format!("member {id} does not report its term: start it, or remove it");
-        named.hear(term.ok_or_else(|| AttemptError::Transient(why()))?);
+        named.hear(term.ok_or_else(why)?);
     }
-    Ok(FetchedState { cluster: remote.cluster, me, state, named })
+    Ok(FetchedState { me, state, named })
 }
 
 /// The state of the first voter that gives it. The error is that of the first one.
@@ -142,7 +187,7 @@ async fn fetch_from_any<H: Host, D: Disk>(
     for (id, member) in voters {
         let mut is_ours = false;
         for url in &member.peer_urls {
-            match over_peer_port::fetch(to_peers, disk, me, *id, url).await {
+            match over_peer_port::fetch(to_peers, disk, me, *id, (url, &repair_path())).await {
                 Ok(Some(state)) => return Ok(state),
                 Ok(None) => {}
                 Err(why) => {

@@ -6,6 +6,7 @@
 //! ```
 
 use super::archive::ArchiveEnd;
+use super::autopilot::{PeerHost, Pilot, PilotEnd};
 use super::balancer::shares;
 use super::collector::Collector;
 use super::config::CorruptionChecks;
@@ -61,6 +62,7 @@ pub struct RunningServer<R, D> {
     collector: Option<Collector>,
     archive: Option<ArchiveEnd>,
     audit: AuditLog,
+    autopilot: Option<PilotEnd<R>>,
     host: R,
 }
 
@@ -94,9 +96,11 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let (stop, cut) = (parts.stop, parts.cut);
     let (hubs, calls): (Vec<_>, Vec<_>) =
         HubHandle::for_shards(config.shards, seed).into_iter().unzip();
+    let peer_host = PeerHost::new(host.clone());
+    let mut pilot = Pilot::new(config, &peer_host, seed, &logger);
     let engine = Engine::make(
         config,
-        host.clone(),
+        (peer_host.clone(), pilot.as_mut()),
         disk,
         seed,
         &logger,
@@ -111,6 +115,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let services = |hub| {
         Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone())
             .with_admission(admission.clone())
+            .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
     };
     let first = services(hubs[0].clone());
     let checks = || Corruption { host: host.clone(), me: peers.me.clone(), logger: logger.clone() };
@@ -122,7 +127,9 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     if !compactions.is_zero() {
         host.spawn(checks().check_compactions(first.clone(), compactions));
     }
-    peers.listen(&host, config, &first, &logger, &stop).await?;
+    let exchange = pilot.as_ref().map(Pilot::exchange);
+    let autopilot = pilot.map(|pilot| pilot.spawn(handle.clone(), stop.clone()));
+    peers.listen(&peer_host, config, (&first, exchange), &logger, &stop).await?;
     let shares = shares(hubs.len(), config.listeners().count(), descriptors);
     let (sender, results) = mpsc::unbounded_channel();
     let (sender, mut ready) = (ShardResults(sender), Some(parts.ready));
@@ -152,7 +159,18 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         }
     }
     let audit = info.audit.clone();
-    Ok(RunningServer { handle, stop, driver, finish, results, collector, archive, audit, host })
+    Ok(RunningServer {
+        handle,
+        stop,
+        driver,
+        finish,
+        results,
+        collector,
+        archive,
+        audit,
+        autopilot,
+        host,
+    })
 }
 
 impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
@@ -164,9 +182,22 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
     /// The failure that has ended the server, unless it was told to stop.
     pub async fn run(self) -> Result<(), Failure> {
         let RunningServer {
-            stop, driver, finish, results, collector, archive, audit, host, ..
+            stop,
+            mut driver,
+            finish,
+            results,
+            collector,
+            archive,
+            audit,
+            autopilot,
+            host,
+            ..
         } = self;
-        let result = supervise(driver.run(), &finish, results, &stop).await;
+        let mut result = supervise(driver.run(), &finish, results, &stop).await;
+        if let Some(autopilot) = autopilot {
+            result = result.and_then(|()| autopilot.finish(&mut driver.disk, driver.has_left));
+        }
+        drop(driver);
         if let Some(archive) = archive {
             archive.finish(host.time()).await;
         }

@@ -20,11 +20,13 @@ use super::runtime::{ServerRuntime, Socket};
 use super::{BoxedService, HttpServer, SocketFile, Traffic};
 use crate::api::{Access, RequestBody, StartupPages, page_response};
 use crate::telemetry::audit::ClientInfo;
+use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::metrics::Process;
 use crate::{Metrics, Services};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use keel_host::tls::offers_http1;
 use keel_host::{BoxedTask, Failure, Logger, Stop};
+use keel_wire::messages::autopilot::STATUS_PATH;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -131,11 +133,18 @@ impl Startup {
         mut arrivals: mpsc::Receiver<(Socket<R>, SocketAddr)>,
     ) -> Result<BoxedTask, Failure> {
         let (startup, access) = (self.clone(), Arc::new(config.limits.access.clone()));
+        let autopilot = config.autopilot.as_ref().map(|it| it.status.clone());
         // The other half of the connections stays free for probes.
         let places = Arc::new(Semaphore::new(most / 2));
         let service = BoxedService::for_clients(move |request, client| {
             let place = Arc::clone(&places).try_acquire_owned().ok();
-            startup.clone().answer(traffic, Arc::clone(&access), request, client, place)
+            startup.clone().answer(
+                traffic,
+                (Arc::clone(&access), autopilot.clone()),
+                request,
+                client,
+                place,
+            )
         });
         let server = HttpServer {
             answer: service.into_handler(),
@@ -171,7 +180,7 @@ impl Startup {
     async fn answer(
         self,
         traffic: Traffic,
-        access: Arc<Access>,
+        (access, autopilot): (Arc<Access>, Option<AutopilotStatus>),
         request: Request<RequestBody>,
         client: Arc<ClientInfo>,
         place: Option<OwnedSemaphorePermit>,
@@ -179,10 +188,13 @@ impl Startup {
         let version = request.version();
         let metrics = || match self.0.services.get() {
             Some(services) => services.context().exposition(),
-            None => self.0.metrics.exposition_without_state(),
+            None => {
+                let autopilot = autopilot.as_ref().map(AutopilotStatus::exposition);
+                self.0.metrics.exposition_without_state() + &autopilot.unwrap_or_default()
+            }
         };
         let access = (traffic != Traffic::Metrics).then_some(&*access);
-        let pages = StartupPages { access, metrics: &metrics };
+        let pages = StartupPages { access, autopilot: autopilot.as_ref(), metrics: &metrics };
         let page = if self.0.ready.is_triggered() { None } else { pages.answer(&request) };
         let mut response = match page {
             Some(page) => page,
@@ -216,7 +228,7 @@ pub fn connections_per_port(config: &Config, descriptors: Option<u64>) -> usize 
 #[must_use]
 pub fn may_ask_for_page(traffic: Traffic, is_secure: bool, bytes: &[u8]) -> bool {
     let target = bytes.strip_prefix(b"GET ").or_else(|| bytes.strip_prefix(b"HEAD "));
-    let pages = ["/health", "/livez", "/readyz", "/metrics"];
+    let pages = ["/health", "/livez", "/readyz", "/metrics", STATUS_PATH];
     let names_page = |target: &[u8]| pages.iter().any(|page| target.starts_with(page.as_bytes()));
     traffic != Traffic::Grpc && (target.is_some_and(names_page) || is_secure && offers_http1(bytes))
 }

@@ -6,7 +6,9 @@ use crate::admission::Account;
 use bytes::Bytes;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
-use keel_core::{Input, Instant, LeaseId, Order, Proposal, Refusal, Reply, Status, Ticket, View};
+use keel_core::{
+    Index, Input, Instant, LeaseId, Order, Proposal, Refusal, Reply, Status, Term, Ticket, View,
+};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,6 +59,8 @@ pub struct PublishedState {
     auth_enabled: AtomicBool,
     /// Whether the member list shows this member's name and client URLs of this start.
     listed: AtomicBool,
+    /// Where the log ended when the member last knew no leader.
+    last_entry: Mutex<(Term, Index)>,
     tokens: Mutex<Tokens>,
     ids: AtomicU64,
 }
@@ -75,6 +79,7 @@ impl PublishedState {
             learner,
             auth_enabled: judged,
             listed: AtomicBool::new(false),
+            last_entry: Mutex::default(),
             tokens,
             ids: AtomicU64::new(first_id),
         })
@@ -122,6 +127,10 @@ impl PublishedState {
     /// Notes that the member list shows this member. Called by the driver only.
     pub fn set_listed(&self) {
         self.listed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_last_entry(&self, last: (Term, Index)) {
+        *self.last_entry.lock().unwrap_or_else(PoisonError::into_inner) = last;
     }
 
     /// Publishes the node's status where the state itself has not changed.
@@ -185,6 +194,11 @@ impl Handle {
     #[must_use]
     pub fn is_listed(&self) -> bool {
         self.shared.listed.load(Ordering::Relaxed)
+    }
+
+    /// The term and index of the log's last entry, while the member knows no leader.
+    pub(crate) fn last_entry(&self) -> (Term, Index) {
+        *self.shared.last_entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether this member is a learner.

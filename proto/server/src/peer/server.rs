@@ -113,6 +113,11 @@ impl PeerServerState {
                 method(&request, Method::POST)?;
                 self.state_for_repair(request.headers()).await
             }
+            path if path == super::snapshot::copy_path() => {
+                method(&request, Method::POST)?;
+                self.admit_member(request.headers())?;
+                self.applied_state().await
+            }
             "/raft/probing" => {
                 let now = (self.date)();
                 Ok(page_response(

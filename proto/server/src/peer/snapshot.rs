@@ -27,6 +27,11 @@ pub(crate) fn repair_path() -> String {
     format!("/keel/state/{TRANSFER_VERSION}")
 }
 
+/// The path at which a member that has never run asks for any committed state.
+pub(crate) fn copy_path() -> String {
+    format!("{}/applied", repair_path())
+}
+
 /// The largest announcing message, in bytes.
 const MESSAGE_MAX: u64 = 64 * 1024 * 1024;
 /// The size of the database's pieces, in bytes.

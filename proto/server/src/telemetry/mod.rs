@@ -2,6 +2,7 @@
 //! clients do.
 
 pub mod audit;
+pub mod autopilot;
 pub mod metrics;
 pub mod spans;
 pub mod timing;

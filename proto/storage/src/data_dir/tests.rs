@@ -334,3 +334,24 @@ fn a_log_inside_the_members_directory_is_set_aside_with_it() {
     assert!(member.layout().log_home().is_dir() && member.segments().is_empty());
     disk.check().expect("what is left is new");
 }
+
+#[test]
+fn what_was_set_aside_last_is_taken_back_wherever_the_log_is() {
+    for logs in [None, Some("logs"), Some("data/member/elsewhere")] {
+        let home = tempfile::tempdir().expect("there is room");
+        let (dir, logs) = (home.path().join("data"), logs.map(|it| home.path().join(it)));
+        let member = TestMember::create(dir.clone(), logs);
+        fs::create_dir(dir.join("member.damaged-2")).expect("there is room");
+        member.start().take_back().expect("nothing is to do");
+        assert!(member.start().set_aside().expect("it can be moved").ends_with("damaged-3"));
+        // A start that was interrupted while it wrote another state.
+        member.layout().begin().expect("there is room");
+        let mut disk = member.start();
+        disk.remove_own_files().expect("they can be removed");
+        disk.take_back().expect("it can be moved");
+        disk.settled().expect("it was unsettled");
+        drop(disk);
+        assert_eq!(member.read_offline(), VOTE);
+        assert!(dir.join("member.damaged-2").exists() && !dir.join("member.damaged-3").exists());
+    }
+}

@@ -1,15 +1,14 @@
 //! The disk's five operations on the files of one data directory. Any thread may carry them out.
 
+mod aside;
+
 use super::map::{MappedFile, Readers};
 use super::mappable::{reload_in_pages, suits_mapping};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
-use crate::data_dir::{
-    DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, is_stand_in_file, segments_in, sync_dir,
-};
-use crate::etcd_dir::EtcdDir;
+use crate::data_dir::{DataDir, LOG_DIR, STATE_DIR, sync_dir};
 use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use bytes::Bytes;
@@ -33,10 +32,6 @@ static ZEROS: [u8; PIECE_BYTES / 2] = [0; PIECE_BYTES / 2];
 
 /// The most slices that one `pwritev` takes.
 const SLICES_MAX: usize = 1024;
-
-/// A marker file: it exists while a repair is unfinished, so that the member has no state to
-/// restart from.
-const REPAIR_MARKER: &str = "repair-unfinished";
 
 /// An open file and the mappings through which it is read.
 #[derive(Debug)]
@@ -170,62 +165,6 @@ impl Files {
         &self.dir
     }
 
-    /// Renames the member's directory and creates an empty one. Returns the new name of the old
-    /// one.
-    pub(super) fn set_aside(&self) -> Result<String, DiskFailure> {
-        let root = self.dir.path();
-        let fail = |path: &Path| {
-            let path = path.display().to_string();
-            move |source| DiskFailure { action: "set aside", path, source }
-        };
-        let mark = root.join(REPAIR_MARKER);
-        // It carries the marker of the way back across the repair. Before the first import there is none yet.
-        let database = EtcdDir::of(root, None).database_path();
-        let is_etcds = database.exists() && !is_stand_in_file(&database);
-        let way_back = fs::read(self.dir.layout().way_back_marker())
-            .unwrap_or_else(|_| if is_etcds { b"#\n".to_vec() } else { Vec::new() });
-        let opened = private_file().write(true).create(true).truncate(false).open(&mark);
-        let marked =
-            opened.and_then(|it| it.write_all_at(&way_back, 0).and_then(|()| it.sync_all()));
-        marked.map_err(fail(&mark))?;
-        sync_dir(root)?;
-        self.dir.create_inside(MEMBER_DIR)?;
-        let logs_in_member = self.dir.layout().log_dir_in_member();
-        let logs_apart = self.dir.log_dir().filter(|_| logs_in_member.is_none());
-        let places = |number: u32| {
-            let logs = logs_apart.map(|logs| logs.join(format!("damaged-{number}")));
-            (root.join(format!("{MEMBER_DIR}.damaged-{number}")), logs)
-        };
-        let is_free = |(member, logs): &(PathBuf, Option<PathBuf>)| {
-            !member.exists() && !logs.as_ref().is_some_and(|logs| logs.exists())
-        };
-        let (aside, logs_aside) = (1..).map(places).find(is_free).expect("a number is free");
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.expected.forget_all();
-        self.is_used.store(false, Relaxed);
-        fs::rename(root.join(MEMBER_DIR), &aside).map_err(fail(&aside))?;
-        sync_dir(root)?;
-        if let Some(logs) = logs_in_member {
-            self.dir.create_inside(Path::new(MEMBER_DIR).join(logs))?;
-        }
-        if let Some((logs, aside)) = logs_apart.zip(logs_aside) {
-            // The log's directory may be on another file system, so its files are moved into a
-            // directory beside them.
-            fs::create_dir(&aside).map_err(fail(&aside))?;
-            let [_, identity] = self.dir.layout().identity_files();
-            let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
-            let etcds = EtcdDir::of(root, Some(logs)).log_files();
-            for from in segments.chain(etcds).chain(identity.exists().then_some(identity)) {
-                let name = from.file_name().expect("a file has a name");
-                fs::rename(&from, aside.join(name)).map_err(fail(&from))?;
-            }
-            sync_dir(&aside)?;
-            sync_dir(logs)?;
-        }
-        self.dir.create_member_dirs()?;
-        Ok(aside.display().to_string())
-    }
-
     /// Removes the state, the log and their identity, and leaves empty directories.
     pub(super) fn remove_all(&self) -> Result<(), DiskFailure> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -240,25 +179,6 @@ impl Files {
         }
         sync_dir(&self.dir.layout().state_home())?;
         sync_dir(&self.dir.layout().log_home())
-    }
-
-    /// Whether [`Files::set_aside`] was called and [`Files::settled`] was not.
-    pub(super) fn is_unsettled(&self) -> bool {
-        self.dir.path().join(REPAIR_MARKER).exists()
-    }
-
-    /// Marks the repair as finished.
-    pub(super) fn settled(&self) -> Result<(), DiskFailure> {
-        let mark = self.dir.path().join(REPAIR_MARKER);
-        let fail =
-            |source| DiskFailure { action: "remove", path: mark.display().to_string(), source };
-        let way_back = self.dir.layout().way_back_marker();
-        match fs::metadata(&mark).map_err(fail)?.len() {
-            0 => fs::remove_file(&mark).map_err(fail)?,
-            _ => fs::rename(&mark, way_back).map_err(fail)?,
-        }
-        sync_dir(&self.dir.path().join(MEMBER_DIR))?;
-        sync_dir(self.dir.path())
     }
 
     /// Counts bytes written to the log: the background may write proportionally faster.

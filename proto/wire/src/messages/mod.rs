@@ -1,5 +1,6 @@
 //! etcd's messages: the schema, its conversion to and from the core's types, and the API's errors.
 
+pub mod autopilot;
 pub mod codec;
 pub mod convert;
 mod decode_error;

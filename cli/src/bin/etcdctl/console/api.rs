@@ -3,7 +3,7 @@
 use super::activity::Activity;
 use super::cluster::ClusterView;
 use super::value::Secrets;
-use super::{key, leases, search, tree, users};
+use super::{autopilot, key, leases, search, tree, users};
 use crate::client::CtlClient;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,6 +38,7 @@ impl Api {
                 "readOnly": self.is_read_only,
             })),
             "/cluster" => self.cluster.state().await,
+            "/autopilot" => Ok(autopilot::status(client).await),
             "/activity" => self.activity.so_far(),
             "/level" => {
                 tree::level(client, &bytes("prefix")?, &bytes("from")?, is_set("sizes")).await

@@ -6,6 +6,7 @@
 
 mod activity;
 mod api;
+mod autopilot;
 mod cluster;
 mod http;
 mod key;

@@ -2,7 +2,6 @@
 
 use super::REPAIR_REQUEST_TIMEOUT;
 use crate::peer::headers::PeerIdentity;
-use crate::peer::snapshot::repair_path;
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -27,18 +26,17 @@ pub(super) struct FetchError {
     pub(super) has_answered: bool,
 }
 
-/// The state after an entry that a majority has committed since the call; `None` from an etcd or an earlier
-/// release.
+/// The state at a path of a peer; `None` from an etcd or an earlier release.
 pub(super) async fn fetch<H: Host, D: Disk>(
     host: &H,
     disk: &mut D,
     me: &PeerIdentity,
     peer: NodeId,
-    url: &str,
+    (url, path): (&str, &str),
 ) -> Result<Option<Restored>, FetchError> {
     let ask = async {
         let mut connection = Connection::open(host, url).await?;
-        connection.send(Method::POST, &repair_path(), me.request_headers(peer), Body::empty()).await
+        connection.send(Method::POST, path, me.request_headers(peer), Body::empty()).await
     };
     let response =
         host.time().within(REPAIR_REQUEST_TIMEOUT, ask).await.map_err(Into::into).flatten();

@@ -64,21 +64,29 @@ impl PeerServerState {
         &self,
         headers: &HeaderMap,
     ) -> Result<Response<Body>, RequestError> {
-        self.me.admit(headers)?;
-        if !headers::sender_id(headers).is_some_and(|id| self.is_member(id)) {
-            return Err(RequestError::new(StatusCode::FORBIDDEN, "the sender is no member"));
-        }
-        let failed =
-            |why: Status| RequestError::new(StatusCode::SERVICE_UNAVAILABLE, why.message());
+        self.admit_member(headers)?;
         // A request for alarms goes through the log and changes nothing.
         let (alarm, by) =
             (pb::AlarmRequest::default(), CallerIdentity::forwarded(&HeaderMap::new()));
         let command = request::alarm(&alarm);
         let operation = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-        self.shared.propose_and_wait(&by, command, operation).await.map_err(failed)?;
-        let state = self.shared.export().await.map_err(failed)?;
+        self.shared.propose_and_wait(&by, command, operation).await.map_err(unavailable)?;
+        self.applied_state().await
+    }
+
+    pub(super) fn admit_member(&self, headers: &HeaderMap) -> Result<(), RequestError> {
+        self.me.admit(headers)?;
+        match headers::sender_id(headers).is_some_and(|id| self.is_member(id)) {
+            true => Ok(()),
+            false => Err(RequestError::new(StatusCode::FORBIDDEN, "the sender is no member")),
+        }
+    }
+
+    /// The state that this member has applied.
+    pub(super) async fn applied_state(&self) -> Result<Response<Body>, RequestError> {
+        let state = self.shared.export().await.map_err(unavailable)?;
         if state.alarms.contains(&(self.me.member, AlarmKind::Corrupt)) {
-            return Err(failed(Status::data_loss("the cluster found its state corrupt")));
+            return Err(unavailable(Status::data_loss("the cluster found its state corrupt")));
         }
         Ok(Response::new(Body::new(SnapshotBody::bare(&state))))
     }
@@ -130,4 +138,8 @@ impl PeerServerState {
         }
         Ok(page_response(StatusCode::OK, JSON, answer + "}"))
     }
+}
+
+fn unavailable(why: Status) -> RequestError {
+    RequestError::new(StatusCode::SERVICE_UNAVAILABLE, why.message())
 }

@@ -52,6 +52,12 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
+    /// Its IP address, if it has one.
+    pub(crate) fn ip(&self) -> Option<std::net::IpAddr> {
+        let ip: std::net::IpAddr = self.host.trim_matches(['[', ']']).parse().ok()?;
+        Some(ip.to_canonical())
+    }
+
     /// The client at an address, with the name in its certificate if that identifies users.
     #[must_use]
     pub fn new(address: &str, certificate: Option<&str>) -> ClientInfo {

@@ -85,7 +85,8 @@ pub fn is_removed(boot: &Boot, me: NodeId) -> bool {
 }
 
 /// The state if all entries are committed. Only applying them tells which changes are refused.
-fn after_whole_log(boot: &Boot, me: NodeId) -> Arc<Checkpoint> {
+#[must_use]
+pub fn after_whole_log(boot: &Boot, me: NodeId) -> Arc<Checkpoint> {
     let commit = boot.entries.last().map_or(boot.hard.commit, |entry| entry.index);
     let hard = HardState { commit, ..boot.hard };
     still(me, 0, Boot { hard, unwritten: None, ..boot.clone() })

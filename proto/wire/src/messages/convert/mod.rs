@@ -11,7 +11,9 @@ mod names;
 pub mod request;
 mod v2;
 
-pub use change::{bootstrap, change, decode_change, force_new_cluster, is_removed};
+pub use change::{
+    after_whole_log, bootstrap, change, decode_change, force_new_cluster, is_removed,
+};
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use entry::{ENTRY_HEADER_ROOM, Operation, decode_entry, propose};
 pub use keys::keys;

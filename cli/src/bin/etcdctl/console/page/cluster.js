@@ -1,6 +1,6 @@
-// The members, and the calls by prefix.
+// The members, the autopilot, and the calls by prefix.
 
-import { bar, byId, call, cell, count, element, session, size } from "./common.js";
+import { bar, byId, call, cell, count, element, quiet, session, size } from "./common.js";
 import { name } from "./text.js";
 
 const PREFIXES_SHOWN = 25;
@@ -35,6 +35,24 @@ function memberRow({ id, name: member, urls, learner, status }) {
     cell(bar(status.inUse, room)),
   );
   return row;
+}
+
+// The places of the members are shown only while something is to be done: at rest the table above has them.
+export async function showAutopilot() {
+  const shown = byId("autopilot-status");
+  const status = await call("autopilot").catch((error) => {
+    shown.replaceChildren();
+    throw error;
+  });
+  byId("autopilot").hidden = !status;
+  if (!status) return;
+  const { isAtRest, summary, heads, rows, activities } = status;
+  shown.replaceChildren(element("p", { className: isAtRest ? "good" : "bad" }, summary.join(" ")));
+  if (isAtRest) return;
+  const head = (text) => element("th", {}, text === "ID" ? text : text[0] + text.slice(1).toLowerCase());
+  const body = rows.map((row) => element("tr", {}, row.map((text) => cell(text))));
+  const table = element("table", {}, element("thead", {}, element("tr", {}, heads.map(head))), element("tbody", {}, body));
+  shown.append(table, ...activities.map((line) => quiet(line)));
 }
 
 // An etcd sends every change while it is counted, so counting begins only when somebody opens this view.

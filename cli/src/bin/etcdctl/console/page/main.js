@@ -1,6 +1,6 @@
 // The start of the page, and the view that its address names: `#/VIEW`, or `#/VIEW?WHAT`.
 
-import { showActivity, showMembers } from "./cluster.js";
+import { showActivity, showAutopilot, showMembers } from "./cluster.js";
 import { attempt, byId, call, element, repeat, session } from "./common.js";
 import { showKey, showNoKey } from "./key.js";
 import { showLeases, showUsers } from "./lists.js";
@@ -68,6 +68,7 @@ async function start() {
     setTimeout(() => repeat(showMembers, "members-notice", MEMBERS_EVERY), MEMBERS_EVERY);
     return listPrefix();
   });
+  repeat(showAutopilot, "autopilot-notice", MEMBERS_EVERY);
   repeat(showActivity, "activity-notice", ACTIVITY_EVERY);
   await Promise.all([showView(), tree]);
 }

@@ -1,0 +1,176 @@
+//! `autopilot recover`: a new cluster of the best survivor. The request goes to its peer port, so that it needs
+//! the peers' credentials: without a quorum nobody can log in.
+
+use super::best_page;
+use super::report::{self, known, label, listing, wrapped};
+use crate::client::CtlClient;
+use crate::fields::plain;
+use crate::global::Global;
+use crate::output::OutputFormat;
+use clap::Args;
+use hyper::{Method, StatusCode};
+use keel_tools::connection::TlsFlags;
+use keel_tools::exit::ExitError;
+use keel_tools::stdout::print;
+use keel_wire::messages::autopilot::{MemberStatus, RECOVER_PATH, StatusPage};
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+/// The variables for `--peer-cacert`, `--peer-cert` and `--peer-key`.
+pub(crate) const PEER_VARIABLES: [&str; 3] =
+    ["ETCDCTL_PEER_CACERT", "ETCDCTL_PEER_CERT", "ETCDCTL_PEER_KEY"];
+
+/// What an operator types to agree.
+const CONSENT: &str = "recover";
+/// The pause between two questions for the new cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Arguments of `autopilot recover`.
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Act without asking for a confirmation
+    #[arg(long)]
+    yes: bool,
+    /// CA certificates that verify the peer port; by default $ETCDCTL_PEER_CACERT, or --cacert
+    #[arg(long)]
+    peer_cacert: Option<String>,
+    /// Certificate that the peer port accepts; by default $ETCDCTL_PEER_CERT, or --cert
+    #[arg(long)]
+    peer_cert: Option<String>,
+    /// Private key of that certificate; by default $ETCDCTL_PEER_KEY, or --key
+    #[arg(long)]
+    peer_key: Option<String>,
+}
+
+pub(super) async fn run(
+    client: &CtlClient,
+    global: &Global,
+    format: OutputFormat,
+    args: Recover,
+) -> Result<(), ExitError> {
+    let peers = args.peer_client(client, global.tls())?;
+    let page = best_page(client).await?;
+    let best = survivor(&page)?;
+    match format {
+        // Standard output is left to the result, which a program reads.
+        OutputFormat::Json | OutputFormat::Fields => eprint!("{}", plan(&page, best, format)),
+        _ => print(plan(&page, best, format).as_bytes())?,
+    }
+    if !args.yes {
+        confirm()?;
+        let now = best_page(client).await?;
+        if survivor(&now)?.url != best.url {
+            return Err(ExitError::new("the survivors have changed meanwhile: run this again"));
+        }
+    }
+    request(&peers.only(&best.url)?, &page.cluster).await?;
+    let recovered = client.in_explicit_timeout(new_cluster(client, &page.cluster)).await?;
+    print(report::status(&recovered, format).as_bytes())
+}
+
+impl Recover {
+    /// A client with the credentials for peer ports.
+    fn peer_client(&self, client: &CtlClient, own: TlsFlags<'_>) -> Result<CtlClient, ExitError> {
+        let flags = [&self.peer_cacert, &self.peer_cert, &self.peer_key];
+        let [cacert, cert, key] = std::array::from_fn(|nth| {
+            let variable = || std::env::var(PEER_VARIABLES[nth]).ok();
+            flags[nth].clone().or_else(variable).filter(|file| !file.is_empty())
+        });
+        let (cert, key) = match (cert.as_deref(), key.as_deref()) {
+            (None, None) => (own.cert, own.key),
+            (Some(cert), Some(key)) => (Some(cert), Some(key)),
+            _ => return Err(ExitError::arguments("--peer-cert and --peer-key require each other")),
+        };
+        let cacert = cacert.as_deref().or(own.cacert);
+        client.secured(TlsFlags { cert, key, cacert, domain: None, ..own })
+    }
+}
+
+/// The member to recover from, or why there is none.
+fn survivor(page: &StatusPage) -> Result<&MemberStatus, ExitError> {
+    let best = page.members.iter().find(|member| page.best_survivor.as_ref() == Some(&member.url));
+    let is_led = || page.members.iter().any(|member| member.role == "leader");
+    best.ok_or_else(|| {
+        ExitError::new(match page.cluster.is_empty() {
+            true => "no member with data answers: start one, or restore the archive or a snapshot",
+            false if is_led() => "the cluster has a leader: there is nothing to recover",
+            false => "the majority is not known to be lost: see `etcdctl autopilot status`",
+        })
+    })
+}
+
+/// What the survivors hold, and what a recovery costs.
+fn plan(page: &StatusPage, best: &MemberStatus, format: OutputFormat) -> String {
+    let row = |member: &MemberStatus| {
+        let state = plain(member.state.as_bytes());
+        let holds = [known(member.last_term), known(member.last_index), known(member.revision)];
+        [&[label(page, member), state][..], &holds].concat()
+    };
+    let heads = ["MEMBER", "STATE", "LAST TERM", "LAST INDEX", "REVISION"];
+    let (cluster, best) = (plain(page.cluster.as_bytes()), label(page, best));
+    let mut effects = vec![
+        format!(
+            "- {best} has the newest log, and becomes a new cluster. The others put their files aside and join it."
+        ),
+        format!("- Writes that have not reached {best} are lost, even if they were acknowledged."),
+        String::from(
+            "- The revision is raised and the history is compacted: watchers must list again.",
+        ),
+    ];
+    let silent = page.members.iter().filter(|it| it.state == "silent" && it.role != "none");
+    let silent: Vec<_> = silent.map(|member| label(page, member)).collect();
+    if !silent.is_empty() {
+        effects.push(format!(
+            "- No answer from {}. If their data still exists, start them instead. Make sure that \
+             they do not run behind a partition: they would go on as the old cluster.",
+            silent.join(", ")
+        ));
+    }
+    let effects: String = effects.iter().map(|effect| wrapped(effect)).collect();
+    let members = listing(page, format, &heads, row);
+    format!("Cluster {cluster} has lost its majority.\n\n{members}\nWith a recovery:\n{effects}\n")
+}
+
+fn confirm() -> Result<(), ExitError> {
+    if !io::stdin().is_terminal() {
+        return Err(ExitError::new("nothing was changed: add --yes to recover"));
+    }
+    eprint!("Type \"{CONSENT}\" to go on: ");
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    match line.trim().eq_ignore_ascii_case(CONSENT) {
+        true => Ok(()),
+        false => Err(ExitError::new("nothing was changed")),
+    }
+}
+
+async fn request(survivor: &CtlClient, cluster: &str) -> Result<(), ExitError> {
+    let url = plain(survivor.endpoints[0].as_bytes());
+    let answer = survivor.http(Method::POST, RECOVER_PATH, cluster.to_owned().into()).await;
+    let answer = answer.map_err(|error| {
+        ExitError::connection(format!(
+            "{url} does not answer ({error}): run this where the peer port can be reached, with its \
+             credentials as --peer-cacert, --peer-cert and --peer-key"
+        ))
+    })?;
+    match answer {
+        (StatusCode::ACCEPTED, _) => Ok(()),
+        (_, why) => Err(ExitError::new(format!("{url} refuses: {}", plain(why.trim_ascii())))),
+    }
+}
+
+/// Waits until the successor of a cluster has a leader. Its members start again meanwhile.
+async fn new_cluster(client: &CtlClient, old: &str) -> Result<StatusPage, ExitError> {
+    eprintln!("Waiting for the new cluster to have a leader.");
+    loop {
+        match best_page(client).await {
+            Ok(page) if page.failure_tolerance.is_some() && page.cluster != old => return Ok(page),
+            Ok(page) if page.failure_tolerance.is_some() => {
+                return Err(ExitError::new(
+                    "the old cluster has its majority again: see `etcdctl autopilot status`",
+                ));
+            }
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The autopilot's status, in the words of `etcdctl autopilot status`.
+
+use crate::autopilot::{
+    Condition, MEMBER_HEADS, best_page, member_activities, member_row, summary,
+};
+use crate::client::CtlClient;
+use serde_json::{Value, json};
+
+/// Null if no endpoint tells it: most servers have no autopilot, and the members' table says who is down.
+pub(super) async fn status(client: &CtlClient) -> Value {
+    let Ok(page) = best_page(client).await else { return Value::Null };
+    let rows: Vec<_> = page.members.iter().map(|member| member_row(&page, member)).collect();
+    json!({
+        "isAtRest": Condition::of(&page) == Condition::AtRest,
+        "summary": summary(&page),
+        "heads": MEMBER_HEADS,
+        "rows": rows,
+        "activities": member_activities(&page),
+    })
+}

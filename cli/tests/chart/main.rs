@@ -1,0 +1,82 @@
+//! The chart `deploy/keel` as helm renders it, without a cluster. `values.txt` says what values lead to, and
+//! `suite.sh` runs the chart on Kubernetes.
+
+use keel_testing::helm::Helm;
+use serde_yaml_ng::{Mapping, Value};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn chart() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/keel")
+}
+
+/// The objects of the release `shop` in the namespace `prod`, or the refusal.
+fn render(helm: &Helm, values: &str, flags: &[&str]) -> Result<String, String> {
+    let args = ["template", "shop", "--namespace=prod", "--values=-"];
+    helm.run(&chart(), &[&args, flags].concat(), values)
+}
+
+#[test]
+fn helm_finds_no_fault() {
+    let Some(helm) = Helm::find() else { return };
+    helm.run(&chart(), &["lint", "--strict"], "").expect("it passes");
+}
+
+#[test]
+fn values_lead_to_what_the_table_says() {
+    let Some(helm) = Helm::find() else { return };
+    let mut complaints = Vec::new();
+    for case in include_str!("values.txt").split("\n\n").skip(1) {
+        let is_expectation = |line: &&str| ["+ ", "~ ", "! "].iter().any(|it| line.starts_with(it));
+        let (expectations, values): (Vec<_>, Vec<_>) = case.lines().partition(is_expectation);
+        let values = values.join("\n");
+        assert!(!expectations.is_empty(), "nothing is expected of\n{values}");
+        let rendered = render(&helm, &values, &[]);
+        let unmet = expectations.iter().filter(|line| match (line.split_at(2), &rendered) {
+            (("+ ", text), Ok(output)) | (("! ", text), Err(output)) => !output.contains(text),
+            (("~ ", text), Ok(output)) => output.contains(text),
+            _ => true,
+        });
+        let refusal = rendered.as_ref().err().map_or("", String::as_str);
+        complaints.extend(unmet.map(|line| format!("{values}\n{line}\n{refusal}")));
+    }
+    assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
+}
+
+#[test]
+fn each_unsupported_value_is_named_with_its_reason() {
+    let Some(helm) = Helm::find() else { return };
+    let table = fs::read_to_string(chart().join("unsupported.yaml")).expect("it is in the chart");
+    let table: Value = serde_yaml_ng::from_str(&table).expect("it is YAML");
+    for kind in ["refused", "ignored"] {
+        let reasons: &Mapping = table[kind].as_mapping().expect("reasons by value");
+        let text = |value: &Value| value.as_str().expect("text").to_owned();
+        let set: Vec<_> = reasons.keys().map(|path| format!("{}=true", text(path))).collect();
+        // Only an install prints the notes.
+        let args = ["install", "shop", "--dry-run=client", "--set", &set.join(",")];
+        let printed = helm.run(&chart(), &args, "");
+        assert_eq!(printed.is_err(), kind == "refused", "{printed:?}");
+        let (Ok(printed) | Err(printed)) = printed;
+        for (path, reason) in reasons {
+            let line = format!("{}: {}", text(path), text(reason));
+            assert!(printed.contains(&line), "no {line} in\n{printed}");
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
+    let Some(helm) = Helm::find() else { return };
+    let pods = |values, flag| {
+        let flags = ["--show-only=templates/statefulset.yaml", flag];
+        let set = render(&helm, values, &flags).expect("it is rendered");
+        serde_yaml_ng::from_str::<Value>(&set).expect("it is YAML")["spec"]["template"].clone()
+    };
+    let installed = pods("replicaCount: 1", "--is-upgrade=false");
+    assert!(installed.is_mapping());
+    assert_eq!(pods("replicaCount: 1", "--is-upgrade"), installed);
+    // The first step of shrinking, which the second one must not change.
+    assert_eq!(pods("{replicaCount: 3, shrinkTo: 1}", "--is-upgrade"), installed);
+    let upgraded = render(&helm, "replicaCount: 1", &["--is-upgrade"]).expect("it is rendered");
+    assert!(!upgraded.contains("kind: ConfigMap"), "{upgraded}");
+}

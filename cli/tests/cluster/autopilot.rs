@@ -1,0 +1,363 @@
+//! Clusters that look after themselves: their members always get the same command line, but for the size.
+
+use age::secrecy::ExposeSecret;
+use keel_core::autopilot::REVISION_BUMP;
+use keel_testing::autopilot::{Places, Writer};
+use keel_testing::certificates::Authority;
+use keel_testing::terminal::Terminal;
+use keel_testing::{block_on, program, runtimes};
+use serde_json::Value;
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+
+const BUMP: i64 = REVISION_BUMP.cast_signed();
+
+#[track_caller]
+fn assert_says((code, text): (i32, String), expected: i32, part: &str) {
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(code == expected && words.contains(part), "exit code {code}:\n{text}");
+}
+
+fn has_put_files_aside(places: &Places, nth: usize) -> bool {
+    let mut files = fs::read_dir(places.data(nth)).expect("it has a directory").flatten();
+    files.any(|file| file.file_name().to_string_lossy().starts_with("member.damaged-"))
+}
+
+#[test]
+fn a_cluster_is_founded_when_all_are_there_in_whichever_order() {
+    block_on(async {
+        for [first, second, last] in [[2, 1, 0], [0, 2, 1]] {
+            let mut places = Places::new(3, 3);
+            let writer = Writer::begin(&places);
+            let silent = format!("waiting for {} to answer", places.launches[last].peer_url());
+            for nth in [first, second] {
+                places.start(nth);
+            }
+            places.waits_for(first, &silent).await;
+            assert!(places.answers(first, "/livez") && !places.answers(first, "/readyz"));
+            let status = places.ctl(&[last, first], "autopilot status");
+            assert_says(status.clone(), 11, "There is no cluster yet.");
+            assert_says(status, 11, &silent);
+            assert_says(places.ctl(&[first], "autopilot recover --yes"), 1, "no member with data");
+            // The agreement survives a stop.
+            places.stop(first).await;
+            places.start(first);
+            places.start(last);
+            places.at_rest().await;
+            writer.goes_on(&places).await;
+            writer.check(&places).await;
+        }
+    });
+}
+
+#[test]
+fn the_status_has_each_format_and_an_exit_code_for_each_condition() {
+    block_on(async {
+        let mut places = Places::new(4, 3);
+        let page = places.start_all().await;
+        for (format, code, part) in [
+            ("simple", 0, "can take 1 failure. Healthy voters: 3 of 3. Declared members: 3."),
+            ("table", 0, &format!("│ {} │", places.launches[2].peer_url())),
+            ("fields", 0, "\"FailureTolerance\" : 1"),
+            ("json", 0, &format!("\"cluster\":\"{}\"", page.cluster)),
+            ("protobuf", 4, "protobuf not supported"),
+        ] {
+            assert_says(
+                places.ctl(&[0, 1, 2], &format!("autopilot status -w {format}")),
+                code,
+                part,
+            );
+        }
+        places.kill(2);
+        places.shows(0, "it misses one", |page| page.failure_tolerance == Some(0)).await;
+        assert_says(places.ctl(&[2, 0], "autopilot status"), 10, "can take no failure.");
+        assert_says(places.ctl(&[0], "autopilot recover --yes"), 1, "nothing to recover");
+        assert_says(places.ctl(&[2], "autopilot status"), 2, "does not answer");
+        places.kill(1);
+        places.waits_for(0, "etcdctl autopilot recover").await;
+        assert_says(places.ctl(&[0], "autopilot status"), 11, "has no healthy quorum.");
+        places.launch(3, places.launches[3].clone());
+        places.until("a plain server serves", || places.answers(3, "/readyz").then_some(())).await;
+        assert_says(places.ctl(&[2, 3], "autopilot status"), 1, "runs without the autopilot");
+    });
+}
+
+#[test]
+fn a_lost_volume_is_repaired_as_the_same_member_also_the_leaders() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let writer = Writer::begin(&places);
+        let mut before = places.start_all().await;
+        for role in ["voter", "leader"] {
+            writer.goes_on(&places).await;
+            let lost = (0..3).find(|nth| places.listed(&before, *nth).1 == role).expect(role);
+            places.lose(lost);
+            places.start(lost);
+            let after = places.at_rest().await;
+            assert_eq!(after.cluster, before.cluster);
+            assert_eq!(places.listed(&after, lost).0, places.listed(&before, lost).0);
+            before = after;
+        }
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn of_five_one_that_is_lost_is_replaced_and_one_that_is_down_is_not() {
+    block_on(async {
+        let mut places = Places::new(5, 5);
+        let writer = Writer::begin(&places);
+        let before = places.start_all().await;
+        writer.goes_on(&places).await;
+        places.kill(1);
+        places.lose(3);
+        places.start(3);
+        places.until("it is ready", || places.answers(3, "/readyz").then_some(())).await;
+        places
+            .shows(0, "four of five are healthy", |it| (it.healthy_voters, it.voters) == (4, 5))
+            .await;
+        places.start(1);
+        let after = places.at_rest().await;
+        assert_ne!(places.listed(&after, 3).0, places.listed(&before, 3).0);
+        assert_eq!(places.listed(&after, 1).0, places.listed(&before, 1).0);
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn rollouts_grow_and_shrink_a_cluster() {
+    block_on(async {
+        let mut places = Places::new(5, 1);
+        let writer = Writer::begin(&places);
+        places.start(0);
+        places.waits_for(0, "--autopilot-found-alone").await;
+        places.stop(0).await;
+        places.add_flags(&["--autopilot-found-alone"]);
+        let cluster = places.start_all().await.cluster;
+        for size in [3, 5, 3, 1] {
+            let before = std::mem::replace(&mut places.size, size);
+            (before..size).for_each(|nth| places.start(nth));
+            if size > before {
+                places.at_rest().await;
+            }
+            places.roll(0..before).await;
+            assert_eq!(places.at_rest().await.cluster, cluster);
+            for nth in size..before {
+                places.shows(nth, "it has left", |_| has_put_files_aside(&places, nth)).await;
+                assert!(places.runs(nth) && !places.answers(nth, "/readyz"));
+                places.stop(nth).await;
+            }
+            writer.goes_on(&places).await;
+        }
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn the_volume_of_a_removed_member_is_put_aside_and_it_joins_anew() {
+    block_on(async {
+        let mut places = Places::new(4, 4);
+        let writer = Writer::begin(&places);
+        let before = places.start_all().await;
+        writer.goes_on(&places).await;
+        places.stop(3).await;
+        places.size = 3;
+        places.roll(0..3).await;
+        places.at_rest().await;
+        places.size = 4;
+        places.start(3);
+        let after = places.at_rest().await;
+        assert_ne!(places.listed(&after, 3).0, places.listed(&before, 3).0);
+        assert!(has_put_files_aside(&places, 3));
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.add_flags(&["--runtime=tokio"]);
+        places.launches.iter_mut().for_each(|launch| launch.under.clear());
+        let writer = Writer::begin(&places);
+        let old = places.start_all().await.cluster;
+        writer.goes_on(&places).await;
+        let revision = writer.check(&places).await;
+        places.kill(2);
+        places.lose(0);
+        places.start(0);
+        for nth in [0, 1] {
+            places.shows(nth, "it knows the survivor", |page| page.best_survivor.is_some()).await;
+        }
+        // The member that is asked has no state.
+        let unconfirmed = places.ctl(&[0], "autopilot recover");
+        assert_says(unconfirmed.clone(), 1, "m2 has the newest log");
+        assert_says(unconfirmed, 1, "nothing was changed: add --yes");
+        for (typed, is_consent) in [("y", false), ("recover", true)] {
+            assert_eq!(places.page(1).expect("it answers").cluster, old);
+            let mut command = places.command(&[0]);
+            command.args(["autopilot", "recover"]);
+            let mut terminal = Terminal::start(command);
+            assert!(terminal.wait_for(&["to go on: "]));
+            terminal.type_line(typed);
+            let (text, status) = terminal.wait();
+            assert_eq!(status.success(), is_consent, "{text}");
+        }
+        assert_says(places.ctl(&[1], "put new cluster"), 0, "OK");
+        places.start(2);
+        assert_ne!(places.at_rest().await.cluster, old);
+        assert!(places.runs(1) && has_put_files_aside(&places, 2));
+        assert!(places.log(2).contains("replaced by a recovery"), "{}", places.log(2));
+        assert!(writer.check(&places).await > revision + BUMP);
+    });
+}
+
+/// The rings, and the sockets in them, must not outlive the program that is replaced.
+#[test]
+fn a_member_on_glommio_starts_again_in_its_process_and_tells_systemd() {
+    let Some(glommio) = runtimes().into_iter().find(|flag| flag.ends_with("glommio")) else {
+        return;
+    };
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let socket = places.dir.path().join("notify");
+        let systemd = UnixDatagram::bind(&socket).expect("there is room");
+        systemd.set_nonblocking(true).expect("it is open");
+        places.add_flags(&[glommio]);
+        places.launches.iter_mut().for_each(|launch| launch.under.clear());
+        places.launches[0].under =
+            vec!["env".into(), format!("NOTIFY_SOCKET={}", socket.display())];
+        let writer = Writer::begin(&places);
+        places.start_all().await;
+        writer.goes_on(&places).await;
+        writer.check(&places).await;
+        for nth in [1, 2] {
+            places.lose(nth);
+            places.start(nth);
+        }
+        places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
+        assert_says(
+            places.ctl(&[0], "autopilot recover --yes -w json"),
+            0,
+            "\"failureTolerance\":",
+        );
+        places.at_rest().await;
+        assert!(places.runs(0));
+        for _start in 0..2 {
+            let mut message = [0; 7];
+            places.until("systemd is told", || systemd.recv(&mut message).ok()).await;
+            assert_eq!(&message, b"READY=1");
+        }
+        writer.check(&places).await;
+        places.stop(0).await;
+    });
+}
+
+#[test]
+fn members_that_are_all_empty_restore_the_newest_cluster_of_the_archive_with_consent() {
+    #[expect(deprecated, reason = "X25519 keys are what `age-keygen` makes by default")]
+    let key = age::x25519::Identity::generate();
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let dir = places.dir.path().to_owned();
+        let (url, identity) = (format!("file://{}/archive", dir.display()), dir.join("key"));
+        fs::write(&identity, key.to_string().expose_secret()).expect("there is room");
+        let recipients = format!("--archive-recipients={}", key.to_public());
+        places.add_flags(&[&format!("--archive-url={url}"), &recipients, "--archive-interval=1s"]);
+        let loses_all = async |places: &mut Places, cluster: &str, revision: i64| {
+            let holds = || {
+                let mut probe = Command::new(program("etcdutl"));
+                probe.args(["archive", "restore", &url, "--cluster", cluster]);
+                probe.arg(format!("--revision={revision}")).arg("--identity").arg(&identity);
+                let output = probe.arg("--data-dir").arg(dir.join(cluster)).output();
+                output.expect("etcdutl can be started").status.success().then_some(())
+            };
+            places.until("the archive has followed", holds).await;
+            (0..3).for_each(|nth| places.lose(nth));
+        };
+        let writer = Writer::begin(&places);
+        let first = places.start_all().await.cluster;
+        writer.goes_on(&places).await;
+        writer.check(&places).await;
+        let revision = mark(&places, "first");
+        loses_all(&mut places, &first, revision).await;
+        let founder = (0..3).min_by_key(|nth| places.launches[*nth].peer_url()).expect("three");
+        let with_key = format!("--archive-identity={}", identity.display());
+        for (lacks, flag) in
+            [("--autopilot-restore", "--autopilot-restore"), ("--archive-identity", &with_key)]
+        {
+            (0..3).for_each(|nth| places.start(nth));
+            places.waits_for(founder, lacks).await;
+            (0..3).for_each(|nth| places.kill(nth));
+            places.add_flags(&[flag]);
+        }
+        let second = places.start_all().await.cluster;
+        assert!(second != first && writer.check(&places).await >= revision + BUMP);
+        let revision = mark(&places, "second");
+        loses_all(&mut places, &second, revision).await;
+        places.start_all().await;
+        assert_says(places.ctl(&[2], "get mark"), 0, "mark second");
+        writer.check(&places).await;
+    });
+}
+
+/// Writes a key; returns its revision.
+fn mark(places: &Places, value: &str) -> i64 {
+    let (_, put) = places.ctl(&[0], &format!("put mark {value} -w json"));
+    let revision = serde_json::from_str::<Value>(&put).expect(&put)["header"]["revision"].as_i64();
+    revision.expect("a put has a revision")
+}
+
+#[test]
+fn only_the_peers_credentials_count_and_users_play_no_part() {
+    block_on(async {
+        let mut places = Places::new(4, 3);
+        let [authority, other] =
+            ["ca", "other"].map(|name| Authority::new(places.dir.path(), name));
+        let ([cert, key], [strange_cert, strange_key]) =
+            (authority.sign("peer", 1), other.sign("stranger", 2));
+        places.add_flags(&authority.peer_flags(&[cert.clone(), key.clone()]));
+        places.add_flags(&["--bcrypt-cost=4"]);
+        let writer = Writer::begin(&places);
+        places.start_all().await;
+        writer.goes_on(&places).await;
+        writer.check(&places).await;
+        for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
+            assert_says(places.ctl(&[0], words), 0, "");
+        }
+        places.lose(1);
+        places.start(1);
+        places.at_rest().await;
+
+        // It trusts the members, and they do not trust it.
+        let strange =
+            [format!("--peer-cert-file={strange_cert}"), format!("--peer-key-file={strange_key}")];
+        places.launches[3].extra.extend(strange);
+        places.size = 4;
+        places.start(3);
+        places.size = 3;
+        places.waits_for(3, "to answer").await;
+        assert_eq!(places.listed(&places.at_rest().await, 3), ("", "none"));
+        places.kill(3);
+
+        for nth in [1, 2] {
+            places.lose(nth);
+            places.start(nth);
+        }
+        places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
+        let recover = format!("autopilot recover --yes --peer-cacert={}", authority.file());
+        assert_says(places.ctl(&[0], &recover), 2, "--peer-cert");
+        let mut command = places.command(&[0]);
+        command
+            .args(recover.split(' '))
+            .envs([("ETCDCTL_PEER_CERT", cert), ("ETCDCTL_PEER_KEY", key)]);
+        let output = command.output().expect("etcdctl can be started");
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && !warnings.contains("unrecognized"), "{warnings}");
+        places.at_rest().await;
+        assert_says(places.ctl(&[2], "get a"), 1, "user name is empty");
+        assert_says(places.ctl(&[2], "--user=root:pw auth disable"), 0, "");
+        writer.check(&places).await;
+    });
+}

@@ -1,0 +1,152 @@
+//! How a member without a state gets one.
+//!
+//! Only the first of the declared members founds a cluster, and only when each of them has reported an empty
+//! directory and the same declaration. The cluster lists the ids that they have drawn, so all have agreed
+//! durably, and the others join it whenever they find it. An earlier founder must have lost its volume before
+//! the present one began to ask. So nobody whom it hears to be empty can have joined that one's cluster, or be
+//! about to.
+
+use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
+use crate::members::{Cluster, Member};
+use crate::types::NodeId;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// What a member without a state does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// It asks again later.
+    Wait(Wait),
+    /// Its id was removed before it could be used: it draws another one.
+    DrawId,
+    /// The cluster lists its id: it copies the state of a member that knows so.
+    Join {
+        /// That member's peer URL.
+        from: String,
+        /// That member's id.
+        source: NodeId,
+        /// The cluster's id.
+        cluster: u64,
+    },
+    /// The cluster has a voter at its URL: it is [repaired](crate::node::repaired) as that one.
+    Repair {
+        /// The voter's id.
+        id: NodeId,
+        /// The cluster.
+        cluster: Cluster,
+    },
+    /// It founds the cluster.
+    Found(Founding),
+}
+
+/// The agreement of all declared members that there is no cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Founding {
+    /// The members, by the ids that they have drawn.
+    pub members: BTreeMap<NodeId, Member>,
+    /// One whose directory has held a member before.
+    served: Option<String>,
+}
+
+/// The state with which a cluster is founded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// An empty one.
+    Empty,
+    /// The newest one in the archive.
+    Archive,
+}
+
+impl Founding {
+    /// Decides on the first state. A cluster that has had data never starts empty by itself.
+    pub fn origin(&self, is_archived: bool, may_restore: bool) -> Result<Origin, Wait> {
+        match (is_archived, &self.served) {
+            (true, _) if may_restore => Ok(Origin::Archive),
+            (true, _) => Err(Wait::RestoreConsent),
+            (false, Some(url)) => Err(Wait::HasServed(url.clone())),
+            (false, None) => Ok(Origin::Empty),
+        }
+    }
+}
+
+/// Decides for the member that has made the survey, and has drawn this id. A cluster of one is founded only
+/// with `may_found_alone`, since nobody can tell its member that it has lost a volume.
+#[must_use]
+pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admission {
+    if survey.knows_removed(id).is_some() {
+        return Admission::DrawId;
+    }
+    let sources = survey.running().filter(|(url, it)| {
+        it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
+    });
+    // The leader has enough to do.
+    if let Some((url, source)) = sources.max_by_key(|(_, it)| (it.leader != it.id, it.applied)) {
+        return Admission::Join {
+            from: url.clone(),
+            source: source.id,
+            cluster: source.cluster.id,
+        };
+    }
+    let decided = match survey.running().next() {
+        Some(_) => repair(survey),
+        None => founding(survey, may_found_alone).map(Admission::Found),
+    };
+    decided.unwrap_or_else(Admission::Wait)
+}
+
+fn repair(survey: &Survey) -> Result<Admission, Wait> {
+    let led = || survey.reports.values().filter(|it| it.may_be_led()).filter_map(Report::running);
+    if led().map(|it| it.cluster.id).collect::<BTreeSet<_>>().len() > 1 {
+        return Err(Wait::TwoClusters);
+    }
+    let cluster =
+        &led().max_by_key(|it| it.applied).ok_or_else(|| wait_for_leader(survey))?.cluster;
+    let mine = cluster.voters().find(|(_, member)| member.peer_urls.contains(&survey.me));
+    let Some((id, _)) = mine else { return Err(Wait::Admission) };
+    let tells_term = |member| {
+        let report = survey.at(member);
+        report.is_some_and(|it| it.running().is_none_or(|it| it.cluster.id == cluster.id))
+    };
+    match cluster.voters().find(|(_, member)| !tells_term(member)) {
+        Some((_, silent)) => Err(Wait::Replacement(silent.peer_urls.join(","))),
+        None => Ok(Admission::Repair { id, cluster: cluster.clone() }),
+    }
+}
+
+fn founding(survey: &Survey, may_found_alone: bool) -> Result<Founding, Wait> {
+    let declared = &survey.own().declared;
+    if !declared.contains(&survey.me) {
+        return Err(Wait::Undeclared);
+    }
+    let silent = declared.iter().filter(|url| !survey.reports.contains_key(*url));
+    let silent: Vec<String> = silent.cloned().collect();
+    if !silent.is_empty() && !mutant!(SilenceMeansNew) {
+        return Err(Wait::Silent(silent));
+    }
+    let mut founding = Founding { members: BTreeMap::new(), served: None };
+    for (url, report) in &survey.reports {
+        let MemberStage::Empty { id, has_served, is_fetching: false } = report.stage else {
+            return Err(Wait::Quorum);
+        };
+        if has_served {
+            founding.served = Some(url.clone());
+        }
+        if !declared.contains(url) {
+            continue;
+        }
+        if report.declared != *declared {
+            return Err(Wait::Agreement { size: declared.len(), url: url.clone() });
+        }
+        let member = Member { peer_urls: Vec::from([url.clone()]), ..Member::default() };
+        // Such as copies of one empty volume.
+        if founding.members.insert(id, member).is_some() {
+            return Err(Wait::SameId(url.clone()));
+        }
+    }
+    match declared.first() {
+        Some(first) if *first != survey.me => Err(Wait::Founder(first.clone())),
+        _ if declared.len() == 1 && !may_found_alone => Err(Wait::SingleConsent),
+        _ => Ok(founding),
+    }
+}

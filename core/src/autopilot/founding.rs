@@ -1,0 +1,41 @@
+//! The first state of a cluster: empty, restored, or recovered from a survivor.
+
+use crate::entry::Write;
+use crate::members::{Cluster, Member};
+use crate::mvcc::Store;
+use crate::node::{Restored, begin_anew};
+use crate::state::Checkpoint;
+use crate::types::NodeId;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+
+/// By how much a restore or recovery raises the revision. Clients may have seen later revisions than the state
+/// has, and must not see one twice.
+pub const REVISION_BUMP: u64 = 1_000_000_000;
+
+/// The state before the first write.
+#[must_use]
+pub fn empty_state() -> Checkpoint {
+    let (index, term, leases, alarms, cluster, auth, config) = Default::default();
+    Restored { index, term, store: Store::new(), leases, alarms, cluster, auth, config }
+        .checkpoint()
+}
+
+/// The first log write and checkpoint of a cluster with this id and these members. The members of the state's
+/// former cluster count as removed, so one that comes back learns that its data is not wanted.
+#[must_use]
+pub fn founded(
+    state: &Checkpoint,
+    id: u64,
+    members: BTreeMap<NodeId, Member>,
+) -> (Write, Arc<Checkpoint>) {
+    let former = &state.cluster;
+    let removed = former.removed.iter().chain(former.members.keys()).copied().collect();
+    begin_anew(state, Cluster { id, members, removed, ..Cluster::default() })
+}
+
+/// The members of the cluster that a survivor makes of itself: it alone, under a new id.
+#[must_use]
+pub fn successor(id: NodeId, url: &str) -> BTreeMap<NodeId, Member> {
+    BTreeMap::from([(id, Member { peer_urls: [url.into()].into(), ..Member::default() })])
+}

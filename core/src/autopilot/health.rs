@@ -1,0 +1,66 @@
+//! How many failures a cluster can take, and which survivor is best when it has had too many.
+
+use super::{Running, Survey, Wait, majority};
+use crate::types::{Index, NodeId};
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+
+/// The health of a cluster, as one member sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The number of voters.
+    pub voters: usize,
+    /// The members that answer, follow the leader and have caught up, with learners.
+    pub healthy: BTreeSet<NodeId>,
+    /// How many of those vote.
+    pub healthy_voters: usize,
+}
+
+impl Health {
+    /// A member has caught up if it has applied `committed`, which was committed a round earlier.
+    pub(super) fn of(survey: &Survey, committed: Index) -> Health {
+        let Some(Running { cluster, leader, .. }) = survey.best_informed() else {
+            return Health::default();
+        };
+        let is_healthy = |id: &NodeId| {
+            let Some(report) = survey.at(&cluster.members[id]) else { return false };
+            report.running().is_some_and(|it| {
+                let follows = it.leader == *leader && it.applied >= committed;
+                let is_it = it.id == *id && it.cluster.id == cluster.id;
+                is_it && *leader != NodeId::NONE && (follows || report.declared.is_empty())
+            })
+        };
+        let healthy: BTreeSet<NodeId> =
+            cluster.members.keys().copied().filter(is_healthy).collect();
+        let healthy_voters = cluster.voters().filter(|(id, _)| healthy.contains(id)).count();
+        Health { voters: cluster.voters().count(), healthy, healthy_voters }
+    }
+
+    /// How many more voters may fail; `None` without a healthy quorum.
+    #[must_use]
+    pub fn failure_tolerance(&self) -> Option<usize> {
+        self.healthy_voters.checked_sub(majority(self.voters))
+    }
+}
+
+/// What a member that knows no leader waits for.
+#[must_use]
+pub fn wait_for_leader(survey: &Survey) -> Wait {
+    let Some(Running { cluster, .. }) = survey.best_informed() else { return Wait::Quorum };
+    let runs = |id| survey.running().any(|(_, it)| (it.cluster.id, it.id) == (cluster.id, id));
+    let voters = cluster.voters().filter(|(id, _)| runs(*id));
+    let is_led = survey.running().any(|(_, it)| it.leader != NodeId::NONE);
+    let can_elect = voters.count() >= majority(cluster.voters().count());
+    if is_led || can_elect { Wait::Election } else { Wait::Quorum }
+}
+
+/// The URL of the member whose log is the newest by raft's rule, if the majority is lost: no member knows a
+/// leader, and those that run cannot elect one.
+#[must_use]
+pub fn best_survivor(survey: &Survey) -> Option<&String> {
+    let cluster =
+        survey.best_informed().filter(|_| wait_for_leader(survey) == Wait::Quorum)?.cluster.id;
+    let has_autopilot = |url: &String| !survey.reports[url].declared.is_empty();
+    let able = survey.running().filter(|(url, it)| it.cluster.id == cluster && has_autopilot(url));
+    able.max_by_key(|(_, it)| it.last).map(|(url, _)| url)
+}

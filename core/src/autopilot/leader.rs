@@ -1,0 +1,213 @@
+//! What the leader does to bring the membership to its declaration.
+
+use super::{Declaration, Health, MemberStage, Survey, Wait, majority};
+use crate::members::{Cluster, Member};
+use crate::types::{Index, Instant, NodeId};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use core::time::Duration;
+
+/// For how many election timeouts a member that has lost its volume may wait for a repair. A peer that only
+/// restarts is back by then.
+const REPAIR_PATIENCE: u32 = 10;
+
+/// What a member remembers from one survey to the next.
+#[derive(Clone, Debug)]
+pub struct Autopilot {
+    patience: Duration,
+    /// The highest commit index of the last survey.
+    committed: Index,
+    health: Health,
+    /// Since when voters are known to have lost their volumes.
+    lost_since: BTreeMap<NodeId, Instant>,
+}
+
+/// The leader's next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The cluster is as declared.
+    Rest,
+    /// It is not, and nothing can be done now.
+    Wait(Wait),
+    /// Commit this declaration.
+    Declare(Declaration),
+    /// Add the empty member at this URL as a learner, with the id that it has drawn.
+    AddLearner(NodeId, String),
+    /// Promote a learner.
+    Promote(NodeId),
+    /// Remove a member.
+    Remove(NodeId, Removal),
+    /// Hand the leadership to a member that stays.
+    MoveLeader(NodeId),
+}
+
+/// Why a member is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// The declaration does not name it.
+    Undeclared,
+    /// It has lost its volume and cannot be repaired. It joins again under a new id.
+    Lost,
+}
+
+impl Autopilot {
+    /// That of a member with this election timeout.
+    #[must_use]
+    pub fn new(election: Duration) -> Autopilot {
+        Autopilot {
+            patience: election * REPAIR_PATIENCE,
+            committed: Index(0),
+            health: Health::default(),
+            lost_since: BTreeMap::new(),
+        }
+    }
+
+    /// Takes in a survey. Every member does so, with each of its surveys.
+    pub fn observe(&mut self, now: Instant, survey: &Survey) {
+        let informed = survey.best_informed();
+        let committed = informed.map(|it| it.commit).unwrap_or_default();
+        // Indexes begin anew with a cluster.
+        self.health = Health::of(survey, self.committed.min(committed));
+        self.committed = committed;
+        let voters = informed.into_iter().flat_map(|it| it.cluster.voters());
+        let lost = voters.filter(|(id, member)| is_lost(survey, *id, member));
+        let since = |id| self.lost_since.get(&id).copied().unwrap_or(now);
+        self.lost_since = lost.map(|(id, _)| (id, since(id))).collect();
+    }
+
+    /// The health in the last survey.
+    #[must_use]
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// The next step after [`observe`](Autopilot::observe), if the member that has made the survey leads.
+    /// `committed` is the declaration in its state.
+    #[must_use]
+    pub fn lead(
+        &self,
+        now: Instant,
+        survey: &Survey,
+        committed: Option<&Declaration>,
+    ) -> Option<Step> {
+        let me = survey.own().running().filter(|me| me.leader == me.id)?;
+        let cluster = &me.cluster;
+        let Some(declaration) = committed else {
+            let present = Declaration::of_members(cluster, &survey.own().declared);
+            return Some(Step::Declare(present.next(cluster.id, survey)));
+        };
+        let next = declaration.next(cluster.id, survey);
+        if next != *declaration {
+            return Some(Step::Declare(next));
+        }
+        if self.health.failure_tolerance().is_none() {
+            return Some(Step::Wait(Wait::Healthy));
+        }
+        let leader = Leader { autopilot: self, me: me.id, cluster, declaration, survey };
+        let step = leader.remove_useless(now).or_else(|| leader.grow()).or_else(|| leader.shrink());
+        Some(step.unwrap_or_else(|| leader.wait().map_or(Step::Rest, Step::Wait)))
+    }
+}
+
+/// Whether the process at a member's place says that it is not that member any more.
+fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
+    let stage = survey.at(member).map(|report| &report.stage);
+    matches!(stage, Some(MemberStage::Empty { id: drawn, .. }) if *drawn != id)
+}
+
+/// What one decision rests on. A quorum of the voters is healthy.
+struct Leader<'a> {
+    autopilot: &'a Autopilot,
+    me: NodeId,
+    cluster: &'a Cluster,
+    declaration: &'a Declaration,
+    survey: &'a Survey,
+}
+
+impl Leader<'_> {
+    /// Removes a member that is in no healthy quorum, so the others keep theirs.
+    fn remove_useless(&self, now: Instant) -> Option<Step> {
+        let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
+        let mut useless = others.filter(|(id, member)| member.learner || !self.is_healthy(**id));
+        useless.find_map(|(id, member)| {
+            let why = match self.declaration.includes(member) {
+                true => self.is_beyond_repair(now, *id, member).then_some(Removal::Lost)?,
+                false => Removal::Undeclared,
+            };
+            Some(Step::Remove(*id, why))
+        })
+    }
+
+    fn is_beyond_repair(&self, now: Instant, id: NodeId, member: &Member) -> bool {
+        if member.learner {
+            return is_lost(self.survey, id, member);
+        }
+        let stage = self.survey.at(member).map(|report| &report.stage);
+        let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
+        let since = self.autopilot.lost_since.get(&id);
+        !is_fetching && since.is_some_and(|since| now.since(*since) >= self.autopilot.patience)
+    }
+
+    /// Takes one new member at a time from learner to voter.
+    fn grow(&self) -> Option<Step> {
+        if let Some((id, _)) = self.learner() {
+            return self.is_healthy(id).then_some(Step::Promote(id));
+        }
+        self.unlisted().find_map(|url| match self.survey.reports.get(url)?.stage {
+            MemberStage::Empty { id, .. } => {
+                let is_free = !self.cluster.members.contains_key(&id);
+                is_free.then(|| Step::AddLearner(id, url.clone()))
+            }
+            MemberStage::Damaged | MemberStage::Running(_) => None,
+        })
+    }
+
+    /// Removes a healthy voter when all that stay are voters, and a quorum of them is healthy.
+    fn shrink(&self) -> Option<Step> {
+        let (leaving, _) = self.cluster.voters().find(|(_, it)| !self.declaration.includes(it))?;
+        let staying = || self.cluster.voters().filter(|(_, it)| self.declaration.includes(it));
+        let healthy = || staying().map(|(id, _)| id).filter(|id| self.is_healthy(*id));
+        let is_complete = self.learner().is_none() && self.unlisted().next().is_none();
+        if !is_complete || healthy().count() < majority(staying().count()) {
+            return None;
+        }
+        match self.declaration.includes(&self.cluster.members[&self.me]) {
+            true => Some(Step::Remove(leaving, Removal::Undeclared)),
+            false => healthy().next().map(Step::MoveLeader),
+        }
+    }
+
+    /// What is not as it should be.
+    fn wait(&self) -> Option<Wait> {
+        let url = |member: &Member| member.peer_urls.join(",");
+        let unwell = self.cluster.members.iter().find(|(id, _)| !self.is_healthy(**id));
+        let absent = unwell.map(|(_, member)| (url(member), self.survey.at(member)));
+        let missing =
+            || self.unlisted().next().map(|url| (url.clone(), self.survey.reports.get(url)));
+        let Some((url, report)) = absent.or_else(missing) else {
+            let (size, url) = self.declaration.pending(self.cluster.id, self.survey)?;
+            return Some(Wait::Agreement { size, url });
+        };
+        Some(match report.map(|report| &report.stage) {
+            None => Wait::Silent([url].into()),
+            Some(MemberStage::Running(it)) if it.cluster.id != self.cluster.id => {
+                Wait::Foreign(url)
+            }
+            Some(_) => Wait::CatchUp(url),
+        })
+    }
+
+    fn is_healthy(&self, id: NodeId) -> bool {
+        self.autopilot.health.healthy.contains(&id)
+    }
+
+    fn learner(&self) -> Option<(NodeId, &Member)> {
+        self.cluster.members.iter().find(|(_, it)| it.learner).map(|(id, it)| (*id, it))
+    }
+
+    /// The declared URLs that no member has.
+    fn unlisted(&self) -> impl Iterator<Item = &String> {
+        let is_listed = |url| self.cluster.members.values().any(|it| it.peer_urls.contains(url));
+        self.declaration.peers.iter().filter(move |url| !is_listed(url))
+    }
+}

@@ -1,0 +1,37 @@
+//! The autopilot: members that are only told each other's URLs found, mend and resize their cluster.
+//!
+//! ```text
+//!   each member asks all others ─► Survey ─┬─► admission   a member without a log: found, join or repair
+//!   for their Report, again and again      ├─► Autopilot   the leader: one membership change at a time
+//!                                          └─► Health      anybody: the failures that the cluster can take
+//! ```
+//!
+//! An empty directory draws a member id and keeps it durably until it has a state. So a cluster that lists this
+//! id has never had a vote or an acknowledgement of that member, and one that lists another id at the same URL
+//! has lost a volume there. No decision rests on silence.
+//!
+//! Raft keeps the data safe through all changes. What is decided here keeps the quorum, and keeps a second
+//! cluster from being founded.
+
+mod admission;
+mod declaration;
+mod founding;
+mod health;
+mod leader;
+mod report;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+pub use admission::{Admission, Founding, Origin, admission};
+pub use declaration::{Declaration, Peers};
+pub use founding::{REVISION_BUMP, empty_state, founded, successor};
+pub use health::{Health, best_survivor, wait_for_leader};
+pub use leader::{Autopilot, Removal, Step};
+pub use report::{MemberStage, Report, Running, Survey};
+pub use wait::Wait;
+
+/// The quorum of a number of voters.
+fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}

@@ -1,0 +1,115 @@
+//! What members tell each other about themselves.
+
+use super::Peers;
+use crate::members::{Cluster, Member};
+use crate::types::{Index, NodeId, Term};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+/// What a member says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The peer URLs of all members, as its flags declare them. Empty if it runs without the autopilot.
+    pub declared: Peers,
+    /// What it has.
+    pub stage: MemberStage,
+}
+
+/// What a member has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberStage {
+    /// Nothing but the id that it has drawn.
+    Empty {
+        /// No process has ever run as this member.
+        id: NodeId,
+        /// Whether its directory has held a member before, whose files were put aside.
+        has_served: bool,
+        /// Whether it is fetching a state.
+        is_fetching: bool,
+    },
+    /// Files on which it cannot start.
+    Damaged,
+    /// A state, on which it runs.
+    Running(Running),
+}
+
+/// A member that runs. One without the autopilot tells only its id and its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Running {
+    /// Its id.
+    pub id: NodeId,
+    /// The membership that it has applied. Of the removed members only the one that asks is needed.
+    pub cluster: Cluster,
+    /// The leader that it knows.
+    pub leader: NodeId,
+    /// Its commit index.
+    pub commit: Index,
+    /// Its applied index.
+    pub applied: Index,
+    /// The last entry of its log, while it knows no leader.
+    pub last: (Term, Index),
+    /// The revision of its store.
+    pub revision: i64,
+}
+
+/// The reports of one round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survey {
+    /// The peer URL of the member that has asked.
+    pub me: String,
+    /// By peer URL, with its own. Who has not answered is not among them.
+    pub reports: BTreeMap<String, Report>,
+}
+
+impl Report {
+    /// The member, if it runs.
+    #[must_use]
+    pub fn running(&self) -> Option<&Running> {
+        match &self.stage {
+            MemberStage::Running(running) => Some(running),
+            MemberStage::Empty { .. } | MemberStage::Damaged => None,
+        }
+    }
+
+    /// Whether it runs, and its cluster may have a leader: one without the autopilot does not tell.
+    #[must_use]
+    pub fn may_be_led(&self) -> bool {
+        self.running().is_some_and(|it| it.leader != NodeId::NONE || self.declared.is_empty())
+    }
+}
+
+impl Survey {
+    /// The report of the member that has asked.
+    #[must_use]
+    pub fn own(&self) -> &Report {
+        &self.reports[&self.me]
+    }
+
+    /// The members that run, with their URLs.
+    pub fn running(&self) -> impl Iterator<Item = (&String, &Running)> {
+        self.reports.iter().filter_map(|(url, report)| Some((url, report.running()?)))
+    }
+
+    /// The report from the place of a member. Another one may be there by now.
+    #[must_use]
+    pub fn at(&self, member: &Member) -> Option<&Report> {
+        member.peer_urls.iter().find_map(|url| self.reports.get(url))
+    }
+
+    /// The URL of a member that knows that this id was removed: from its cluster, or by a recovery or restore
+    /// that has made a new one.
+    #[must_use]
+    pub fn knows_removed(&self, id: NodeId) -> Option<&String> {
+        self.running().find(|(_, it)| it.cluster.removed.contains(&id)).map(|(url, _)| url)
+    }
+
+    /// The member that knows most about the cluster of the one that has asked. For one without a state that is
+    /// a cluster with a leader, if there is any.
+    #[must_use]
+    pub fn best_informed(&self) -> Option<&Running> {
+        let own = self.own().running().map(|own| own.cluster.id);
+        let members = self.running().map(|(_, running)| running);
+        let members = members.filter(|it| own.is_none_or(|own| own == it.cluster.id));
+        members.max_by_key(|it| (it.leader != NodeId::NONE, it.applied))
+    }
+}

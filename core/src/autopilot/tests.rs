@@ -1,0 +1,229 @@
+//! The autopilot's decisions, for clusters that are written as one word for each place.
+//!
+//! `leader`, `voter`, `learner` and `gone` (a voter that is silent) are listed, with the number of their place
+//! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
+//! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
+
+use super::*;
+use crate::members::{Cluster, Member};
+use crate::types::{Index, Instant, NodeId, Term};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+const CLUSTER: u64 = 7;
+const DRAWN: u64 = 100;
+
+fn url(place: u64) -> String {
+    format!("m{place}")
+}
+
+fn peers(size: u64) -> Peers {
+    (1..=size).map(url).collect()
+}
+
+/// The survey of the member at `me`. Places declare `size` members unless they say otherwise.
+fn survey(places: &str, me: u64, size: u64) -> Survey {
+    let places: Vec<(u64, &str)> = (1..).zip(places.split(' ')).collect();
+    let has = |words: &str, word: &str| words.split(['+', '=']).any(|one| one == word);
+    let is_listed =
+        |words| ["leader", "voter", "learner", "gone", "lost"].iter().any(|it| has(words, it));
+    let member = |place, words| {
+        let learner = has(words, "learner");
+        let id = if has(words, "added") { DRAWN + place } else { place };
+        (NodeId(id), Member { peer_urls: [url(place)].into(), learner, ..Member::default() })
+    };
+    let listed = places.iter().filter(|(_, words)| is_listed(words));
+    let members = listed.map(|(place, words)| member(*place, words)).collect();
+    let removed = places.iter().filter(|(_, words)| has(words, "removed"));
+    let removed = removed.map(|(place, _)| NodeId(DRAWN + place)).collect();
+    let cluster = Cluster { id: CLUSTER, members, removed, ..Cluster::default() };
+    let leader = places.iter().find(|(_, words)| has(words, "leader"));
+    let report = |&(place, words): &(u64, &str)| {
+        let stage = match words {
+            _ if has(words, "gone") || has(words, "silent") => return None,
+            _ if has(words, "damaged") => MemberStage::Damaged,
+            _ if ["lost", "empty", "added"].iter().any(|it| has(words, it)) => MemberStage::Empty {
+                id: NodeId(if has(words, "copy") { DRAWN + 1 } else { DRAWN + place }),
+                has_served: has(words, "served"),
+                is_fetching: has(words, "fetching"),
+            },
+            _ => MemberStage::Running(Running {
+                id: NodeId(place),
+                cluster: Cluster {
+                    id: CLUSTER + u64::from(has(words, "foreign")),
+                    ..cluster.clone()
+                },
+                leader: leader.map_or(NodeId::NONE, |(place, _)| NodeId(*place)),
+                commit: Index(50),
+                applied: Index(if has(words, "behind") { 10 } else { 50 }),
+                last: (Term(if has(words, "newer") { 3 } else { 2 }), Index(50 + place)),
+                revision: 1,
+            }),
+        };
+        let size = words.split_once('=').map_or(size, |(_, size)| size.parse().expect("a size"));
+        Some((url(place), Report { declared: peers(size), stage }))
+    };
+    Survey { me: url(me), reports: places.iter().filter_map(report).collect() }
+}
+
+#[test]
+fn a_member_without_a_state_founds_joins_or_is_repaired() {
+    for (places, me, size, expected) in [
+        ("empty empty empty", 1, 3, "found 3"),
+        ("empty empty empty", 2, 3, "waiting for m1 to found"),
+        ("empty empty silent", 1, 3, "waiting for m3 to answer"),
+        ("empty empty empty=5", 1, 3, "waiting for m3 to declare the same 3"),
+        ("empty empty empty+copy", 1, 3, "waiting for m3, whose directory is a copy"),
+        ("empty empty empty+fetching", 1, 3, "waiting for a quorum"),
+        ("empty empty damaged", 1, 3, "waiting for a quorum"),
+        ("empty empty empty empty", 4, 3, "waiting for a larger size"),
+        ("empty", 1, 1, "waiting for consent to found a cluster of one"),
+        ("voter voter+added gone", 2, 3, "join from m1"),
+        ("leader voter learner+added", 3, 3, "join from m2"),
+        ("leader voter empty", 3, 3, "waiting for the leader to add"),
+        ("leader voter empty+removed", 3, 3, "DrawId"),
+        ("lost leader voter", 1, 3, "repair as 1"),
+        ("lost leader voter voter lost", 1, 5, "repair as 1"),
+        ("lost leader voter voter gone", 1, 5, "waiting for the leader to replace"),
+        ("lost lost voter", 1, 3, "waiting for a quorum"),
+        ("lost leader voter+foreign", 1, 3, "waiting for an operator"),
+        // The members that would be dropped still have the data.
+        ("lost=3 lost=3 lost=3 voter voter", 1, 5, "waiting for a quorum"),
+    ] {
+        let decided = match admission(NodeId(DRAWN + me), &survey(places, me, size), false) {
+            Admission::Wait(wait) => wait.to_string(),
+            Admission::Join { from, .. } => format!("join from {from}"),
+            Admission::Repair { id, .. } => format!("repair as {}", id.0),
+            Admission::Found(founding) => format!("found {}", founding.members.len()),
+            other @ Admission::DrawId => format!("{other:?}"),
+        };
+        assert!(decided.starts_with(expected), "{places}, at {me}: {decided}");
+    }
+}
+
+#[test]
+fn a_cluster_that_has_had_data_never_starts_empty_by_itself() {
+    for (places, is_archived, may_restore, expected) in [
+        ("empty", false, true, Ok(Origin::Empty)),
+        ("empty", true, false, Err(Wait::RestoreConsent)),
+        ("empty+served", true, true, Ok(Origin::Archive)),
+        ("empty+served", false, true, Err(Wait::HasServed(url(1)))),
+    ] {
+        let Admission::Found(founding) = admission(NodeId(DRAWN + 1), &survey(places, 1, 1), true)
+        else {
+            panic!("it has consent");
+        };
+        assert_eq!(founding.origin(is_archived, may_restore), expected, "{places}");
+    }
+}
+
+/// The step of the leader at the first place, after it has seen the same for a while.
+fn step(places: &str, size: u64, seconds: u64) -> String {
+    let (survey, mut autopilot) = (survey(places, 1, size), Autopilot::new(Duration::from_secs(1)));
+    let now = Instant(0).after(Duration::from_secs(seconds));
+    autopilot.observe(Instant(0), &survey);
+    autopilot.observe(now, &survey);
+    let declaration = Declaration { peers: peers(size), ..Declaration::default() };
+    match autopilot.lead(now, &survey, Some(&declaration)).expect("it leads") {
+        Step::Wait(wait) => wait.to_string(),
+        Step::AddLearner(id, url) => format!("add {} at {url}", id.0),
+        Step::Promote(id) => format!("promote {}", id.0),
+        Step::Remove(id, why) => format!("remove {}: {why:?}", id.0),
+        other => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_leader_takes_one_step_that_keeps_the_quorum() {
+    for (places, size, seconds, expected) in [
+        ("leader voter voter", 3, 0, "Rest"),
+        ("leader empty empty", 3, 0, "add 102 at m2"),
+        ("leader silent empty", 3, 0, "add 103 at m3"),
+        ("leader learner+added empty", 3, 99, "waiting for m2 to catch up"),
+        ("leader learner+behind empty", 3, 99, "waiting for m2 to catch up"),
+        ("leader learner empty", 3, 0, "promote 2"),
+        ("leader learner+lost empty", 3, 0, "remove 2: Lost"),
+        ("leader voter gone", 3, 9999, "waiting for m3 to answer"),
+        ("leader voter voter+foreign", 3, 9999, "waiting for m3, which belongs to another cluster"),
+        ("leader voter voter gone lost", 5, 9, "waiting for m4 to answer"),
+        ("leader voter voter gone lost", 5, 10, "remove 5: Lost"),
+        ("leader voter lost+fetching", 3, 9999, "waiting for m3 to catch up"),
+        ("leader voter voter voter voter", 3, 0, "remove 4: Undeclared"),
+        ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
+        ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
+        ("leader gone voter+behind", 1, 0, "waiting for a quorum of the voters"),
+        ("leader voter voter=2", 3, 0, "waiting for m1 to declare the same 2"),
+    ] {
+        let decided = step(places, size, seconds);
+        assert!(decided.starts_with(expected), "{places}: {decided}");
+    }
+}
+
+#[test]
+fn a_leader_that_must_go_hands_over_first() {
+    let (survey, mut autopilot) =
+        (survey("voter voter leader", 3, 1), Autopilot::new(Duration::ZERO));
+    autopilot.observe(Instant(0), &survey);
+    let declaration = Declaration { peers: peers(1), ..Declaration::default() };
+    let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
+    assert_eq!(step, Some(Step::MoveLeader(NodeId(1))));
+}
+
+#[test]
+fn a_rollout_changes_the_size_once() {
+    // What each place declares, `-` if it is silent, and the size that is in force then.
+    let rollouts: [&[(&str, usize)]; 5] = [
+        // New members come first, and fail before the old ones are restarted.
+        &[("3 3 3 5 5", 5), ("3 3 3 - -", 5), ("3 3 5 5 5", 5), ("5 5 5 5 5", 5), ("3 3 3 - -", 3)],
+        // Those that stay are restarted first.
+        &[("5 5 5 5 5", 5), ("3 5 5 5 5", 5), ("3 3 - 5 5", 5), ("3 3 3 5 -", 3), ("3 3 3 5 5", 3)],
+        // Those that go are restarted first, and come back later.
+        &[("5 5 5 5 5", 5), ("5 5 5 3 3", 5), ("3 3 3 3 3", 3), ("3 3 3 - -", 3), ("3 3 3 5 -", 5)],
+        // It is rolled back.
+        &[("3 3 3 5 5", 5), ("3 3 5 5 5", 5), ("3 3 5 3 3", 5), ("3 3 3 3 3", 3)],
+        // One was down throughout.
+        &[("- 3 3 5 5", 5), ("3 3 3 5 5", 5), ("3 5 5 5 5", 5)],
+    ];
+    for rollout in rollouts {
+        let mut declaration = Declaration { peers: peers(3), ..Declaration::default() };
+        for (declared, expected) in rollout {
+            let place = |size| if size == "-" { "silent".into() } else { format!("empty={size}") };
+            let places: Vec<String> = declared.split(' ').map(place).collect();
+            for _ in 0..3 {
+                declaration = declaration.next(CLUSTER, &survey(&places.join(" "), 2, 0));
+                assert_eq!(declaration.peers.len(), *expected, "{declared} in {rollout:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_pattern_that_names_no_member_changes_nothing() {
+    let mut survey = survey("leader voter voter", 1, 3);
+    for report in survey.reports.values_mut() {
+        report.declared = (4..=6).map(url).collect();
+    }
+    let declaration = Declaration { peers: peers(3), ..Declaration::default() };
+    assert_eq!(declaration.next(CLUSTER, &survey), declaration);
+}
+
+#[test]
+fn health_counts_the_voters_that_have_caught_up() {
+    for (places, tolerance, survivor) in [
+        ("leader voter voter voter voter", Some(2), None),
+        ("leader voter voter+behind learner", Some(0), None),
+        ("leader lost voter gone voter", Some(0), None),
+        ("voter voter gone", None, None),
+        ("voter lost gone", None, Some("m1")),
+        ("voter voter gone lost lost", None, Some("m2")),
+        ("voter+newer voter gone lost lost", None, Some("m1")),
+    ] {
+        let (survey, mut autopilot) = (survey(places, 1, 3), Autopilot::new(Duration::ZERO));
+        autopilot.observe(Instant(0), &survey);
+        autopilot.observe(Instant(0), &survey);
+        assert_eq!(autopilot.health().failure_tolerance(), tolerance, "{places}");
+        assert_eq!(best_survivor(&survey).map(String::as_str), survivor, "{places}");
+    }
+}

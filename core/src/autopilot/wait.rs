@@ -1,0 +1,91 @@
+//! What a member waits for, and what an operator can do about it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+/// Why a member does nothing for now. Strings are peer URLs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Wait {
+    /// These members do not answer.
+    Silent(Vec<String>),
+    /// A member does not declare what another one does.
+    Agreement {
+        /// The number of members that the other one declares.
+        size: usize,
+        /// The member that differs.
+        url: String,
+    },
+    /// The member that founds the cluster is another one.
+    Founder(String),
+    /// Two empty directories hold the same id.
+    SameId(String),
+    /// A cluster of one needs consent.
+    SingleConsent,
+    /// The archive holds a cluster, and restoring it needs consent.
+    RestoreConsent,
+    /// All directories are empty, but this one has held a member.
+    HasServed(String),
+    /// This member is not among those that it declares.
+    Undeclared,
+    /// The leader has not added this member.
+    Admission,
+    /// A repair needs this voter, which does not answer.
+    Replacement(String),
+    /// Enough members run to elect a leader.
+    Election,
+    /// There is a cluster, but too few of its members run.
+    Quorum,
+    /// There is a leader, but no quorum of voters has caught up.
+    Healthy,
+    /// This member is behind.
+    CatchUp(String),
+    /// This member belongs to another cluster.
+    Foreign(String),
+    /// The peers belong to several clusters with leaders.
+    TwoClusters,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("waiting for ")?;
+        match self {
+            Wait::Silent(urls) => write!(f, "{} to answer", urls.join(", ")),
+            Wait::Agreement { size, url } => write!(f, "{url} to declare the same {size} members"),
+            Wait::Founder(url) => write!(f, "{url} to found the cluster"),
+            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
+            Wait::SingleConsent => f.write_str(
+                "consent to found a cluster of one: if no data was lost, start with \
+                 --autopilot-found-alone",
+            ),
+            Wait::RestoreConsent => f.write_str(
+                "consent: all members are empty and the archive is not; start with \
+                 --autopilot-restore, or with another --archive-url for an empty cluster",
+            ),
+            Wait::HasServed(url) => write!(
+                f,
+                "data: all members are empty, but {url} has put files aside; restore a backup, or \
+                 remove its data directory to begin with an empty cluster"
+            ),
+            Wait::Undeclared => f.write_str("a larger size: this member is not among the declared ones"),
+            Wait::Admission => f.write_str("the leader to add this member, if it is declared"),
+            Wait::Replacement(url) => write!(
+                f,
+                "the leader to replace this member: its repair needs {url}, which does not answer"
+            ),
+            Wait::Quorum => f.write_str(
+                "a quorum: start the other members, or run `etcdctl autopilot recover` if their data \
+                 is lost",
+            ),
+            Wait::Election => f.write_str("the election of a leader"),
+            Wait::Healthy => f.write_str("a quorum of the voters to answer and catch up"),
+            Wait::CatchUp(url) => write!(f, "{url} to catch up"),
+            Wait::Foreign(url) => write!(
+                f,
+                "{url}, which belongs to another cluster: empty its data directory if that is not needed"
+            ),
+            Wait::TwoClusters => f.write_str("an operator: the peers belong to two clusters; stop one"),
+        }
+    }
+}

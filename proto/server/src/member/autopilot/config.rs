@@ -1,0 +1,51 @@
+//! The autopilot's settings, and what it needs from the process.
+
+use crate::telemetry::autopilot::AutopilotStatus;
+use keel_core::autopilot::Peers;
+use keel_core::state::Checkpoint;
+use keel_host::{BoxedTask, Stop};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// The settings of the autopilot. The member's own place is the first of its advertised peer URLs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AutopilotConfig {
+    /// The peer URLs of all members (`--autopilot-peers`, `--autopilot-size`).
+    pub peers: Peers,
+    /// Whether a cluster of one may be founded (`--autopilot-found-alone`).
+    pub may_found_alone: bool,
+    /// Whether members that are all empty restore the archive (`--autopilot-restore`).
+    pub may_restore: bool,
+    /// The archive, if there is one.
+    pub archive: Option<Arc<dyn ArchiveReader>>,
+    /// Set when the server ends in order to be started again: it was removed, or is to recover its cluster.
+    pub restart: Stop,
+    /// What the page `/autopilot` and the metrics show.
+    pub status: AutopilotStatus,
+}
+
+impl AutopilotConfig {
+    /// For these members, without any consent.
+    #[must_use]
+    pub fn new(peers: Peers) -> AutopilotConfig {
+        AutopilotConfig {
+            peers,
+            may_found_alone: false,
+            may_restore: false,
+            archive: None,
+            restart: Stop::new(),
+            status: AutopilotStatus::default(),
+        }
+    }
+}
+
+/// Reads the archive for a member that is about to found a cluster. Its tasks run on any runtime and must not
+/// block. An error is one line for the operator; the call is repeated later.
+pub trait ArchiveReader: Debug + Send + Sync {
+    /// Whether the archive holds anything of any cluster.
+    fn holds_data(&self) -> BoxedTask<Result<bool, String>>;
+
+    /// The state at the newest moment of the archive.
+    fn newest_state(&self) -> BoxedTask<Result<Arc<Checkpoint>, String>>;
+}

@@ -1,0 +1,218 @@
+//! The autopilot's side of the peer port: it gives this member's report, and notes who has asked from where.
+
+use super::PeerHost;
+use super::report::{REPORT_PATH, ReportJson};
+use super::survey::ask;
+use crate::Handle;
+use crate::api::{RequestBody, page_response};
+use crate::member::BoxedService;
+use crate::peer::headers::{self, PeerIdentity};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use keel_core::autopilot::{MemberStage, Peers, Report, Running};
+use keel_core::members::Cluster;
+use keel_core::{Instant, NodeId};
+use keel_host::{Host, Time};
+use keel_wire::messages::autopilot::RECOVER_PATH;
+use keel_wire::messages::urls;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+use tonic::body::Body;
+
+/// The most peers that are asked because they have called.
+const CALLERS_MAX: usize = 32;
+/// For how many timeouts of a request a caller is remembered.
+const CALLER_TIMEOUTS: u32 = 5;
+/// The largest request for a recovery, in bytes.
+const RECOVER_MAX: usize = 64;
+
+/// What a member's autopilot shares with its peer ports.
+pub(in crate::member) struct Exchange<H> {
+    pub(super) host: PeerHost<H>,
+    /// This member's peer URL.
+    pub(super) url: String,
+    /// The timeout of a request to a peer.
+    pub(super) timeout: Duration,
+    declared: Peers,
+    source: RefCell<ReportSource>,
+    activity: RefCell<String>,
+    callers: RefCell<BTreeMap<String, Caller>>,
+    /// Whether the last survey has found the majority lost.
+    pub(super) may_recover: Cell<bool>,
+    /// Whether an operator has asked for a recovery since.
+    pub(super) must_recover: Cell<bool>,
+}
+
+/// Where this member's report comes from.
+pub(super) enum ReportSource {
+    Starting(MemberStage),
+    Running(Handle),
+}
+
+struct Caller {
+    called: Instant,
+    /// Until when the address of a call is being checked.
+    checking_until: Instant,
+}
+
+impl<H: Host> Exchange<H> {
+    pub(super) fn new(host: PeerHost<H>, url: &str, declared: &Peers, timeout: Duration) -> Self {
+        Exchange {
+            host,
+            url: url.to_owned(),
+            timeout,
+            declared: declared.clone(),
+            source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
+            activity: RefCell::default(),
+            callers: RefCell::default(),
+            may_recover: Cell::new(false),
+            must_recover: Cell::new(false),
+        }
+    }
+
+    pub(super) fn report_from(&self, source: ReportSource) {
+        self.source.replace(source);
+    }
+
+    pub(super) fn activity(&self) -> String {
+        self.activity.borrow().clone()
+    }
+
+    /// Returns whether it is another one.
+    pub(super) fn set_activity(&self, activity: &str) -> bool {
+        self.activity.replace(activity.to_owned()) != activity
+    }
+
+    /// This member's report.
+    pub(super) fn report(&self) -> Report {
+        let stage = match &*self.source.borrow() {
+            ReportSource::Starting(stage) => stage.clone(),
+            ReportSource::Running(handle) => {
+                let (status, view) = (handle.status(), handle.latest());
+                MemberStage::Running(Running {
+                    id: status.id,
+                    cluster: Cluster::clone(&view.cluster),
+                    leader: status.leader,
+                    commit: status.commit,
+                    applied: view.index,
+                    last: handle.last_entry(),
+                    revision: view.kv.revision(),
+                })
+            }
+        };
+        Report { declared: self.declared.clone(), stage }
+    }
+
+    /// The headers with which this member asks for reports.
+    pub(super) fn request_headers(&self) -> HeaderMap {
+        let member = match self.report().stage {
+            MemberStage::Empty { id, .. } | MemberStage::Running(Running { id, .. }) => id,
+            MemberStage::Damaged => NodeId::NONE,
+        };
+        let peer_urls = [self.url.clone()].into();
+        PeerIdentity { cluster: 0, member, peer_urls }.request_headers(NodeId::NONE)
+    }
+
+    /// The peer URLs of those that have asked lately. A member that nobody has declared yet is found so.
+    pub(super) fn callers(&self) -> Vec<String> {
+        let (now, mut callers) = (self.host.time().now(), self.callers.borrow_mut());
+        callers.retain(|_, caller| now.since(caller.called) < self.timeout * CALLER_TIMEOUTS);
+        callers.keys().cloned().collect()
+    }
+
+    /// A peer port that answers the autopilot's requests, and leaves all others to `rest`.
+    pub(in crate::member) fn before(self: Rc<Self>, rest: BoxedService) -> BoxedService {
+        let rest = rest.into_handler();
+        BoxedService::for_clients(move |request, client| {
+            let (exchange, rest) = (Rc::clone(&self), rest.clone());
+            async move {
+                match (request.method(), request.uri().path()) {
+                    (&Method::GET, REPORT_PATH) => {
+                        exchange.give_report(request.headers(), client.ip())
+                    }
+                    (&Method::POST, RECOVER_PATH) => exchange.ask_for_recovery(request).await,
+                    _ => rest(request, client).await,
+                }
+            }
+        })
+    }
+
+    fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
+        let asker = headers::sender_id(headers).unwrap_or(NodeId::NONE);
+        let report = ReportJson::new(self.url.clone(), self.activity(), self.report(), asker);
+        if let Some(url) = headers::peer_urls(headers).pop() {
+            self.note_caller(url, from);
+        }
+        let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
+        page_response(StatusCode::OK, "application/json", body)
+    }
+
+    fn note_caller(self: Rc<Self>, url: String, from: Option<IpAddr>) {
+        // A member with TLS takes none without.
+        let is_secure = urls::target(&self.url).is_some_and(|(is_secure, _)| is_secure);
+        let Some((_, place)) = urls::target(&url).filter(|(it, _)| *it || !is_secure) else {
+            return;
+        };
+        let (now, mut callers) = (self.host.time().now(), self.callers.borrow_mut());
+        if url == self.url || callers.len() >= CALLERS_MAX && !callers.contains_key(&url) {
+            return;
+        }
+        let caller =
+            callers.entry(url.clone()).or_insert(Caller { called: now, checking_until: now });
+        caller.called = now;
+        let address =
+            address_of_name(&url, from).filter(|it| self.host.address(&place) != Some(*it));
+        if let Some(address) = address.filter(|_| caller.checking_until <= now) {
+            caller.checking_until = now.after(self.timeout);
+            self.host.spawn(Rc::clone(&self).check_address(
+                url.clone(),
+                place.into_owned(),
+                address,
+            ));
+        }
+    }
+
+    /// Learns an address if the peer answers there: a call may also come from a proxy's.
+    async fn check_address(self: Rc<Self>, url: String, place: String, address: SocketAddr) {
+        let trial = PeerHost::new(self.host.runtime.clone());
+        trial.learn(&place, address);
+        let headers = self.request_headers();
+        let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
+        if matches!(answer, Ok(Some(_))) && trial.address(&place).is_some() {
+            self.host.learn(&place, address);
+        }
+        if let Some(caller) = self.callers.borrow_mut().get_mut(&url) {
+            caller.checking_until = self.host.time().now();
+        }
+    }
+
+    async fn ask_for_recovery(&self, request: Request<RequestBody>) -> Response<Body> {
+        let body = Limited::new(request.into_body(), RECOVER_MAX).collect().await;
+        let named = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+        let own = self.report().running().map(|it| format!("{:x}", it.cluster.id));
+        let (status, text) = match own {
+            None => (StatusCode::CONFLICT, "this member has no state to recover from"),
+            Some(own) if own.as_bytes() != named.trim_ascii() => {
+                (StatusCode::CONFLICT, "this member belongs to another cluster than the one named")
+            }
+            Some(_) if !self.may_recover.get() => {
+                (StatusCode::CONFLICT, "the cluster has a leader, or enough members to elect one")
+            }
+            Some(_) => {
+                self.must_recover.set(true);
+                (StatusCode::ACCEPTED, "this member becomes a new cluster")
+            }
+        };
+        page_response(status, "text/plain; charset=utf-8", format!("{text}\n"))
+    }
+}
+
+/// Where a peer that has called from an IP address would listen, if its URL has a name.
+fn address_of_name(url: &str, from: Option<IpAddr>) -> Option<SocketAddr> {
+    let (host, port) = urls::split_host_port(url);
+    let is_name = host.parse::<IpAddr>().is_err();
+    Some(SocketAddr::new(from.filter(|_| is_name)?, port?.parse().ok()?))
+}

@@ -1,0 +1,103 @@
+//! Carries out what the autopilot in `keel_core::autopilot` decides.
+//!
+//! ```text
+//!   peer port ─► Exchange ◄─ Pilot ─► survey ─► the others' peer ports
+//!                              ├─ start      before the driver runs: the disk gets a state
+//!                              ├─ running    beside the driver: the leader changes the membership
+//!                              └─ page       what operators see
+//! ```
+
+mod addresses;
+pub(super) mod config;
+mod exchange;
+mod note;
+mod page;
+mod report;
+mod running;
+mod start;
+mod survey;
+
+pub(super) use addresses::PeerHost;
+pub(super) use exchange::Exchange;
+pub(super) use running::PilotEnd;
+
+use super::Config;
+use config::AutopilotConfig;
+use keel_core::NodeId;
+use keel_core::autopilot::{Autopilot, Declaration, Survey};
+use keel_core::rng::Rng;
+use keel_host::{Host, Logger, Time};
+use std::rc::Rc;
+use std::time::Duration;
+use survey::Surveyor;
+
+/// A member's autopilot.
+pub(super) struct Pilot<H> {
+    host: PeerHost<H>,
+    settings: AutopilotConfig,
+    exchange: Rc<Exchange<H>>,
+    surveyor: Surveyor<H>,
+    autopilot: Autopilot,
+    /// The pause between two surveys.
+    interval: Duration,
+    ids: Rng,
+    logger: Logger,
+}
+
+impl<H: Host> Pilot<H> {
+    /// The autopilot of a member, if it has one.
+    pub(super) fn new(
+        config: &Config,
+        host: &PeerHost<H>,
+        seed: u64,
+        logger: &Logger,
+    ) -> Option<Self> {
+        let (settings, election) = (config.autopilot.clone()?, config.node.election);
+        let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
+        let timeout = election + Duration::from_secs(1);
+        let exchange = Rc::new(Exchange::new(host.clone(), url, &settings.peers, timeout));
+        Some(Pilot {
+            host: host.clone(),
+            surveyor: Surveyor::new(Rc::clone(&exchange)),
+            exchange,
+            autopilot: Autopilot::new(election),
+            interval: election / 2,
+            // The node draws from the same seed.
+            ids: Rng::new(!seed),
+            logger: logger.clone(),
+            settings,
+        })
+    }
+
+    /// What answers the autopilot's requests at the peer ports.
+    pub(super) fn exchange(&self) -> Rc<Exchange<H>> {
+        Rc::clone(&self.exchange)
+    }
+
+    /// Asks all other members once.
+    async fn survey(&mut self, committed: Option<&Declaration>) -> Survey {
+        let survey = self.surveyor.ask_all(committed).await;
+        self.autopilot.observe(self.host.time().now(), &survey);
+        survey
+    }
+
+    /// Tells peers and operators what this member is doing, or waiting for; nothing if all is well.
+    fn show(&self, survey: &Survey, committed: Option<&Declaration>, activity: String) {
+        if self.exchange.set_activity(&activity) && !activity.is_empty() {
+            self.logger.info("autopilot", &[("activity", activity.as_str().into())]);
+        }
+        let mut activities = self.surveyor.activities().clone();
+        activities.insert(survey.me.clone(), activity);
+        let page = page::page(survey, self.autopilot.health(), committed, &activities);
+        self.settings.status.set(page);
+    }
+
+    async fn pause(&self) {
+        self.host.time().sleep(self.interval).await;
+    }
+
+    /// A new id of a member or a cluster.
+    fn draw_id(&mut self) -> NodeId {
+        NodeId(self.ids.next_u64().max(1))
+    }
+}

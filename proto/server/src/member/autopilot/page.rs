@@ -1,0 +1,83 @@
+//! What operators see of a survey.
+
+use keel_core::NodeId;
+use keel_core::autopilot::{
+    Declaration, Health, MemberStage, Peers, Report, Survey, best_survivor,
+};
+use keel_core::members::Member;
+use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
+use std::collections::BTreeMap;
+
+/// The page of the member that has made a survey. `activities` has what each member says, by its URL.
+pub(super) fn page(
+    survey: &Survey,
+    health: &Health,
+    committed: Option<&Declaration>,
+    activities: &BTreeMap<String, String>,
+) -> StatusPage {
+    let declared = committed.map_or(&survey.own().declared, |it| &it.peers);
+    let mut places: Peers = declared.iter().chain(survey.reports.keys()).cloned().collect();
+    let informed = survey.best_informed();
+    for member in informed.iter().flat_map(|it| it.cluster.members.values()) {
+        if !member.peer_urls.iter().any(|url| places.contains(url)) {
+            places.extend(member.peer_urls.first().cloned());
+        }
+    }
+    let status = |url: String| MemberStatus {
+        activity: activities.get(&url).cloned().unwrap_or_default(),
+        ..member_status(survey, health, url)
+    };
+    let members: Vec<MemberStatus> = places.into_iter().map(status).collect();
+    let leader = members.iter().find(|member| member.role == "leader");
+    let mut activities =
+        activities.get(&survey.me).into_iter().chain(leader.map(|it| &it.activity));
+    StatusPage {
+        url: survey.me.clone(),
+        cluster: informed.map(|it| format!("{:x}", it.cluster.id)).unwrap_or_default(),
+        size: declared.len(),
+        voters: health.voters,
+        healthy_voters: health.healthy_voters,
+        failure_tolerance: health.failure_tolerance(),
+        activity: activities.find(|activity| !activity.is_empty()).cloned().unwrap_or_default(),
+        best_survivor: best_survivor(survey).cloned(),
+        members,
+    }
+}
+
+fn member_status(survey: &Survey, health: &Health, url: String) -> MemberStatus {
+    let (informed, report) = (survey.best_informed(), survey.reports.get(&url));
+    let mut listed = informed.into_iter().flat_map(|it| &it.cluster.members);
+    let listed = listed.find(|(_, member)| member.peer_urls.contains(&url));
+    let (cluster, leader) = informed.map_or((0, NodeId::NONE), |it| (it.cluster.id, it.leader));
+    let role = match listed {
+        None => "none",
+        Some((id, _)) if *id == leader => "leader",
+        Some((_, Member { learner: true, .. })) => "learner",
+        Some(_) => "voter",
+    };
+    let state = match report.map(|report| &report.stage) {
+        None => "silent",
+        Some(MemberStage::Empty { is_fetching: true, .. }) => "fetching",
+        Some(MemberStage::Empty { .. }) => "empty",
+        Some(MemberStage::Damaged) => "damaged",
+        Some(MemberStage::Running(it)) if it.cluster.id != cluster => "foreign",
+        Some(MemberStage::Running(it)) if health.healthy.contains(&it.id) => "healthy",
+        Some(MemberStage::Running(it)) if it.leader == NodeId::NONE => "running",
+        Some(MemberStage::Running(_)) => "behind",
+    };
+    let running = report.and_then(Report::running).cloned().unwrap_or_default();
+    let last = if running.leader == NodeId::NONE { running.last } else { Default::default() };
+    MemberStatus {
+        url,
+        id: listed.map(|(id, _)| id.to_string()).unwrap_or_default(),
+        name: listed.map(|(_, member)| member.name.clone()).unwrap_or_default(),
+        role: role.into(),
+        state: state.into(),
+        declares: report.map_or(0, |report| report.declared.len()),
+        last_term: last.0.0,
+        last_index: last.1.0,
+        applied: running.applied.0,
+        revision: running.revision,
+        activity: String::new(),
+    }
+}

@@ -1,0 +1,91 @@
+//! A member's report as it travels between members.
+
+use keel_core::autopilot::{MemberStage, Peers, Report, Running};
+use keel_core::members::Cluster;
+use keel_core::{Index, NodeId, Term};
+use keel_wire::messages::members;
+use serde::{Deserialize, Serialize};
+
+/// The path at which a member gives its report.
+pub(super) const REPORT_PATH: &str = "/autopilot/report";
+
+/// A report, with what only operators need of it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ReportJson {
+    /// The peer URL of the member: an old address may lead to another one.
+    pub(super) url: String,
+    pub(super) activity: String,
+    declared: Peers,
+    stage: StageJson,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum StageJson {
+    Empty { id: u64, has_served: bool, is_fetching: bool },
+    Damaged,
+    Running(RunningJson),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct RunningJson {
+    id: u64,
+    cluster: u64,
+    /// In etcd's form.
+    members: String,
+    /// The member that asks, if it was removed.
+    removed: Option<u64>,
+    leader: u64,
+    commit: u64,
+    applied: u64,
+    last: (u64, u64),
+    revision: i64,
+}
+
+impl ReportJson {
+    /// A report for the member with the id `asker`.
+    pub(super) fn new(url: String, activity: String, report: Report, asker: NodeId) -> ReportJson {
+        let stage = match report.stage {
+            MemberStage::Empty { id, has_served, is_fetching } => {
+                StageJson::Empty { id: id.0, has_served, is_fetching }
+            }
+            MemberStage::Damaged => StageJson::Damaged,
+            MemberStage::Running(it) => StageJson::Running(RunningJson {
+                id: it.id.0,
+                cluster: it.cluster.id,
+                members: members::list(&it.cluster),
+                removed: it.cluster.removed.get(&asker).map(|id| id.0),
+                leader: it.leader.0,
+                commit: it.commit.0,
+                applied: it.applied.0,
+                last: (it.last.0.0, it.last.1.0),
+                revision: it.revision,
+            }),
+        };
+        ReportJson { url, activity, declared: report.declared, stage }
+    }
+
+    /// The report; `None` if its list of members is invalid.
+    pub(super) fn report(self) -> Option<Report> {
+        let stage = match self.stage {
+            StageJson::Empty { id, has_served, is_fetching } => {
+                MemberStage::Empty { id: NodeId(id), has_served, is_fetching }
+            }
+            StageJson::Damaged => MemberStage::Damaged,
+            StageJson::Running(it) => MemberStage::Running(Running {
+                id: NodeId(it.id),
+                cluster: Cluster {
+                    id: it.cluster,
+                    members: members::parse_list(it.members.as_bytes())?,
+                    removed: it.removed.map(NodeId).into_iter().collect(),
+                    ..Cluster::default()
+                },
+                leader: NodeId(it.leader),
+                commit: Index(it.commit),
+                applied: Index(it.applied),
+                last: (Term(it.last.0), Index(it.last.1)),
+                revision: it.revision,
+            }),
+        };
+        Some(Report { declared: self.declared, stage })
+    }
+}

@@ -1,0 +1,152 @@
+//! The autopilot of a member that runs: it watches the others, and as the leader changes the membership.
+
+use super::exchange::ReportSource;
+use super::note::{DiskNote, Vacancy};
+use super::{Exchange, Pilot};
+use crate::Handle;
+use keel_core::autopilot::{Removal, Step, Survey, best_survivor, wait_for_leader};
+use keel_core::members::{Cluster, Member};
+use keel_core::node::with_declaration;
+use keel_core::raft::ChangeStep;
+use keel_core::{NodeId, Order, Refusal};
+use keel_host::disk::Disk;
+use keel_host::{Failure, Host, Stop, Time};
+use keel_wire::messages::{convert, members, refusal};
+use std::rc::Rc;
+
+/// What is left to do for the autopilot when its member has stopped.
+pub(in crate::member) struct PilotEnd<H> {
+    exchange: Rc<Exchange<H>>,
+    /// Set if a peer knows that this member was removed.
+    removed: Stop,
+    restart: Stop,
+    next_id: NodeId,
+}
+
+impl<H: Host> Pilot<H> {
+    /// Runs beside the driver until `stop` is set, which it may do itself.
+    pub(in crate::member) fn spawn(mut self, handle: Handle, stop: Stop) -> PilotEnd<H> {
+        self.exchange.report_from(ReportSource::Running(handle.clone()));
+        let (removed, restart) = (Stop::new(), self.settings.restart.clone());
+        let (exchange, next_id) = (self.exchange(), self.draw_id());
+        let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id };
+        self.host.clone().spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.triggered() => {}
+                () = self.run(&handle, &removed) => stop.trigger(),
+            }
+        });
+        end
+    }
+
+    /// Returns when the member must start again.
+    async fn run(&mut self, handle: &Handle, removed: &Stop) {
+        while !self.exchange.must_recover.get() {
+            let auth = handle.latest().auth;
+            let survey = self.survey(auth.declaration()).await;
+            if let Some(witness) = survey.knows_removed(handle.status().id) {
+                self.log_removal(&survey, witness);
+                return removed.trigger();
+            }
+            self.exchange.may_recover.set(best_survivor(&survey).is_some());
+            self.act(handle, &survey).await;
+            self.pause().await;
+        }
+    }
+
+    async fn act(&self, handle: &Handle, survey: &Survey) {
+        let (view, now) = (handle.latest(), self.host.time().now());
+        let (cluster, committed) = (&*view.cluster, view.auth.declaration());
+        let Some(step) = self.autopilot.lead(now, survey, committed) else {
+            let is_led = handle.status().leader != NodeId::NONE;
+            let activity = if is_led { String::new() } else { wait_for_leader(survey).to_string() };
+            return self.show(survey, committed, activity);
+        };
+        let activity = describe(&step, cluster);
+        // A step that is refused again and again is not news each time.
+        if !self.exchange.activity().starts_with(&format!("{activity}:")) {
+            self.show(survey, committed, activity.clone());
+        }
+        if let Err(why) = carry_out(handle, cluster, step).await {
+            let why = refusal::status(why);
+            self.show(survey, committed, format!("{activity}: not yet ({})", why.message()));
+        }
+    }
+
+    /// Says that this member's data is not wanted any more, and why.
+    pub(super) fn log_removal(&self, survey: &Survey, witness: &str) {
+        let cluster = |url: &str| survey.reports[url].running().map(|it| it.cluster.id);
+        let message = match cluster(&survey.me) == cluster(witness) {
+            true => "this member was removed from its cluster: it puts its files aside",
+            false => {
+                "this member's cluster was replaced by a recovery or restore: it puts its files aside, \
+                 which may hold writes that the new cluster lacks"
+            }
+        };
+        self.logger.warn(message, &[("reported-by", witness.into())]);
+    }
+}
+
+fn describe(step: &Step, cluster: &Cluster) -> String {
+    let url = |id: &NodeId| cluster.members[id].peer_urls.join(",");
+    match step {
+        Step::Rest => String::new(),
+        Step::Wait(wait) => wait.to_string(),
+        Step::Declare(it) => format!("committing the declaration of {} members", it.peers.len()),
+        Step::AddLearner(_, url) => format!("adding {url} as a learner"),
+        Step::Promote(id) => format!("promoting {}", url(id)),
+        Step::Remove(id, Removal::Undeclared) => {
+            format!("removing {}, which is not declared", url(id))
+        }
+        Step::Remove(id, Removal::Lost) => {
+            format!("replacing {}, which has lost its data", url(id))
+        }
+        Step::MoveLeader(id) => format!("handing the leadership to {}", url(id)),
+    }
+}
+
+async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(), Refusal> {
+    let (change, context) = match &step {
+        Step::Rest | Step::Wait(_) => return Ok(()),
+        Step::MoveLeader(to) => return handle.admin(Order::MoveLeader { to: *to }).await.map(drop),
+        Step::Declare(_) => {
+            let me = handle.status().id;
+            let member = cluster.members.get(&me).ok_or(Refusal::MemberNotFound)?;
+            let same = Member { peer_urls: member.peer_urls.clone(), ..Member::default() };
+            (ChangeStep::Update(me), members::member_json(me, &same))
+        }
+        Step::AddLearner(id, url) => {
+            let member =
+                Member { peer_urls: vec![url.clone()], learner: true, ..Member::default() };
+            (ChangeStep::AddLearner(*id), members::member_json(*id, &member))
+        }
+        Step::Promote(id) => (ChangeStep::AddVoter(*id), members::promotion(*id)),
+        Step::Remove(id, _) => (ChangeStep::Remove(*id), String::new()),
+    };
+    let make = |ticket| match (convert::change(ticket, change, &context), &step) {
+        ((bytes, change), Step::Declare(declared)) => (with_declaration(&bytes, declared), change),
+        (encoded, _) => encoded,
+    };
+    handle.reconfigure(make).await.map(drop)
+}
+
+impl<H> PilotEnd<H> {
+    /// Notes on the disk what the next start must do, and asks the process for that start. `has_left` says that
+    /// raft has told the member of its removal.
+    pub(in crate::member) fn finish(
+        self,
+        disk: &mut impl Disk,
+        has_left: bool,
+    ) -> Result<(), Failure> {
+        let note = match (has_left || self.removed.is_triggered(), self.exchange.must_recover.get())
+        {
+            (true, _) => DiskNote::Empty(Vacancy::after_member(self.next_id)),
+            (false, true) => DiskNote::Recover,
+            (false, false) => return Ok(()),
+        };
+        note.write(disk)?;
+        self.restart.trigger();
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Asks the other members for their reports, all at once.
+
+use super::Exchange;
+use super::report::{REPORT_PATH, ReportJson};
+use crate::member::join::LIST_MAX;
+use crate::member::peer_reports::MEMBERS_PATH;
+use crate::peer::headers;
+use futures_util::future::join_all;
+use http::{HeaderMap, Method, StatusCode};
+use keel_core::autopilot::{Declaration, MemberStage, Peers, Report, Running, Survey};
+use keel_core::members::{Cluster, Member};
+use keel_host::http1::{Connection, read_response_body};
+use keel_host::{Host, Time};
+use keel_wire::messages::{members, urls};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use tonic::body::Body;
+
+/// Makes a member's surveys.
+pub(super) struct Surveyor<H> {
+    exchange: Rc<Exchange<H>>,
+    /// By peer URL, as are the activities.
+    connections: BTreeMap<String, Connection>,
+    activities: BTreeMap<String, String>,
+    /// The membership that the last survey has found.
+    listed: Vec<Member>,
+}
+
+impl<H: Host> Surveyor<H> {
+    pub(super) fn new(exchange: Rc<Exchange<H>>) -> Surveyor<H> {
+        let (connections, activities) = (BTreeMap::new(), BTreeMap::new());
+        Surveyor { exchange, connections, activities, listed: Vec::new() }
+    }
+
+    /// What the others said they were doing, in the last survey.
+    pub(super) fn activities(&self) -> &BTreeMap<String, String> {
+        &self.activities
+    }
+
+    pub(super) async fn ask_all(&mut self, committed: Option<&Declaration>) -> Survey {
+        let (exchange, urls) = (Rc::clone(&self.exchange), self.urls(committed));
+        let mut kept = std::mem::take(&mut self.connections);
+        let asks = urls.into_iter().map(|url| ask_peer(&exchange, kept.remove(&url), url));
+        let answers = join_all(asks).await;
+        // Its own report is the newest, so no decision rests on a membership that has changed meanwhile.
+        let me = exchange.url.clone();
+        let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
+        self.activities.clear();
+        for (url, connection, (report, activity)) in answers.into_iter().flatten() {
+            self.connections.extend(connection.map(|connection| (url.clone(), connection)));
+            self.activities.insert(url.clone(), activity);
+            survey.reports.insert(url, report);
+        }
+        let informed = survey.best_informed().into_iter();
+        self.listed = informed.flat_map(|it| it.cluster.members.values().cloned()).collect();
+        survey
+    }
+
+    /// All others that are declared or listed, or have called.
+    fn urls(&self, committed: Option<&Declaration>) -> Peers {
+        let own = self.exchange.report();
+        let mut urls = own.declared.clone();
+        urls.extend(committed.into_iter().flat_map(|it| it.peers.iter().cloned()));
+        urls.extend(self.exchange.callers());
+        urls.insert(self.exchange.url.clone());
+        let applied = own.running().into_iter().flat_map(|it| it.cluster.members.values());
+        for member in applied.chain(&self.listed) {
+            if !member.peer_urls.iter().any(|url| urls.contains(url)) {
+                urls.extend(member.peer_urls.first().cloned());
+            }
+        }
+        urls.remove(&self.exchange.url);
+        urls
+    }
+}
+
+async fn ask_peer<H: Host>(
+    exchange: &Exchange<H>,
+    mut connection: Option<Connection>,
+    url: String,
+) -> Option<(String, Option<Connection>, (Report, String))> {
+    let (host, (_, place)) = (&exchange.host, urls::target(&url)?);
+    let known = host.address(&place);
+    let asked = ask(host, &url, exchange.request_headers(), &mut connection);
+    let answer = host.time().within(exchange.timeout, asked).await.ok().flatten();
+    if let (None, Some(address)) = (&answer, known) {
+        host.forget(&place, address);
+    }
+    Some((url, connection, answer?))
+}
+
+/// The report and the activity of the member at a URL. The connection is kept for the next time.
+pub(super) async fn ask<H: Host>(
+    host: &H,
+    url: &str,
+    headers: HeaderMap,
+    kept: &mut Option<Connection>,
+) -> Option<(Report, String)> {
+    let connection = match kept.take().filter(Connection::is_open) {
+        Some(connection) => kept.insert(connection),
+        None => kept.insert(Connection::open(host, url).await.ok()?),
+    };
+    let response = connection.send(Method::GET, REPORT_PATH, headers, Body::empty()).await.ok()?;
+    let status = response.status();
+    let body = read_response_body(response, LIST_MAX).await.ok()?;
+    if status == StatusCode::NOT_FOUND {
+        return Some((ask_without_autopilot(connection, url).await?, String::new()));
+    }
+    let json = serde_json::from_slice::<ReportJson>(&body).ok().filter(|json| json.url == url)?;
+    let activity = json.activity.clone();
+    Some((json.report()?, activity))
+}
+
+/// What etcd's list of members tells.
+async fn ask_without_autopilot(connection: &mut Connection, url: &str) -> Option<Report> {
+    let response = connection.send(Method::GET, MEMBERS_PATH, HeaderMap::new(), Body::empty());
+    let response = response.await.ok()?;
+    let cluster = headers::cluster(response.headers())?;
+    let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
+    let (id, _) = members.iter().find(|(_, member)| member.peer_urls.iter().any(|it| it == url))?;
+    let id = *id;
+    let cluster = Cluster { id: cluster, members, ..Cluster::default() };
+    let stage = MemberStage::Running(Running { id, cluster, ..Running::default() });
+    Some(Report { declared: Peers::new(), stage })
+}

@@ -1,0 +1,177 @@
+//! Puts a member's files aside, so that another state can take their place, and takes them back.
+
+use super::Files;
+use crate::data_dir::{MEMBER_DIR, is_stand_in_file, segments_in, sync_dir};
+use crate::etcd_dir::EtcdDir;
+use crate::portable::private_file;
+use keel_host::disk::DiskFailure;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
+use std::{fs, io};
+
+/// A marker file: it exists while a repair is unfinished, so that the member has no state to
+/// restart from.
+const REPAIR_MARKER: &str = "repair-unfinished";
+
+/// The beginning of a name of what was put aside. A number follows.
+const ASIDE: &str = "damaged-";
+
+impl Files {
+    /// Renames the member's directory and creates an empty one. Returns the new name of the old one.
+    pub(in crate::disk) fn set_aside(&self) -> Result<String, DiskFailure> {
+        let root = self.dir.path();
+        self.mark_unsettled()?;
+        self.dir.create_inside(MEMBER_DIR)?;
+        let logs_in_member = self.dir.layout().log_dir_in_member();
+        let logs_apart = self.logs_apart();
+        let number = self.last_aside()? + 1;
+        let aside = self.member_aside(number);
+        self.forget_files();
+        rename(&root.join(MEMBER_DIR), &aside)?;
+        sync_dir(root)?;
+        if let Some(logs) = logs_in_member {
+            self.dir.create_inside(Path::new(MEMBER_DIR).join(logs))?;
+        }
+        if let Some(logs) = logs_apart {
+            // The log's directory may be on another file system, so its files are moved into a
+            // directory beside them.
+            let aside = logs.join(format!("{ASIDE}{number}"));
+            fs::create_dir(&aside).map_err(cannot("create", &aside))?;
+            move_into(&aside, self.log_files(logs)?)?;
+            sync_dir(logs)?;
+        }
+        self.dir.create_member_dirs()?;
+        Ok(aside.display().to_string())
+    }
+
+    /// Undoes the last [`set_aside`](Files::set_aside), wherever that or this was interrupted. A directory that
+    /// holds a member stays as it is.
+    pub(in crate::disk) fn take_back(&self) -> Result<(), DiskFailure> {
+        let [identity, _] = self.dir.layout().identity_files();
+        let (member, number) = (self.dir.path().join(MEMBER_DIR), self.last_aside()?);
+        let aside = self.member_aside(number);
+        if identity.exists() || !aside.exists() {
+            return Ok(());
+        }
+        self.forget_files();
+        if let Some(logs) = self.logs_apart() {
+            self.take_log_back(logs, &logs.join(format!("{ASIDE}{number}")))?;
+        }
+        if member.exists() {
+            fs::remove_dir_all(&member).map_err(cannot("remove", &member))?;
+        }
+        rename(&aside, &member)?;
+        sync_dir(self.dir.path())?;
+        self.begin_use()
+    }
+
+    /// The identity leaves last and returns first. So while it is aside, the files in its place are not the log's.
+    fn take_log_back(&self, logs: &Path, aside: &Path) -> Result<(), DiskFailure> {
+        if !aside.exists() {
+            return Ok(());
+        }
+        let identity = self.log_identity_in(aside);
+        if identity.exists() {
+            for newer in self.log_files(logs)? {
+                fs::remove_file(&newer).map_err(cannot("remove", &newer))?;
+            }
+            move_into(logs, [identity].into())?;
+        }
+        move_into(logs, self.log_files(aside)?)?;
+        fs::remove_dir(aside).map_err(cannot("remove", aside))?;
+        sync_dir(logs)
+    }
+
+    fn mark_unsettled(&self) -> Result<(), DiskFailure> {
+        let root = self.dir.path();
+        let mark = root.join(REPAIR_MARKER);
+        // It carries the marker of the way back across the repair. Before the first import there is none yet.
+        let database = EtcdDir::of(root, None).database_path();
+        let is_etcds = database.exists() && !is_stand_in_file(&database);
+        let way_back = fs::read(self.dir.layout().way_back_marker())
+            .unwrap_or_else(|_| if is_etcds { b"#\n".to_vec() } else { Vec::new() });
+        let opened = private_file().write(true).create(true).truncate(false).open(&mark);
+        let marked =
+            opened.and_then(|it| it.write_all_at(&way_back, 0).and_then(|()| it.sync_all()));
+        marked.map_err(cannot("write", &mark))?;
+        sync_dir(root)
+    }
+
+    /// Whether [`Files::set_aside`] was called and [`Files::settled`] was not.
+    pub(in crate::disk) fn is_unsettled(&self) -> bool {
+        self.dir.path().join(REPAIR_MARKER).exists()
+    }
+
+    /// Marks the repair as finished.
+    pub(in crate::disk) fn settled(&self) -> Result<(), DiskFailure> {
+        let mark = self.dir.path().join(REPAIR_MARKER);
+        let fail =
+            |source| DiskFailure { action: "remove", path: mark.display().to_string(), source };
+        let way_back = self.dir.layout().way_back_marker();
+        match fs::metadata(&mark).map_err(fail)?.len() {
+            0 => fs::remove_file(&mark).map_err(fail)?,
+            _ => fs::rename(&mark, way_back).map_err(fail)?,
+        }
+        sync_dir(&self.dir.path().join(MEMBER_DIR))?;
+        sync_dir(self.dir.path())
+    }
+
+    fn forget_files(&self) {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.expected.forget_all();
+        self.is_used.store(false, Relaxed);
+    }
+
+    /// The log's directory, unless it moves with the member's.
+    fn logs_apart(&self) -> Option<&Path> {
+        self.dir.log_dir().filter(|_| self.dir.layout().log_dir_in_member().is_none())
+    }
+
+    /// The files of keel's and etcd's log in a directory. The identity is the last one.
+    fn log_files(&self, logs: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
+        let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
+        let etcds = EtcdDir::of(self.dir.path(), Some(logs)).log_files();
+        let identity = Some(self.log_identity_in(logs)).filter(|it| it.exists());
+        Ok(segments.chain(etcds).chain(identity).collect())
+    }
+
+    fn log_identity_in(&self, logs: &Path) -> PathBuf {
+        let [_, identity] = self.dir.layout().identity_files();
+        logs.join(identity.file_name().expect("a file has a name"))
+    }
+
+    fn member_aside(&self, number: u64) -> PathBuf {
+        self.dir.path().join(format!("{MEMBER_DIR}.{ASIDE}{number}"))
+    }
+
+    /// The highest number of anything that was put aside; 0 if there is nothing.
+    fn last_aside(&self) -> Result<u64, DiskFailure> {
+        let mut last = 0;
+        for home in self.logs_apart().into_iter().chain([self.dir.path()]) {
+            for entry in fs::read_dir(home).map_err(cannot("list", home))?.flatten() {
+                let name = entry.file_name();
+                let number = name.to_str().and_then(|it| it.split_once(ASIDE)?.1.parse().ok());
+                last = last.max(number.map_or(0, |it: u32| it.into()));
+            }
+        }
+        Ok(last)
+    }
+}
+
+fn move_into(dir: &Path, files: Vec<PathBuf>) -> Result<(), DiskFailure> {
+    for from in files {
+        rename(&from, &dir.join(from.file_name().expect("a file has a name")))?;
+    }
+    sync_dir(dir)
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), DiskFailure> {
+    fs::rename(from, to).map_err(cannot("move", from))
+}
+
+fn cannot(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskFailure {
+    let path = path.display().to_string();
+    move |source| DiskFailure { action, path, source }
+}

@@ -1,0 +1,63 @@
+//! The autopilot's page, which servers write and tools read, and the request for a recovery.
+
+use serde::{Deserialize, Serialize};
+
+/// The page with a [`StatusPage`], at the ports for clients and metrics. It answers from the first moment of a
+/// process, without a quorum.
+pub const STATUS_PATH: &str = "/autopilot";
+
+/// A POST to this path of a peer port makes that member a new cluster. The body is the id of its present one, as
+/// the page shows it. It responds with 202, or with 409 and the reason.
+pub const RECOVER_PATH: &str = "/autopilot/recover";
+
+/// A cluster as one member sees it. Ids are hexadecimal, and empty if there is none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StatusPage {
+    /// The peer URL of the member that answers.
+    pub url: String,
+    /// The cluster's id.
+    pub cluster: String,
+    /// The size that is committed in the log; without a state, the one that this member declares.
+    pub size: usize,
+    /// The number of voters.
+    pub voters: usize,
+    /// How many of them answer, follow the leader and have caught up.
+    pub healthy_voters: usize,
+    /// How many more may fail; `None` without a healthy quorum.
+    pub failure_tolerance: Option<usize>,
+    /// What the cluster is doing or waiting for; empty if it is as declared.
+    pub activity: String,
+    /// The peer URL of the best survivor, if the majority is lost.
+    pub best_survivor: Option<String>,
+    /// Every place that is declared, listed or has answered.
+    pub members: Vec<MemberStatus>,
+}
+
+/// One place of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemberStatus {
+    /// Its peer URL.
+    pub url: String,
+    /// The id that the cluster lists there.
+    pub id: String,
+    /// The name of that member.
+    pub name: String,
+    /// `leader`, `voter`, `learner` or `none`.
+    pub role: String,
+    /// `healthy`, `behind`, `running` (without a leader), `silent`, `empty`, `fetching`, `damaged` or `foreign`.
+    pub state: String,
+    /// The size that its flags declare; 0 if it is silent or has no autopilot.
+    pub declares: usize,
+    /// The term of its last entry, while it runs without a leader.
+    pub last_term: u64,
+    /// The index of that entry.
+    pub last_index: u64,
+    /// Its applied index.
+    pub applied: u64,
+    /// The revision of its store.
+    pub revision: i64,
+    /// What it is doing or waiting for.
+    pub activity: String,
+}

@@ -1,0 +1,242 @@
+//! The level `autopilot`: the world's servers are only told each other's URLs.
+//!
+//! ```text
+//!   plan ─► faults ──────────────► machines ◄─ writers, one for each
+//!       └─► rollout, operator ──┘     │              │ acknowledgements
+//!                                     ▼              ▼
+//!                                 observer ───► invariants::autopilot
+//! ```
+//!
+//! After the plan all faults end, and an operator does what the status pages ask for, but only where data was lost.
+//! Then the cluster must come to rest at the declared size.
+
+mod archive;
+mod observer;
+mod operator;
+mod rollout;
+mod writer;
+
+use super::addresses::Addresses;
+use super::machine::Machine;
+use super::net::WorldNet;
+use super::{World, size};
+use crate::device::Device;
+use crate::invariants::Violation;
+use crate::invariants::autopilot::Ledger;
+use crate::member::{name, url};
+use crate::plan::{Action, Target};
+use crate::random::Random;
+use archive::Archive;
+use keel_core::Instant;
+use keel_server::config::AutopilotConfig;
+use keel_wire::messages::autopilot::StatusPage;
+use rollout::Rollout;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the cluster may take to come to rest after the last fault and the last step of a rollout. It may need a
+/// recovery, and then takes in one member after the other, each when the links are five seconds old.
+const CALM: Duration = Duration::from_secs(90);
+
+/// Runs the plan of a world.
+pub(super) fn simulate(world: &mut World) -> Result<(), Violation> {
+    let (plan, mut fleet) = (world.plan.clone(), Fleet::new(world));
+    for (at, action) in &plan.actions {
+        fleet.run_until(Instant(0).after(plan.knobs.run.min(*at)))?;
+        fleet.carry_out(action);
+    }
+    fleet.run_until(Instant(0).after(plan.knobs.run))?;
+    fleet.come_to_rest()
+}
+
+/// The machines, and what an orchestrator knows of them.
+struct Fleet<'a> {
+    world: &'a mut World,
+    /// By machine: the size in its flags; `None` if it is not deployed.
+    declared: Vec<Option<usize>>,
+    rollout: Rollout,
+    archive: Arc<Archive>,
+    ledger: Rc<RefCell<Ledger>>,
+    /// Whether the faults so far have ended.
+    is_healed: bool,
+    random: Random,
+}
+
+impl Fleet<'_> {
+    fn new(world: &mut World) -> Fleet<'_> {
+        let (machines, first) = (world.machines.len(), size(world.plan.knobs.members));
+        let ledger = Rc::new(RefCell::new(Ledger::new(machines, first)));
+        for at in 0..machines {
+            let net = WorldNet::new(&world.context, 100 + at as u64);
+            world.crowd.spawn_task(writer::write(net, at, Rc::clone(&ledger)));
+        }
+        Fleet {
+            declared: (0..machines).map(|at| (at < first).then_some(first)).collect(),
+            rollout: Rollout::finished(first),
+            archive: Arc::default(),
+            ledger,
+            is_healed: true,
+            random: Random::stream(world.plan.knobs.seed, "fleet"),
+            world,
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.world.context.now.get()
+    }
+
+    fn election(&self) -> Duration {
+        self.world.plan.knobs.tick * 10
+    }
+
+    fn log(&self, line: &str) {
+        self.world.context.log_event(line);
+    }
+
+    fn machine(&self, at: usize) -> Rc<Machine> {
+        Rc::clone(&self.world.machines[at])
+    }
+
+    fn run_until(&mut self, end: Instant) -> Result<(), Violation> {
+        while self.now() < end {
+            self.world.run_hosts()?;
+            self.observe()?;
+            self.roll();
+        }
+        Ok(())
+    }
+
+    fn carry_out(&mut self, action: &Action) {
+        let is_fault = !matches!(action, Action::Start(_) | Action::Resize(_) | Action::Heal);
+        if is_fault {
+            self.is_healed = false;
+            self.ledger.borrow_mut().disturb();
+        }
+        let act: fn(&mut Self, usize) = match *action {
+            Action::Start(_) => Fleet::start,
+            Action::Forget(_) => Fleet::wipe,
+            Action::Move(_) => Fleet::relocate,
+            Action::Unname(_) => |fleet, at| fleet.misname(at, None),
+            Action::Misname(..) | Action::Resize(_) | Action::Recover | Action::Heal => |_, _| {},
+            _ => return self.world.run_plan_action(action),
+        };
+        self.log(&self.world.describe_action(action));
+        let resolve = |target: Target| self.world.resolve_target(target);
+        let these = action.first_target().map(resolve).unwrap_or_default();
+        match *action {
+            Action::Misname(_, that) => {
+                let that = resolve(that).first().copied();
+                these.into_iter().for_each(|at| self.misname(at, that));
+            }
+            Action::Resize(count) => self.begin_rollout(size(count)),
+            Action::Recover => self.recover(),
+            Action::Heal => self.heal(),
+            _ => these.into_iter().for_each(|at| act(self, at)),
+        }
+    }
+
+    /// Starts a machine that is deployed and does not run.
+    fn start(&mut self, at: usize) {
+        let machine = self.machine(at);
+        let Some(count) = self.declared[at].filter(|_| !machine.should_run.get()) else { return };
+        let mut config = AutopilotConfig::new((0..count).map(|at| url(at, 2380)).collect());
+        config.may_found_alone = self.ledger.borrow().is_blank();
+        // Else the operator agrees when it is needed.
+        config.may_restore = self.archive.has_consent() || self.random.happens(500);
+        config.archive = Some(Arc::clone(&self.archive) as _);
+        self.ledger.borrow_mut().on_start(at, count, config.may_restore);
+        machine.autopilot.replace(Some(config));
+        self.world.start(&machine);
+    }
+
+    /// Kills a process, and gives its machine an empty volume.
+    fn wipe(&mut self, at: usize) {
+        let machine = self.machine(at);
+        self.world.end_process(&machine, false);
+        machine.device.replace(Device::default());
+        machine.unsettled.set(false);
+        self.ledger.borrow_mut().on_wipe(at);
+    }
+
+    fn relocate(&mut self, at: usize) {
+        self.world.end_process(&self.machine(at), true);
+        let (host, reuses) = (self.world.sim.lookup(name(at)), self.random.happens(500));
+        self.world.context.addresses.borrow_mut().relocate(host, reuses);
+    }
+
+    fn misname(&mut self, at: usize, that: Option<usize>) {
+        let host = |at| self.world.sim.lookup(name(at));
+        let mut addresses = self.world.context.addresses.borrow_mut();
+        let address = that.map_or(Addresses::NOWHERE, |that| addresses.of(host(that)));
+        addresses.misname(host(at), address);
+    }
+
+    fn heal(&mut self) {
+        self.world.heal();
+        self.world.context.addresses.borrow_mut().refresh_names();
+        for machine in &self.world.machines {
+            machine.power_loss_in.set(None);
+            machine.slow.set(Duration::ZERO);
+            machine.suspended_until.set(Instant(0));
+        }
+        self.is_healed = true;
+    }
+
+    /// The status page of a machine that runs.
+    fn page(&self, at: usize) -> Option<StatusPage> {
+        let machine = &self.world.machines[at];
+        let config = machine.autopilot.borrow();
+        config.as_ref().filter(|_| machine.should_run.get()).map(|config| config.status.page())
+    }
+
+    fn come_to_rest(&mut self) -> Result<(), Violation> {
+        self.carry_out(&Action::Heal);
+        self.carry_out(&Action::Start(Target::All));
+        let (began, mut rounds) = (self.now(), 0_u32);
+        loop {
+            self.run_until(self.now().after(self.election()))?;
+            let Err(missing) = self.check_rest().and_then(|()| self.check_writers(began)) else {
+                return self.check_final_states();
+            };
+            if self.now() > began.max(self.rollout.last_step).after(CALM) {
+                return Err(Violation::new("liveness", missing));
+            }
+            rounds += 1;
+            if rounds.is_multiple_of(operator::PATIENCE) {
+                self.intervene();
+            }
+        }
+    }
+
+    /// Whether the cluster is as declared, and all its members say so; the error says what is missing.
+    fn check_rest(&self) -> Result<(), String> {
+        let (ledger, count) = (self.ledger.borrow(), self.rollout.size);
+        for at in 0..count {
+            let page = self.page(at).ok_or_else(|| format!("{} does not run", name(at)))?;
+            let StatusPage { size, voters, healthy_voters, activity, .. } = page;
+            let tolerance = page.failure_tolerance == Some((count - 1) / 2);
+            if [size, voters, healthy_voters] != [count; 3] || !tolerance || !activity.is_empty() {
+                let state = format!("size {size}, {healthy_voters} of {voters} voters healthy");
+                return Err(format!("{count} are declared, {} has {state}: {activity}", name(at)));
+            }
+        }
+        if ledger.voters() != (0..count).collect::<Vec<_>>() || !(0..count).all(|at| self.votes(at))
+        {
+            return Err(format!("the pages are at rest, but the voters are {:?}", ledger.voters()));
+        }
+        self.rollout.is_done().then_some(()).ok_or_else(|| String::from("the rollout does not end"))
+    }
+
+    fn check_writers(&self, since: Instant) -> Result<(), String> {
+        let ledger = self.ledger.borrow();
+        let unserved = (0..self.rollout.size).find(|at| !ledger.has_served(*at, since));
+        unserved.map_or(Ok(()), |at| Err(format!("{} acknowledges no write", name(at))))
+    }
+
+    /// Whether a machine runs as a voter of the newest cluster.
+    fn votes(&self, at: usize) -> bool {
+        self.world.machines[at].handle.borrow().is_some() && self.ledger.borrow().holds_voter(at)
+    }
+}

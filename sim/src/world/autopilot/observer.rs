@@ -1,0 +1,115 @@
+//! Tells the ledger after each step what the machines hold and have applied.
+
+use super::Fleet;
+use crate::coverage::CoveragePoint;
+use crate::invariants::Violation;
+use crate::invariants::autopilot::Disk;
+use crate::member::name;
+use crate::world::machine::Machine;
+use keel_core::NodeId;
+use serde_json::Value;
+
+impl Fleet<'_> {
+    pub(super) fn observe(&mut self) -> Result<(), Violation> {
+        for at in 0..self.declared.len() {
+            let machine = self.machine(at);
+            machine.lines().lines().for_each(|line| self.read(&machine, line));
+            self.follow(&machine)?;
+            self.world.film(&machine);
+            self.world.check_power(&machine);
+            self.ledger.borrow_mut().on_disk(at, disk(&machine))?;
+            self.restart_if_ended(&machine)?;
+        }
+        let running = (0..self.declared.len()).filter(|at| self.votes(*at)).count();
+        self.ledger.borrow_mut().check_quorum(self.now(), running, self.election())?;
+        if self.is_healed && self.ledger.borrow().is_unsettled() && self.check_rest().is_ok() {
+            self.log("at rest");
+            self.ledger.borrow_mut().on_rest(self.now());
+        }
+        Ok(())
+    }
+
+    /// Evaluates a line of a server's log.
+    fn read(&self, machine: &Machine, line: &str) {
+        let context = &self.world.context;
+        context.trace_event(|trace| trace.text(line));
+        let Ok(fields) = serde_json::from_str::<Value>(line) else { return };
+        let told = match fields["msg"].as_str().unwrap_or_default() {
+            "autopilot" => fields["activity"].as_str().unwrap_or_default(),
+            message @ "put the files of this member aside" => {
+                context.count_reached(CoveragePoint::PutAside);
+                message
+            }
+            message if message.contains("became leader at term") => {
+                context.count_reached(CoveragePoint::Elected);
+                message
+            }
+            _ => return,
+        };
+        self.log(&format!("{}: {told}", machine.name()));
+    }
+
+    /// Records what a member has applied since the last step.
+    fn follow(&self, machine: &Machine) -> Result<(), Violation> {
+        let Some(handle) = machine.handle.borrow().clone() else { return Ok(()) };
+        let (status, looked) =
+            (handle.status(), machine.looked.borrow().as_ref().map(|it| it.index));
+        if looked == Some(status.applied) {
+            return Ok(());
+        }
+        let (view, mut ledger) = (handle.latest(), self.ledger.borrow_mut());
+        machine.id.set(status.id);
+        for (point, line) in ledger.on_view(machine.at, status.id, &view)? {
+            self.world.context.count_reached(point);
+            self.log(&line);
+        }
+        if looked.is_none() {
+            ledger.check_writes(machine.at, &view)?;
+        }
+        let lag = self.world.plan.knobs.archive;
+        if !lag.is_zero() && ledger.is_newest(&view) && self.archive.offer(&view, self.now(), lag) {
+            ledger.on_archive(&view);
+        }
+        machine.looked.replace(Some(view));
+        Ok(())
+    }
+
+    /// No disk fails here, so a server ends by itself only to be started again.
+    fn restart_if_ended(&mut self, machine: &Machine) -> Result<(), Violation> {
+        let Some(ended) = machine.ended.borrow().clone() else { return Ok(()) };
+        let restarts =
+            machine.autopilot.borrow().as_ref().is_some_and(|it| it.restart.is_triggered());
+        if ended.is_err() || !restarts {
+            return Err(Violation::new("ends", format!("{} ends with {ended:?}", machine.name())));
+        }
+        self.log(&format!("{} starts again", machine.name()));
+        self.world.end_process(machine, false);
+        self.start(machine.at);
+        Ok(())
+    }
+
+    /// Checks that all members have all that their cluster has acknowledged.
+    pub(super) fn check_final_states(&mut self) -> Result<(), Violation> {
+        let revision = self.ledger.borrow().revision();
+        self.run_until(self.now().after(self.election()))?;
+        for at in 0..self.rollout.size {
+            let view = self.world.machines[at].looked.borrow().clone();
+            let Some(view) = view.filter(|view| view.kv.revision() >= revision) else {
+                return Err(Violation::new(
+                    "liveness",
+                    format!("{} lacks revision {revision}", name(at)),
+                ));
+            };
+            self.ledger.borrow().check_writes(at, &view)?;
+        }
+        Ok(())
+    }
+}
+
+/// What a machine's disk has.
+fn disk(machine: &Machine) -> Disk {
+    let device = machine.device.borrow();
+    let drawn = device.note.as_deref().and_then(|note| note.strip_prefix("id ")?.lines().next());
+    let drawn = drawn.map(|id| NodeId(u64::from_str_radix(id, 16).expect("a note has an id")));
+    Disk { drawn, has_files: !device.list().is_empty(), is_in_use: machine.should_run.get() }
+}

@@ -1,0 +1,93 @@
+//! What an operator does when the autopilot asks for it.
+
+use super::Fleet;
+use crate::invariants::autopilot::machine_at;
+use crate::member::name;
+use crate::world::net::{PEERS, WorldNet};
+use keel_runtime_tokio::net::Net;
+use keel_wire::messages::autopilot::{RECOVER_PATH, StatusPage};
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// For how many election timeouts the operator watches before each intervention.
+pub(super) const PATIENCE: u32 = 8;
+
+impl Fleet<'_> {
+    /// Helps only where data was lost or given up. Everything else is the autopilot's job.
+    pub(super) fn intervene(&mut self) {
+        let deployed: Vec<usize> =
+            (0..self.declared.len()).filter(|at| self.declared[*at].is_some()).collect();
+        let those = |has: &dyn Fn(usize) -> bool| -> Vec<usize> {
+            deployed.iter().copied().filter(|at| has(*at)).collect()
+        };
+        let (strangers, holders, has_majority) = {
+            let ledger = self.ledger.borrow();
+            let strangers = those(&|at| ledger.holds_former_cluster(at));
+            (strangers, those(&|at| ledger.holds_state(at)), ledger.has_majority_among(&deployed))
+        };
+        if holders.is_empty() {
+            self.begin_anew(&deployed);
+        } else if strangers.is_empty() || strangers == holders {
+            if !has_majority {
+                self.recover();
+            }
+        } else {
+            for at in strangers {
+                self.log(&format!("-- {} is emptied: it belongs to another cluster", name(at)));
+                self.wipe(at);
+                self.start(at);
+            }
+        }
+    }
+
+    /// No machine has a state: agrees to what the members wait for.
+    fn begin_anew(&mut self, deployed: &[usize]) {
+        let asks = |at: &usize| {
+            let activity = self.page(*at).map(|page| page.activity).unwrap_or_default();
+            activity.starts_with("waiting for consent") || activity.starts_with("waiting for data")
+        };
+        if deployed.iter().any(asks) {
+            self.log("-- the operator agrees to begin anew");
+            self.archive.give_consent();
+            (0..self.declared.len()).for_each(|at| self.wipe(at));
+            deployed.iter().for_each(|at| self.start(*at));
+        }
+    }
+
+    /// Asks for a recovery as `etcdctl` does, by the first page that names a survivor.
+    pub(super) fn recover(&mut self) {
+        let mut pages = (0..self.declared.len()).filter_map(|at| self.page(at));
+        let named = pages.find_map(|page| Some((page.best_survivor.clone()?, page)));
+        let Some((url, StatusPage { cluster, members, .. })) = named else { return };
+        let at = machine_at(&url);
+        let survivors = members.iter().filter(|member| member.state == "running");
+        let revision = survivors.map(|member| member.revision).max().unwrap_or_default();
+        let id = u64::from_str_radix(&cluster, 16).expect("the page names the cluster");
+        self.log(&format!(
+            "-- {} is asked to recover {cluster} with revision {revision}",
+            name(at)
+        ));
+        self.ledger.borrow_mut().on_consent(at, id, revision);
+        let net = WorldNet::new(&self.world.context, 300);
+        // The operator's names are right.
+        let address = net.context.addresses.borrow().of(self.world.sim.lookup(name(at)));
+        self.world.crowd.spawn_task(async move {
+            if let Ok(false) = post(&net, &format!("{address}:{PEERS}"), &cluster).await {
+                net.context.log_event(&format!("{} refuses the recovery", name(at)));
+            }
+        });
+    }
+}
+
+/// Returns whether the request is accepted.
+async fn post(net: &WorldNet, place: &str, cluster: &str) -> io::Result<bool> {
+    let mut stream = net.connect(place).await?;
+    let head = format!(
+        "POST {RECOVER_PATH} HTTP/1.1\r\nhost: {place}\r\ncontent-length: {}",
+        cluster.len()
+    );
+    stream.write_all(format!("{head}\r\n\r\n{cluster}").as_bytes()).await?;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await?;
+    Ok(status.ends_with(b"202"))
+}

@@ -1,0 +1,40 @@
+//! Whole servers with the autopilot. `cargo sim explore --level autopilot` runs more seeds.
+
+use keel_sim::coverage::{Coverage, CoveragePoint};
+use keel_sim::explore::explore;
+use keel_sim::plan::{Level, Plan};
+use keel_sim::scenario::run_scenario;
+use keel_sim::world::world_twice;
+use std::fs;
+use std::path::Path;
+
+#[test]
+fn scenarios_end_as_expected_and_reach_all_that_the_autopilot_does() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/autopilot");
+    let mut reached = Coverage::default();
+    for entry in fs::read_dir(dir).expect("the scenarios are there") {
+        let path = entry.expect("an entry can be read").path();
+        let text = fs::read_to_string(&path).expect("a scenario can be read");
+        let result = run_scenario(&text).expect("it is a plan");
+        assert_eq!(result.failure_reason, None, "{}", path.display());
+        reached.add(&result.reached_points);
+    }
+    for point in CoveragePoint::ALL.into_iter().filter(|point| point.needs_the_autopilot()) {
+        assert!(reached.times(point) > 0, "{point} is not reached");
+    }
+}
+
+#[test]
+fn seeds_are_clean() {
+    for seed in 1..4 {
+        assert_eq!(explore(Level::Autopilot, seed).failed, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn equal_plans_give_equal_runs() {
+    let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 4s\nat 0s trip n1 5\nat 0s start all\n\
+                at 1s start all\nat 3s move n2\nat 3s forget n3\nat 3s start all\n";
+    let (plan, _) = Plan::parse(text).expect("it is a plan");
+    assert_eq!(world_twice(&plan, None).violation, None);
+}
