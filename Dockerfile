@@ -1,6 +1,7 @@
-# Two images from one build, and a third for installers.
+# Three images from one build, and a fourth for installers.
 #
 #   docker build --target runtime -t keel .        only etcd, for production
+#   docker build --target chart   -t keel:0.2.0 .  the same with etcdctl, for the chart in deploy/
 #   docker build --target dev     -t keel:dev .    etcd, etcdctl, etcdutl, a shell, a package manager
 #   .ci/release --image=REGISTRY                   laid out as etcd's own: root, three static programs, no shell
 #
@@ -71,6 +72,10 @@ STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5s --retries=3 \
     CMD ["/usr/local/bin/etcd", "healthcheck"]
 CMD ["/usr/local/bin/etcd"]
+
+# Pods have no shell, so `kubectl exec` and the chart's Job run etcdctl itself.
+FROM runtime AS chart
+COPY --from=build /out/bin/etcdctl /usr/local/bin/
 
 FROM ${DEV_BASE} AS dev
 ARG VERSION=0.2.0

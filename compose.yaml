@@ -1,5 +1,5 @@
 # Three members on one machine: run `docker compose up` and connect to localhost:2379. The variable IMAGE
-# selects the image.
+# selects the image. A member that loses its volume is repaired: see docs/autopilot.md.
 x-member: &member
   image: ${IMAGE:-keel}
   restart: unless-stopped
@@ -8,9 +8,7 @@ x-member: &member
     - --data-dir=/etcd-data
     - --listen-client-urls=http://0.0.0.0:2379
     - --listen-peer-urls=http://0.0.0.0:2380
-    - --initial-cluster=etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
-    - --initial-cluster-token=keel-compose
-    - --initial-cluster-state=new
+    - --autopilot-peers=http://etcd1:2380,http://etcd2:2380,http://etcd3:2380
     - --log-level=warn
 
 services:

@@ -1,0 +1,10 @@
+apiVersion: v2
+name: keel
+description: An etcd v3 cluster that founds, mends and resizes itself
+type: application
+version: 0.2.0
+appVersion: 0.2.0
+kubeVersion: ">=1.27.0-0"
+keywords: [etcd]
+annotations:
+  licenses: Apache-2.0

@@ -1,0 +1,134 @@
+{{/* Refuses values that contradict each other, or that this chart cannot follow. The schema checks each by itself. */}}
+{{- define "keel.checkValues" -}}
+{{- with include "keel.unsupported" (list . "refused") -}}
+  {{- fail (printf "take these values of Bitnami's chart out:%s" .) -}}
+{{- end -}}
+{{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb)/etcd$" .Values.image.repository -}}
+  {{- fail (printf "the image %s has no autopilot: set image.registry, image.repository and image.tag to an image of keel" .Values.image.repository) -}}
+{{- end -}}
+{{- if gt (len (include "keel.name" .)) 52 -}}
+  {{- fail "the name is too long for the labels of a StatefulSet's pods: set a fullnameOverride of at most 52 characters" -}}
+{{- end -}}
+{{- if ge (int .Values.shrinkTo) (int .Values.replicaCount) -}}
+  {{- fail "shrinkTo is not below replicaCount: set shrinkTo=0 when you lower replicaCount" -}}
+{{- end -}}
+
+{{- range $side := list "client" "peer" -}}
+  {{- $given := get $.Values.auth $side -}}
+  {{- $tls := include "keel.tls" (list $ $side) | fromYaml -}}
+  {{- if and $tls.issued (not $.Values.certManager.issuerRef) -}}
+    {{- fail (printf "auth.%s.secureTransport needs a certificate: set auth.%s.existingSecret or certManager.issuerRef" $side $side) -}}
+  {{- else if and (not $tls) (or $given.enableAuthentication $given.existingSecret $given.useAutoTLS) -}}
+    {{- fail (printf "auth.%s has settings of TLS, which is off: set auth.%s.secureTransport=true" $side $side) -}}
+  {{- else if and $tls.auto $given.enableAuthentication -}}
+    {{- fail (printf "auth.%s.enableAuthentication needs a CA, which useAutoTLS lacks: set auth.%s.existingSecret in its place" $side $side) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Values.certManager.issuerRef (not (or .Values.auth.client.secureTransport .Values.auth.peer.secureTransport)) -}}
+  {{- fail "certManager.issuerRef is set, and TLS is off: set auth.client.secureTransport and auth.peer.secureTransport" -}}
+{{- end -}}
+{{- with .Values.auth -}}
+  {{- if and (not (include "keel.hasRoot" $)) (or .rbac.rootPassword .rbac.existingSecret) -}}
+    {{- fail "root has a password, and authentication is off: set auth.rbac.create=true" -}}
+  {{- end -}}
+  {{- if and (include "keel.tokenSecret" $) (not .token.privateKey.existingSecret) (not (regexMatch "^[RP]S" .token.signMethod)) -}}
+    {{- fail (printf "the chart draws only RSA keys: %s needs auth.token.privateKey.existingSecret" .token.signMethod) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- with .Values.archive -}}
+  {{- if and (not .url) (or .restore .existingSecret .recipients .identitySecret .interval .retention) -}}
+    {{- fail "the archive has settings, and no place: set archive.url" -}}
+  {{- else if and .restore .recipients (not .identitySecret) -}}
+    {{- fail "archive.restore needs the private key of an encrypted archive: set archive.identitySecret" -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Values.metrics.prometheusRule.enabled (not .Values.metrics.serviceMonitor.enabled) -}}
+  {{- fail "the alerts would see no metrics: set metrics.serviceMonitor.enabled=true" -}}
+{{- end -}}
+{{- if and .Values.pdb.minAvailable .Values.pdb.maxUnavailable -}}
+  {{- fail "set only one of pdb.minAvailable and pdb.maxUnavailable" -}}
+{{- end -}}
+
+{{- /* The server refuses to start with a flag and its variable. */ -}}
+{{- $taken := list "ETCD_AUTOPILOT_FOUND_ALONE" "ETCD_CONFIG_FILE" -}}
+{{- range include "keel.flags" . | fromYamlArray -}}
+  {{- $taken = splitList "=" . | first | trimPrefix "--" | replace "-" "_" | upper | printf "ETCD_%s" | append $taken -}}
+{{- end -}}
+{{- range .Values.extraEnvVars -}}
+  {{- if has .name $taken -}}
+    {{- fail (printf "take %s out of extraEnvVars: the chart's own flags decide that" .name) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Refuses changes of a live StatefulSet that would cost the cluster its quorum or its data. */}}
+{{- define "keel.checkChange" -}}
+{{- with $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) -}}
+  {{- if not (contains (include "keel.ownUrl" (list $ "peer")) (toJson $live.spec.template.spec.containers)) -}}
+    {{- fail "the members' peer URLs would change: keep auth.peer.secureTransport, containerPorts.peer and clusterDomain as they are" -}}
+  {{- end -}}
+  {{- if not (dig "metadata" "annotations" "keel/size" "" $live.spec.template) -}}
+    {{- include "keel.checkTakeover" (list $ $live) -}}
+  {{- else if lt (int $.Values.replicaCount) (int $live.spec.replicas) -}}
+    {{- include "keel.checkShrink" (list $ $live) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* (list $ STATEFULSET), which another chart has made */}}
+{{- define "keel.checkTakeover" -}}
+{{- $root := first . -}}
+{{- $live := last . -}}
+{{- $container := first $live.spec.template.spec.containers -}}
+{{- if ne (int (include "keel.size" $root)) (int $live.spec.replicas) -}}
+  {{- fail (printf "take the cluster over as it is, and resize it afterwards: set replicaCount=%d" (int $live.spec.replicas)) -}}
+{{- else if not $live.spec.volumeClaimTemplates -}}
+  {{- fail "the release has no volumes to take over: move its data with `etcdctl make-mirror`" -}}
+{{- else if dig "lifecycle" "preStop" "exec" "" $container -}}
+  {{- fail "the present pods leave the cluster when they stop: first upgrade the release with its present chart and removeMemberOnContainerTermination=false" -}}
+{{- else if and (contains "ETCD_ROOT_PASSWORD" (toJson $container)) (not (include "keel.hasRoot" $root)) -}}
+  {{- fail "the release has a password for root, whose Secret would be deleted: set auth.rbac.create=true" -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+(list $ STATEFULSET): a StatefulSet takes pods away at once, so their members must have left. They have, or count
+for no quorum, when all that stay are ready with the smaller size, and the others are not ready.
+*/}}
+{{- define "keel.checkShrink" -}}
+{{- $root := first . -}}
+{{- $live := last . -}}
+{{- $wanted := int $root.Values.replicaCount -}}
+{{- $declared := get $live.spec.template.metadata.annotations "keel/size" -}}
+{{- $obstacles := list -}}
+{{- if gt (int $declared) $wanted -}}
+  {{- $obstacles = list (printf "the cluster has %s members" $declared) -}}
+{{- else -}}
+  {{- range $n := until (int $live.spec.replicas) -}}
+    {{- $name := printf "%s-%d" $live.metadata.name $n -}}
+    {{- $pod := lookup "v1" "Pod" $root.Release.Namespace $name -}}
+    {{- $isReady := false -}}
+    {{- range dig "status" "conditions" list $pod -}}
+      {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) -}}
+    {{- end -}}
+    {{- if ge $n (int $declared) -}}
+      {{- if and $isReady (ge $n $wanted) -}}
+        {{- $obstacles = append $obstacles (printf "%s is still a member" $name) -}}
+      {{- end -}}
+    {{- else if or (ne (dig "metadata" "annotations" "keel/size" "" $pod) $declared) (dig "metadata" "deletionTimestamp" "" $pod) -}}
+      {{- $obstacles = append $obstacles (printf "%s has not restarted with the smaller size" $name) -}}
+    {{- else if not $isReady -}}
+      {{- $obstacles = append $obstacles (printf "%s is not ready" $name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- if $obstacles -}}
+  {{- $prefix := $root.Chart.IsRoot | ternary "" (printf "%s." $root.Chart.Name) -}}
+  {{- $upgrade := printf "helm upgrade %s CHART --namespace %s --reuse-values --set" $root.Release.Name $root.Release.Namespace -}}
+  {{- fail (join "\n" (list
+      (printf "no pod can be taken away yet: %s. Shrink in two steps, the second when the pods from %s-%d on are no longer ready:" (join ", " $obstacles) $live.metadata.name $wanted)
+      (printf "  %s %sshrinkTo=%d" $upgrade $prefix $wanted)
+      (printf "  %s %sreplicaCount=%d,%sshrinkTo=0" $upgrade $prefix $wanted $prefix))) -}}
+{{- end -}}
+{{- end -}}

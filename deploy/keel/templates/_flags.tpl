@@ -1,0 +1,62 @@
+{{/* The command line of a member, as a YAML list. It is the same at each moment of the member's life. */}}
+{{- define "keel.flags" -}}
+{{- $firstPod := printf "%s-0.%s" (include "keel.name" .) (include "keel.domain" .) -}}
+{{- $anyPod := printf "%s-{n}.%s" (include "keel.name" .) (include "keel.domain" .) -}}
+- --name=$(MY_POD_NAME)
+- --data-dir=/etcd-data/data
+- --autopilot-peers={{ include "keel.url" (list . "peer" $anyPod) }}
+- --autopilot-size={{ include "keel.size" . }}
+- --initial-advertise-peer-urls={{ include "keel.ownUrl" (list . "peer") }}
+- --advertise-client-urls={{ include "keel.ownUrl" (list . "client") }},{{ include "keel.serviceUrl" . }}
+- --listen-peer-urls={{ include "keel.url" (list . "peer" "0.0.0.0") }}
+- --listen-client-urls={{ include "keel.url" (list . "client" "0.0.0.0") }}
+- --listen-metrics-urls=http://0.0.0.0:{{ int .Values.containerPorts.metrics }}
+{{- if ne .Values.logLevel "info" }}
+- --log-level={{ .Values.logLevel }}
+{{- end }}
+{{- with .Values.autoCompactionMode }}
+- --auto-compaction-mode={{ . }}
+{{- end }}
+{{- with .Values.autoCompactionRetention }}
+- --auto-compaction-retention={{ kindIs "string" . | ternary . (int64 .) }}
+{{- end }}
+
+{{- range $side, $prefix := dict "client" "--" "peer" "--peer-" }}
+{{- $tls := include "keel.tls" (list $ $side) | fromYaml }}
+{{- if $tls.auto }}
+- {{ $prefix }}auto-tls
+{{- else if $tls }}
+- {{ $prefix }}cert-file={{ $tls.cert }}
+- {{ $prefix }}key-file={{ $tls.key }}
+{{- end }}
+{{- if $tls.verified }}
+- {{ $prefix }}trusted-ca-file={{ $tls.ca }}
+- {{ $prefix }}client-cert-auth
+{{- if eq $side "peer" }}
+{{- /* DNS lags behind a pod's address. The name, which all pods share, keeps other certificates of the CA out. */}}
+- --peer-skip-client-san-verification
+- --peer-cert-allowed-hostname={{ $firstPod }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if include "keel.tokenSecret" . }}
+{{- with .Values.auth.token }}
+- --auth-token=jwt,priv-key=/token/{{ .privateKey.filename }},sign-method={{ .signMethod }},ttl={{ .ttl }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.archive }}
+{{- range $flag, $value := dict "url" .url "interval" .interval "retention" .retention "recipients" (join "," .recipients) }}
+{{- if $value }}
+- {{ printf "--archive-%s=%s" $flag $value | quote }}
+{{- end }}
+{{- end }}
+{{- if .restore }}
+- --autopilot-restore
+{{- end }}
+{{- if .identitySecret }}
+- --archive-identity=/identity/identity.txt
+{{- end }}
+{{- end }}
+{{- end -}}

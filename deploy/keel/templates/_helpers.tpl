@@ -1,0 +1,178 @@
+{{/*
+The name of the release's objects. APISIX's chart calls this template of its subchart, by this name, to find root's
+Secret. Other subcharts of a parent may get it in place of their own, so it uses nothing that only this chart has.
+*/}}
+{{- define "common.names.fullname" -}}
+{{- $name := .Values.nameOverride | default .Chart.Name -}}
+{{- $joined := contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name) -}}
+{{- .Values.fullnameOverride | default $joined | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "keel.name" -}}{{ include "common.names.fullname" . }}{{- end -}}
+
+{{/* A pod's name and a dot before this is its host name. */}}
+{{- define "keel.domain" -}}
+{{ include "keel.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "keel.serviceHost" -}}
+{{ include "keel.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "keel.servicePort" -}}{{ .Values.service.port | default .Values.service.ports.client | int }}{{- end -}}
+
+{{- define "keel.serviceUrl" -}}
+{{ ternary "https" "http" .Values.auth.client.secureTransport }}://{{ include "keel.serviceHost" . }}:{{ include "keel.servicePort" . }}
+{{- end -}}
+
+{{/* (list $ SIDE HOST), where SIDE is "client" or "peer" */}}
+{{- define "keel.url" -}}
+{{- $values := (first .).Values -}}
+{{- $side := index . 1 -}}
+{{ ternary "https" "http" (get $values.auth $side).secureTransport }}://{{ last . }}:{{ get $values.containerPorts $side | int }}
+{{- end -}}
+
+{{/* (list $ SIDE): a pod's own URL, for its arguments and variables */}}
+{{- define "keel.ownUrl" -}}
+{{ include "keel.url" (append . (printf "$(MY_POD_NAME).%s" (include "keel.domain" (first .)))) }}
+{{- end -}}
+
+{{/* The number of members that the pods declare. */}}
+{{- define "keel.size" -}}{{ .Values.shrinkTo | default .Values.replicaCount | int }}{{- end -}}
+
+{{/* A selector cannot be changed, and Bitnami's has a third label in some versions. So a live one stays. */}}
+{{- define "keel.selector" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) -}}
+{{- $own := dict "app.kubernetes.io/name" (.Values.nameOverride | default .Chart.Name) "app.kubernetes.io/instance" .Release.Name -}}
+{{- dig "spec" "selector" "matchLabels" $own $live | toYaml -}}
+{{- end -}}
+
+{{/* (dict "root" $ "suffix" TEXT "labels" MAP "annotations" MAP); all but the first are optional */}}
+{{- define "keel.metadata" -}}
+{{- $root := .root -}}
+{{- $labels := include "keel.selector" $root | fromYaml -}}
+{{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
+{{- $_ := set $labels "helm.sh/chart" (printf "keel-%s" $root.Chart.Version | replace "+" "_") -}}
+name: {{ include "keel.name" $root }}{{ .suffix | default "" }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels: {{- merge $labels (.labels | default dict) $root.Values.commonLabels | toYaml | nindent 2 }}
+{{- with merge dict (.annotations | default dict) $root.Values.commonAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "keel.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "keel.name" .) "default" .Values.serviceAccount.create) }}
+{{- end -}}
+
+{{/* What the pods of the members and of the Job have in common. */}}
+{{- define "keel.pod" -}}
+serviceAccountName: {{ include "keel.serviceAccount" . | quote }}
+automountServiceAccountToken: false
+# A Service named etcd would add variables that look like flags.
+enableServiceLinks: false
+{{- with concat ((.Values.global).imagePullSecrets | default list) .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
+  {{- end }}
+{{- end }}
+{{- if .Values.podSecurityContext.enabled }}
+securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 2 }}
+{{- end }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "hostAliases" "shareProcessNamespace" }}
+{{- with get $.Values $field }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The same of their containers. */}}
+{{- define "keel.container" -}}
+{{- $image := .Values.image -}}
+{{- $name := list ((.Values.global).imageRegistry | default $image.registry) $image.repository | compact | join "/" -}}
+{{- if $image.digest -}}
+image: {{ printf "%s@%s" $name $image.digest | quote }}
+{{- else -}}
+image: {{ printf "%s:%v" $name ($image.tag | default .Chart.AppVersion) | quote }}
+{{- end }}
+imagePullPolicy: {{ $image.pullPolicy }}
+# The image's own belongs to its own user.
+workingDir: /
+{{- if .Values.containerSecurityContext.enabled }}
+securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
+{{- end }}
+resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- end -}}
+
+{{/* Not empty if root is added. Older versions of Bitnami's chart say `enabled`. */}}
+{{- define "keel.hasRoot" -}}{{ if or .Values.auth.rbac.create .Values.auth.rbac.enabled }}true{{ end }}{{- end -}}
+
+{{/* The Secret with the key that signs tokens, if they are signed. */}}
+{{- define "keel.tokenSecret" -}}
+{{- $token := .Values.auth.token -}}
+{{- if and $token.enabled (eq $token.type "jwt") (or (include "keel.hasRoot" .) $token.privateKey.existingSecret) -}}
+{{ tpl $token.privateKey.existingSecret . | default (printf "%s-jwt-token" (include "keel.name" .)) }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+(list $ SIDE): where the certificate of a side comes from, as YAML. Empty without TLS; `auto`; or the `secret`, the
+paths `cert` and `key`, the path `ca` if the Secret is known to have one, and whether the other side is `verified`.
+*/}}
+{{- define "keel.tls" -}}
+{{- $root := first . -}}
+{{- $side := last . -}}
+{{- $tls := get $root.Values.auth $side -}}
+{{- if not $tls.secureTransport -}}
+{{- else if $tls.useAutoTLS -}}
+auto: true
+{{- else if $tls.existingSecret -}}
+secret: {{ tpl $tls.existingSecret $root | quote }}
+cert: /tls/{{ $side }}/{{ $tls.certFilename }}
+key: /tls/{{ $side }}/{{ $tls.certKeyFilename }}
+{{- if or $tls.enableAuthentication $tls.caFilename }}
+ca: /tls/{{ $side }}/{{ $tls.caFilename | default "ca.crt" }}
+verified: true
+{{- end }}
+{{- else -}}
+secret: {{ include "keel.name" $root }}-{{ $side }}-tls
+issued: true
+cert: /tls/{{ $side }}/tls.crt
+key: /tls/{{ $side }}/tls.key
+ca: /tls/{{ $side }}/ca.crt
+verified: {{ or $tls.enableAuthentication (not (empty $tls.caFilename)) (eq $side "peer") }}
+{{- end -}}
+{{- end -}}
+
+{{/* The variables with which etcdctl reaches the clients' port of its own release. */}}
+{{- define "keel.etcdctlTls" -}}
+{{- with include "keel.tls" (list . "client") | fromYaml }}
+{{- if .ca }}
+- {name: ETCDCTL_CACERT, value: {{ quote .ca }}}
+{{- else if .cert }}
+# Without a CA, the server is known by its own certificate.
+- {name: ETCDCTL_CACERT, value: {{ quote .cert }}}
+{{- else }}
+- {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
+{{- end }}
+{{- if .verified }}
+- {name: ETCDCTL_CERT, value: {{ quote .cert }}}
+- {name: ETCDCTL_KEY, value: {{ quote .key }}}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* (list $ KIND): a line for each value of that kind in unsupported.yaml that is set */}}
+{{- define "keel.unsupported" -}}
+{{- $root := first . -}}
+{{- range $path, $reason := get ($root.Files.Get "unsupported.yaml" | fromYaml) (last .) -}}
+{{- $value := $root.Values -}}
+{{- range splitList "." $path -}}
+{{- $value = and $value (index $value .) -}}
+{{- end -}}
+{{- if $value }}
+  {{ $path }}: {{ $reason }}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,11 @@
+{{- /*
+Nobody can tell a lone member that it has lost its volume, so it founds a cluster only with this. It is no flag of the
+pods: the first upgrade takes it away without a restart.
+*/}}
+{{- if and .Release.IsInstall (eq (int .Values.replicaCount) 1) -}}
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "keel.metadata" (dict "root" . "suffix" "-consent") | nindent 2 }}
+data:
+  found-alone: "true"
+{{- end }}

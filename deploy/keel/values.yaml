@@ -1,0 +1,178 @@
+# docs/kubernetes.md is the manual. A value that Bitnami's etcd chart also has means the same here; unsupported.yaml
+# lists the others of that chart.
+
+# The number of pods, from 1 to 9. Three members survive one failure, five survive two.
+replicaCount: 3
+# The first of the two steps that shrink a cluster: the members beyond this number leave, and their pods stay.
+shrinkTo: 0
+
+# `docker build --target chart` makes it.
+image:
+  registry: ""
+  repository: keel
+  tag: ""  # the chart's appVersion
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Objects are named RELEASE-etcd, or RELEASE if that contains "etcd".
+nameOverride: etcd
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+commonAnnotations: {}
+
+logLevel: info
+autoCompactionMode: ""
+autoCompactionRetention: ""
+# Any other flag of docs/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
+extraEnvVars: []
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+
+auth:
+  rbac:
+    # Adds the user root and enables authentication.
+    create: false
+    # Without one of these two, a password is drawn and kept in a Secret.
+    rootPassword: ""
+    existingSecret: ""
+    existingSecretPasswordKey: ""  # etcd-root-password
+  # The tokens of users who have logged in. Signed ones outlive the restart of a member.
+  token:
+    enabled: true
+    type: jwt
+    signMethod: RS256
+    ttl: 10m
+    privateKey:
+      existingSecret: ""  # without it, an RSA key is drawn and kept in a Secret
+      filename: jwt-token.pem
+  # TLS for clients, and for peers. The certificate is that of existingSecret, a self-signed one of each member
+  # (useAutoTLS), or else one from certManager.issuerRef. The file names are the keys of existingSecret.
+  client:
+    secureTransport: false
+    enableAuthentication: false  # the other side needs a certificate, too
+    existingSecret: ""
+    useAutoTLS: false
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""  # ca.crt; naming one acts as enableAuthentication
+  peer:
+    secureTransport: false
+    enableAuthentication: false
+    existingSecret: ""
+    useAutoTLS: false
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""
+
+certManager:
+  issuerRef: {}  # {name: my-ca, kind: ClusterIssuer}; it has to supply ca.crt
+  extraDnsNames: []  # of the clients' port
+
+# The continuous backup of docs/archive.md.
+archive:
+  url: ""
+  existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
+  interval: ""
+  retention: ""
+  recipients: []  # public keys of age
+  # If all volumes are empty, the cluster starts with the archive's newest moment.
+  restore: false
+  identitySecret: ""  # its key identity.txt holds the private key for that
+
+persistence:
+  enabled: true
+  storageClass: ""  # "-" means none
+  size: 8Gi
+  accessModes: [ReadWriteOnce]
+  annotations: {}
+  labels: {}
+  selector: {}
+persistentVolumeClaimRetentionPolicy:
+  enabled: false
+  whenScaled: Retain
+  whenDeleted: Retain
+
+service:
+  type: ClusterIP
+  ports:
+    client: 2379
+  annotations: {}
+containerPorts:
+  client: 2379
+  peer: 2380
+  metrics: 9090  # also for the probes; without TLS
+
+metrics:
+  enabled: false  # the annotations prometheus.io/* on the pods
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    additionalLabels: {}
+  # The chart's alerts, which need the ServiceMonitor, and further rules.
+  prometheusRule:
+    enabled: false
+    additionalLabels: {}
+    rules: []
+
+# With a limit of memory, clients get a quarter of it.
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+
+# By default it keeps a majority of the pods.
+pdb:
+  create: true
+  minAvailable: ""
+  maxUnavailable: ""
+# Members prefer (soft) or need (hard) different nodes, and prefer different zones. `affinity` replaces that.
+podAntiAffinityPreset: soft
+affinity: {}
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# A rollout leaves clients this long to find a member at its new address before it stops the next one.
+minReadySeconds: 15
+terminationGracePeriodSeconds: 30
+livenessProbe:
+  enabled: true
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  enabled: true
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 2
+
+# The Pod Security Standard "restricted". The user is the one that owns the volumes of Bitnami's chart.
+podSecurityContext:
+  enabled: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+containerSecurityContext:
+  enabled: true
+  runAsNonRoot: true
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+  seccompProfile:
+    type: RuntimeDefault
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+
+podLabels: {}
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
+# Further objects, such as a NetworkPolicy.
+extraDeploy: []
