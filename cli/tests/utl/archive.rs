@@ -134,17 +134,17 @@ pub(crate) fn objects(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Those with log entries.
-fn runs(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn runs(dir: &Path) -> Vec<PathBuf> {
     let is_run = |path: &PathBuf| path.parent().is_some_and(|folder| folder.ends_with("log"));
     objects(dir).into_iter().filter(is_run).collect()
 }
 
-fn name_of(path: &Path) -> &str {
+pub(crate) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).expect("an object has a name")
 }
 
 /// Changes a bit of a file.
-fn flip(path: &Path) {
+pub(crate) fn flip(path: &Path) {
     let mut bytes = fs::read(path).expect("it can be read");
     *bytes.last_mut().expect("it is not empty") ^= 1;
     fs::write(path, bytes).expect("it can be written");

@@ -12,7 +12,7 @@ use std::process::Output;
 
 /// Writes a new secret key into a file. Returns its public key, and the flag that names the file.
 #[expect(deprecated, reason = "X25519 keys are what `age-keygen` makes by default")]
-fn keygen(dir: &Path, name: &str) -> (String, String) {
+pub(crate) fn keygen(dir: &Path, name: &str) -> (String, String) {
     let (key, path) = (age::x25519::Identity::generate(), dir.join(name));
     fs::write(&path, key.to_string().expose_secret()).expect("there is room");
     (key.to_public().to_string(), format!("--identity={}", path.display()))

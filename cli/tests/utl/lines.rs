@@ -24,7 +24,7 @@ pub(crate) fn wait_for_revision(dir: &Path, revision: i64, flags: &[&str]) {
 }
 
 #[track_caller]
-fn wait_until(mut is_done: impl FnMut() -> bool) {
+pub(crate) fn wait_until(mut is_done: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_done() {
         assert!(begun.elapsed() < TIMEOUT, "the archive does not follow");

@@ -2,6 +2,7 @@
 //! rejects damaged files, and it does not change what it reads.
 
 mod archive;
+mod archive_damage;
 mod archive_losses;
 mod azure;
 mod damage;

@@ -114,7 +114,7 @@ impl LineBridge {
                 let fill = RunFill::new(line, EntryGap { first: end.next(), last }, time);
                 self.step = BridgeStep::Fill(Box::new(fill), last);
             }
-            (BridgeStep::Fill(fill, _), _) => fill.stored(),
+            (BridgeStep::Fill(fill, _), _) => drop(fill.stored()),
             // Only an answer to another task ends here.
             _ => {}
         }

@@ -1,14 +1,17 @@
 //! Checks that what a writer relies on is still in the store: its newest checkpoint, and the runs after
-//! it. Then a heartbeat says so. Only names and sizes are looked at, because a server may be unable to
-//! read what it has written.
+//! it, and that these runs are of its log. Then a heartbeat says so. Only names and sizes are looked at,
+//! because a server may be unable to read what it has written.
 
-use super::heartbeat::Heartbeat;
-use super::names::{ArchiveLine, CheckpointObject, RunName};
+use super::comparison::{ComparisonOutcome, RunComparison};
+use super::heartbeat::{Heartbeat, RunTally};
+use super::ledger::RunLedger;
+use super::names::{ArchiveLine, CheckpointSize, RunName};
 use super::requests::{list, list_after};
-use super::run::least_bytes;
 use super::survey::{EntryGap, entry_gaps};
 use super::{ArchiveTask, TaskResult};
-use crate::types::Index;
+use crate::types::{Index, Term};
+use crate::wal::{LogSource, Unreadable};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,12 +21,14 @@ use bytes::Bytes;
 const DELETED_MAX: usize = 8;
 
 /// What the store no longer has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// An object of the checkpoint, or a part of one.
     Checkpoint,
-    /// These entries, or some of them.
-    Entries(EntryGap),
+    /// These entries, or some of them; and the objects with them that are cut short.
+    Entries(EntryGap, Vec<String>),
+    /// A part of some run that an earlier writer has stored with these entries.
+    Bytes(EntryGap),
 }
 
 /// The result of a step.
@@ -31,16 +36,36 @@ pub(super) enum Loss {
 pub(super) enum CheckOutcome {
     /// There is another task.
     Going,
+    /// There is another task after a pause.
+    Later,
     /// Something is missing.
     Lost(Loss),
+    /// The line has this run of another history.
+    Forked(RunName),
+    /// Nothing seems wrong, but there are runs that this member cannot vouch for.
+    Unsure,
     /// The heartbeat is stored. It makes these objects needless.
     Passed(Vec<String>),
+}
+
+/// What earlier checks have shown.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CheckBasis {
+    /// The last entry of the last heartbeat.
+    pub(super) checked: Index,
+    /// Whether the runs up to it are listed again.
+    pub(super) is_full: bool,
+    /// That heartbeat, if it is of an earlier writer and of the same checkpoint.
+    pub(super) inherited: Option<Heartbeat>,
 }
 
 #[derive(Debug)]
 enum CheckStep {
     Checkpoint,
     Runs,
+    /// Confirm what is committed, because another process has written runs after those of this one.
+    Confirm(Box<RunComparison>),
+    Compare(Box<RunComparison>),
     Heartbeats,
     /// Store the heartbeat, which follows these.
     Put(Vec<Heartbeat>),
@@ -52,11 +77,11 @@ pub(super) struct LineCheck {
     line: ArchiveLine,
     /// What is to be shown.
     pub(super) claim: Heartbeat,
-    /// The runs up to this entry are not listed again; `None` if all are.
-    pub(super) trusted: Option<Index>,
-    /// The number of runs that were listed, and the bytes of those after the checkpoint.
+    pub(super) basis: CheckBasis,
+    /// The number of runs that were listed.
     pub(super) listed: usize,
-    pub(super) log_bytes: u64,
+    /// Those that are new or not before the checkpoint, and their sizes.
+    runs: Vec<(RunName, u64)>,
     step: CheckStep,
 }
 
@@ -65,10 +90,10 @@ impl LineCheck {
         cluster: u64,
         line: ArchiveLine,
         claim: Heartbeat,
-        trusted: Option<Index>,
+        basis: CheckBasis,
     ) -> LineCheck {
         let step = CheckStep::Checkpoint;
-        LineCheck { cluster, line, claim, trusted, listed: 0, log_bytes: 0, step }
+        LineCheck { cluster, line, claim, basis, listed: 0, runs: Vec::new(), step }
     }
 
     pub(super) fn task(&self) -> ArchiveTask {
@@ -77,12 +102,14 @@ impl LineCheck {
         match self.step {
             CheckStep::Checkpoint => list(format!("{}{checkpoint}/", line.folder(*cluster))),
             CheckStep::Runs => {
-                let after = match self.trusted {
-                    Some(trusted) => RunName::bound(trusted.next()),
-                    None => RunName::bound_with(checkpoint.index),
+                let after = match self.basis.is_full {
+                    true => RunName::bound_with(checkpoint.index),
+                    false => RunName::bound(self.basis.checked.next()),
                 };
                 list_after(line.log_folder(*cluster), after)
             }
+            CheckStep::Confirm(_) => ArchiveTask::Confirm,
+            CheckStep::Compare(_) => ArchiveTask::ReadLog,
             CheckStep::Heartbeats => list(line.heartbeat_folder(*cluster)),
             CheckStep::Put(_) => ArchiveTask::Put { name: self.name(claim), bytes: Bytes::new() },
         }
@@ -92,21 +119,38 @@ impl LineCheck {
         format!("{}{heartbeat}", self.line.heartbeat_folder(self.cluster))
     }
 
-    pub(super) fn done(&mut self, result: TaskResult) -> CheckOutcome {
-        match (&self.step, result) {
+    fn checkpoint(&self) -> Index {
+        self.claim.checkpoint.folder.index
+    }
+
+    /// The bytes of the listed runs after the checkpoint.
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.runs.iter().filter(|(run, _)| run.first > self.checkpoint()).map(|it| it.1).sum()
+    }
+
+    pub(super) fn done(&mut self, result: TaskResult, ledger: &mut RunLedger) -> CheckOutcome {
+        match (core::mem::replace(&mut self.step, CheckStep::Checkpoint), result) {
             (CheckStep::Checkpoint, TaskResult::Objects(objects)) => {
-                if !self.has_checkpoint(&objects) && !mutant!(CheckTrustsCheckpoint) {
+                let (found, expected) = (CheckpointSize::of(&objects), &mut self.claim.checkpoint);
+                if !found.reaches(expected.size) && !mutant!(CheckTrustsCheckpoint) {
                     return CheckOutcome::Lost(Loss::Checkpoint);
                 }
+                expected.size.bytes = found.bytes;
                 self.step = CheckStep::Runs;
             }
             (CheckStep::Runs, TaskResult::Objects(objects)) => {
-                if let Some(gap) =
-                    self.missing_entries(&objects).filter(|_| !mutant!(CheckTrustsRuns))
-                {
-                    return CheckOutcome::Lost(Loss::Entries(gap));
+                let comparison = Box::new(self.sort_runs(&objects, ledger));
+                self.step = match comparison.furthest() {
+                    None => return self.judge(ledger),
+                    Some(run) if run.last > self.claim.last => CheckStep::Confirm(comparison),
+                    Some(_) => CheckStep::Compare(comparison),
+                };
+            }
+            (CheckStep::Confirm(comparison), TaskResult::Confirmed(committed)) => {
+                if let Some(run) = comparison.furthest().filter(|run| run.last > committed) {
+                    return CheckOutcome::Forked(run);
                 }
-                self.step = CheckStep::Heartbeats;
+                self.step = CheckStep::Compare(comparison);
             }
             (CheckStep::Heartbeats, TaskResult::Objects(objects)) => {
                 let earlier = Heartbeat::all(&objects);
@@ -119,33 +163,97 @@ impl LineCheck {
                 return CheckOutcome::Passed(old.map(|it| self.name(it)).collect());
             }
             // Only an answer to another task ends here.
-            _ => {}
+            (step, _) => self.step = step,
         }
         CheckOutcome::Going
     }
 
-    fn has_checkpoint(&mut self, objects: &[(String, u64)]) -> bool {
-        let own = || objects.iter().filter(|(name, _)| CheckpointObject::parse(name).is_some());
-        let bytes = own().map(|(_, bytes)| bytes).sum();
-        let expected = &mut self.claim.checkpoint;
-        let is_whole = own().count() as u64 == expected.objects && bytes >= expected.bytes;
-        expected.bytes = bytes;
-        is_whole
-    }
-
-    /// From the first entry that is missing to the last one. A run that is too short for its name is none.
-    fn missing_entries(&mut self, objects: &[(String, u64)]) -> Option<EntryGap> {
-        let checkpoint = self.claim.checkpoint.folder.index;
-        let mut runs = Vec::new();
-        for (name, bytes) in objects {
-            if let Some(run) = RunName::parse(name).filter(|run| *bytes >= least_bytes(run)) {
-                self.log_bytes += if run.first > checkpoint { *bytes } else { 0 };
-                runs.push(run);
+    /// Takes the listing of the runs. Returns the comparison of those that may not be of this log.
+    fn sort_runs(&mut self, objects: &[(String, u64)], ledger: &mut RunLedger) -> RunComparison {
+        let from = self.checkpoint().min(self.basis.checked.next());
+        let runs = objects.iter().filter_map(|(name, bytes)| Some((RunName::parse(name)?, *bytes)));
+        self.runs = runs.filter(|(run, _)| run.last >= from).collect();
+        self.listed = objects.len();
+        let inherited = self.basis.inherited.filter(|it| self.tally(it) == it.runs);
+        for (run, bytes) in &self.runs {
+            let is_inherited = inherited.is_some_and(|it| run.first <= it.last);
+            if is_inherited || mutant!(CheckTrustsOthersRuns) && ledger.size(run).is_none() {
+                ledger.vouch(run, *bytes);
             }
         }
-        self.listed = objects.len();
-        let gaps =
-            entry_gaps(&runs, checkpoint.max(self.trusted.unwrap_or_default()), self.claim.last);
-        Some(EntryGap { first: gaps.first()?.first, last: gaps.last()?.last })
+        // The search has compared a command. A copy may have had an election in place of the next one.
+        let compared = self.basis.inherited.map(|it| it.mark.map_or(Index(0), |mark| mark.index));
+        let is_open = |run: &RunName| {
+            ledger.size(run).is_none() || compared.is_some_and(|index| run.last > index)
+        };
+        RunComparison::new(self.runs.iter().map(|(run, _)| *run).filter(is_open))
+    }
+
+    /// The listed runs that a heartbeat has counted, if nothing has changed since.
+    fn tally(&self, heartbeat: &Heartbeat) -> RunTally {
+        let is_counted =
+            |run: &RunName| run.last >= self.checkpoint() && run.first <= heartbeat.last;
+        RunTally::of(self.runs.iter().filter(|(run, _)| is_counted(run)).map(|it| it.1))
+    }
+
+    /// Carries out [`ArchiveTask::ReadLog`], with about `bytes` bytes.
+    pub(super) fn read_log(
+        &mut self,
+        source: &mut dyn LogSource,
+        applied: (Index, Term),
+        bytes: usize,
+        ledger: &mut RunLedger,
+    ) -> Result<CheckOutcome, Unreadable> {
+        let CheckStep::Compare(comparison) = &mut self.step else { return Ok(CheckOutcome::Going) };
+        Ok(match comparison.read_log(source, applied, bytes)? {
+            ComparisonOutcome::Going => CheckOutcome::Going,
+            ComparisonOutcome::Later => CheckOutcome::Later,
+            ComparisonOutcome::Differs(run) => CheckOutcome::Forked(run),
+            ComparisonOutcome::Done => {
+                comparison.sizes().for_each(|(run, bytes)| ledger.vouch(&run, bytes));
+                self.judge(ledger)
+            }
+        })
+    }
+
+    /// Decides whether the runs lead from the checkpoint to the end.
+    fn judge(&mut self, ledger: &mut RunLedger) -> CheckOutcome {
+        if let Some(loss) = self.missing_entries(ledger).filter(|_| !mutant!(CheckTrustsRuns)) {
+            return CheckOutcome::Lost(loss);
+        }
+        let checkpoint = self.checkpoint();
+        if let Some(before) = self.basis.inherited.filter(|it| self.tally(it) != it.runs) {
+            let entries = EntryGap { first: checkpoint.next(), last: before.last };
+            return match self.tally(&before).bytes < before.runs.bytes && checkpoint < before.last {
+                true => CheckOutcome::Lost(Loss::Bytes(entries)),
+                // A run that came late may hide that another one has shrunk.
+                false => CheckOutcome::Unsure,
+            };
+        }
+        if self.runs.iter().any(|(run, _)| run.last > checkpoint && ledger.size(run).is_none()) {
+            return CheckOutcome::Unsure;
+        }
+        self.runs.retain(|(run, _)| run.last >= checkpoint);
+        self.runs.iter().for_each(|(run, bytes)| ledger.vouch(run, *bytes));
+        let listed_from = if self.basis.is_full { Index(0) } else { self.basis.checked.next() };
+        ledger.keep(listed_from..=self.claim.last, self.runs.iter().map(|(run, _)| run));
+        self.claim.runs = ledger.tally(self.claim.last);
+        self.step = CheckStep::Heartbeats;
+        CheckOutcome::Going
+    }
+
+    /// From the first entry that is missing to the last one. A run that is cut short is none.
+    fn missing_entries(&self, ledger: &RunLedger) -> Option<Loss> {
+        let is_cut = |(run, bytes): &(RunName, u64)| {
+            ledger.size(run).is_some_and(|size| *bytes < size) && !mutant!(CheckTrustsSizes)
+        };
+        let whole: Vec<_> = self.runs.iter().filter(|it| !is_cut(it)).map(|it| it.0).collect();
+        let trusted = if self.basis.is_full { Index(0) } else { self.basis.checked };
+        let gaps = entry_gaps(&whole, self.checkpoint().max(trusted), self.claim.last);
+        let gap = EntryGap { first: gaps.first()?.first, last: gaps.last()?.last };
+        let cut = self.runs.iter().filter(|it| is_cut(it)).map(|it| it.0);
+        let cut = cut.filter(|run| run.last >= gap.first && run.first <= gap.last);
+        let folder = self.line.log_folder(self.cluster);
+        Some(Loss::Entries(gap, cut.map(|run| format!("{folder}{run}")).collect()))
     }
 }

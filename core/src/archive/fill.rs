@@ -1,13 +1,15 @@
 //! Copies entries of the log into a line, apart from the runs that its writer adds at the end.
 
 use super::ArchiveTask;
-use super::names::{ArchiveLine, RUN_ENTRIES_MAX};
+use super::names::{ArchiveLine, RUN_ENTRIES_MAX, RunName};
 use super::planner::ArchiveOptions;
 use super::run::encode_run;
 use super::survey::EntryGap;
 use crate::types::{Index, Term};
 use crate::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use alloc::format;
+use alloc::string::String;
+use bytes::Bytes;
 
 /// The result of reading the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +29,8 @@ pub(super) struct RunFill {
     pub(super) line: ArchiveLine,
     wanted: EntryGap,
     cursor: LogCursor,
-    /// The run that is being written.
-    put: Option<ArchiveTask>,
+    /// The run that is being written, and the name of its object.
+    put: Option<(RunName, String, Bytes)>,
 }
 
 impl RunFill {
@@ -49,12 +51,15 @@ impl RunFill {
     }
 
     pub(super) fn task(&self) -> ArchiveTask {
-        self.put.clone().unwrap_or(ArchiveTask::ReadLog)
+        match self.put.clone() {
+            Some((_, name, bytes)) => ArchiveTask::Put { name, bytes },
+            None => ArchiveTask::ReadLog,
+        }
     }
 
-    /// The run is stored.
-    pub(super) fn stored(&mut self) {
-        self.put = None;
+    /// The run is stored. Returns it and its size.
+    pub(super) fn stored(&mut self) -> Option<(RunName, u64)> {
+        self.put.take().map(|(run, _, bytes)| (run, bytes.len() as u64))
     }
 
     pub(super) fn read_log(
@@ -73,7 +78,7 @@ impl RunFill {
             CommittedEntries::Read { entries, .. } => {
                 let (run, bytes) = encode_run(options.cluster, &entries);
                 let name = format!("{}{run}", self.line.log_folder(options.cluster));
-                self.put = Some(ArchiveTask::Put { name, bytes });
+                self.put = Some((run, name, bytes));
                 FillOutcome::Going
             }
             CommittedEntries::Gone(first) => FillOutcome::Gone(first),

@@ -2,7 +2,7 @@
 //! moment. They tell a cluster in which nobody writes from one that is no longer archived, and they
 //! spare the next writer a long listing.
 
-use super::names::{CheckpointFolder, RunMark, numbers};
+use super::names::{CheckpointFolder, CheckpointSize, RunMark, numbers};
 use crate::types::Index;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -13,10 +13,27 @@ use core::fmt;
 pub struct StoredCheckpoint {
     /// Its folder.
     pub folder: CheckpointFolder,
-    /// The number of its objects.
-    pub objects: u64,
-    /// Their size, at least: encryption adds to what was sent.
+    /// Its objects.
+    pub size: CheckpointSize,
+}
+
+/// Runs as a listing shows them. By that the next writer sees whether they have changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunTally {
+    /// Their number.
+    pub count: u64,
+    /// Their size.
     pub bytes: u64,
+}
+
+impl RunTally {
+    /// The tally of runs with these sizes.
+    pub(super) fn of(sizes: impl Iterator<Item = u64>) -> RunTally {
+        sizes.fold(RunTally::default(), |sum, bytes| RunTally {
+            count: sum.count + 1,
+            bytes: sum.bytes.saturating_add(bytes),
+        })
+    }
 }
 
 /// The name of a heartbeat. Heartbeats are ordered by their number.
@@ -30,6 +47,8 @@ pub struct Heartbeat {
     pub last: Index,
     /// The newest command in the line.
     pub mark: Option<RunMark>,
+    /// The runs that hold any entry from the last one of the checkpoint to `last`.
+    pub runs: RunTally,
     /// The checkpoint from which runs lead to `last`.
     pub checkpoint: StoredCheckpoint,
 }
@@ -37,11 +56,11 @@ pub struct Heartbeat {
 impl fmt::Display for Heartbeat {
     /// The number counts down, so that a listing begins with the newest, also where none can be deleted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Heartbeat { number, time, last, mark, checkpoint } = self;
-        let StoredCheckpoint { folder, objects, bytes } = checkpoint;
+        let Heartbeat { number, time, last, mark, runs, checkpoint } = self;
+        let StoredCheckpoint { folder, size } = checkpoint;
         let (mark, crc) = mark.map_or((0, 0), |mark| (mark.index.0, mark.crc));
         write!(f, "{:08x}-{time:x}-{:x}-{mark:x}-{crc:x}-", !number, last.0)?;
-        write!(f, "{objects:x}-{bytes:x}_{folder}")
+        write!(f, "{:x}-{:x}-{:x}-{:x}_{folder}", runs.count, runs.bytes, size.objects, size.bytes)
     }
 }
 
@@ -50,14 +69,15 @@ impl Heartbeat {
     #[must_use]
     pub fn parse(name: &str) -> Option<Heartbeat> {
         let (own, folder) = name.split_once('_')?;
-        let [number, time, last, mark, crc, objects, bytes] = numbers(own)?;
+        let [number, time, last, mark, crc, count, run_bytes, objects, bytes] = numbers(own)?;
         let (folder, crc) = (CheckpointFolder::parse(folder)?, u32::try_from(crc).ok()?);
         let heartbeat = Heartbeat {
             number: !u32::try_from(number).ok()?,
             time,
             last: Index(last),
             mark: (mark != 0).then_some(RunMark { index: Index(mark), crc }),
-            checkpoint: StoredCheckpoint { folder, objects, bytes },
+            runs: RunTally { count, bytes: run_bytes },
+            checkpoint: StoredCheckpoint { folder, size: CheckpointSize { objects, bytes } },
         };
         (mark <= last && last <= u64::MAX / 2 && heartbeat.to_string() == name).then_some(heartbeat)
     }

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   <cluster>/<line>/<checkpoint>/state-00000000 …   a snapshot, in pieces
-//!                                 manifest           written last: the snapshot is whole
+//!                                 manifest           written after them: the snapshot is whole
+//!                                 size-<…>           empty: what a listing shows while it is whole
 //!                    log/<first>-<last>-…            the entries, in runs
 //!                    heartbeat/<number>-<time>-…     empty: the line was seen to be restorable
 //!                    follows/<line>                  empty: an earlier line of the same cluster
@@ -12,16 +13,20 @@
 //! A **line** is a history without a gap. It begins with a checkpoint. A cluster that was restored
 //! begins a line of its own, and so does a member whose log no longer holds what the archive lacks.
 //! Objects are created and never changed, and only committed entries are written. So two members
-//! that both write can do no harm: their runs overlap, and are equal where they do.
+//! that both write can do no harm: their runs overlap, and are equal where they do. A copy of
+//! the cluster also continues its line. Whichever finds a run there that is not of its log begins a new one.
 //!
 //! [`ArchivePlanner`] decides what to do next, one [`ArchiveTask`] at a time. A runtime carries the
 //! tasks out.
 
 mod bridge;
 mod check;
+mod comparison;
 mod fill;
 mod heartbeat;
+mod ledger;
 mod manifest;
+mod merge;
 mod names;
 mod planner;
 mod requests;
@@ -34,10 +39,12 @@ mod tests;
 mod warden;
 mod writer;
 
-pub use heartbeat::{Heartbeat, StoredCheckpoint};
+pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub use manifest::ArchiveManifest;
+pub use merge::RunMerge;
 pub use names::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, RunMark, RunName, cluster_folder,
+    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RunMark, RunName,
+    cluster_folder,
 };
 pub use planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner};
 pub use run::{decode_run, encode_run, run_before, run_with};
@@ -78,7 +85,8 @@ pub enum ArchiveTask {
         /// The number of bytes; fewer are left only at the end.
         bytes: usize,
     },
-    /// Create an object. It is no failure if there is one of this name: [`TaskResult::Done`].
+    /// Create an object. It is no failure if there is one of this name: [`TaskResult::Done`], or
+    /// [`ArchivePlanner::created`].
     Put {
         /// Its name.
         name: String,

@@ -215,15 +215,63 @@ impl CheckpointObject {
         (object.to_string() == name).then_some(object)
     }
 
-    /// Whether the listing of a checkpoint has a manifest, and pieces without a gap.
-    pub(super) fn look_whole(objects: &[(String, u64)]) -> bool {
-        let mut found: Vec<_> =
-            objects.iter().filter_map(|it| CheckpointObject::parse(&it.0)).collect();
+    /// Whether the listing of a checkpoint shows it whole: it has the size that it names. One that names none,
+    /// like those of the first release, has a manifest and pieces without a gap, none of which is empty.
+    #[must_use]
+    pub fn look_whole(objects: &[(String, u64)]) -> bool {
+        if let Some(size) = CheckpointSize::named(objects).filter(|_| !mutant!(SweepTrustsNames)) {
+            return CheckpointSize::of(objects).reaches(size);
+        }
+        let filled = objects.iter().filter(|(_, bytes)| *bytes > 0);
+        let mut found: Vec<_> = filled.filter_map(|it| CheckpointObject::parse(&it.0)).collect();
         found.sort_unstable();
         let expected =
             [CheckpointObject::Manifest].into_iter().chain((0..).map(CheckpointObject::Piece));
         found.len() > 1
+            && found.len() as u64 == CheckpointSize::of(objects).objects
             && found.into_iter().zip(expected).all(|(found, expected)| found == expected)
+    }
+}
+
+/// The pieces and the manifest of a checkpoint, as the store has them. An empty object beside them has this
+/// name, so that a loss can be seen without reading or decrypting anything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CheckpointSize {
+    /// Their number.
+    pub objects: u64,
+    /// Their size, at least.
+    pub bytes: u64,
+}
+
+impl fmt::Display for CheckpointSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "size-{:x}-{:x}", self.objects, self.bytes)
+    }
+}
+
+impl CheckpointSize {
+    /// The size of this name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<CheckpointSize> {
+        let [objects, bytes] = numbers(name.strip_prefix("size-")?)?;
+        let size = CheckpointSize { objects, bytes };
+        (size.to_string() == name).then_some(size)
+    }
+
+    /// The size that the listing of a checkpoint names.
+    pub(super) fn named(objects: &[(String, u64)]) -> Option<CheckpointSize> {
+        objects.iter().find_map(|(name, _)| CheckpointSize::parse(name))
+    }
+
+    /// The size that it has.
+    pub(super) fn of(objects: &[(String, u64)]) -> CheckpointSize {
+        let own = || objects.iter().filter(|(name, _)| CheckpointObject::parse(name).is_some());
+        CheckpointSize { objects: own().count() as u64, bytes: own().map(|it| it.1).sum() }
+    }
+
+    /// Whether nothing is missing of what was written.
+    pub(super) fn reaches(self, written: CheckpointSize) -> bool {
+        self.objects == written.objects && self.bytes >= written.bytes
     }
 }
 

@@ -133,6 +133,13 @@ pub enum ArchiveEvent {
         /// The entries.
         entries: EntryGap,
     },
+    /// A line has a run that is not of this member's log: a copy of the cluster writes it. A new line begins.
+    Forked {
+        /// The line.
+        line: ArchiveLine,
+        /// The entries of that run.
+        entries: EntryGap,
+    },
     /// This member, too, lacks the entries between a line and the next one.
     Unfilled {
         /// The earlier line.
@@ -215,6 +222,8 @@ pub struct ArchivePlanner {
     since: Instant,
     /// The log's entries after this one are still needed for the newest line.
     needed_after: Index,
+    /// Whether no search has ended since the store showed the line. An earlier line may need the whole log.
+    awaits_search: bool,
     /// The entry after the newest gap that was found in the log. A line that began before it would end there.
     log_start: Index,
     report: Report,
@@ -240,6 +249,7 @@ impl ArchivePlanner {
             date: 0,
             since: now,
             needed_after: Index(0),
+            awaits_search: true,
             log_start: Index(0),
             report: Report::default(),
         }
@@ -279,8 +289,11 @@ impl ArchivePlanner {
 
     fn aim_search(&mut self, now: Instant) {
         let (goal, pause) = match &self.duty {
+            ArchiveDuty::Write(writer) if self.awaits_search => {
+                (SearchGoal::Beside(writer.end.line), Duration::ZERO)
+            }
             ArchiveDuty::Write(writer) => {
-                (SearchGoal::Newer(writer.end.line), self.options.period())
+                (SearchGoal::Beside(writer.end.line), self.options.period())
             }
             _ if self.writes => (SearchGoal::Write, Duration::ZERO),
             _ if self.is_leaderless && self.is_stopping => (SearchGoal::Rescue, Duration::ZERO),
@@ -339,13 +352,27 @@ impl ArchivePlanner {
         self.answered(now, Answer::Page(objects));
     }
 
+    /// Takes the size of the object that an [`ArchiveTask::Put`] has created, in place of its result.
+    /// Encryption adds to what was sent, and a check has to know by how much.
+    pub fn created(&mut self, now: Instant, bytes: u64) {
+        self.answered(now, Answer::Created(bytes));
+    }
+
     fn answered(&mut self, now: Instant, answer: Answer) {
         match (self.job.take(), &mut self.duty) {
             (None, _) => {}
             (Some(PlannerJob::Duty), ArchiveDuty::Write(writer)) => {
-                writer.done(answer, now, self.date, &mut self.report);
+                let was_empty = writer.end.last == Index(0);
+                let outcome = writer.done(answer, now, self.date, &mut self.report);
                 let end = writer.end;
+                // Until now the store may have been away, and only seemed to be empty.
+                if was_empty && end.last > Index(0) {
+                    self.awaits_search = true;
+                    self.search.restart();
+                    self.search_requests.pause_until(now);
+                }
                 self.advance(end);
+                self.written(end, outcome);
             }
             (Some(PlannerJob::Duty), _) => {
                 if let Some(result) = self.duty_requests.receive(answer, now, &self.options) {
@@ -368,6 +395,19 @@ impl ArchivePlanner {
         }
     }
 
+    /// Begins a new line if this one cannot go on.
+    fn written(&mut self, end: LineEnd, outcome: WriterOutcome) {
+        match outcome {
+            WriterOutcome::Going => return,
+            WriterOutcome::Gone(first) => {
+                self.report.notes.push(ArchiveNote::LogGone { archived: end.last, first });
+                self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
+            }
+            WriterOutcome::Forked => self.search.disown(end.line),
+        }
+        self.duty = ArchiveDuty::Mark;
+    }
+
     fn duty_done(&mut self, result: TaskResult) {
         match (&mut self.duty, result) {
             (ArchiveDuty::Mark, TaskResult::Confirmed(committed)) if self.writes => {
@@ -378,7 +418,7 @@ impl ArchivePlanner {
             (&mut ArchiveDuty::Begin(confirmed), TaskResult::Snapshot(snapshot)) => {
                 self.begin_line(snapshot, confirmed);
             }
-            (ArchiveDuty::Rescue(fill), _) => fill.stored(),
+            (ArchiveDuty::Rescue(fill), _) => drop(fill.stored()),
             // Only an answer to another task ends here.
             _ => {}
         }
@@ -416,13 +456,9 @@ impl ArchivePlanner {
     fn read_for_duty(&mut self, now: Instant, source: &mut dyn LogSource, applied: (Index, Term)) {
         match &mut self.duty {
             ArchiveDuty::Write(writer) => {
-                let outcome = writer.read_log(source, applied, now, &mut self.report.events);
-                if let WriterOutcome::Gone(first) = outcome {
-                    let archived = writer.end.last;
-                    self.report.notes.push(ArchiveNote::LogGone { archived, first });
-                    self.duty = ArchiveDuty::Mark;
-                    self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
-                }
+                let outcome = writer.read_log(source, applied, now, &mut self.report);
+                let end = writer.end;
+                self.written(end, outcome);
             }
             ArchiveDuty::Rescue(fill) => match fill.read_log(source, applied, &self.options) {
                 Ok(FillOutcome::Going) => {}
@@ -516,10 +552,20 @@ impl ArchivePlanner {
 
     fn searched(&mut self, now: Instant, outcome: SearchOutcome) {
         let (interval, period) = (self.options.interval, self.options.period());
+        self.report.restorable.take_if(|known| self.search.is_foreign(known.line));
         let pause = match outcome {
             SearchOutcome::Going => return,
             SearchOutcome::Later => interval / 10,
+            SearchOutcome::Earlier(end) => {
+                if let ArchiveDuty::Write(writer) = &self.duty {
+                    self.join(Some(*end), writer.end.line, true);
+                }
+                self.awaits_search = false;
+                period
+            }
             SearchOutcome::Found(end, earlier) => {
+                // A member that is about to write has not looked back.
+                self.awaits_search &= self.writes;
                 self.join(earlier.map(|it| *it), end.line, true);
                 self.found(now, *end);
                 // The next heartbeat comes a period after the last one, unless nobody writes them.
@@ -529,7 +575,10 @@ impl ArchivePlanner {
                     _ => interval,
                 }
             }
-            SearchOutcome::NotFound if self.archived().is_some() => period,
+            SearchOutcome::NotFound if self.archived().is_some() => {
+                self.awaits_search = false;
+                period
+            }
             SearchOutcome::NotFound => {
                 self.not_found();
                 interval
@@ -586,7 +635,9 @@ impl ArchivePlanner {
     fn advance(&mut self, end: LineEnd) {
         if let Some(mark) = end.mark {
             self.search.known = Some(end);
-            self.needed_after = self.needed_after.max(mark.index.prev());
+            if !self.awaits_search {
+                self.needed_after = self.needed_after.max(mark.index.prev());
+            }
         }
     }
 

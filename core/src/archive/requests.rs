@@ -25,6 +25,15 @@ pub(super) enum Answer {
     Result(TaskResult),
     /// The first objects of a listing, in order.
     Page(Vec<(String, u64)>),
+    /// An object was created, and has this size in the store.
+    Created(u64),
+}
+
+impl Answer {
+    /// The size of the object that was created, if that is known.
+    pub(super) fn created(&self) -> Option<u64> {
+        if let Answer::Created(bytes) = self { Some(*bytes) } else { None }
+    }
 }
 
 /// The requests of one job. Each job has its own pauses, so a store that refuses to delete or to list
@@ -72,6 +81,10 @@ impl Requests {
             Answer::Result(result) => {
                 self.failures = 0;
                 return Some(result);
+            }
+            Answer::Created(_) => {
+                self.failures = 0;
+                return Some(TaskResult::Done);
             }
             // Only the newest heartbeats matter, and they come first.
             Answer::Page(objects) => (objects, self.lists_heartbeats()),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 const MAGIC: &[u8; 8] = b"keel.run";
 const VERSION: u32 = 1;
 /// The size of the header: magic, version, CRC, cluster, first index, number of entries.
-const HEADER_BYTES: usize = 40;
+pub(super) const HEADER_BYTES: usize = 40;
 /// The size of the fields before an entry's data.
 const ENTRY_BYTES: usize = 24;
 
@@ -19,7 +19,7 @@ const ENTRY_BYTES: usize = 24;
 #[must_use]
 pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
     let first = entries.first().expect("a run has an entry").entry.index;
-    let data: usize = entries.iter().map(|it| ENTRY_BYTES + it.entry.bytes.len()).sum();
+    let data: usize = entries.iter().map(|it| entry_bytes(&it.entry)).sum();
     let mut out = Vec::with_capacity(HEADER_BYTES + data);
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&VERSION.to_le_bytes());
@@ -40,17 +40,21 @@ pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
         name.earliest = name.earliest.min(*time);
         name.latest = name.latest.max(*time);
     }
-    let is_command = |entry: &&RawEntry| entry.kind == EntryKind::Normal && !entry.bytes.is_empty();
+    let is_command = |entry: &&RawEntry| command(entry).is_some();
     name.mark = entries.iter().map(|it| &it.entry).rfind(is_command).map(RunMark::of);
     let crc = checksum(VERSION, &[&out[16..]]);
     out[12..16].copy_from_slice(&crc.to_le_bytes());
     (name, Bytes::from(out))
 }
 
-/// The size of a run whose entries are all empty.
-pub(super) fn least_bytes(run: &RunName) -> u64 {
-    let entries = run.last.0 - run.first.0 + 1;
-    entries.saturating_mul(ENTRY_BYTES as u64).saturating_add(HEADER_BYTES as u64)
+/// The size of an entry in a run.
+pub(super) fn entry_bytes(entry: &RawEntry) -> usize {
+    ENTRY_BYTES + entry.bytes.len()
+}
+
+/// The data of an entry, if it is a command. No other entry changes what is restored.
+pub(super) fn command(entry: &RawEntry) -> Option<&Bytes> {
+    (entry.kind == EntryKind::Normal && !entry.bytes.is_empty()).then_some(&entry.bytes)
 }
 
 impl RunMark {

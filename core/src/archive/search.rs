@@ -2,6 +2,7 @@
 //!
 //! Another cluster may write to the same place with the same ids: the one from which this one was
 //! restored, or one with the same flags. So a line is continued only if the log holds its newest command.
+//! That is asked again of each new command, because a copy of this cluster may have continued the line.
 
 use super::heartbeat::Heartbeat;
 use super::names::{ArchiveLine, CheckpointFolder, RunMark, RunName, cluster_folder};
@@ -12,6 +13,7 @@ use crate::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
+use alloc::vec;
 use alloc::vec::Vec;
 
 /// How often the log is read again for an entry that is committed and not in it yet.
@@ -39,8 +41,9 @@ pub(super) enum SearchGoal {
     Rescue,
     /// The last entry of its line, to write after it.
     Write,
-    /// A line of its cluster that is newer than the one that it writes: readers take the newest.
-    Newer(ArchiveLine),
+    /// Lines of its cluster beside the one that it writes: a newer one, which readers would take, or an older
+    /// one that the store did not show before, as a file share does that is not mounted.
+    Beside(ArchiveLine),
 }
 
 /// The result of a step.
@@ -50,6 +53,8 @@ pub(super) enum SearchOutcome {
     Going,
     /// The log continues this line. It was also found to have continued the other one, an older line.
     Found(Box<LineEnd>, Option<Box<LineEnd>>),
+    /// It has continued this line, which is older than the one that this member writes.
+    Earlier(Box<LineEnd>),
     /// It continues none, as far as can be told.
     NotFound,
     /// The same task is to be repeated a little later.
@@ -83,11 +88,17 @@ pub(super) struct LineSearch {
     pub(super) known: Option<LineEnd>,
     /// Whether that was found just now, and the line before it is looked for.
     looks_back: bool,
+    /// The line that was known until then.
+    former: Option<LineEnd>,
     /// If the log begins too late to tell whether it continues a newer line than the one that was found: the
     /// end of the newest such line, and the log's first entry.
     pub(super) unreached: Option<(Index, Index)>,
     /// The lines that the log does not continue.
     foreign: BTreeSet<ArchiveLine>,
+    /// The lines before the one that this member writes: those that are dealt with, and those that will be
+    /// at the end of this search.
+    settled: BTreeSet<ArchiveLine>,
+    settling: Vec<ArchiveLine>,
 }
 
 impl LineSearch {
@@ -101,8 +112,11 @@ impl LineSearch {
             reads: 0,
             known: None,
             looks_back: false,
+            former: None,
             unreached: None,
             foreign: BTreeSet::new(),
+            settled: BTreeSet::new(),
+            settling: Vec::new(),
         }
     }
 
@@ -112,6 +126,7 @@ impl LineSearch {
         let after = self.newest.map_or(0, |line| line.begun.saturating_add(1));
         let line = ArchiveLine { begun: date.max(after), member };
         self.newest = Some(line);
+        self.settled.extend(self.known.map(|known| known.line));
         line
     }
 
@@ -122,6 +137,21 @@ impl LineSearch {
             (self.goal, self.step) = (goal, SearchStep::Lines);
         }
         is_new
+    }
+
+    /// Begins again.
+    pub(super) fn restart(&mut self) {
+        self.step = SearchStep::Lines;
+    }
+
+    /// The log does not continue this line, whatever was known of it.
+    pub(super) fn disown(&mut self, line: ArchiveLine) {
+        self.foreign.insert(line);
+        self.known.take_if(|known| known.line == line);
+    }
+
+    pub(super) fn is_foreign(&self, line: ArchiveLine) -> bool {
+        self.foreign.contains(&line)
     }
 
     pub(super) fn task(&self) -> ArchiveTask {
@@ -146,7 +176,9 @@ impl LineSearch {
                 end.add_heartbeat(Heartbeat::all(&objects).pop());
                 let is_enough = self.goal == SearchGoal::Watch && end.heartbeat.is_some();
                 self.step = match end.mark {
-                    Some(_) if is_enough && self.is_known(&end) => return self.found(end),
+                    Some(mark) if is_enough && self.known_end(end.line).is_some() => {
+                        return self.compare(end, mark);
+                    }
                     Some(_) => SearchStep::Runs(end, RunName::bound(end.last)),
                     None => SearchStep::Checkpoints(end),
                 };
@@ -165,13 +197,16 @@ impl LineSearch {
                     (None, _) if after.is_empty() => return self.examine_next(),
                     // Perhaps nothing but elections followed the checkpoint.
                     (None, _) => self.step = SearchStep::Runs(end, String::new()),
-                    _ if self.is_known(&end) => return self.found(end),
+                    // A member that is behind the line has nothing to add.
+                    (_, SearchGoal::Rescue) if self.known.is_some_and(|it| it.line == end.line) => {
+                        return self.found(end);
+                    }
                     (Some(mark), SearchGoal::Write) => self.step = SearchStep::Confirm(end, mark),
-                    (Some(mark), _) => self.compare_next(end, mark),
+                    (Some(mark), _) => return self.compare(end, mark),
                 }
             }
             (SearchStep::Confirm(end, mark), TaskResult::Confirmed(committed)) => {
-                if mark.index > committed {
+                if end.last > committed {
                     return self.reject(end.line);
                 }
                 self.compare_next(end, mark);
@@ -182,8 +217,18 @@ impl LineSearch {
         SearchOutcome::Going
     }
 
-    fn is_known(&self, end: &LineEnd) -> bool {
-        self.known.is_some_and(|known| known.line == end.line)
+    /// Where a line ended when the log was last found to continue it.
+    fn known_end(&self, line: ArchiveLine) -> Option<LineEnd> {
+        self.known.into_iter().chain(self.former).find(|known| known.line == line)
+    }
+
+    /// Goes on with the line's newest command, unless that is known.
+    fn compare(&mut self, end: LineEnd, mark: RunMark) -> SearchOutcome {
+        if self.known_end(end.line).is_some_and(|known| known.mark == Some(mark)) {
+            return self.found(end);
+        }
+        self.compare_next(end, mark);
+        SearchOutcome::Going
     }
 
     fn compare_next(&mut self, end: LineEnd, mark: RunMark) {
@@ -203,18 +248,25 @@ impl LineSearch {
         let (end, mark) = (*end, *mark);
         // This member is behind, and may hold it later.
         if applied.0 < mark.index {
-            return Ok(self.examine_next());
+            return Ok(match self.known.filter(|known| known.line == end.line) {
+                Some(known) => self.found(known),
+                None => self.examine_next(),
+            });
         }
-        let first = match cursor.read(source, applied, 1, 1)? {
+        let read = cursor.read(source, applied, 1, 1)?;
+        let is_known = self.known_end(end.line).is_some();
+        let first = match read {
             CommittedEntries::Read { entries, .. } => match entries.first() {
                 Some(found) if RunMark::of(&found.entry) == mark => return Ok(self.found(end)),
                 Some(_) => return Ok(self.reject(end.line)),
+                None if is_known => return Ok(self.found(end)),
                 None if self.reads < READS_MAX => {
                     self.reads += 1;
                     return Ok(SearchOutcome::Later);
                 }
                 None => applied.0.next(),
             },
+            CommittedEntries::Gone(_) if is_known => return Ok(self.found(end)),
             CommittedEntries::Gone(first) => first,
         };
         // After a snapshot from the leader, the log begins later. It may hold a later command.
@@ -224,21 +276,32 @@ impl LineSearch {
 
     fn found(&mut self, end: LineEnd) -> SearchOutcome {
         self.step = SearchStep::Lines;
-        let (newer, older) = match self.known {
-            Some(known) if self.looks_back => (known, Some(end)),
+        let (newer, older) = match (self.known, self.goal) {
+            (_, SearchGoal::Beside(own)) if end.line < own => {
+                self.settled.extend(self.settling.drain(..));
+                return SearchOutcome::Earlier(Box::new(end));
+            }
+            (Some(known), _) if self.looks_back => (known, Some(end)),
             // A member that has just started may have the entries that the line before this one lacks.
-            None if matches!(self.goal, SearchGoal::Watch | SearchGoal::Rescue) => {
+            (None, SearchGoal::Watch | SearchGoal::Rescue) => {
                 (self.known, self.looks_back) = (Some(end), true);
                 return self.examine_next();
             }
-            known => (end, known.filter(|known| known.line < end.line)),
+            (known, SearchGoal::Beside(_)) => (end, known.filter(|known| known.line < end.line)),
+            // The known line may have been left because a copy of the cluster writes it.
+            (Some(known), _) if known.line < end.line => {
+                (self.known, self.former, self.looks_back) = (Some(end), Some(known), true);
+                self.lines = vec![known.line];
+                return self.examine_next();
+            }
+            _ => (end, None),
         };
         self.known = Some(newer);
         SearchOutcome::Found(Box::new(newer), older.map(Box::new))
     }
 
     fn reject(&mut self, line: ArchiveLine) -> SearchOutcome {
-        self.foreign.insert(line);
+        self.disown(line);
         self.examine_next()
     }
 
@@ -246,10 +309,13 @@ impl LineSearch {
         self.lines = ArchiveLine::all(names);
         self.newest = self.newest.max(self.lines.last().copied());
         self.lines.retain(|line| !self.foreign.contains(line));
-        if let SearchGoal::Newer(own) = self.goal {
-            self.lines.retain(|line| *line > own);
+        self.settling.clear();
+        if let SearchGoal::Beside(own) = self.goal {
+            let is_open = |line| !self.settled.contains(line) && !mutant!(LateLineIgnored);
+            self.settling.extend(self.lines.iter().filter(|line| **line < own && is_open(*line)));
+            self.lines.retain(|line| *line > own || self.settling.contains(line));
         }
-        (self.looks_back, self.unreached) = (false, None);
+        (self.looks_back, self.former, self.unreached) = (false, None, None);
         self.examine_next()
     }
 
@@ -257,6 +323,7 @@ impl LineSearch {
     fn examine_next(&mut self) -> SearchOutcome {
         let Some(line) = self.lines.pop() else {
             self.step = SearchStep::Lines;
+            self.settled.extend(self.settling.drain(..));
             return match self.known.filter(|_| self.looks_back) {
                 Some(end) => SearchOutcome::Found(Box::new(end), None),
                 None => SearchOutcome::NotFound,
@@ -264,8 +331,7 @@ impl LineSearch {
         };
         let unknown =
             LineEnd { line, heartbeat: None, last: Index(0), time: line.begun, mark: None };
-        self.step =
-            SearchStep::Heartbeats(self.known.filter(|it| it.line == line).unwrap_or(unknown));
+        self.step = SearchStep::Heartbeats(self.known_end(line).unwrap_or(unknown));
         SearchOutcome::Going
     }
 }

@@ -5,7 +5,9 @@
 //! its checkpoints, a checkpoint its manifest before its pieces, and runs go last.
 
 use super::heartbeat::Heartbeat;
-use super::names::{ArchiveLine, CheckpointFolder, CheckpointObject, RunName, cluster_folder};
+use super::names::{
+    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RunName, cluster_folder,
+};
 use super::requests::{list, list_after};
 use super::{ArchiveTask, TaskResult};
 use crate::types::Index;
@@ -86,6 +88,14 @@ impl ArchiveSweep {
         self.deleted
     }
 
+    /// The checkpoint that the next task lists, if all before it goes once it looks whole. A caller that
+    /// can read it, and finds it damaged, answers with an empty listing.
+    #[must_use]
+    pub fn candidate(&self) -> Option<(ArchiveLine, CheckpointFolder)> {
+        let SweepStep::Keep(folders) = &self.step else { return None };
+        self.lines.last().copied().zip(folders.last().copied())
+    }
+
     /// The next task; `None` at the end.
     #[must_use]
     pub fn task(&self) -> Option<ArchiveTask> {
@@ -161,7 +171,7 @@ impl ArchiveSweep {
                 delete(paths(&line.heartbeat_folder(cluster), heartbeats), empty(folders, ALL))
             }
             SweepStep::Keep(mut folders) => match folders.pop() {
-                Some(kept) if CheckpointObject::look_whole(objects) => empty(folders, kept.index),
+                Some(kept) if self.can_rely_on(objects) => empty(folders, kept.index),
                 _ if folders.is_empty() => self.next_line(),
                 _ => SweepStep::Keep(folders),
             },
@@ -172,10 +182,8 @@ impl ArchiveSweep {
                 // A store deletes the objects of one request in any order.
                 let (manifest, pieces): (Vec<_>, _) =
                     found.partition(|object| *object == CheckpointObject::Manifest);
-                delete(
-                    paths(&folder, manifest),
-                    delete(paths(&folder, pieces), empty(folders, end)),
-                )
+                let rest = [paths(&folder, pieces), paths(&folder, CheckpointSize::named(objects))];
+                delete(paths(&folder, manifest), delete(rest.concat(), empty(folders, end)))
             }
             SweepStep::Runs(end) => {
                 let old = paths(&line.log_folder(cluster), runs().filter(|run| run.last <= end));
@@ -201,6 +209,13 @@ impl ArchiveSweep {
         self.lines.extend(found);
         self.lines.sort_unstable_by(|one, other| other.cmp(one));
         if open.is_empty() { SweepStep::Checkpoints } else { SweepStep::Ancestors(open) }
+    }
+
+    /// Whether a checkpoint with this listing makes those before it needless. Of one that does not name its
+    /// size, a server cannot tell: it reads no object.
+    fn can_rely_on(&self, objects: &[(String, u64)]) -> bool {
+        CheckpointObject::look_whole(objects)
+            && (self.thorough || CheckpointSize::named(objects).is_some())
     }
 
     fn is_young(&self, mut times: impl Iterator<Item = u64>) -> bool {

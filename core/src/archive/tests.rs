@@ -121,7 +121,8 @@ fn names_lead_back_and_others_are_none() {
     ] {
         assert_eq!(RunName::parse(other), None, "{other}");
     }
-    let name = "fffffffd-18c00000009-104-103-8ecaead4-2-8050_00000000000000ff-3-c8-18c00000001-1";
+    let name =
+        "fffffffd-18c00000009-104-103-8ecaead4-3-200-2-8050_00000000000000ff-3-c8-18c00000001-1";
     let heartbeat = Heartbeat::parse(name).expect("a heartbeat");
     assert_eq!(
         (heartbeat.number, heartbeat.last, heartbeat.checkpoint.folder),

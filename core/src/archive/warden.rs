@@ -3,12 +3,15 @@
 //! ```text
 //!   confirm what is committed ─► wait for its runs ─► LineCheck ─┬─► heartbeat, delete old ones
 //!                                                                ├─► runs are lost: write them again
+//!                                                                ├─► a run is not of this log: a new line
 //!                                                                └─► else: the writer takes a checkpoint
 //! ```
 
-use super::check::{CheckOutcome, LineCheck, Loss};
+use super::check::{CheckBasis, CheckOutcome, LineCheck, Loss};
 use super::fill::{FillOutcome, RunFill};
-use super::heartbeat::{Heartbeat, StoredCheckpoint};
+use super::heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
+use super::ledger::RunLedger;
+use super::names::RunName;
 use super::planner::{ArchiveEvent, ArchiveOptions};
 use super::requests::{Answer, Requests};
 use super::search::LineEnd;
@@ -42,6 +45,10 @@ pub(super) enum Finding {
     Restorable(Heartbeat, Instant, Option<u64>),
     /// Something is lost.
     Lost(ArchiveEvent),
+    /// It is stored again.
+    Mended(ArchiveEvent),
+    /// The line has this run of another history.
+    Forked(RunName),
 }
 
 #[derive(Debug)]
@@ -55,7 +62,10 @@ enum WardenStep {
     Check(Box<LineCheck>, Instant),
     /// Delete old heartbeats, then rest until this time.
     Delete(Vec<String>, Instant),
-    Refill(Box<RunFill>),
+    /// Write lost entries again. These runs with them are cut short, and go once the log has yielded some.
+    Refill(Box<RunFill>, Vec<String>),
+    /// Delete those runs, whose names may be needed.
+    Discard(Box<RunFill>, Vec<String>),
 }
 
 #[derive(Debug)]
@@ -63,6 +73,9 @@ pub(super) struct LineWarden {
     options: ArchiveOptions,
     /// The newest whole checkpoint; `None` if there is none from which the runs lead to the line's end.
     relied: Option<StoredCheckpoint>,
+    pub(super) ledger: RunLedger,
+    /// The heartbeat of the writer before this one, until a check has passed or the checkpoint is another.
+    inherited: Option<Heartbeat>,
     step: WardenStep,
     requests: Requests,
     /// The last entry that was seen in the store, and how many checks may still trust the runs up to it.
@@ -77,15 +90,17 @@ impl LineWarden {
     /// A confirmation that is at hand serves for the first check.
     pub(super) fn new(
         options: ArchiveOptions,
-        relied: Option<StoredCheckpoint>,
+        inherited: Option<Heartbeat>,
         confirmed: Option<Confirmation>,
     ) -> LineWarden {
         LineWarden {
             options,
-            relied,
+            relied: inherited.map(|heartbeat| heartbeat.checkpoint),
+            ledger: RunLedger::default(),
+            inherited,
             step: confirmed.map_or(WardenStep::Rest(Instant(0)), WardenStep::Await),
             requests: Requests::default(),
-            checked: Index(0),
+            checked: inherited.map_or(Index(0), |heartbeat| heartbeat.last),
             trusting_checks: 0,
             losses: 0,
             checkpoint_at: Instant(0),
@@ -112,9 +127,13 @@ impl LineWarden {
 
     /// A checkpoint is whole. It is checked at once.
     pub(super) fn rely_on(&mut self, checkpoint: StoredCheckpoint) {
-        (self.relied, self.trusting_checks) = (Some(checkpoint), 0);
+        (self.relied, self.inherited, self.trusting_checks) = (Some(checkpoint), None, 0);
+        self.ledger.forget_before(checkpoint.folder.index);
         // Lost runs are still worth writing: they hold the moments before the checkpoint.
-        if !matches!(self.step, WardenStep::Await(_) | WardenStep::Refill(_)) {
+        if !matches!(
+            self.step,
+            WardenStep::Await(_) | WardenStep::Refill(..) | WardenStep::Discard(..)
+        ) {
             self.step = WardenStep::Rest(Instant(0));
         }
     }
@@ -141,9 +160,11 @@ impl LineWarden {
                 if end.last >= committed || mutant!(HeartbeatBeforeRuns) =>
             {
                 let LineEnd { line, last, mark, .. } = *end;
-                let claim = Heartbeat { number: 0, time: date, last, mark, checkpoint };
-                let trusted = (self.trusting_checks > 0).then_some(self.checked);
-                let check = LineCheck::new(self.options.cluster, line, claim, trusted);
+                let runs = RunTally::default();
+                let claim = Heartbeat { number: 0, time: date, last, mark, runs, checkpoint };
+                let LineWarden { checked, inherited, trusting_checks, .. } = *self;
+                let basis = CheckBasis { checked, is_full: trusting_checks == 0, inherited };
+                let check = LineCheck::new(self.options.cluster, line, claim, basis);
                 self.step = WardenStep::Check(Box::new(check), at);
             }
             _ => {}
@@ -152,67 +173,96 @@ impl LineWarden {
             WardenStep::Rest(_) | WardenStep::Await(_) => return None,
             WardenStep::Confirm(_) => ArchiveTask::Confirm,
             WardenStep::Check(check, _) => check.task(),
-            WardenStep::Delete(names, _) => ArchiveTask::Delete { names: names.clone() },
-            WardenStep::Refill(fill) => fill.task(),
+            WardenStep::Delete(names, _) | WardenStep::Discard(_, names) => {
+                ArchiveTask::Delete { names: names.clone() }
+            }
+            WardenStep::Refill(fill, _) => fill.task(),
         };
         self.requests.send(task, now)
     }
 
     pub(super) fn done(&mut self, answer: Answer, now: Instant, end: &LineEnd) -> Option<Finding> {
-        // What a store refuses to delete does no harm.
-        if let WardenStep::Delete(_, until) = self.step {
-            self.step = WardenStep::Rest(until);
-            return None;
+        // What a store refuses to delete does no harm, or is seen by the next check.
+        match core::mem::replace(&mut self.step, WardenStep::Rest(now)) {
+            WardenStep::Delete(_, until) => self.step = WardenStep::Rest(until),
+            WardenStep::Discard(fill, _) => self.step = WardenStep::Refill(fill, Vec::new()),
+            step => {
+                self.step = step;
+                return self.receive(answer, now, end);
+            }
         }
+        None
+    }
+
+    fn receive(&mut self, answer: Answer, now: Instant, end: &LineEnd) -> Option<Finding> {
+        let created = answer.created();
         match (&mut self.step, self.requests.receive(answer, now, &self.options)?) {
             (&mut WardenStep::Confirm(asked), TaskResult::Confirmed(committed)) => {
                 self.step = WardenStep::Await(Confirmation { committed, ..asked });
             }
-            (WardenStep::Check(check, at), result) => match check.done(result) {
-                CheckOutcome::Going => {}
-                CheckOutcome::Lost(loss) => return Some(Finding::Lost(self.mend(loss, now, end))),
-                CheckOutcome::Passed(old) => {
-                    let (heartbeat, at, is_full) = (check.claim, *at, check.trusted.is_none());
-                    let log_bytes = is_full.then_some(check.log_bytes);
-                    self.trusting_checks = match is_full {
-                        true => check.listed / LISTED_PER_CHECK,
-                        false => self.trusting_checks.saturating_sub(1),
-                    };
-                    self.passed(&heartbeat, old, at);
-                    return Some(Finding::Restorable(heartbeat, at, log_bytes));
-                }
-            },
-            (WardenStep::Refill(fill), _) => fill.stored(),
+            (WardenStep::Check(check, _), result) => {
+                let outcome = check.done(result, &mut self.ledger);
+                return self.conclude(outcome, now, end);
+            }
+            (WardenStep::Refill(fill, _), _) => {
+                let (run, bytes) = fill.stored()?;
+                self.ledger.wrote(&run, bytes, created);
+            }
             // Only an answer to another task ends here.
             _ => {}
         }
         None
     }
 
-    fn passed(&mut self, heartbeat: &Heartbeat, old: Vec<String>, at: Instant) {
-        (self.relied, self.checked, self.losses) = (Some(heartbeat.checkpoint), heartbeat.last, 0);
+    /// Acts on a step of the check.
+    fn conclude(&mut self, outcome: CheckOutcome, now: Instant, end: &LineEnd) -> Option<Finding> {
+        match outcome {
+            CheckOutcome::Going => {}
+            CheckOutcome::Later => self.requests.pause_until(now.after(self.options.interval / 10)),
+            CheckOutcome::Unsure => self.give_up_checkpoint(now),
+            CheckOutcome::Lost(loss) => return Some(Finding::Lost(self.mend(loss, now, end))),
+            CheckOutcome::Forked(run) => return Some(Finding::Forked(run)),
+            CheckOutcome::Passed(old) => return self.passed(old),
+        }
+        None
+    }
+
+    fn passed(&mut self, old: Vec<String>) -> Option<Finding> {
+        let WardenStep::Check(check, at) = &self.step else { return None };
+        let (heartbeat, at, is_full) = (check.claim, *at, check.basis.is_full);
+        let log_bytes = is_full.then(|| check.log_bytes());
+        self.trusting_checks = match is_full {
+            true => check.listed / LISTED_PER_CHECK,
+            false => self.trusting_checks.saturating_sub(1),
+        };
+        (self.relied, self.inherited) = (Some(heartbeat.checkpoint), None);
+        (self.checked, self.losses) = (heartbeat.last, 0);
         let until = at.after(self.options.period());
         self.step =
             if old.is_empty() { WardenStep::Rest(until) } else { WardenStep::Delete(old, until) };
+        Some(Finding::Restorable(heartbeat, at, log_bytes))
     }
 
     /// Lost runs are written again, once. After that, only a checkpoint helps.
     fn mend(&mut self, loss: Loss, now: Instant, end: &LineEnd) -> ArchiveEvent {
         let (line, relied) = (end.line, self.relied.map(|it| it.folder));
         (self.losses, self.trusting_checks) = (self.losses.saturating_add(1), 0);
-        match loss {
-            Loss::Entries(entries) if self.losses == 1 => {
-                let time = relied.map_or(line.begun, |folder| folder.time);
-                self.step = WardenStep::Refill(Box::new(RunFill::new(line, entries, time)));
+        let event = match loss {
+            Loss::Entries(entries, _) | Loss::Bytes(entries) => {
+                ArchiveEvent::EntriesLost { line, entries }
             }
-            _ => self.give_up_checkpoint(now),
-        }
-        match loss {
-            Loss::Entries(entries) => ArchiveEvent::EntriesLost { line, entries },
             Loss::Checkpoint => {
                 ArchiveEvent::CheckpointLost { line, index: relied.map_or(Index(0), |it| it.index) }
             }
+        };
+        match loss {
+            Loss::Entries(entries, cut) if self.losses == 1 => {
+                let time = relied.map_or(line.begun, |folder| folder.time);
+                self.step = WardenStep::Refill(Box::new(RunFill::new(line, entries, time)), cut);
+            }
+            _ => self.give_up_checkpoint(now),
         }
+        event
     }
 
     fn give_up_checkpoint(&mut self, now: Instant) {
@@ -221,20 +271,37 @@ impl LineWarden {
         (self.relied, self.step) = (None, WardenStep::Rest(now));
     }
 
-    /// Reads lost entries from the log. If it does not yield them, a checkpoint has to do.
+    /// Carries out [`ArchiveTask::ReadLog`].
     pub(super) fn read_log(
         &mut self,
         source: &mut dyn LogSource,
         applied: (Index, Term),
         now: Instant,
+        end: &LineEnd,
+    ) -> Option<Finding> {
+        let WardenStep::Check(check, _) = &mut self.step else {
+            return self.read_lost(source, applied, now).map(Finding::Mended);
+        };
+        // What cannot be read cannot be vouched for.
+        let outcome = check.read_log(source, applied, self.options.run_bytes, &mut self.ledger);
+        self.conclude(outcome.unwrap_or(CheckOutcome::Unsure), now, end)
+    }
+
+    /// Reads lost entries from the log. If it does not yield them, a checkpoint has to do.
+    fn read_lost(
+        &mut self,
+        source: &mut dyn LogSource,
+        applied: (Index, Term),
+        now: Instant,
     ) -> Option<ArchiveEvent> {
-        let WardenStep::Refill(fill) = &mut self.step else { return None };
+        let step = core::mem::replace(&mut self.step, WardenStep::Rest(now));
+        let WardenStep::Refill(mut fill, cut) = step else { return None };
         match fill.read_log(source, applied, &self.options) {
-            Ok(FillOutcome::Going) => {}
+            Ok(FillOutcome::Going) if cut.is_empty() => self.step = WardenStep::Refill(fill, cut),
+            Ok(FillOutcome::Going) => self.step = WardenStep::Discard(fill, cut),
             Ok(FillOutcome::Done) => {
-                let (line, filled) = (fill.line, fill.filled());
-                self.step = WardenStep::Rest(now);
-                return filled.map(|entries| ArchiveEvent::Filled { line, entries });
+                let line = fill.line;
+                return fill.filled().map(|entries| ArchiveEvent::Filled { line, entries });
             }
             Ok(FillOutcome::Exhausted | FillOutcome::Gone(_)) | Err(Unreadable) => {
                 self.give_up_checkpoint(now);

@@ -2,11 +2,14 @@
 //! last one has grown, and what is too old goes. Its warden sees to it that all this stays in the store.
 
 use super::heartbeat::StoredCheckpoint;
-use super::names::{ArchiveLine, CheckpointFolder, CheckpointObject, RUN_ENTRIES_MAX, RunName};
+use super::names::{
+    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RUN_ENTRIES_MAX, RunName,
+};
 use super::planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, Report, Restorable};
 use super::requests::{Answer, Requests};
 use super::run::encode_run;
 use super::search::LineEnd;
+use super::survey::EntryGap;
 use super::sweep::ArchiveSweep;
 use super::warden::{Confirmation, Finding, LineWarden};
 use super::{ArchiveManifest, ArchiveTask, SnapshotInfo, TaskResult};
@@ -42,6 +45,8 @@ struct CheckpointUpload {
     folder: CheckpointFolder,
     manifest: ArchiveManifest,
     piece: Option<Bytes>,
+    /// What is stored so far.
+    size: CheckpointSize,
 }
 
 /// The task in progress.
@@ -60,6 +65,8 @@ pub(super) enum WriterOutcome {
     Going,
     /// The log no longer holds what comes next. It begins with this entry.
     Gone(Index),
+    /// A copy of the cluster has written to the line.
+    Forked,
 }
 
 #[derive(Debug)]
@@ -121,7 +128,7 @@ impl LineWriter {
             log_bytes: 0,
             recent_bytes: 0,
             is_busy: false,
-            warden: LineWarden::new(options.clone(), relied, None),
+            warden: LineWarden::new(options.clone(), end.heartbeat, None),
             sweep_before: None,
             sweep: None,
             job: WriterJob::Run,
@@ -249,28 +256,34 @@ impl LineWriter {
         let Some(relied) = self.warden.relied() else { return self.warden.needs_checkpoint(now) };
         let quarter = self.options.retention_millis() / 4;
         let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint_time) > quarter;
-        let enough = relied.bytes.max(self.options.checkpoint_log_bytes);
+        let enough = relied.size.bytes.max(self.options.checkpoint_log_bytes);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
         self.needs_checkpoint || long || old
     }
 
     /// Takes the answer to the task.
-    pub(super) fn done(&mut self, answer: Answer, now: Instant, date: u64, report: &mut Report) {
+    pub(super) fn done(
+        &mut self,
+        answer: Answer,
+        now: Instant,
+        date: u64,
+        report: &mut Report,
+    ) -> WriterOutcome {
+        let created = answer.created();
         match self.job {
             WriterJob::Run => {
                 if self.run_requests.receive(answer, now, &self.options).is_some() {
-                    self.run_done(now);
+                    self.run_done(now, created);
                 }
             }
             WriterJob::Check => {
-                if let Some(finding) = self.warden.done(answer, now, &self.end) {
-                    self.check_done(finding, report);
-                }
+                let finding = self.warden.done(answer, now, &self.end);
+                return self.check_done(finding, report);
             }
             WriterJob::Checkpoint => {
                 if let Some(result) = self.checkpoint_requests.receive(answer, now, &self.options) {
-                    self.checkpoint_done(result, date, report);
+                    self.checkpoint_done(result, created, date, report);
                 }
             }
             WriterJob::Sweep => {
@@ -279,10 +292,12 @@ impl LineWriter {
                 }
             }
         }
+        WriterOutcome::Going
     }
 
-    fn run_done(&mut self, now: Instant) {
+    fn run_done(&mut self, now: Instant, created: Option<u64>) {
         let Some(run) = self.run.take() else { return };
+        self.warden.ledger.wrote(&run.name, run.bytes.len() as u64, created);
         self.log_bytes += run.bytes.len() as u64;
         self.count_growth(run.bytes.len(), run.end);
         self.end.extend(run.name.last, run.name.latest, run.name.mark);
@@ -300,10 +315,11 @@ impl LineWriter {
         self.recent_bytes = if end { 0 } else { recent };
     }
 
-    fn check_done(&mut self, finding: Finding, report: &mut Report) {
+    fn check_done(&mut self, finding: Option<Finding>, report: &mut Report) -> WriterOutcome {
+        let (cluster, line) = (self.options.cluster, self.end.line);
         match finding {
-            Finding::Restorable(heartbeat, at, log_bytes) => {
-                let (cluster, line) = (self.options.cluster, self.end.line);
+            None => {}
+            Some(Finding::Restorable(heartbeat, at, log_bytes)) => {
                 self.end.heartbeat = Some(heartbeat);
                 report.restorable = Some(Restorable::confirmed(line, heartbeat, at));
                 // The runs of earlier writers count, too.
@@ -314,12 +330,21 @@ impl LineWriter {
                     self.sweep = Some(ArchiveSweep::of_writer(cluster, line, before));
                 }
             }
-            Finding::Lost(event) => {
+            Some(Finding::Lost(event)) => {
                 // Older objects may now be all that leads to a moment.
                 (self.sweep, self.end.heartbeat, report.restorable) = (None, None, None);
                 report.events.push(event);
             }
+            Some(Finding::Mended(event)) => report.events.push(event),
+            Some(Finding::Forked(RunName { first, last, .. })) => {
+                report.restorable = None;
+                report
+                    .events
+                    .push(ArchiveEvent::Forked { line, entries: EntryGap { first, last } });
+                return WriterOutcome::Forked;
+            }
         }
+        WriterOutcome::Going
     }
 
     fn begin_upload(&mut self, snapshot: SnapshotInfo, date: u64) {
@@ -329,7 +354,13 @@ impl LineWriter {
         (self.needs_checkpoint, self.log_bytes) = (false, 0);
     }
 
-    fn checkpoint_done(&mut self, result: TaskResult, date: u64, report: &mut Report) {
+    fn checkpoint_done(
+        &mut self,
+        result: TaskResult,
+        created: Option<u64>,
+        date: u64,
+        report: &mut Report,
+    ) {
         if let TaskResult::Snapshot(snapshot) = result {
             return self.begin_upload(snapshot, date);
         }
@@ -343,10 +374,11 @@ impl LineWriter {
                 upload.manifest.add(&piece);
                 upload.piece = Some(piece);
             }
-            TaskResult::Done if upload.piece.take().is_none() => {
+            TaskResult::Done if !upload.is_stored() => upload.count_stored(created),
+            TaskResult::Done => {
                 let SnapshotInfo { index, bytes, .. } = upload.manifest.snapshot;
                 report.notes.push(ArchiveNote::CheckpointArchived { index, bytes });
-                self.warden.rely_on(upload.stored());
+                self.warden.rely_on(StoredCheckpoint { folder: upload.folder, size: upload.size });
                 self.upload = None;
                 // If the clock has jumped ahead since, nothing is too old yet.
                 let known = date.min(self.previous_time);
@@ -372,11 +404,11 @@ impl LineWriter {
         source: &mut dyn LogSource,
         applied: (Index, Term),
         now: Instant,
-        events: &mut Vec<ArchiveEvent>,
+        report: &mut Report,
     ) -> WriterOutcome {
         if self.job == WriterJob::Check {
-            events.extend(self.warden.read_log(source, applied, now));
-            return WriterOutcome::Going;
+            let finding = self.warden.read_log(source, applied, now, &self.end);
+            return self.check_done(finding, report);
         }
         self.read_run(source, applied, now).unwrap_or_else(|Unreadable| {
             self.run_requests.back_off(now, &self.options);
@@ -432,18 +464,23 @@ impl CheckpointUpload {
         let member = options.member;
         let folder = CheckpointFolder { index, term, revision, time: date, member };
         let manifest = ArchiveManifest { cluster: options.cluster, snapshot, pieces: Vec::new() };
-        CheckpointUpload { folder, manifest, piece: None }
+        CheckpointUpload { folder, manifest, piece: None, size: CheckpointSize::default() }
     }
 
     fn is_read(&self) -> bool {
         self.manifest.bytes() >= self.manifest.snapshot.bytes
     }
 
-    /// What a listing shows of it in the end.
-    fn stored(&self) -> StoredCheckpoint {
-        let objects = self.manifest.pieces.len() as u64 + 1;
-        let bytes = self.manifest.bytes() + self.manifest.encode().len() as u64;
-        StoredCheckpoint { folder: self.folder, objects, bytes }
+    /// Whether the pieces and the manifest are in the store. Then only their size remains to be recorded.
+    fn is_stored(&self) -> bool {
+        self.size.objects > self.manifest.pieces.len() as u64
+    }
+
+    /// Counts the piece or the manifest that was sent, with the size that it was `created` with.
+    fn count_stored(&mut self, created: Option<u64>) {
+        let sent = self.piece.take().unwrap_or_else(|| self.manifest.encode());
+        self.size.objects += 1;
+        self.size.bytes += created.unwrap_or(sent.len() as u64);
     }
 
     fn task(&self, line: &str, piece_bytes: usize) -> ArchiveTask {
@@ -457,6 +494,10 @@ impl CheckpointUpload {
         }
         if !self.is_read() {
             return ArchiveTask::ReadPiece { bytes: piece_bytes };
+        }
+        if self.is_stored() {
+            let name = format!("{line}{}/{}", self.folder, self.size);
+            return ArchiveTask::Put { name, bytes: Bytes::new() };
         }
         ArchiveTask::Put { name: name(CheckpointObject::Manifest), bytes: self.manifest.encode() }
     }

@@ -146,6 +146,8 @@ pub(crate) struct ObjectMap {
     pub(crate) objects: BTreeMap<String, Bytes>,
     /// Whether every request fails.
     is_away: bool,
+    /// Whether it seems empty and takes nothing, like a file share that is not mounted.
+    pub(crate) is_unmounted: bool,
     /// The size of the largest object that was sent.
     largest: usize,
     /// How often an object was written that existed.
@@ -154,14 +156,22 @@ pub(crate) struct ObjectMap {
     pub(crate) refuses_deletes: bool,
     /// The number of objects that were listed.
     pub(crate) listed: usize,
+    /// The bytes that encryption adds to each object.
+    pub(crate) overhead: usize,
 }
 
 impl ObjectMap {
-    fn below(&self, folder: &str) -> Vec<(String, u64)> {
+    pub(crate) fn below(&self, folder: &str) -> Vec<(String, u64)> {
         let named = |(name, bytes): (&String, &Bytes)| {
             Some((name.strip_prefix(folder)?.to_owned(), bytes.len() as u64))
         };
         self.objects.range(folder.to_owned()..).map_while(named).collect()
+    }
+
+    pub(crate) fn folders(&self, folder: &str) -> Vec<String> {
+        let names = self.below(folder).into_iter();
+        let folders = names.filter_map(|(name, _)| Some(name.split_once('/')?.0.into()));
+        folders.collect::<BTreeSet<String>>().into_iter().collect()
     }
 
     /// Lets a member write its archive until there is nothing to do. Times are in seconds. Returns the
@@ -213,13 +223,12 @@ impl ObjectMap {
             {
                 TaskResult::Failed
             }
+            ArchiveTask::Folders { .. } if self.is_unmounted => TaskResult::Names(Vec::new()),
+            ArchiveTask::Objects { .. } if self.is_unmounted => TaskResult::Objects(Vec::new()),
+            ArchiveTask::Put { .. } if self.is_unmounted => TaskResult::Failed,
             ArchiveTask::Objects { .. } if self.refuses_lists => TaskResult::Failed,
             ArchiveTask::Delete { .. } if self.refuses_deletes => TaskResult::Failed,
-            ArchiveTask::Folders { folder } => {
-                let names = self.below(&folder).into_iter();
-                let folders = names.filter_map(|(name, _)| Some(name.split_once('/')?.0.into()));
-                TaskResult::Names(folders.collect::<BTreeSet<String>>().into_iter().collect())
-            }
+            ArchiveTask::Folders { folder } => TaskResult::Names(self.folders(&folder)),
             ArchiveTask::Objects { folder, after, .. } => {
                 let later = self.below(&folder).into_iter().filter(|(name, _)| *name > after);
                 let page: Vec<_> = later.take(PAGE).collect();
@@ -240,10 +249,16 @@ impl ObjectMap {
             ArchiveTask::ReadPiece { bytes } => {
                 TaskResult::Piece(Bytes::from(vec![7; bytes.min(100)]))
             }
-            ArchiveTask::Put { name, bytes } => {
-                self.repeated += usize::from(self.objects.contains_key(&name));
-                self.objects.entry(name).or_insert(bytes);
+            ArchiveTask::Put { name, .. } if self.objects.contains_key(&name) => {
+                self.repeated += 1;
                 TaskResult::Done
+            }
+            ArchiveTask::Put { name, bytes } => {
+                let overhead = if bytes.is_empty() { 0 } else { self.overhead };
+                let stored = [&bytes[..], &vec![0; overhead]].concat();
+                planner.created(now, stored.len() as u64);
+                self.objects.insert(name, stored.into());
+                return true;
             }
             ArchiveTask::Delete { names } => {
                 self.objects.retain(|name, _| !names.contains(name));
@@ -279,7 +294,8 @@ impl ObjectMap {
         while next <= end {
             let run =
                 run_with(&runs, next).unwrap_or_else(|| panic!("{next:?} of {line} is missing"));
-            let entries = decode_run(CLUSTER, run, &self.objects[&format!("{folder}{run}")]);
+            let stored = &self.objects[&format!("{folder}{run}")];
+            let entries = decode_run(CLUSTER, run, &stored.slice(..stored.len() - self.overhead));
             for logged in entries.expect("it is as it was written") {
                 let (_, bytes) = &log.entries[logged.entry.index.0 as usize - 1];
                 assert_eq!(logged.entry.bytes, bytes);
@@ -297,7 +313,12 @@ pub(crate) const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Commits some entries.
 pub(crate) fn write(log: &mut MemberLog, seed: u64, count: u64) {
     let added: Vec<_> = (0..count).map(|at| payload(seed + at, 20)).collect();
-    log.append(log.entries.len(), &added);
+    commit(log, &added);
+}
+
+/// Commits entries with this data. One without any is that of an election.
+pub(crate) fn commit(log: &mut MemberLog, added: &[Bytes]) {
+    log.append(log.entries.len(), added);
     log.committed = log.entries.len();
     log.settle();
 }

@@ -1,9 +1,10 @@
 //! Tests of what an archive's writer checks and mends, and of what the other members know and add.
 
-use crate::archive::{CLUSTER, INTERVAL, MONTH, MemberLog, ObjectMap, write};
+use crate::archive::{CLUSTER, INTERVAL, MONTH, MemberLog, ObjectMap, commit, write};
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, EntryGap, Heartbeat,
+    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveSweep, ArchiveTask, EntryGap,
+    Heartbeat, TaskResult,
 };
 use keel_core::types::{Index, Instant, NodeId};
 use std::ops::Range;
@@ -29,6 +30,22 @@ impl Archived {
     fn new(retention: Duration) -> Archived {
         let (log, store) = (MemberLog::new(), ObjectMap::default());
         Archived { log, store, planner: planner(1, retention) }
+    }
+
+    /// The same with objects that are larger than what is sent.
+    fn encrypted(retention: Duration) -> Archived {
+        let mut cluster = Archived::new(retention);
+        cluster.store.overhead = 200;
+        cluster
+    }
+
+    /// Deletes the objects with a part of a name, or cuts their last byte off.
+    fn damage(&mut self, part: &str, is_cut: bool) {
+        for name in self.names(part) {
+            let mut bytes = self.store.objects.remove(&name).expect("it was listed");
+            bytes.truncate(bytes.len().saturating_sub(1));
+            self.store.objects.extend(is_cut.then_some((name, bytes)));
+        }
     }
 
     /// Commits an entry every five seconds, and archives it.
@@ -59,26 +76,177 @@ fn what_the_store_loses_is_mended_at_the_next_check() {
     let run = "/log/0000000000000004";
     let cases = [
         (run, false, 0),
-        (run, true, 1),
+        (run, true, 0),
+        // No check has seen this one yet.
+        ("/log/0000000000000012", true, 0),
         ("/state-", false, 1),
         ("/state-", true, 1),
         ("/manifest", false, 1),
+        ("/manifest", true, 1),
         ("/", false, 1),
     ];
     for (part, is_cut, checkpoints) in cases {
-        let mut cluster = Archived::new(MONTH);
+        let mut cluster = Archived::encrypted(MONTH);
         cluster.write(5..100);
-        for name in cluster.names(part) {
-            match is_cut {
-                true => cluster.store.objects.insert(name, Bytes::new()),
-                false => cluster.store.objects.remove(&name),
-            };
-        }
+        cluster.damage(part, is_cut);
         let notes = cluster.write(100..130);
         assert_eq!(notes.len(), checkpoints, "{part}: {notes:?}");
         assert!(!cluster.planner.take_events().is_empty(), "{part}: it is said");
         assert_eq!(age(&cluster.planner, 130), Some(5), "{part}");
         cluster.check_restorable();
+    }
+}
+
+#[test]
+fn a_run_that_is_cut_short_and_cannot_be_deleted_is_bridged_by_a_checkpoint() {
+    let mut cluster = Archived::encrypted(MONTH);
+    cluster.write(5..100);
+    cluster.store.refuses_deletes = true;
+    cluster.damage("/log/0000000000000004", true);
+    let notes = cluster.write(100..130);
+    assert!(matches!(notes[..], [ArchiveNote::CheckpointArchived { .. }]), "{notes:?}");
+    cluster.check_restorable();
+}
+
+#[test]
+fn the_next_writer_sees_what_was_cut_short_before_its_turn() {
+    // The run that is cut, and the bytes of encryption; whether a checkpoint follows. The heartbeat has
+    // counted the first run, and the log tells the size of the second.
+    for (run, overhead, checkpoints) in
+        [("none", 200, 0), ("0000000000000004", 200, 1), ("0000000000000012", 0, 0)]
+    {
+        let mut cluster = Archived::new(MONTH);
+        cluster.store.overhead = overhead;
+        cluster.write(5..100);
+        cluster.damage(&format!("/log/{run}"), true);
+        cluster.planner = planner(2, MONTH);
+        let notes = cluster.write(100..105);
+        assert_eq!(notes.len(), 1 + checkpoints, "{run}: {notes:?}");
+        assert_eq!(cluster.planner.take_events().is_empty(), run == "none", "{run}");
+        assert_eq!(age(&cluster.planner, 100), Some(0), "{run}");
+        cluster.check_restorable();
+    }
+}
+
+/// A cluster with three entries, and a copy of its log.
+fn copied() -> (Archived, MemberLog) {
+    let (mut cluster, mut copy) = (Archived::new(MONTH), MemberLog::new());
+    cluster.write(5..20);
+    (5..20).step_by(5).for_each(|now| write(&mut copy, now, 1));
+    (cluster, copy)
+}
+
+#[test]
+fn a_writer_leaves_the_line_that_a_copy_of_its_cluster_has_continued() {
+    let (election, command) = (Bytes::new, || Bytes::from("of the copy"));
+    // What the copy commits, how many entries the cluster does, and whether its member then starts again.
+    let cases = [
+        (vec![election(), command()], 5, false),
+        (vec![election(), command()], 5, true),
+        (vec![election()], 1, false),
+        (vec![election()], 1, true),
+        (vec![election()], 0, false),
+        (vec![election()], 0, true),
+        (vec![election(), command(), command()], 0, false),
+    ];
+    for (case, (entries, own, restarts)) in cases.into_iter().enumerate() {
+        let (mut cluster, mut copy) = copied();
+        commit(&mut copy, &entries);
+        let notes = cluster.store.archive(&copy, 20, &mut planner(1, MONTH));
+        assert!(matches!(notes[..], [ArchiveNote::Continued { .. }]), "it cannot know: {notes:?}");
+        write(&mut cluster.log, 1000, own);
+        if restarts {
+            cluster.planner = planner(1, MONTH);
+        }
+        for now in (25..70).step_by(5) {
+            cluster.store.archive(&cluster.log, now, &mut cluster.planner);
+        }
+        let lines: Vec<_> = cluster.store.lines().into_keys().collect();
+        assert_eq!(lines.len(), 2, "case {case}");
+        assert_eq!(cluster.planner.heartbeat().map(|it| it.0), Some(lines[1]), "case {case}");
+        assert_eq!(cluster.names("/follows/"), [""; 0], "case {case}: the line is the copy's now");
+        cluster.check_restorable();
+    }
+}
+
+#[test]
+fn no_member_takes_the_heartbeats_of_a_copy_for_its_own() {
+    // The entries of the cluster, whose writer hangs, and the age that another member then reports.
+    for (own, expected) in [(5, None), (0, Some(495))] {
+        let ((mut cluster, mut copy), mut follower) = (copied(), planner(2, MONTH));
+        let mut writer = planner(1, MONTH);
+        while cluster.store.step_as(&cluster.log, (19, 19), &mut follower, false) {}
+        write(&mut copy, 2000, 2);
+        write(&mut cluster.log, 1000, own);
+        for now in (20..=500).step_by(20) {
+            cluster.store.archive(&copy, now, &mut writer);
+            while cluster.store.step_as(&cluster.log, (now, now), &mut follower, false) {}
+        }
+        assert_eq!(age(&follower, 500), expected);
+    }
+}
+
+#[test]
+fn a_line_that_the_store_did_not_show_at_the_start_is_completed() {
+    let mut cluster = Archived::new(MONTH);
+    cluster.write(5..20);
+    (cluster.planner, cluster.store.is_unmounted) = (planner(1, MONTH), true);
+    write(&mut cluster.log, 1000, 200);
+    cluster.write(20..200);
+    cluster.store.is_unmounted = false;
+    let is_filled = |event| matches!(event, ArchiveEvent::Filled { .. });
+    for now in 200..300 {
+        while cluster.store.step(&cluster.log, (now, now), &mut cluster.planner) {
+            let needed = cluster.planner.needed_after();
+            assert!(needed <= Index(3) || cluster.names("/log/0000000000000004-").len() == 1);
+        }
+    }
+    assert!(cluster.planner.take_events().into_iter().any(is_filled));
+    let lines: Vec<_> = cluster.store.lines().into_iter().collect();
+    let [(earlier, first), (_, later)] = &lines[..] else { panic!("{lines:?}") };
+    assert_eq!(cluster.store.check_entries(*earlier, first[0].index, &cluster.log), later[0].index);
+}
+
+#[test]
+fn no_sweep_relies_on_a_checkpoint_that_is_not_whole() {
+    // What happens to the second checkpoint, and whether the first one then stays when that has grown old:
+    // under a server, and under an operator who cannot read it.
+    for (object, is_cut, stays) in [
+        ("none", false, [false, false]),
+        ("state-00000001", false, [true, true]),
+        ("state-00000001", true, [true, true]),
+        ("state-00000000", true, [true, true]),
+        ("manifest", true, [true, true]),
+        ("size-", false, [true, false]),
+    ] {
+        let retention = Duration::from_secs(400);
+        let options = ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, retention);
+        let planner =
+            ArchivePlanner::new(ArchiveOptions { piece_bytes: 60, ..options }, Instant(0));
+        let mut cluster = Archived { planner, ..Archived::encrypted(retention) };
+        cluster.write(5..300);
+        let (line, checkpoints) = cluster.store.lines().pop_first().expect("there is a line");
+        cluster.damage(&format!("{}/{object}", checkpoints[1]), is_cut);
+        let first = format!("{}/manifest", checkpoints[0]);
+        let mut sweep = ArchiveSweep::new(CLUSTER, line, checkpoints[1].time + 1);
+        let mut is_pruned = false;
+        while let Some(task) = sweep.task() {
+            sweep.done(match task {
+                ArchiveTask::Folders { folder } => {
+                    TaskResult::Names(cluster.store.folders(&folder))
+                }
+                ArchiveTask::Objects { folder, .. } => {
+                    TaskResult::Objects(cluster.store.below(&folder))
+                }
+                ArchiveTask::Delete { names } => {
+                    is_pruned |= names.iter().any(|name| name.ends_with(&first));
+                    TaskResult::Done
+                }
+                other => panic!("{other:?}"),
+            });
+        }
+        cluster.write(300..700);
+        assert_eq!([!cluster.names(&first).is_empty(), !is_pruned], stays, "{object}");
     }
 }
 

@@ -155,11 +155,21 @@ impl ArchiveStore {
     ///
     /// The store's error.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+        self.create(name, bytes).await.map(drop)
+    }
+
+    /// The same. Returns the size of the object in the store, unless there was one before.
+    ///
+    /// # Errors
+    ///
+    /// The store's error.
+    pub async fn create(&self, name: &str, bytes: Bytes) -> Result<Option<u64>, Failure> {
         let payload = PutPayload::from(self.keys.encrypt(bytes)?);
+        let size = payload.content_length() as u64;
         match self.creator.create(&self.path(name), payload).await {
-            Ok(()) => Ok(()),
+            Ok(()) => Ok(Some(size)),
             // S3's conflict (409) has this error, too, and leaves no object.
-            Err(Error::AlreadyExists { .. }) if self.is_listed(name).await? => Ok(()),
+            Err(Error::AlreadyExists { .. }) if self.is_listed(name).await? => Ok(None),
             Err(error) => Err(self.failure("write", name, &error)),
         }
     }

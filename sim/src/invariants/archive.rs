@@ -1,19 +1,20 @@
 //! Every state that an archive can restore is one that the cluster had. What a heartbeat calls restorable
 //! was so when it was checked. The survey on which `verify` rests finds all damage, and nothing else.
+//! No heartbeat vouches for the run of a copy of the cluster, and no sweep relies on a damaged checkpoint.
 
 use super::Violation;
 use super::committed::CommittedHistory;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
-    RunName, cluster_folder, decode_run, run_with,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat,
+    LineSurvey, RunMerge, RunName, cluster_folder, decode_run, run_with,
 };
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
 use keel_wire::files::MemorySpill;
 use keel_wire::files::restore::restore_database;
 use keel_wire::messages::convert::decode_entry;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
@@ -37,6 +38,7 @@ impl<'a> LineObjects<'a> {
                 self.heartbeat = self.heartbeat.max(Some(Heartbeat::parse(name)?))
             }
             ("follows", line) => drop(ArchiveLine::parse(line)?),
+            (_, object) if CheckpointSize::parse(object).is_some() => {}
             (folder, object) => {
                 let checkpoint =
                     self.checkpoints.entry(CheckpointFolder::parse(folder)?).or_default();
@@ -75,7 +77,7 @@ pub(crate) fn violation(what: impl Into<String>) -> Violation {
 }
 
 /// The line of an object, and its name in the line's folder.
-fn place(name: &str, cluster: u64) -> Option<(ArchiveLine, &str)> {
+pub(crate) fn place(name: &str, cluster: u64) -> Option<(ArchiveLine, &str)> {
     let (line, name) = name.strip_prefix(&cluster_folder(cluster))?.split_once('/')?;
     Some((ArchiveLine::parse(line)?, name))
 }
@@ -84,6 +86,98 @@ fn place(name: &str, cluster: u64) -> Option<(ArchiveLine, &str)> {
 pub(crate) fn heartbeat_of(name: &str, cluster: u64) -> Option<(ArchiveLine, Heartbeat)> {
     let (line, name) = place(name, cluster)?;
     Some((line, Heartbeat::parse(name.strip_prefix("heartbeat/")?)?))
+}
+
+/// The run that an object is, and its line.
+pub(crate) fn run_of(name: &str, cluster: u64) -> Option<(ArchiveLine, RunName)> {
+    let (line, name) = place(name, cluster)?;
+    Some((line, RunName::parse(name.strip_prefix("log/")?)?))
+}
+
+/// The checkpoint in whose folder an object is, and its line.
+pub(crate) fn checkpoint_of(name: &str, cluster: u64) -> Option<(ArchiveLine, CheckpointFolder)> {
+    let (line, name) = place(name, cluster)?;
+    Some((line, CheckpointFolder::parse(name.split_once('/')?.0)?))
+}
+
+/// Whether a checkpoint is whole.
+pub(crate) fn is_whole(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+    (line, folder): (ArchiveLine, CheckpointFolder),
+) -> bool {
+    lines(objects, cluster)
+        .is_ok_and(|all| all.get(&line).is_some_and(|it| it.whole().contains(&folder)))
+}
+
+/// Checks that a checkpoint may be deleted: its line has no moment since `before`, or a later checkpoint
+/// is among those that were `fit` to take its place.
+pub(crate) fn check_deletion(
+    objects: &BTreeMap<String, Bytes>,
+    cluster: u64,
+    (line, folder): (ArchiveLine, CheckpointFolder),
+    fit: &BTreeSet<(ArchiveLine, CheckpointFolder)>,
+    before: u64,
+) -> Result<(), Violation> {
+    let found = lines(objects, cluster)?.remove(&line).unwrap_or_default();
+    let is_young = found.heartbeat.is_some_and(|heartbeat| heartbeat.time >= before);
+    match is_young && !fit.iter().any(|it| it.0 == line && it.1 > folder) {
+        true => {
+            Err(violation(format!("{folder} of {line} goes, and no later checkpoint was whole")))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Checks that a heartbeat's moment needs none of the runs that a copy had written before it.
+pub(crate) fn check_unforked(
+    copied: &BTreeMap<String, (u64, Bytes)>,
+    cluster: u64,
+    line: ArchiveLine,
+    heartbeat: &Heartbeat,
+) -> Result<(), Violation> {
+    let earlier = copied.iter().filter(|(_, (date, _))| *date < heartbeat.time);
+    let mut runs = earlier.filter_map(|(name, _)| run_of(name, cluster));
+    match runs.find(|(of, run)| *of == line && run.last > heartbeat.checkpoint.folder.index) {
+        Some((_, run)) => Err(violation(format!("{line} gets {heartbeat} beside a copy's {run}"))),
+        None => Ok(()),
+    }
+}
+
+/// Merges the runs of each line as the tools do. They must find a fork at the first entry that both the
+/// cluster and a copy have written, and yield every entry before it once.
+pub(crate) fn check_forks(
+    objects: &BTreeMap<String, Bytes>,
+    copied: &BTreeMap<String, (u64, Bytes)>,
+    cluster: u64,
+) -> Result<(), Violation> {
+    for (line, LineObjects { mut runs, .. }) in lines(objects, cluster)? {
+        let copies =
+            copied.iter().filter_map(|(name, (_, bytes))| Some((run_of(name, cluster)?, bytes)));
+        let copies: Vec<_> =
+            copies.filter(|((of, _), _)| *of == line).map(|(it, bytes)| (it.1, bytes)).collect();
+        runs.extend(copies.iter().copied());
+        let holders =
+            |index| runs.keys().filter(|run| run.first <= index && index <= run.last).count();
+        let fork =
+            copies.iter().map(|(run, _)| run.first).filter(|index| holders(*index) > 1).min();
+        let (mut merge, mut merged) = (RunMerge::default(), Vec::new());
+        for (run, bytes) in &runs {
+            merged.extend(merge.take_before(run.first));
+            merge.add(decode_run(cluster, run, bytes).map_err(violation)?);
+        }
+        merged.extend(merge.take_before(Index(u64::MAX)));
+        let held = runs.keys().flat_map(|run| run.first.0..=run.last.0).map(Index);
+        let expected: BTreeSet<_> =
+            held.filter(|index| fork.is_none_or(|it| *index < it)).collect();
+        if merge.fork() != fork || !merged.iter().map(|it| it.entry.index).eq(expected) {
+            return Err(violation(format!(
+                "{line} forks at {fork:?}; its merge at {:?}",
+                merge.fork()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn lines(

@@ -75,9 +75,11 @@ pub struct Knobs {
     pub archive: Duration,
     /// Per mille of requests to the archive's store that fail; half of them have an effect.
     pub store_faults: u64,
-    /// Per mille of requests at which that store loses objects, or does not store one that it seems to have.
+    /// Per mille of requests at which that store loses objects, cuts one short, or does not store one that it
+    /// seems to have; with a `stranger`, also at which a copy of the cluster adds a run to its line.
     pub store_losses: u64,
-    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions.
+    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions. With 8 it refuses
+    /// all but listings, and those are empty, as in a file share that is not mounted.
     pub store_refuses: u64,
     /// Per mille of an archiver's steps at which another cluster with the same id writes to that store.
     pub stranger: u64,

@@ -13,21 +13,23 @@ use crate::member::CLUSTER;
 use crate::plan::Knobs;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, EntryGap, Heartbeat,
-    SnapshotInfo, TaskResult,
+    ArchiveEvent, ArchiveLine, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask,
+    CheckpointFolder, EntryGap, Heartbeat, SnapshotInfo, TaskResult,
 };
 use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
 use keel_core::{Index, Input, Instant, NodeId, Order, Status, Ticket};
 use keel_wire::files::bbolt::{Contents, export};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When a simulation begins, in milliseconds since 1970.
 const BEGIN: u64 = 1_700_000_000_000;
 /// The most intervals for which a heartbeat of a healthy archive is the newest that a member knows.
 const AGE_INTERVALS: u32 = 8;
+/// The retention, in intervals.
+const RETENTION_INTERVALS: u32 = 20;
 /// A gap in the log also ends the search for a line, in each turn to write; but not this often.
 const LINES_AT_GAP_MAX: u32 = 8;
 /// The most segments of the log that are kept for the archive.
@@ -38,19 +40,25 @@ pub(super) struct SharedArchive {
     store: ObjectStore,
     /// The last entry that any member had applied, by the dates at which an archiver asked for that.
     applied: BTreeMap<u64, Index>,
+    /// The checkpoints that were older than the retention and whole when they were listed.
+    fit: BTreeSet<(ArchiveLine, CheckpointFolder)>,
 }
 
 impl SharedArchive {
     pub(super) fn new(seed: u64) -> SharedArchive {
-        SharedArchive { store: ObjectStore::new(seed), applied: BTreeMap::new() }
+        SharedArchive {
+            store: ObjectStore::new(seed),
+            applied: BTreeMap::new(),
+            fit: BTreeSet::new(),
+        }
     }
 
-    /// Carries out a request, and checks what it claims and what it leaves.
+    /// Carries out a request, and checks what it claims and what it leaves. What is older than `before` may go.
     fn request(
         &mut self,
         task: ArchiveTask,
         wrong: StoreFaults,
-        date: u64,
+        (date, before): (u64, u64),
     ) -> Result<Response, Violation> {
         let changed = match &task {
             ArchiveTask::Put { name, .. } => std::slice::from_ref(name),
@@ -71,13 +79,34 @@ impl SharedArchive {
                 &heartbeat,
                 self.applied[&heartbeat.time],
             )?;
+            invariant::check_unforked(&self.store.copied, CLUSTER, line, &heartbeat)?;
         }
+        self.check_sweep(&task, before)?;
         let had = self.store.objects.len();
         let response = self.store.carry_out(task, wrong, date);
         if self.store.objects.len() < had {
             invariant::check_verdict(&self.store.own(), CLUSTER, self.store.has_lost)?;
         }
         Ok(response)
+    }
+
+    /// Notes the checkpoint that a request lists, or checks that the one that it deletes is needless.
+    fn check_sweep(&mut self, task: &ArchiveTask, before: u64) -> Result<(), Violation> {
+        match task {
+            ArchiveTask::Objects { folder, .. } => {
+                let old = invariant::checkpoint_of(folder, CLUSTER).filter(|it| it.1.time < before);
+                self.fit
+                    .extend(old.filter(|it| invariant::is_whole(&self.store.own(), CLUSTER, *it)));
+            }
+            ArchiveTask::Delete { names } => {
+                if let Some(old) = names.iter().find_map(|it| invariant::checkpoint_of(it, CLUSTER))
+                {
+                    invariant::check_deletion(&self.store.own(), CLUSTER, old, &self.fit, before)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 }
 
@@ -95,7 +124,7 @@ impl Archiver {
             run_bytes: 2 << 10,
             piece_bytes: 4 << 10,
             checkpoint_log_bytes: 16 << 10,
-            ..ArchiveOptions::new(CLUSTER, member, interval, interval * 20)
+            ..ArchiveOptions::new(CLUSTER, member, interval, interval * RETENTION_INTERVALS)
         };
         Archiver {
             planner: ArchivePlanner::new(options, now),
@@ -226,6 +255,7 @@ impl Walk {
     pub(super) fn archive(&mut self, at: usize, boot: u64) -> Result<(), Violation> {
         let (now, date, writes) = (self.now, self.date(), self.writes_archive(at));
         let (wrong, applied) = (self.store_faults(), self.newest_status(|it| it.applied));
+        let before = date - (self.plan.knobs.archive * RETENTION_INTERVALS).as_millis() as u64;
         if self.archive.store.random.happens(self.plan.knobs.stranger) {
             self.archive.store.let_stranger_write(date);
         }
@@ -265,9 +295,10 @@ impl Walk {
                 let piece = archiver.snapshot.split_to(bytes.min(archiver.snapshot.len()));
                 archiver.planner.done(now, TaskResult::Piece(piece));
             }
-            Some(task) => match self.archive.request(task, wrong, date)? {
+            Some(task) => match self.archive.request(task, wrong, (date, before))? {
                 Response::Result(result) => archiver.planner.done(now, result),
                 Response::Page(objects) => archiver.planner.listed_page(now, objects),
+                Response::Created(size) => archiver.planner.created(now, size),
             },
         }
         archiver.check_age(now, date)?;
@@ -287,9 +318,13 @@ impl Walk {
     }
 
     fn store_faults(&self) -> StoreFaults {
-        let Knobs { store_faults, store_losses, store_refuses, .. } = self.plan.knobs;
-        let wrong =
-            StoreFaults { faults: store_faults, losses: store_losses, refuses: store_refuses };
+        let Knobs { store_faults, store_losses, store_refuses, stranger, .. } = self.plan.knobs;
+        let wrong = StoreFaults {
+            faults: store_faults,
+            losses: store_losses,
+            refuses: store_refuses,
+            copies: stranger > 0,
+        };
         if self.quiet { StoreFaults::default() } else { wrong }
     }
 
@@ -315,6 +350,9 @@ impl Walk {
             }
             ArchiveEvent::EntriesLost { entries, .. } => {
                 format!("misses {} in the archive", span(entries))
+            }
+            ArchiveEvent::Forked { entries, .. } => {
+                format!("finds {} of a copy in the archive", span(entries))
             }
             ArchiveEvent::Filled { entries, .. } => {
                 format!("adds {} to the archive", span(entries))
@@ -366,7 +404,16 @@ impl Walk {
         {
             return Err(format!("the newest restorable moment has the ages {ages:?}"));
         }
-        match invariant::newest_restorable(&self.archive.store.own(), CLUSTER) {
+        // The tools leave the choice between a copy's line and another one to the operator.
+        let (all, copied) = (self.archive.store.own(), &self.archive.store.copied);
+        let line_of = |name: &str| invariant::place(name, CLUSTER).map(|(line, _)| line);
+        let mut unforked = all.clone();
+        unforked.retain(|name, _| copied.keys().all(|copy| line_of(copy) != line_of(name)));
+        match [all, unforked]
+            .iter()
+            .filter_map(|it| invariant::newest_restorable(it, CLUSTER))
+            .max()
+        {
             Some(archived) if archived >= applied => Ok(()),
             archived => {
                 Err(format!("the archive ends at {archived:?}, and {applied:?} is applied"))
@@ -377,6 +424,7 @@ impl Walk {
     /// Restores all that the archive holds. Returns the number of its checkpoints.
     pub(super) fn restore_archive(&mut self) -> Result<usize, Violation> {
         let (objects, committed) = (self.archive.store.own(), self.newest_status(|it| it.commit));
+        invariant::check_forks(&objects, &self.archive.store.copied, CLUSTER)?;
         if !self.archive.store.has_lost {
             return invariant::check(&objects, CLUSTER, committed, &mut self.committed_history);
         }

@@ -1,18 +1,25 @@
 //! The store of an archive, which all members share. It fails, refuses kinds of requests, loses objects,
-//! lists in any order or in pages, and another cluster with the same id writes to it, too.
+//! cuts them short, lists in any order or in pages, and seems empty while it is away. Another cluster with the
+//! same id writes to it, too, and a copy of this one writes into its lines.
 
+use crate::invariants::archive::{place, run_of};
 use crate::member::CLUSTER;
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::archive::{
     ArchiveLine, ArchiveTask, CheckpointFolder, CheckpointObject, RunMark, RunName, TaskResult,
-    cluster_folder,
+    encode_run,
 };
+use keel_core::entry::{EntryKind, RawEntry};
+use keel_core::wal::LoggedEntry;
 use keel_core::{Index, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The member that writes the other cluster's lines. Ids are equal in earnest; here it tells the lines apart.
 pub(super) const STRANGER: NodeId = NodeId(0x7715);
+
+/// The bit of `refuses` with which the store is like a file share that is not mounted.
+const UNMOUNTED: u64 = 8;
 
 /// What a store does wrong; see the knobs of these names.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +27,8 @@ pub(super) struct StoreFaults {
     pub(super) faults: u64,
     pub(super) losses: u64,
     pub(super) refuses: u64,
+    /// Whether a copy of the cluster is among the causes of losses.
+    pub(super) copies: bool,
 }
 
 /// The store's response.
@@ -27,12 +36,18 @@ pub(super) enum Response {
     Result(TaskResult),
     /// The first objects of a listing.
     Page(Vec<(String, u64)>),
+    /// An object of this size was created.
+    Created(u64),
 }
 
 pub(super) struct ObjectStore {
     pub(super) objects: BTreeMap<String, Bytes>,
     /// Objects that were deleted or lost, and the date at which they went.
     gone: BTreeMap<String, (u64, Bytes)>,
+    /// Objects that were cut short, and their sizes. They are listed, and count as lost.
+    cut: BTreeMap<String, u64>,
+    /// The runs that a copy of the cluster has written into its lines, and the dates at which it did.
+    pub(super) copied: BTreeMap<String, (u64, Bytes)>,
     /// Whether an object was lost, or not stored although the store seemed to have it.
     pub(super) has_lost: bool,
     /// The line that the other cluster writes, and its last entry.
@@ -44,7 +59,8 @@ impl ObjectStore {
     pub(super) fn new(seed: u64) -> ObjectStore {
         let (objects, gone, random) =
             (BTreeMap::new(), BTreeMap::new(), Random::stream(seed, "archive"));
-        ObjectStore { objects, gone, has_lost: false, stranger: None, random }
+        let (cut, copied) = (BTreeMap::new(), BTreeMap::new());
+        ObjectStore { objects, gone, cut, copied, has_lost: false, stranger: None, random }
     }
 
     /// Carries out a request. It may fail without an effect, or look as if it had.
@@ -59,12 +75,23 @@ impl ObjectStore {
             ArchiveTask::Delete { .. } => 4,
             _ => 1,
         };
+        if wrong.refuses & UNMOUNTED != 0 {
+            return Response::Result(match task {
+                ArchiveTask::Folders { .. } => TaskResult::Names(Vec::new()),
+                ArchiveTask::Objects { .. } => TaskResult::Objects(Vec::new()),
+                _ => TaskResult::Failed,
+            });
+        }
         let fails = self.random.happens(wrong.faults);
         if wrong.refuses & kind != 0 || fails && self.random.happens(500) {
             return Response::Result(TaskResult::Failed);
         }
         if self.random.happens(wrong.losses) {
-            self.lose(date);
+            match self.random.below(4) {
+                0 => self.cut_short(date),
+                1 if wrong.copies => self.let_copy_write(date),
+                _ => self.lose(date),
+            }
         }
         let response = match task {
             ArchiveTask::Folders { folder } => self.folders(&folder),
@@ -74,9 +101,13 @@ impl ObjectStore {
                 self.has_lost = true;
                 Response::Result(TaskResult::Done)
             }
-            ArchiveTask::Put { name, bytes } => {
-                self.objects.entry(name).or_insert(bytes);
+            ArchiveTask::Put { name, .. } if self.below(&name).any(|(rest, _)| rest.is_empty()) => {
                 Response::Result(TaskResult::Done)
+            }
+            ArchiveTask::Put { name, bytes } => {
+                let size = bytes.len() as u64;
+                self.objects.insert(name, bytes);
+                Response::Created(size)
             }
             ArchiveTask::Delete { mut names } => {
                 // A request that fails may have deleted any of them.
@@ -100,6 +131,7 @@ impl ObjectStore {
         let is_between = |name: &str| name > after && (before.is_empty() || name < before);
         let inside = self.below(folder).filter(|(name, _)| is_between(name));
         let mut found: Vec<_> = inside.map(|(name, size)| (name.to_owned(), size)).collect();
+        found.sort_unstable();
         let page = self.random.between(8, 100) as usize;
         if found.len() > page {
             found.truncate(page);
@@ -116,12 +148,42 @@ impl ObjectStore {
     }
 
     fn below<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
-        let from = self.objects.range(folder.to_owned()..);
-        from.map_while(move |(name, bytes)| Some((name.strip_prefix(folder)?, bytes.len() as u64)))
+        inside(&self.objects, folder)
+            .map(|(name, bytes)| (name, bytes.len() as u64))
+            .chain(inside(&self.cut, folder).map(|(name, size)| (name, *size)))
+            .chain(inside(&self.copied, folder).map(|(name, (_, it))| (name, it.len() as u64)))
     }
 
     fn remove(&mut self, name: String, date: u64) {
+        self.cut.remove(&name);
+        self.copied.remove(&name);
         self.gone.extend(self.objects.remove(&name).map(|bytes| (name, (date, bytes))));
+    }
+
+    fn cut_short(&mut self, date: u64) {
+        let filled: Vec<_> = self.objects.iter().filter(|(_, bytes)| !bytes.is_empty()).collect();
+        if filled.is_empty() {
+            return;
+        }
+        let (name, bytes) = *self.random.pick(&filled);
+        let (name, size) = (name.clone(), self.random.below(bytes.len() as u64));
+        self.has_lost = true;
+        self.remove(name.clone(), date);
+        self.cut.insert(name, size);
+    }
+
+    /// A copy of the cluster adds a run with a command of its own, near the end of the newest line.
+    fn let_copy_write(&mut self, date: u64) {
+        let own = self.objects.keys().rev().filter(|name| !is_strangers(name));
+        let Some((line, newest)) = own.filter_map(|name| run_of(name, CLUSTER)).max() else {
+            return;
+        };
+        let index = Index(self.random.between(newest.first.0, newest.last.0 + 1));
+        let bytes = Bytes::copy_from_slice(&self.random.number().to_le_bytes());
+        let entry = RawEntry { term: Term(1), index, kind: EntryKind::Normal, bytes };
+        let (run, bytes) = encode_run(CLUSTER, &[LoggedEntry { time: date, entry }]);
+        self.has_lost = true;
+        self.copied.insert(format!("{}{run}", line.log_folder(CLUSTER)), (date, bytes));
     }
 
     /// Loses an object, its folder, or everything.
@@ -179,8 +241,16 @@ impl ObjectStore {
     }
 }
 
+/// What has a name with a prefix, by the rest of that name.
+fn inside<'a, T>(
+    all: &'a BTreeMap<String, T>,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a str, &'a T)> {
+    all.range(prefix.to_owned()..)
+        .map_while(move |(name, it)| Some((name.strip_prefix(prefix)?, it)))
+}
+
 /// Whether an object is in a line of the other cluster.
 pub(super) fn is_strangers(name: &str) -> bool {
-    let line = name.strip_prefix(&cluster_folder(CLUSTER)).and_then(|it| it.split('/').next());
-    line.and_then(ArchiveLine::parse).is_some_and(|line| line.member == STRANGER)
+    place(name, CLUSTER).is_some_and(|(line, _)| line.member == STRANGER)
 }

@@ -6,7 +6,7 @@ use crate::exit::ExitError;
 use clap::Args;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, RunName, cluster_folder,
+    ArchiveLine, CheckpointFolder, CheckpointObject, Heartbeat, RunName, cluster_folder,
 };
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
@@ -171,6 +171,14 @@ impl Catalog {
         let folder = line.log_folder(self.cluster);
         let found = self.store.objects(&folder, &after, &before.unwrap_or_default()).await?;
         Ok(found.iter().filter_map(|(name, bytes)| Some((RunName::parse(name)?, *bytes))).collect())
+    }
+
+    /// The newest heartbeat of a line.
+    pub async fn heartbeat(&self, line: ArchiveLine) -> Result<Option<Heartbeat>, ExitError> {
+        let folder = line.heartbeat_folder(self.cluster);
+        let mut listing = self.store.listing(&folder, "", "");
+        while self.store.read_page(&folder, &mut listing).await? && !listing.is_resumable() {}
+        Ok(Heartbeat::all(&listing.into_objects()).pop())
     }
 
     /// The name of a checkpoint's folder.

@@ -2,12 +2,12 @@
 //! the same time are of clusters with equal ids, and only the operator knows which one is meant.
 
 use super::catalog::Catalog;
-use super::moment::shown;
+use super::moment::{Moment, shown};
 use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, CheckpointFolder, Heartbeat, RunMark, encode_run, run_with};
+use keel_core::archive::{ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with};
 use keel_host::Logger;
 use std::slice;
 
@@ -35,6 +35,8 @@ struct LineSpan {
     mark: Option<RunMark>,
     /// The lines that a member has seen to be of the same cluster.
     follows: Vec<ArchiveLine>,
+    /// Whether it was seen to be restorable.
+    has_heartbeat: bool,
 }
 
 /// The lines that a command may read.
@@ -87,6 +89,24 @@ impl<'a> LineChoice<'a> {
             self.catalog.store,
             rivals.join(", ")
         )))
+    }
+
+    /// Refuses to pass over a line that had a moment and has lost its checkpoints: an older line would give
+    /// an older state.
+    pub fn refuse_lost(&self, line: ArchiveLine, moment: Moment) -> Result<(), ExitError> {
+        let had_moment = match moment {
+            Moment::Newest => true,
+            Moment::Time(time) => line.begun <= time,
+            Moment::Revision(_) | Moment::Entry(_) => false,
+        };
+        let is_lost = |it: &LineSpan| it.line == line && it.has_heartbeat && it.first.is_none();
+        match had_moment && self.spans.iter().any(is_lost) {
+            true => Err(ExitError::new(format!(
+                "line {line} has no whole checkpoint left: choose an older state with --line, see \
+                 `etcdutl archive status`"
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// Whether a line may be the next one of the same cluster. Two members of it can both write for a
@@ -145,11 +165,11 @@ impl Catalog {
         let runs = self.runs(line, index, None).await?;
         let end = runs.iter().map(|(run, _)| run.latest).fold(time, u64::max);
         let mark = runs.iter().filter_map(|(run, _)| run.mark).max();
-        let heartbeats = self.store.objects(&line.heartbeat_folder(self.cluster), "", "").await?;
-        let end = Heartbeat::all(&heartbeats).pop().map_or(end, |newest| end.max(newest.time));
+        let heartbeat = self.heartbeat(line).await?;
+        let end = heartbeat.map_or(end, |newest| end.max(newest.time));
         let links = self.store.objects(&line.follows_folder(self.cluster), "", "").await?;
         let follows = ArchiveLine::all(links.iter().map(|(name, _)| name));
-        Ok(LineSpan { line, first, end, mark, follows })
+        Ok(LineSpan { line, first, end, mark, follows, has_heartbeat: heartbeat.is_some() })
     }
 
     /// Whether the log of a line has a command.

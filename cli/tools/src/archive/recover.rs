@@ -11,6 +11,7 @@ use crate::exit::ExitError;
 use crate::progress;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use keel_core::Index;
 use keel_core::archive::{ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject};
 use keel_core::node::EntryReplay;
 use keel_host::Logger;
@@ -61,6 +62,7 @@ impl<'a> Recovery<'a> {
         for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
             begins = folders.first().map(|first| first.time).or(begins);
+            choice.refuse_lost(line, moment)?;
             if !folders.iter().any(|folder| moment.is_after(folder)) {
                 continue;
             }
@@ -88,6 +90,7 @@ impl<'a> Recovery<'a> {
         for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
             begins = folders.first().map(|first| first.time).or(begins);
+            choice.refuse_lost(line, moment)?;
             if folders.iter().any(|folder| moment.is_after(folder)) {
                 choice.refuse_rivals(line).await?;
                 let opened = self.open_line(line, folders, moment, start).await?;
@@ -185,10 +188,10 @@ impl<'a> Recovery<'a> {
         line: ArchiveLine,
         folder: &CheckpointFolder,
     ) -> Result<EntryReplay, ExitError> {
+        // What was read of a damaged checkpoint must not become the beginning of this one.
+        drop(self.spill.share()?);
         let place = self.catalog.folder(line, folder);
-        let name = format!("{place}{}", CheckpointObject::Manifest);
-        let manifest = ArchiveManifest::decode(&self.catalog.object(&name).await?);
-        let manifest = manifest.map_err(|why| damaged(&name, why))?;
+        let manifest = self.catalog.manifest(&place).await?;
         let mapped = self.catalog.pieces_in_place(&place, &manifest).await;
         let check = mapped.clone().map(|all| spawn_check(place.clone(), manifest.clone(), all));
         let snapshot = match mapped {
@@ -240,6 +243,12 @@ impl Catalog {
     async fn stored(&self, name: &str) -> Result<Bytes, ExitError> {
         let found = self.store.get(name).await?;
         found.ok_or_else(|| ExitError::new(format!("{name} is missing")))
+    }
+
+    /// The manifest in the folder of a checkpoint.
+    pub async fn manifest(&self, folder: &str) -> Result<ArchiveManifest, ExitError> {
+        let name = format!("{folder}{}", CheckpointObject::Manifest);
+        ArchiveManifest::decode(&self.object(&name).await?).map_err(|why| damaged(&name, why))
     }
 
     /// A piece of a checkpoint, and its name.
@@ -306,6 +315,14 @@ pub(super) fn nearest(error: &ExitError, time: u64, revision: i64) -> ExitError 
     let time = shown(time);
     ExitError::new(format!(
         "{error}; the nearest moment that is whole is {time}: use --revision={revision}"
+    ))
+}
+
+/// What to say of a line whose runs differ from an entry on.
+pub fn forked(line: ArchiveLine, entry: Index) -> ExitError {
+    ExitError::new(format!(
+        "line {line} has two histories from entry {} on, because a copy of the cluster has written to it",
+        entry.0
     ))
 }
 

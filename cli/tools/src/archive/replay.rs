@@ -105,7 +105,7 @@ impl<'a> MomentReader<'a> {
             }
             match self.entries.next() {
                 Some(logged) if logged.entry.index == next => return self.apply(logged).map(Some),
-                // Runs may overlap.
+                // The checkpoint covers it.
                 Some(_) => {}
                 None => self.read_run(next).await.map_err(|error| self.with_advice(error))?,
             }

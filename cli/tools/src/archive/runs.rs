@@ -1,17 +1,17 @@
 //! Fetches the runs of a line, many at a time: a calm cluster has a small one every few seconds.
+//! Where runs overlap, all are read and compared.
 
 use super::catalog::Catalog;
 use super::moment::Moment;
-use super::recover::damaged;
+use super::recover::{damaged, forked};
 use crate::exit::ExitError;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, RunName, decode_run, run_before};
+use keel_core::archive::{ArchiveLine, RunMerge, RunName, decode_run, run_before, run_with};
 use keel_core::wal::LoggedEntry;
 use std::collections::VecDeque;
-use std::iter;
 
 /// Runs that are fetched at the same time. At 20 ms each that stays below the 5,500 requests a second
 /// which S3 serves for one prefix, and the connections below the 256 open files that macOS allows.
@@ -21,8 +21,8 @@ const BYTES_AHEAD: u64 = 64 * 1024 * 1024;
 
 /// A run and its size.
 type SizedRun = (RunName, u64);
-/// The size of a run and its entries.
-type FetchedRun = (u64, Result<Vec<LoggedEntry>, ExitError>);
+/// The entries of a run.
+type FetchedRun = Result<Vec<LoggedEntry>, ExitError>;
 
 /// The runs of a line from a checkpoint to a moment.
 pub(super) struct LineRuns<'a> {
@@ -32,60 +32,103 @@ pub(super) struct LineRuns<'a> {
     pub(super) last: Index,
     /// The time of the newest entry of any run.
     pub(super) latest: u64,
-    /// The runs that are not asked for yet.
+    /// The last entry that the line is known to have had.
+    end: Index,
+    /// The runs that are not merged yet, in order. The first ones are being fetched.
     waiting: VecDeque<SizedRun>,
     fetching: FuturesOrdered<BoxFuture<'a, FetchedRun>>,
     fetching_bytes: u64,
-    /// The first entry behind the gap at which the runs end, if there is one.
-    behind_gap: Option<Index>,
+    merge: RunMerge,
+    /// Runs that could not be read, by their last entries. Others may hold the same entries.
+    unread: Vec<(Index, ExitError)>,
 }
 
 impl<'a> LineRuns<'a> {
-    /// Lists the runs after the entry `checkpoint` that begin at `until` at the latest.
+    /// Lists the runs from the entry `checkpoint` on. `until` is the entry of a checkpoint after the moment.
     pub(super) async fn list(
         catalog: &'a Catalog,
         line: ArchiveLine,
         (checkpoint, until): (Index, Option<Index>),
         moment: Moment,
     ) -> Result<LineRuns<'a>, ExitError> {
-        let runs = catalog.runs(line, checkpoint, until).await?;
-        let names: Vec<RunName> = runs.iter().map(|(run, _)| *run).collect();
-        let last = match moment {
-            Moment::Newest | Moment::Revision(_) => names.iter().map(|run| run.last).max(),
-            Moment::Entry(index) => Some(index),
-            Moment::Time(time) => last_before(catalog, line, &names, time).await?,
+        // Before the runs are listed: then all that it knows of are there, unless they are lost.
+        let known = match until {
+            Some(until) => until,
+            None => catalog.heartbeat(line).await?.map_or(Index(0), |heartbeat| heartbeat.last),
         };
-        let last = last.unwrap_or(checkpoint);
-        let latest = names.iter().map(|run| run.latest).max().unwrap_or_default();
-        let (waiting, behind_gap) = chain(runs, checkpoint.next(), last);
-        let (fetching, fetching_bytes) = (FuturesOrdered::new(), 0);
-        Ok(LineRuns { catalog, line, last, latest, waiting, fetching, fetching_bytes, behind_gap })
+        let mut runs = catalog.runs(line, checkpoint, until).await?;
+        let latest = runs.iter().map(|(run, _)| run.latest).max().unwrap_or_default();
+        // Those with the checkpoint's last entry tell whether two histories lead to it.
+        runs.retain(|(run, _)| run.last >= checkpoint);
+        runs.sort_unstable();
+        let end = runs.iter().map(|(run, _)| run.last).fold(known.max(checkpoint), Index::max);
+        let last = match moment {
+            Moment::Newest | Moment::Revision(_) => end,
+            Moment::Entry(index) => index,
+            Moment::Time(time) => {
+                let names = runs.iter().map(|(run, _)| *run).collect();
+                last_at(catalog, line, names, (checkpoint, end), time).await?
+            }
+        };
+        Ok(LineRuns {
+            catalog,
+            line,
+            last,
+            latest,
+            end,
+            waiting: runs.into(),
+            fetching: FuturesOrdered::new(),
+            fetching_bytes: 0,
+            merge: RunMerge::default(),
+            unread: Vec::new(),
+        })
     }
 
-    /// The entries of the next run, which has the entry `next`.
+    /// The next entries, among them `next`. All runs that hold them agree.
     pub(super) async fn next(&mut self, next: Index) -> Result<Vec<LoggedEntry>, ExitError> {
+        loop {
+            let upcoming = self.waiting.front().map(|(run, _)| run.first);
+            if upcoming.is_none_or(|first| first > next) {
+                let entries = self.merge.take_before(upcoming.unwrap_or(Index(u64::MAX)));
+                let holds_next = entries.iter().any(|logged| logged.entry.index == next);
+                return if holds_next { Ok(entries) } else { Err(self.why_not(next, upcoming)) };
+            }
+            self.merge_one().await;
+        }
+    }
+
+    /// Why there is no entry `next`. The next run begins at `upcoming`.
+    fn why_not(&mut self, next: Index, upcoming: Option<Index>) -> ExitError {
+        if let Some(fork) = self.merge.fork() {
+            return forked(self.line, fork);
+        }
+        if let Some((_, error)) = self.unread.drain(..).find(|(last, _)| *last >= next) {
+            return error;
+        }
+        let last = upcoming.map_or(self.end.max(next), Index::prev);
+        ExitError::new(format!("the entries {} to {} are missing", next.0, last.0))
+    }
+
+    async fn merge_one(&mut self) {
         self.fetch_ahead();
-        let Some((bytes, entries)) = self.fetching.next().await else {
-            let last = self.behind_gap.map_or(next, Index::prev);
-            return Err(ExitError::new(format!(
-                "the entries {} to {} are missing",
-                next.0, last.0
-            )));
-        };
+        let fetched = self.fetching.next().await;
+        let Some(((run, bytes), fetched)) = self.waiting.pop_front().zip(fetched) else { return };
         self.fetching_bytes -= bytes;
-        entries
+        match fetched {
+            Ok(entries) => self.merge.add(entries),
+            Err(error) => self.unread.push((run.last, error)),
+        }
     }
 
     fn fetch_ahead(&mut self) {
         let (catalog, line) = (self.catalog, self.line);
-        while let Some(&(run, bytes)) = self.waiting.front() {
+        while let Some(&(run, bytes)) = self.waiting.get(self.fetching.len()) {
             let fits = self.fetching.is_empty() || self.fetching_bytes + bytes <= BYTES_AHEAD;
-            if !fits || self.fetching.len() == RUNS_AHEAD {
+            if !fits || self.fetching.len() == RUNS_AHEAD || run.first > self.last {
                 break;
             }
-            self.waiting.pop_front();
             self.fetching_bytes += bytes;
-            self.fetching.push_back(async move { (bytes, catalog.run(line, &run).await) }.boxed());
+            self.fetching.push_back(async move { catalog.run(line, &run).await }.boxed());
         }
     }
 }
@@ -103,54 +146,32 @@ impl Catalog {
     }
 }
 
-/// The last entry that is not newer than a time.
-async fn last_before(
+/// The last entry that is not newer than a time, from `checkpoint` to `end`. If the one after it is missing,
+/// then that one: nobody knows its time.
+async fn last_at(
     catalog: &Catalog,
     line: ArchiveLine,
-    runs: &[RunName],
+    mut runs: Vec<RunName>,
+    (checkpoint, end): (Index, Index),
     time: u64,
-) -> Result<Option<Index>, ExitError> {
-    let Some(run) = run_before(runs, time) else { return Ok(None) };
-    if run.latest <= time {
-        return Ok(Some(run.last));
-    }
-    let entries = catalog.run(line, run).await?;
-    Ok(entries.iter().rfind(|logged| logged.time <= time).map(|logged| logged.entry.index))
-}
-
-/// The fewest runs that hold the entries from `next` to `last`, as far as there is no gap; and the first
-/// entry of the run that follows them. Runs of two members may overlap.
-fn chain(
-    mut runs: Vec<SizedRun>,
-    mut next: Index,
-    last: Index,
-) -> (VecDeque<SizedRun>, Option<Index>) {
-    runs.sort_unstable();
-    let mut rest = runs.into_iter().peekable();
-    let mut chain = VecDeque::new();
-    while next <= last {
-        let begun = iter::from_fn(|| rest.next_if(|(run, _)| run.first <= next));
-        let furthest = begun.max_by_key(|(run, _)| run.last).filter(|(run, _)| run.last >= next);
-        let Some((run, bytes)) = furthest else { break };
-        chain.push_back((run, bytes));
-        next = run.last.next();
-    }
-    (chain, rest.next().map(|(run, _)| run.first))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn runs_in_any_order_are_chained_up_to_a_gap() {
-        let run = |(first, last)| {
-            let (first, last) = (Index(first), Index(last));
-            (RunName { first, last, mark: None, earliest: 0, latest: 0 }, 1)
-        };
-        let runs = [(8, 9), (1, 2), (3, 5), (4, 7), (3, 4), (5, 6), (12, 13)].map(run).to_vec();
-        let whole = [(3, 5), (4, 7), (8, 9)].map(run);
-        assert_eq!(chain(runs.clone(), Index(3), Index(13)), (whole.into(), Some(Index(12))));
-        assert_eq!(chain(runs, Index(3), Index(5)).0, [run((3, 5))]);
+) -> Result<Index, ExitError> {
+    let mut unread = None;
+    let last = loop {
+        let Some(&run) = run_before(&runs, time) else { break checkpoint };
+        if run.latest <= time {
+            break run.last;
+        }
+        match catalog.run(line, &run).await {
+            Ok(entries) => {
+                let last = entries.iter().rfind(|logged| logged.time <= time);
+                break last.map_or(checkpoint, |logged| logged.entry.index.max(checkpoint));
+            }
+            Err(error) => unread = unread.or(Some(error)),
+        }
+        runs.retain(|other| *other != run);
+    };
+    match last < end && run_with(&runs, last.next()).is_none() {
+        true => unread.map_or(Ok(last.next()), Err),
+        false => Ok(last),
     }
 }

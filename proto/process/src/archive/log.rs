@@ -91,6 +91,11 @@ impl ArchiveLog {
                  objects",
                 &self.entries(line, entries),
             ),
+            ArchiveEvent::Forked { line, entries } => logger.warn(
+                "a copy of this cluster has written to its line of the archive, and a new line begins: give \
+                 the copy another --archive-url",
+                &self.entries(line, entries),
+            ),
             ArchiveEvent::Filled { line, entries } => {
                 logger.info("added entries that the archive lacked", &self.entries(line, entries));
             }

@@ -168,10 +168,13 @@ impl ArchiveThread {
             }
             ArchiveTask::Put { name, bytes } => {
                 let len = bytes.len();
-                let put = self.in_time(self.store.put(&name, bytes)).await;
-                let put = put.inspect(|()| self.parts.metrics.archive_wrote(len));
-                self.noted(RequestKind::Write, put)
-                    .map_or(TaskResult::Failed, |()| TaskResult::Done)
+                let put = self.in_time(self.store.create(&name, bytes)).await;
+                let put = put.inspect(|_| self.parts.metrics.archive_wrote(len));
+                match self.noted(RequestKind::Write, put) {
+                    Some(Some(size)) => return self.planner.created(self.clock.now(), size),
+                    Some(None) => TaskResult::Done,
+                    None => TaskResult::Failed,
+                }
             }
             ArchiveTask::Delete { names } => {
                 let deleted = self.in_time(self.store.delete(names)).await;

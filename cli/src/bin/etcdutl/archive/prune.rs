@@ -5,10 +5,12 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use clap::Args;
 use jiff::Timestamp;
-use keel_core::archive::{ArchiveLine, ArchiveSweep, ArchiveTask, TaskResult};
+use keel_core::archive::{ArchiveLine, ArchiveSweep, ArchiveTask, CheckpointObject, TaskResult};
+use keel_host::Logger;
+use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
-use keel_tools::{command_line, duration};
+use keel_tools::{command_line, duration, progress};
 use serde_json::json;
 use std::time::Duration;
 
@@ -48,14 +50,18 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
         "json" => true,
         other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
     };
-    let catalog = Catalog::open(&args.archive).await?;
-    let Some(newest) = newest_restorable(&catalog).await? else {
-        return Err(ExitError::new("the archive has no line with a whole checkpoint"));
-    };
+    let catalog = common.catalog(&args.archive).await?;
+    let newest = newest_restorable(&catalog, &common.logger).await?;
     let now = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
     let retention = u64::try_from(args.retention.0.as_millis()).unwrap_or(u64::MAX);
     let mut sweep = ArchiveSweep::new(catalog.cluster, newest, now.saturating_sub(retention));
     while let Some(task) = sweep.task() {
+        if let Some((line, folder)) = sweep.candidate()
+            && !is_usable(&catalog, &common.logger, &catalog.folder(line, &folder)).await?
+        {
+            sweep.done(TaskResult::Objects(Vec::new()));
+            continue;
+        }
         let result = match task {
             ArchiveTask::Folders { folder } => {
                 TaskResult::Names(catalog.store.folders(&folder).await?)
@@ -84,14 +90,52 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
     }
 }
 
-/// The newest line with a whole checkpoint. A newer one may never get one.
-async fn newest_restorable(catalog: &Catalog) -> Result<Option<ArchiveLine>, ExitError> {
+/// The newest line with a whole checkpoint. A newer one may never get one. Older lines may go only if this
+/// one can be restored.
+async fn newest_restorable(catalog: &Catalog, logger: &Logger) -> Result<ArchiveLine, ExitError> {
     for line in catalog.lines().await?.into_iter().rev() {
+        let mut was_whole = false;
         for folder in catalog.checkpoints(line).await? {
-            if catalog.contents(line, &folder).await?.whole {
-                return Ok(Some(line));
+            if is_usable(catalog, logger, &catalog.folder(line, &folder)).await? {
+                return Ok(line);
             }
+            was_whole |= catalog.contents(line, &folder).await?.whole;
+        }
+        if was_whole {
+            return Err(ExitError::new(format!(
+                "no checkpoint of the newest line {line} can be used, so nothing is deleted: see \
+                 `etcdutl archive verify`"
+            )));
         }
     }
-    Ok(None)
+    Err(ExitError::new("the archive has no line with a whole checkpoint"))
+}
+
+/// Whether the checkpoint in a folder can take the place of older ones. Without the secret key, names and
+/// sizes have to do.
+async fn is_usable(catalog: &Catalog, logger: &Logger, folder: &str) -> Result<bool, ExitError> {
+    let objects = catalog.store.objects(folder, "", "").await?;
+    if !objects.iter().any(|(name, _)| *name == CheckpointObject::Manifest.to_string()) {
+        return Ok(false);
+    }
+    let error = match read_checkpoint(catalog, folder).await {
+        Ok(()) => return Ok(true),
+        Err(error) if !is_key_error(&error) => error.to_string(),
+        Err(_) if CheckpointObject::look_whole(&objects) => return Ok(true),
+        Err(_) => format!("{folder} has lost an object, or a part of one"),
+    };
+    let fields = [("error", error.into())];
+    logger.warn("a checkpoint of the archive cannot be used; older ones stay", &fields);
+    Ok(false)
+}
+
+async fn read_checkpoint(catalog: &Catalog, folder: &str) -> Result<(), ExitError> {
+    let manifest = catalog.manifest(folder).await?;
+    let bar = progress::bytes(manifest.bytes());
+    for number in 0..manifest.pieces.len() {
+        let (_, piece) = catalog.piece(folder, &manifest, number).await?;
+        bar.inc(piece.len() as u64);
+    }
+    bar.finish_and_clear();
+    Ok(())
 }

@@ -6,15 +6,16 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use super::freshness::{RestorableLine, current, holes, staleness};
 use super::moment::{Moment, shown};
-use super::recover::{Recovery, Start, damaged};
+use super::recover::{Recovery, Start, damaged, forked};
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
-    RunName, decode_run, entry_gaps,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, Heartbeat, LineSurvey, RunMerge, RunName,
+    decode_run, entry_gaps,
 };
+use keel_core::wal::LoggedEntry;
 use keel_tools::command_line;
 use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
@@ -124,7 +125,7 @@ impl Findings {
         catalog: &Catalog,
         line: ArchiveLine,
     ) -> Result<Vec<Whole>, ExitError> {
-        let mut heartbeat = newest_heartbeat(catalog, line).await?;
+        let mut heartbeat = catalog.heartbeat(line).await?;
         let (mut whole, mut runs) = (self.read_checkpoints(catalog, line).await?, Runs::new());
         self.locked.take().map_or(Ok(()), Err)?;
         self.read_runs(catalog, line, None, &mut runs).await?;
@@ -137,7 +138,7 @@ impl Findings {
             if whole.is_empty() && found.newest.is_some() {
                 whole = self.read_checkpoints(catalog, line).await?;
             }
-            heartbeat = newest_heartbeat(catalog, line).await?.and(heartbeat);
+            heartbeat = catalog.heartbeat(line).await?.and(heartbeat);
             found = survey(&whole, &runs, heartbeat.as_ref(), end);
         }
         self.report(catalog, line, &found, &whole).await?;
@@ -175,7 +176,7 @@ impl Findings {
         Ok(whole)
     }
 
-    /// Reads the runs up to an entry that were not read yet.
+    /// Reads the runs up to an entry that were not read yet, and compares those that overlap.
     async fn read_runs(
         &mut self,
         catalog: &Catalog,
@@ -185,19 +186,22 @@ impl Findings {
     ) -> Result<(), ExitError> {
         let mut found = catalog.runs(line, Index(0), until).await?;
         found.retain(|(run, _)| !runs.contains_key(run));
+        found.sort_unstable();
+        let mut merge = RunMerge::default();
         let bar = progress::bytes(found.iter().map(|(_, bytes)| bytes).sum());
         let read = stream::iter(&found)
             .map(async |(run, bytes)| (*run, *bytes, read_run(catalog, line, run).await));
         let mut read = read.buffered(RUNS_AHEAD);
         while let Some((run, bytes, result)) = read.next().await {
             if let Some(result) = result? {
-                runs.insert(run, self.note(result));
+                runs.insert(run, self.note(result.map(|entries| merge.add(entries))));
                 self.objects += 1;
                 self.bytes += bytes;
             }
             bar.inc(bytes);
         }
         bar.finish_and_clear();
+        self.damaged.extend(merge.fork().map(|entry| forked(line, entry).to_string()));
         Ok(())
     }
 
@@ -253,12 +257,7 @@ impl Findings {
     }
 
     async fn read_checkpoint(&mut self, catalog: &Catalog, place: &str) -> Option<ArchiveManifest> {
-        let name = format!("{place}{}", CheckpointObject::Manifest);
-        let manifest = catalog
-            .object(&name)
-            .await
-            .and_then(|object| ArchiveManifest::decode(&object).map_err(|why| damaged(&name, why)));
-        let manifest = match manifest {
+        let manifest = match catalog.manifest(place).await {
             Ok(manifest) => manifest,
             Err(error) => {
                 self.note(Err(error));
@@ -350,22 +349,12 @@ fn now() -> u64 {
     u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default()
 }
 
-async fn newest_heartbeat(
-    catalog: &Catalog,
-    line: ArchiveLine,
-) -> Result<Option<Heartbeat>, ExitError> {
-    let (store, folder) = (&catalog.store, line.heartbeat_folder(catalog.cluster));
-    let mut listing = store.listing(&folder, "", "");
-    while store.read_page(&folder, &mut listing).await? && !listing.is_resumable() {}
-    Ok(Heartbeat::all(&listing.into_objects()).pop())
-}
-
-/// Whether a run is good; `None` if it is no longer there. A store that fails says nothing about it.
+/// The entries of a run, or its damage; `None` if it is no longer there. A store that fails says nothing about it.
 async fn read_run(
     catalog: &Catalog,
     line: ArchiveLine,
     run: &RunName,
-) -> Result<Option<Result<(), ExitError>>, ExitError> {
+) -> Result<Option<Result<Vec<LoggedEntry>, ExitError>>, ExitError> {
     let name = format!("{}{run}", line.log_folder(catalog.cluster));
     let object = match catalog.object(&name).await {
         Err(_) if catalog.store.get(&name).await?.is_none() => return Ok(None),
@@ -374,7 +363,7 @@ async fn read_run(
     };
     let decode =
         |object| decode_run(catalog.cluster, run, &object).map_err(|why| damaged(&name, why));
-    Ok(Some(object.and_then(decode).map(drop)))
+    Ok(Some(object.and_then(decode)))
 }
 
 async fn still_whole(

@@ -46,6 +46,7 @@ impl Walk {
         for &line in choice.lines.iter().rev() {
             let folders = catalog.checkpoints(line).await?;
             begins = folders.first().map(|first| first.time).or(begins);
+            choice.refuse_lost(line, moment)?;
             let Some(first) = folders.iter().find(|folder| moment.is_after(folder)) else {
                 continue;
             };
