@@ -1,11 +1,11 @@
 //! How a leader processes messages and replicates its log.
 
 use super::message::Hint;
-use super::{Body, Feed, Progress, Raft, RaftRole, Ready, Reason};
+use super::{Body, ChangeStep, Feed, Progress, Raft, RaftRole, Ready, Reason};
 use crate::command::Refusal;
 use crate::entry::{Entry, Payload};
 use crate::note::Note;
-use crate::types::{Index, Instant, NodeId};
+use crate::types::{Index, Instant, Mark, NodeId};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -295,7 +295,7 @@ impl Raft {
         let reached = |id| leader.peers.get(&id).map_or(Index::default(), |peer| peer.matched);
         let agreed = self.config.quorum_index(reached);
         let own_term = self.log.term(agreed) == Some(self.term) || mutant!(CommitsOldTerms);
-        if agreed <= self.log.commit || !own_term {
+        if agreed <= self.log.commit || !own_term || self.must_store_first(agreed) {
             return false;
         }
         self.commit_to(agreed);
@@ -304,6 +304,24 @@ impl Raft {
             self.on_read_index(from, context);
         }
         true
+    }
+
+    /// Whether a commit index must wait until it is durable, and if so has it written. When one of
+    /// two voters has left, the other can never win an election by the old configuration: so it must
+    /// not forget that the removal was committed.
+    fn must_store_first(&mut self, agreed: Index) -> bool {
+        let removes = |step: &ChangeStep| matches!(step, ChangeStep::Remove(_));
+        let leaves_one = self.config.voters.len() == 2
+            && self.log.changes(self.log.commit, agreed).any(|it| it.steps.iter().any(removes));
+        leaves_one
+            && self.pending_commit.get_or_insert((agreed, Mark(self.next_mark))).1 > self.durable
+    }
+
+    /// Commits what has waited for a write.
+    pub(super) fn resume_commit(&mut self) {
+        if self.pending_commit.is_some() && self.advance_commit() {
+            self.leader_mut().news = true;
+        }
     }
 
     /// Whether this member leads and has not committed an entry of its term yet. Until then, it

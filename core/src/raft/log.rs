@@ -1,5 +1,6 @@
 //! The log in memory, with its commit, durable and applied positions.
 
+use super::Change;
 use super::Ready;
 use crate::entry::{Entry, Payload};
 use crate::limits::LARGE_ENTRY_BYTES;
@@ -290,10 +291,17 @@ impl RaftLog {
 
     /// Whether a committed entry that is not applied yet changes the configuration.
     pub(super) fn has_unapplied_change(&self, applied: Index) -> bool {
-        let from = usize::try_from(applied.0.saturating_sub(self.base.0.0)).unwrap_or(0);
-        let until = usize::try_from(self.commit.0.saturating_sub(self.base.0.0)).unwrap_or(0);
-        let is_change = |entry: &Entry| matches!(entry.payload, Payload::Change { .. });
-        from < until && self.entries.range(from..until).any(is_change)
+        self.changes(applied, self.commit).next().is_some()
+    }
+
+    /// The membership changes behind one index, up to another one.
+    pub(super) fn changes(&self, after: Index, last: Index) -> impl Iterator<Item = &Change> {
+        let offset = |at: Index| usize::try_from(at.0.saturating_sub(self.base.0.0)).unwrap_or(0);
+        let entries = self.entries.range(offset(after.min(last))..offset(last));
+        entries.filter_map(|entry| match &entry.payload {
+            Payload::Change { change, .. } => Some(&**change),
+            Payload::Empty | Payload::Command(_) => None,
+        })
     }
 }
 

@@ -171,6 +171,8 @@ pub struct Raft {
     saved: HardState,
     /// The write that contains the current term.
     term_mark: Mark,
+    /// A commit index that counts only when this write, which has it, is durable.
+    pending_commit: Option<(Index, Mark)>,
     next_mark: u64,
     durable: Mark,
     /// Whether an installed snapshot is not durable yet.
@@ -197,6 +199,7 @@ crate::code::code!(struct Raft {
     fast_campaigns,
     saved,
     term_mark,
+    pending_commit,
     next_mark,
     durable,
     unsettled,
@@ -230,6 +233,7 @@ impl Raft {
             fast_campaigns: None,
             saved: hard,
             term_mark: Mark(0),
+            pending_commit: None,
             next_mark: 1,
             durable: Mark(0),
             unsettled: false,
@@ -517,6 +521,7 @@ impl Raft {
     pub fn restored(&mut self, index: Index, term: Term, config: Configuration) {
         assert!(index > self.applied, "a snapshot is ahead of the applied entries");
         self.log.restore(index, term);
+        self.pending_commit = None;
         self.on_entries_dropped(Index::default());
         self.config = config;
         self.applied = index;
@@ -569,6 +574,7 @@ impl Raft {
     }
 
     fn commit_to(&mut self, index: Index) {
+        self.pending_commit.take_if(|(pending, _)| *pending <= index);
         if self.log.commit_to(index) {
             self.note(Note::Committed { index });
         }

@@ -18,6 +18,7 @@ impl Raft {
         while let Some((_, to, message)) = self.held.pop_front_if(|(held, ..)| *held <= mark) {
             self.deliver(to, message);
         }
+        self.resume_commit();
     }
 
     /// The next output. All entries since the last call are combined into one write.
@@ -65,15 +66,18 @@ impl Raft {
         self.out.push_back(Ready::Persist { mark, write });
     }
 
-    /// Whether messages must wait for a write. The commit index needs none: a quorum knows it.
+    /// Whether messages must wait for a write. The commit index mostly needs none: a quorum knows it.
     fn is_dirty(&self) -> bool {
         let hard = self.hard();
-        self.log.has_unwritten() || (hard.term, hard.vote) != (self.saved.term, self.saved.vote)
+        self.log.has_unwritten()
+            || (hard.term, hard.vote) != (self.saved.term, self.saved.vote)
+            || self.pending_commit.is_some_and(|(_, mark)| mark.0 == self.next_mark)
     }
 
     fn hard(&self) -> HardState {
         let vote = if mutant!(VoteForgotten) { NodeId::NONE } else { self.vote };
-        HardState { term: self.term, vote, commit: self.log.commit }
+        let commit = self.pending_commit.map_or(self.log.commit, |(index, _)| index);
+        HardState { term: self.term, vote, commit }
     }
 
     /// Sends a message that depends only on the term: immediately if the term is durable.
