@@ -229,6 +229,7 @@ mutants! {
     // The autopilot.
     SilenceMeansNew: "A cluster is founded without the members that do not answer.",
     OverruledSizeCounts: "A size that was overruled counts again, although no flag has changed.",
+    DeclarationNeverLapses: "A growth that was taken back stays in force.",
 
     // The way back to etcd.
     EtcdLogTooShort: "The file of etcd's log in which a new database ends is removed.",

@@ -53,7 +53,9 @@ pub fn hunt(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Hunt {
         | Mutant::ReceivedUnsynced
         | Mutant::EtcdLogTooShort
         | Mutant::EtcdLogUnsynced => Level::World,
-        Mutant::SilenceMeansNew | Mutant::OverruledSizeCounts => Level::Autopilot,
+        Mutant::SilenceMeansNew | Mutant::OverruledSizeCounts | Mutant::DeclarationNeverLapses => {
+            Level::Autopilot
+        }
         _ => Level::Core,
     };
     let mut tried = 0;

@@ -3,6 +3,9 @@
 //! A cluster grows as soon as one member declares more: a rollout may wait for the new members before it
 //! restarts the old ones. It drops a member only when all who stay declare so. What the others declare at
 //! that moment is recorded as outdated, and counts again when it has changed. So a rollout cannot flap.
+//!
+//! A growth may be taken back before any old member has had the new flags. Then nothing changes that they
+//! declare, so a declaration also lapses when all who answer have agreed on another one for a long time.
 
 use super::Survey;
 use crate::members::{Cluster, Member};
@@ -58,6 +61,14 @@ impl Declaration {
         Declaration { peers: peers.clone(), outdated }
     }
 
+    /// What takes this one's place if all who answer go on declaring `agreed`. It overrules nobody: a silent
+    /// member may bring this one back.
+    pub(super) fn lapsed(&self, cluster: u64, survey: &Survey, agreed: &Peers) -> Option<Self> {
+        let is_whole = self.dissenter(agreed, &declared(cluster, survey)).is_none();
+        (is_whole && *agreed != self.peers && !mutant!(DeclarationNeverLapses))
+            .then(|| Declaration { peers: agreed.clone(), outdated: BTreeMap::new() })
+    }
+
     /// A declaration that waits for a member to agree: its size, and that member's URL.
     pub(super) fn pending(&self, cluster: u64, survey: &Survey) -> Option<(usize, String)> {
         let declared = declared(cluster, survey);
@@ -88,6 +99,12 @@ impl Declaration {
         }
         self.peers.iter().find(|url| wish.contains(*url) && declared.get(url) != Some(&wish))
     }
+}
+
+/// What the members of a cluster declare, if all who answer declare the same.
+pub(super) fn unanimous(cluster: u64, survey: &Survey) -> Option<&Peers> {
+    let mut declared = declared(cluster, survey).into_values();
+    declared.next().filter(|first| declared.all(|other| other == *first))
 }
 
 /// What those declare who have the autopilot, and do not belong to another cluster.

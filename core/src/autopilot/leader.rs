@@ -1,6 +1,7 @@
 //! What the leader does to bring the membership to its declaration.
 
-use super::{Declaration, Health, MemberStage, Survey, Wait, majority};
+use super::declaration::unanimous;
+use super::{Declaration, Health, MemberStage, Peers, Survey, Wait, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, Instant, NodeId};
 use alloc::collections::BTreeMap;
@@ -11,15 +12,20 @@ use core::time::Duration;
 /// restarts is back by then.
 const REPAIR_PATIENCE: u32 = 10;
 
+/// For how many election timeouts a declaration holds that nobody who answers shares.
+const DECLARATION_PATIENCE: u32 = 60;
+
 /// What a member remembers from one survey to the next.
 #[derive(Clone, Debug)]
 pub struct Autopilot {
-    patience: Duration,
+    election: Duration,
     /// The highest commit index of the last survey.
     committed: Index,
     health: Health,
     /// Since when voters are known to have lost their volumes.
     lost_since: BTreeMap<NodeId, Instant>,
+    /// What all who answer declare, and since when.
+    agreed: Option<(Peers, Instant)>,
 }
 
 /// The leader's next step.
@@ -55,10 +61,11 @@ impl Autopilot {
     #[must_use]
     pub fn new(election: Duration) -> Autopilot {
         Autopilot {
-            patience: election * REPAIR_PATIENCE,
+            election,
             committed: Index(0),
             health: Health::default(),
             lost_since: BTreeMap::new(),
+            agreed: None,
         }
     }
 
@@ -73,6 +80,10 @@ impl Autopilot {
         let lost = voters.filter(|(id, member)| is_lost(survey, *id, member));
         let since = |id| self.lost_since.get(&id).copied().unwrap_or(now);
         self.lost_since = lost.map(|(id, _)| (id, since(id))).collect();
+        let agreed = informed.and_then(|it| unanimous(it.cluster.id, survey));
+        if agreed != self.agreed.as_ref().map(|(peers, _)| peers) {
+            self.agreed = agreed.map(|peers| (peers.clone(), now));
+        }
     }
 
     /// The health in the last survey.
@@ -96,7 +107,12 @@ impl Autopilot {
             let present = Declaration::of_members(cluster, &survey.own().declared);
             return Some(Step::Declare(present.next(cluster.id, survey)));
         };
-        let next = declaration.next(cluster.id, survey);
+        let lasting = self
+            .agreed
+            .as_ref()
+            .filter(|(_, since)| self.is_over(now, *since, DECLARATION_PATIENCE));
+        let lapsed = lasting.and_then(|(agreed, _)| declaration.lapsed(cluster.id, survey, agreed));
+        let next = lapsed.unwrap_or_else(|| declaration.next(cluster.id, survey));
         if next != *declaration {
             return Some(Step::Declare(next));
         }
@@ -106,6 +122,10 @@ impl Autopilot {
         let leader = Leader { autopilot: self, me: me.id, cluster, declaration, survey };
         let step = leader.remove_useless(now).or_else(|| leader.grow()).or_else(|| leader.shrink());
         Some(step.unwrap_or_else(|| leader.wait().map_or(Step::Rest, Step::Wait)))
+    }
+
+    fn is_over(&self, now: Instant, since: Instant, elections: u32) -> bool {
+        now.since(since) >= self.election * elections
     }
 }
 
@@ -145,7 +165,8 @@ impl Leader<'_> {
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
         let since = self.autopilot.lost_since.get(&id);
-        !is_fetching && since.is_some_and(|since| now.since(*since) >= self.autopilot.patience)
+        !is_fetching
+            && since.is_some_and(|since| self.autopilot.is_over(now, *since, REPAIR_PATIENCE))
     }
 
     /// Takes one new member at a time from learner to voter.

@@ -164,7 +164,7 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
 #[test]
 fn a_leader_that_must_go_hands_over_first() {
     let (survey, mut autopilot) =
-        (survey("voter voter leader", 3, 1), Autopilot::new(Duration::ZERO));
+        (survey("voter voter leader", 3, 1), Autopilot::new(Duration::from_secs(1)));
     autopilot.observe(Instant(0), &survey);
     let declaration = Declaration { peers: peers(1), ..Declaration::default() };
     let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
@@ -196,6 +196,32 @@ fn a_rollout_changes_the_size_once() {
                 assert_eq!(declaration.peers.len(), *expected, "{declared} in {rollout:?}");
             }
         }
+    }
+}
+
+#[test]
+fn a_declaration_lapses_that_nobody_shares_any_more() {
+    let grown = Declaration { peers: peers(3), ..Declaration::default() }
+        .next(CLUSTER, &survey("leader voter voter empty=5 empty=5", 1, 3));
+    for (places, seconds, expected) in [
+        ("leader voter voter gone gone", 59, 5),
+        ("leader voter voter gone gone", 60, 3),
+        ("leader voter voter voter=5 gone", 9999, 5),
+        ("leader voter gone gone gone", 9999, 5),
+    ] {
+        let (survey, mut autopilot) =
+            (survey(places, 1, 3), Autopilot::new(Duration::from_secs(1)));
+        let now = Instant(0).after(Duration::from_secs(seconds));
+        autopilot.observe(Instant(0), &survey);
+        autopilot.observe(now, &survey);
+        let next = match autopilot.lead(now, &survey, Some(&grown)) {
+            Some(Step::Declare(next)) => next,
+            _ => grown.clone(),
+        };
+        assert_eq!(next.peers.len(), expected, "{places} after {seconds} s");
+        let with_new_members =
+            next.next(CLUSTER, &self::survey("leader voter voter empty=5", 1, 3));
+        assert_eq!(with_new_members.peers.len(), 5, "{places} after {seconds} s");
     }
 }
 
