@@ -60,7 +60,11 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
     let request_bytes = settings.parsed(flag!("max-request-bytes"))?;
     let limits = Limits {
         request_bytes,
-        memory_bytes: super::memory::client_memory(settings, request_bytes)?,
+        memory_bytes: keel_process::client_memory(
+            settings.parsed(flag!("client-memory-bytes"))?,
+            request_bytes,
+        )
+        .map_err(ExitError::new)?,
         txn_ops: settings.parsed(flag!("max-txn-ops"))?,
         concurrent_streams: settings.parsed(flag!("max-concurrent-streams"))?,
         keepalive_interval: settings.duration(flag!("grpc-keepalive-interval"))?,

@@ -18,7 +18,6 @@ mod ending;
 mod file;
 pub mod gates;
 mod log;
-mod memory;
 mod remarks;
 mod restart;
 mod runtime;

@@ -3,6 +3,7 @@
 mod gateway;
 mod grpc;
 mod leasing;
+mod memory;
 mod refused;
 mod watches;
 

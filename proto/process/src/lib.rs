@@ -9,6 +9,7 @@ mod clock;
 mod entropy;
 mod init_daemon;
 mod listen_address;
+mod memory_limit;
 mod memory_lock;
 mod password_threads;
 pub mod ports;
@@ -20,6 +21,7 @@ pub use clock::executor;
 pub use entropy::seed;
 pub use init_daemon::InitDaemon;
 pub use listen_address::{in_both_families, listen_address};
+pub use memory_limit::client_memory;
 pub use password_threads::aside;
 pub use recorder::Recorder;
 pub use setup::{

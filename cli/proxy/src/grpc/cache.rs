@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of responses, as in etcd.
 const ANSWERS_MAX: usize = 2048;
+/// The most bytes of all requests and responses, and of one pair.
+const BYTES_MAX: usize = 16 << 20;
+const PAIR_BYTES_MAX: usize = 256 << 10;
 /// Number of changes that are remembered for pending reads.
 const CHANGES_MAX: usize = 1024;
 
@@ -14,6 +17,7 @@ const CHANGES_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     answers: BTreeMap<Bytes, CachedResponse>,
+    bytes: usize,
     /// Requests by the time of their last use.
     turns: BTreeMap<u64, Bytes>,
     turn: u64,
@@ -82,13 +86,17 @@ impl Cache {
         request: Bytes,
         keys: Keys,
         revision: i64,
-        message: Bytes,
+        message: &[u8],
     ) {
         if revision > 0 && revision < self.compacted || !self.holds_since(began, &keys, revision) {
             return;
         }
         self.forget(&request);
-        while self.answers.len() >= ANSWERS_MAX {
+        let bytes = request.len() + message.len();
+        if bytes > PAIR_BYTES_MAX {
+            return;
+        }
+        while self.answers.len() >= ANSWERS_MAX || self.bytes + bytes > BYTES_MAX {
             let Some((_, oldest)) = self.turns.pop_first() else { break };
             self.forget(&oldest);
         }
@@ -105,6 +113,9 @@ impl Cache {
         }
         self.turn += 1;
         self.turns.insert(self.turn, request.clone());
+        self.bytes += bytes;
+        // A copy, since the message may be part of a larger buffer.
+        let message = Bytes::copy_from_slice(message);
         self.answers.insert(request, CachedResponse { message, turn: self.turn, keys });
     }
 
@@ -140,9 +151,11 @@ impl Cache {
         self.compacted = self.compacted.max(revision);
     }
 
-    fn forget(&mut self, request: &Bytes) {
+    /// Drops the response to a request.
+    pub(super) fn forget(&mut self, request: &Bytes) {
         let Some(answer) = self.answers.remove(request) else { return };
         self.turns.remove(&answer.turn);
+        self.bytes -= request.len() + answer.message.len();
         match answer.keys {
             Some(Keys::One(key)) => {
                 if let Some(requests) = self.single.get_mut(&key) {
@@ -191,7 +204,7 @@ mod tests {
             ("b@5", Keys::One("b".into()), 5),
         ];
         for (name, keys, revision) in reads {
-            cache.keep(cache.begin(), name.into(), keys, revision, name.into());
+            cache.keep(cache.begin(), name.into(), keys, revision, name.as_bytes());
         }
         cache
     }
@@ -226,9 +239,9 @@ mod tests {
         let keys = || Keys::One("a".into());
         let (early, name) = (cache.begin(), Bytes::from("a"));
         cache.change(keys());
-        cache.keep(early, name.clone(), keys(), 0, name.clone());
+        cache.keep(early, name.clone(), keys(), 0, &name);
         assert_eq!(cache.find(&name, 0), CacheLookup::Nothing);
-        cache.keep(early, name.clone(), keys(), 7, name.clone());
+        cache.keep(early, name.clone(), keys(), 7, &name);
         assert_eq!(
             cache.find(&name, 7),
             CacheLookup::Answer(name.clone()),
@@ -237,7 +250,7 @@ mod tests {
         for _ in 0..=CHANGES_MAX {
             cache.change(Keys::One("b".into()));
         }
-        cache.keep(early, "other".into(), Keys::One("c".into()), 0, name.clone());
+        cache.keep(early, "other".into(), Keys::One("c".into()), 0, &name);
         assert_eq!(
             cache.find(&"other".into(), 0),
             CacheLookup::Nothing,
@@ -250,10 +263,10 @@ mod tests {
         let mut cache = Cache::default();
         let name = |n: usize| Bytes::from(format!("{n:05}"));
         for n in 0..ANSWERS_MAX {
-            cache.keep(cache.begin(), name(n), Keys::One(name(n)), 0, name(n));
+            cache.keep(cache.begin(), name(n), Keys::One(name(n)), 0, &name(n));
         }
         cache.find(&name(0), 0);
-        cache.keep(cache.begin(), name(ANSWERS_MAX), Keys::All, 0, name(0));
+        cache.keep(cache.begin(), name(ANSWERS_MAX), Keys::All, 0, &name(0));
         assert_eq!(cache.len(), ANSWERS_MAX);
         assert_eq!(cache.find(&name(1), 0), CacheLookup::Nothing);
         assert_eq!(cache.find(&name(0), 0), CacheLookup::Answer(name(0)));
@@ -267,5 +280,16 @@ mod tests {
         cache.compact(6);
         assert_eq!(cache.find(&"b@5".into(), 5), CacheLookup::Compacted);
         assert_eq!(cache.len(), 3);
+    }
+
+    #[test]
+    fn large_answers_displace_more_and_the_largest_are_not_kept() {
+        let (mut cache, large) = (Cache::default(), vec![0; PAIR_BYTES_MAX]);
+        for name in (0..100).map(|n| Bytes::from(format!("{n:02}"))) {
+            cache.keep(cache.begin(), name, Keys::All, 0, &large[2..]);
+        }
+        assert_eq!(cache.len(), BYTES_MAX / PAIR_BYTES_MAX);
+        cache.keep(cache.begin(), "99".into(), Keys::All, 0, &large);
+        assert_eq!(cache.find(&"99".into(), 0), CacheLookup::Nothing);
     }
 }

@@ -3,6 +3,7 @@
 
 use super::message::framed;
 use bytes::Bytes;
+use keel_server::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,13 +39,17 @@ struct Room {
 
 /// Bytes that count until this is dropped.
 #[derive(Debug)]
-pub(super) struct TakenRoom(Arc<Room>, usize);
+pub(super) struct TakenRoom {
+    room: Arc<Room>,
+    bytes: usize,
+    _held: HeldBytes,
+}
 
 impl Drop for TakenRoom {
     fn drop(&mut self) {
-        let TakenRoom(room, bytes) = self;
+        let TakenRoom { room, bytes, .. } = self;
         let before = room.taken.fetch_sub(*bytes, Relaxed);
-        if before >= room.bytes && before - *bytes < room.bytes {
+        if before == *bytes || before >= room.bytes && before - *bytes < room.bytes {
             room.freed.notify_waiters();
         }
     }
@@ -55,6 +60,7 @@ impl Drop for TakenRoom {
 pub(super) struct StreamSender {
     pub(super) out: mpsc::UnboundedSender<ProxyResponse>,
     room: Arc<Room>,
+    share: ClientShare,
     /// The revision of the newest event that was sent.
     newest: Cell<i64>,
     progress: RefCell<ProgressRequest>,
@@ -75,10 +81,11 @@ impl StreamSender {
     pub(super) fn new(
         out: mpsc::UnboundedSender<ProxyResponse>,
         room_bytes: usize,
+        share: ClientShare,
     ) -> StreamSender {
         let room = Arc::new(Room { bytes: room_bytes, ..Room::default() });
         let (newest, progress, refused) = Default::default();
-        StreamSender { out, room, newest, progress, refused }
+        StreamSender { out, room, share, newest, progress, refused }
     }
 
     /// Sends a response; returns whether there was room for it.
@@ -93,8 +100,9 @@ impl StreamSender {
     /// Sends the response to a request, which was read when there was room.
     pub(super) fn respond(&self, answer: &pb::WatchResponse) {
         let frame = framed(answer);
-        let room = TakenRoom(Arc::clone(&self.room), frame.len() + RESPONSE_BYTES);
-        self.room.taken.fetch_add(room.1, Relaxed);
+        let bytes = frame.len() + RESPONSE_BYTES;
+        let room = TakenRoom { room: Arc::clone(&self.room), bytes, _held: self.share.hold(bytes) };
+        self.room.taken.fetch_add(bytes, Relaxed);
         // A client that has left needs no response.
         let _ = self.out.send(ProxyResponse::Answer(frame, room));
     }
@@ -104,8 +112,10 @@ impl StreamSender {
         let _ = self.out.send(ProxyResponse::End(status));
     }
 
+    /// Near the limit of its connection, a stream has room for one response.
     fn is_full(&self) -> bool {
-        self.room.taken.load(Relaxed) >= self.room.bytes
+        let taken = self.room.taken.load(Relaxed);
+        taken >= self.room.bytes || taken > 0 && self.share.is_near_limit()
     }
 
     /// Waits until there is room for a response, or the client has left.

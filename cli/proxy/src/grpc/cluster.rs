@@ -93,7 +93,7 @@ impl Listing {
     ) -> Result<A, Status> {
         let (path, message) = (format!("/etcdserverpb.KV/{method}"), request.encode_to_vec());
         let answer = self.kv.call(&path, HeaderMap::new(), message.into()).await;
-        read(answer.expect("the request names keys")?)
+        read(answer.expect("the request names keys")?.whole(&self.upstream.share).await?)
     }
 
     /// Keeps this proxy registered, for as long as it is polled.

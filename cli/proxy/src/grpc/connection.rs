@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 
 /// Flow control window of a call, in bytes.
-const STREAM_WINDOW: u32 = 1 << 20;
+pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 /// The most calls, whose windows together are that of the connection.
 const CALLS_MAX: u32 = 1024;
 /// How long a member may take to send its settings, and how often they are looked for.

@@ -5,6 +5,7 @@ use super::leasing::{Leasing, writes};
 use super::message::read;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
+use super::response::UnaryResponse;
 use super::upstream::Upstream;
 use bytes::Bytes;
 use keel_core::{Keys, Refusal};
@@ -63,7 +64,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-    ) -> Option<Result<Bytes, Status>> {
+    ) -> Option<Result<UnaryResponse, Status>> {
         let method = path.strip_prefix("/etcdserverpb.KV/")?;
         let answer = match method {
             "Range" => self.range(path, headers, message).await,
@@ -80,7 +81,12 @@ impl Kv {
         Some(answer)
     }
 
-    async fn range(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+    async fn range(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<UnaryResponse, Status> {
         let mut request: pb::RangeRequest = read(message)?;
         // A client with credentials may get another response: the cluster decides.
         let anybody =
@@ -88,7 +94,7 @@ impl Kv {
         if let Some(leasing) = self.leasing.as_ref().filter(|_| anybody)
             && let Some(answer) = leasing.read(&headers, &request).await?
         {
-            return Ok(answer.encode_to_vec().into());
+            return Ok(UnaryResponse::Whole(answer.encode_to_vec().into()));
         }
         let serializable = std::mem::replace(&mut request.serializable, true);
         let name = Bytes::from(request.encode_to_vec());
@@ -96,7 +102,7 @@ impl Kv {
             match self.cache.borrow_mut().find(&name, request.revision) {
                 CacheLookup::Answer(answer) if self.is_new(&answer)? => {
                     self.metrics.hit();
-                    return Ok(answer);
+                    return Ok(UnaryResponse::Whole(answer));
                 }
                 CacheLookup::Compacted => {
                     self.metrics.hit();
@@ -112,9 +118,13 @@ impl Kv {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
         }
         let answer = self.ask_for_new(path, &headers, &request.encode_to_vec()).await?;
-        let answer = self.shown(answer, Namespace::ranged)?;
-        if anybody {
-            self.cache.borrow_mut().keep(began, name, read, revision, answer.clone());
+        let answer = self.shown(answer, Namespace::ranged).await?;
+        match &answer {
+            _ if !anybody => {}
+            UnaryResponse::Whole(message) => {
+                self.cache.borrow_mut().keep(began, name, read, revision, message);
+            }
+            UnaryResponse::Arriving(_) => self.cache.borrow_mut().forget(&name),
         }
         Ok(answer)
     }
@@ -131,9 +141,9 @@ impl Kv {
         path: &str,
         headers: &HeaderMap,
         request: &[u8],
-    ) -> Result<Bytes, Status> {
+    ) -> Result<UnaryResponse, Status> {
         let Some(newest) = &self.newest else {
-            return self.upstream.ask(path, headers.clone(), request).await;
+            return self.upstream.call(path, headers.clone(), request).await;
         };
         let known = newest.get();
         for _ in 0..=ROUNDS * self.upstream.width() {
@@ -141,7 +151,7 @@ impl Kv {
             let revision = revision(&answer)?;
             if revision >= known {
                 newest.set(revision.max(newest.get()));
-                return Ok(answer);
+                return Ok(UnaryResponse::Whole(answer));
             }
         }
         Err(Status::unknown(
@@ -150,17 +160,25 @@ impl Kv {
         ))
     }
 
-    async fn put(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+    async fn put(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<UnaryResponse, Status> {
         let mut request: pb::PutRequest = read(message.clone())?;
         let _changing = self.changing(vec![Keys::One(request.key.clone())]);
         if let Some(leasing) = &self.leasing {
-            return leasing.write(&headers, Request::RequestPut(request)).await;
+            return leasing
+                .write(&headers, Request::RequestPut(request))
+                .await
+                .map(UnaryResponse::Whole);
         }
         let message = self.inside(message, |namespace| {
             namespace.enter(&mut request.key, &mut Bytes::new())?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::put)
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::put).await
     }
 
     async fn delete(
@@ -168,20 +186,28 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-    ) -> Result<Bytes, Status> {
+    ) -> Result<UnaryResponse, Status> {
         let mut request: pb::DeleteRangeRequest = read(message.clone())?;
         let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
         if let Some(leasing) = &self.leasing {
-            return leasing.write(&headers, Request::RequestDeleteRange(request)).await;
+            return leasing
+                .write(&headers, Request::RequestDeleteRange(request))
+                .await
+                .map(UnaryResponse::Whole);
         }
         let message = self.inside(message, |namespace| {
             namespace.enter(&mut request.key, &mut request.range_end)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::deleted)
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::deleted).await
     }
 
-    async fn txn(&self, path: &str, headers: HeaderMap, message: Bytes) -> Result<Bytes, Status> {
+    async fn txn(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<UnaryResponse, Status> {
         let mut request: pb::TxnRequest = read(message.clone())?;
         let mut changed = Vec::new();
         changes(&request, &mut changed);
@@ -189,14 +215,14 @@ impl Kv {
         if let Some(leasing) = &self.leasing {
             let txn = Request::RequestTxn(request.clone());
             if writes(&txn) {
-                return leasing.write(&headers, txn).await;
+                return leasing.write(&headers, txn).await.map(UnaryResponse::Whole);
             }
         }
         let message = self.inside(message, |namespace| {
             namespace.txn(&mut request)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.ask(path, headers, &message).await?, Namespace::done)
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::done).await
     }
 
     async fn compact(
@@ -204,9 +230,9 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-    ) -> Result<Bytes, Status> {
+    ) -> Result<UnaryResponse, Status> {
         let request: pb::CompactionRequest = read(message.clone())?;
-        let answer = self.upstream.ask(path, headers, &message).await?;
+        let answer = self.upstream.call(path, headers, &message).await?;
         self.cache.borrow_mut().compact(request.revision);
         Ok(answer)
     }
@@ -228,17 +254,17 @@ impl Kv {
     }
 
     /// Removes the namespace from a response.
-    fn shown<M: Message + Default>(
+    async fn shown<M: Message + Default>(
         &self,
-        answer: Bytes,
+        answer: UnaryResponse,
         leave: impl FnOnce(&Namespace, &mut M),
-    ) -> Result<Bytes, Status> {
+    ) -> Result<UnaryResponse, Status> {
         if self.namespace.is_all() {
             return Ok(answer);
         }
-        let mut answer: M = read(answer)?;
+        let mut answer: M = read(answer.whole(&self.upstream.share).await?)?;
         leave(&self.namespace, &mut answer);
-        Ok(answer.encode_to_vec().into())
+        Ok(UnaryResponse::Whole(answer.encode_to_vec().into()))
     }
 }
 

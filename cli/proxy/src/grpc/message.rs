@@ -3,7 +3,7 @@
 use super::connection::MemberBody;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
 use std::convert::Infallible;
@@ -105,11 +105,30 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
             }
-            match self.body.frame().await.transpose().map_err(|error| lost(&error))? {
-                None if self.rest.is_empty() => return Ok(None),
-                None => return Err(Status::internal("unexpected EOF")),
-                Some(frame) => self.on_frame(frame)?,
+            if !self.receive().await? {
+                return Ok(None);
             }
+        }
+    }
+
+    /// The length of the next message, before the rest of it is read. Ends and fails as [`next`](Self::next).
+    pub(super) async fn next_len(&mut self) -> Result<Option<usize>, Status> {
+        loop {
+            if let Some((_, len)) = self.head()? {
+                return Ok(Some(len));
+            }
+            if !self.receive().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Waits for a frame; returns whether there was one.
+    async fn receive(&mut self) -> Result<bool, Status> {
+        match self.body.frame().await.transpose().map_err(|error| lost(&error))? {
+            None if self.rest.is_empty() => Ok(false),
+            None => Err(Status::internal("unexpected EOF")),
+            Some(frame) => self.on_frame(frame).map(|()| true),
         }
     }
 
@@ -126,19 +145,31 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         Ok(())
     }
 
+    /// Whether the next message is compressed, and its length.
+    fn head(&self) -> Result<Option<(bool, usize)>, Status> {
+        let Some(&[packed, len @ ..]) = self.rest.first_chunk::<HEAD>() else { return Ok(None) };
+        let len = u32::from_be_bytes(len) as usize;
+        if len > self.most { Err(too_large(len, self.most)) } else { Ok(Some((packed != 0, len))) }
+    }
+
     /// A message that has arrived completely.
     fn take(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some(head) = self.rest.first_chunk::<HEAD>() else { return Ok(None) };
-        let [packed, len @ ..] = *head;
-        let len = u32::from_be_bytes(len) as usize;
-        if len > self.most {
-            return Err(too_large(len, self.most));
-        }
+        let Some((is_packed, len)) = self.head()? else { return Ok(None) };
         if self.rest.len() < HEAD + len {
             return Ok(None);
         }
         let message = self.rest.split_to(HEAD + len).freeze().slice(HEAD..);
-        if packed == 0 { Ok(Some(message)) } else { unpacked(&message, self.most).map(Some) }
+        if is_packed { unpacked(&message, self.most).map(Some) } else { Ok(Some(message)) }
+    }
+}
+
+impl FramedMessages {
+    /// All that was not taken as a message, with the status. A connection that breaks ends it as any other call.
+    pub(super) fn into_rest(self) -> Body {
+        let frames = tokio_stream::once(Ok(Frame::data(self.rest.freeze())))
+            .chain(BodyStream::new(self.body))
+            .map(|frame| frame.unwrap_or_else(|error| Frame::trailers(end(&lost(&error)))));
+        Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)))
     }
 }
 

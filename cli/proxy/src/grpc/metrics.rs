@@ -1,7 +1,7 @@
 //! The metrics of a proxy, under etcd's names.
 
-use keel_server::Calls;
 use keel_server::telemetry::metrics::Process;
+use keel_server::{Calls, ClientBudget};
 use prometheus::{IntCounter, IntGauge, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ pub(super) struct Metrics {
     keys: IntGauge,
     watchers: IntGauge,
     events: IntCounter,
+    /// The use and the size of the budget of memory.
+    memory: [IntGauge; 2],
     /// Calls by method.
     pub(super) calls: Arc<Calls>,
 }
@@ -37,6 +39,15 @@ impl Metrics {
         let events = IntCounter::with_opts(events).expect(VALID);
         registry.register(Box::new(events.clone())).expect(VALID);
         registry.register(Box::new(Process::default())).expect(VALID);
+        let memory = [
+            ("keel_client_memory_bytes", "Memory that the requests and responses of clients hold."),
+            ("keel_client_memory_limit_bytes", "The budget for that memory."),
+        ];
+        let memory = memory.map(|(name, help)| {
+            let gauge = IntGauge::new(name, help).expect(VALID);
+            registry.register(Box::new(gauge.clone())).expect(VALID);
+            gauge
+        });
         Metrics {
             hits: gauge("cache_hits_total", "Range requests served from the cache."),
             misses: gauge(
@@ -49,6 +60,7 @@ impl Metrics {
                 "Watchers that share a watch on the cluster with another watcher.",
             ),
             events,
+            memory,
             calls: Arc::new(Calls::new(&registry)),
             registry,
         }
@@ -77,7 +89,10 @@ impl Metrics {
     }
 
     /// The metrics page.
-    pub(super) fn exposition(&self) -> String {
+    pub(super) fn exposition(&self, budget: &ClientBudget) -> String {
+        for (gauge, bytes) in self.memory.iter().zip(<[usize; 2]>::from(budget.usage())) {
+            gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        }
         self.calls.complete();
         TextEncoder::new()
             .encode_to_string(&self.registry.gather())

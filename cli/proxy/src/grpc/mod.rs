@@ -21,6 +21,7 @@ mod metrics;
 mod namespace;
 mod pages;
 mod renewals;
+mod response;
 mod session;
 mod start;
 mod upstream;
@@ -34,15 +35,16 @@ pub use watch_proxy::WatchProxy;
 use bytes::Bytes;
 use cluster::Listing;
 use feeds::Feeds;
-use keel_server::Timing;
 use keel_server::api::RequestBody;
+use keel_server::{ClientBudget, ClientShare, Timing};
 use keel_wire::messages::grpc_call::is_grpc;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use kv::Kv;
-use message::{FramedMessages, answered, read};
+use message::{FramedMessages, read};
 use metrics::Metrics;
 use namespace::Namespace;
 use prost::Message;
+use response::{UnaryResponse, relayed};
 use std::rc::Rc;
 use tonic::Status;
 use tonic::body::Body;
@@ -53,7 +55,8 @@ use upstream::Upstream;
 const REQUEST_MAX: usize = 4 * 1024 * 1024;
 
 /// Streaming calls that are forwarded unchanged.
-const STREAMS: [&str; 2] = ["/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"];
+const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
 /// Also forwarded, but only without a namespace. etcd's proxy does not support it.
 const RANGES: &str = "/etcdserverpb.KV/RangeStream";
@@ -67,6 +70,7 @@ struct Proxy {
     namespace: Namespace,
     metrics: Metrics,
     timing: Timing,
+    budget: ClientBudget,
     /// A connection to this proxy at its client URL, for its health check.
     itself: Option<Upstream>,
 }
@@ -82,19 +86,22 @@ impl Proxy {
             return Status::unimplemented("malformed method name").into_http();
         };
         let call = self.metrics.calls.begin(service, method, &self.timing);
+        let share = ClientShare::of(request.extensions());
         let response = if path == "/etcdserverpb.Watch/Watch" {
             watch::watch(&self.feeds, request.map(|body| call.receiving(body)), REQUEST_MAX)
         } else if path == "/etcdserverpb.Lease/LeaseKeepAlive" {
             let request = request.map(|body| call.receiving(body));
             renewals::keep_alive(&self.upstream, request, REQUEST_MAX)
-        } else if STREAMS.contains(&path.as_str()) || path == RANGES && self.namespace.is_all() {
+        } else if path == SNAPSHOT || path == OBSERVE || path == RANGES && self.namespace.is_all() {
+            // An election has many observers, and little to tell them.
+            let share = if path == OBSERVE { ClientShare::default() } else { share };
             let sent =
                 self.upstream.send(request.map(|body| Body::new(call.receiving(body)))).await;
-            sent.map_or_else(|status| status.into_http(), |response| response.map(Body::new))
+            sent.map_or_else(Status::into_http, |response| response.map(|it| relayed(it, &share)))
         } else {
             let (head, body) = request.into_parts();
             let answer = self.one(&path, head.headers, body).await;
-            answer.map_or_else(|status| status.into_http(), |answer| answered(&answer))
+            answer.and_then(|answer| answer.into_http(&share)).unwrap_or_else(Status::into_http)
         };
         call.answered(response)
     }
@@ -105,21 +112,21 @@ impl Proxy {
         path: &str,
         headers: HeaderMap,
         body: RequestBody,
-    ) -> Result<Bytes, Status> {
+    ) -> Result<UnaryResponse, Status> {
         let mut asked = FramedMessages::of(body, REQUEST_MAX);
         let asked = asked.next().await?;
         let message = asked.ok_or_else(|| Status::internal("the call has no request message"))?;
         if path == "/etcdserverpb.Cluster/MemberList"
             && let Some(members) = self.listing.members().await?
         {
-            return Ok(members);
+            return Ok(UnaryResponse::Whole(members));
         }
         if path == "/etcdserverpb.Lease/LeaseTimeToLive" {
-            return self.time_to_live(path, headers, &message).await;
+            return self.time_to_live(path, headers, &message).await.map(UnaryResponse::Whole);
         }
         match self.kv.call(path, headers.clone(), message.clone()).await {
             Some(answer) => answer,
-            None => self.upstream.ask(path, headers, &message).await,
+            None => self.upstream.call(path, headers, &message).await,
         }
     }
 

@@ -41,7 +41,9 @@ impl Proxy {
                 }
             },
             "/health" => shown(reads(&self.upstream).await),
-            "/proxy/metrics" => answer(StatusCode::OK, METRICS, self.metrics.exposition()),
+            "/proxy/metrics" => {
+                answer(StatusCode::OK, METRICS, self.metrics.exposition(&self.budget))
+            }
             "/proxy/health" => shown(match &self.itself {
                 None => Err(String::from("no connection to proxy")),
                 Some(itself) => match reads(itself).await {

@@ -7,18 +7,19 @@ use super::leasing::Leasing;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
-use super::{GrpcProxy, Proxy, cluster};
+use super::{GrpcProxy, Proxy, REQUEST_MAX, cluster};
 use crate::endpoints::unbound;
 use keel_host::tls::{
     Acceptor, AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, Endpoint,
     SelfSigned, ServerCredentials, ServerTls, Suites,
 };
 use keel_host::{Logger, Stop};
-use keel_process::{InitDaemon, in_both_families};
+use keel_process::{InitDaemon, client_memory, in_both_families};
+use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::{TokioHost, attend};
 use keel_server::config::{Limits, ListenAddress};
 use keel_server::telemetry::timing::SlowThresholds;
-use keel_server::{BoxedService, HttpServer, Timing, peers};
+use keel_server::{BoxedService, ClientBudget, HttpServer, Timing, peers};
 use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
@@ -47,8 +48,11 @@ impl GrpcProxy {
         let urls: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.url).collect();
         let tls = self.secure()?;
         tls.log_to(&logger);
-        let upstream = Rc::new(Upstream::new(&urls, tls, self.bounds())?);
-        let proxy = Rc::new(self.proxy(&upstream, &logger, server.is_some())?);
+        let budget = self.budget()?;
+        let mut upstream = Upstream::new(&urls, tls, self.bounds())?;
+        upstream.share = budget.common_share();
+        let upstream = Rc::new(upstream);
+        let proxy = Rc::new(self.proxy(&upstream, budget, &logger, server.is_some())?);
         let address = resolved(&self.listen_addr).await?;
         self.listen(&address, server.clone(), &proxy, &logger).await?;
         let address = || [("address", self.listen_addr.as_str().into())];
@@ -125,6 +129,20 @@ impl GrpcProxy {
         TlsSettings::of(flags)
     }
 
+    /// The budget of memory, with the task that refuses those who wait too long.
+    fn budget(&self) -> Result<ClientBudget, ExitError> {
+        let bytes = client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
+        let (budget, clock) = (ClientBudget::new(bytes), Clock::machine());
+        let ticked = budget.clone();
+        spawn_local(async move {
+            loop {
+                ticked.tick(clock.now());
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+        Ok(budget)
+    }
+
     fn bounds(&self) -> Bounds {
         let size = |bytes| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
         let probe = Some(self.dial_keepalive_time).filter(|every| !every.is_zero());
@@ -185,6 +203,7 @@ impl GrpcProxy {
     fn proxy(
         &self,
         upstream: &Rc<Upstream>,
+        budget: ClientBudget,
         logger: &Logger,
         secure: bool,
     ) -> Result<Proxy, ExitError> {
@@ -211,14 +230,14 @@ impl GrpcProxy {
             ttl: self.resolver_ttl,
         };
         let slow = SlowThresholds { unary: Duration::MAX, apply: Duration::MAX };
-        let clock = keel_runtime_tokio::clock::Clock::machine();
+        let clock = Clock::machine();
         let (timing, _) = Timing::new(move || clock.now(), slow);
         let itself = match self.advertise_client_url.as_str() {
             "" => None,
             url => Some(self.to_itself(url, secure)?),
         };
         let (feeds, listing) = (Rc::new(feeds), Rc::new(listing));
-        Ok(Proxy { upstream, kv, feeds, listing, namespace, metrics, timing, itself })
+        Ok(Proxy { upstream, kv, feeds, listing, namespace, metrics, timing, budget, itself })
     }
 
     /// A connection to this proxy at its client URL. The certificate there is its own, so it is not
@@ -243,13 +262,13 @@ impl GrpcProxy {
         proxy: &Rc<Proxy>,
         logger: &Logger,
     ) -> Result<(), ExitError> {
-        let proxy = Rc::clone(proxy);
+        let (budget, proxy) = (&proxy.budget, Rc::clone(proxy));
         let answer = BoxedService::new(move |request| {
             let proxy = Rc::clone(&proxy);
             async move { proxy.answer(request).await }
         });
         let server = HttpServer {
-            answer: answer.into_handler(),
+            answer: budget.limit(answer.into_handler()),
             limits: Limits {
                 concurrent_streams: u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX),
                 keepalive_interval: self.grpc_keepalive_interval,

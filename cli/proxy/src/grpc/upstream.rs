@@ -5,10 +5,12 @@
 
 use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection};
 use super::message::{FramedMessages, GRPC, enframed, lost};
+use super::response::UnaryResponse;
 use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
+use keel_server::ClientShare;
 use keel_tools::connection::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::authority;
@@ -71,6 +73,8 @@ pub(super) struct Upstream {
     secure: TlsSettings,
     pub(super) bounds: Bounds,
     pub(super) dial: Dial,
+    /// For the responses that are held whole.
+    pub(super) share: ClientShare,
 }
 
 struct UpstreamMember {
@@ -94,9 +98,8 @@ impl Upstream {
         secure: TlsSettings,
         bounds: Bounds,
     ) -> Result<Upstream, ExitError> {
-        let members = RefCell::default();
-        let upstream =
-            Upstream { members, turn: Cell::default(), secure, bounds, dial: dial_on_machine() };
+        let (members, turn, share) = Default::default();
+        let upstream = Upstream { members, turn, secure, bounds, dial: dial_on_machine(), share };
         upstream.follow(urls)?;
         Ok(upstream)
     }
@@ -184,29 +187,38 @@ impl Upstream {
         Err(Status::unavailable(why))
     }
 
-    /// Makes a unary call.
+    /// Makes a unary call, and waits for its whole response.
     ///
     /// # Errors
     ///
-    /// The error of the cluster, or no endpoint is reachable.
+    /// The error of the cluster, no endpoint is reachable, or there is no room for the response.
     pub(super) async fn ask(
         &self,
         path: &str,
         headers: HeaderMap,
         message: &[u8],
     ) -> Result<Bytes, Status> {
+        self.call(path, headers, message).await?.whole(&self.share).await
+    }
+
+    /// Makes a unary call.
+    ///
+    /// # Errors
+    ///
+    /// The error of the cluster, or no endpoint is reachable.
+    pub(super) async fn call(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: &[u8],
+    ) -> Result<UnaryResponse, Status> {
         let (len, most) = (message.len(), self.bounds.send);
         if len > most {
             let text = format!("trying to send message larger than max ({len} vs. {most})");
             return Err(Status::resource_exhausted(text));
         }
-        let mut answer = self.begin(path, headers, Body::new(Full::new(enframed(message)))).await?;
-        let Some(message) = answer.next().await? else {
-            return Err(Status::internal("the response has no message"));
-        };
-        // The status follows the message.
-        answer.next().await?;
-        Ok(message)
+        let messages = self.begin(path, headers, Body::new(Full::new(enframed(message)))).await?;
+        UnaryResponse::of(messages, path).await
     }
 
     /// Begins a streaming call.

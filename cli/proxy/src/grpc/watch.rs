@@ -7,6 +7,7 @@ use super::watcher::ProxyWatcher;
 use bytes::Bytes;
 use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
+use keel_server::ClientShare;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::collections::BTreeMap;
@@ -45,7 +46,11 @@ where
     let stream = ClientStream {
         feeds: Rc::clone(feeds),
         number: feeds.number(),
-        client: Rc::new(StreamSender::new(out, feeds.room_bytes)),
+        client: Rc::new(StreamSender::new(
+            out,
+            feeds.room_bytes,
+            ClientShare::of(&head.extensions),
+        )),
         headers: deciding(&head.headers),
         subjects: BTreeMap::new(),
         id: 0,

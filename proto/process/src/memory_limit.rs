@@ -1,7 +1,5 @@
 //! The budget for the memory of clients, and the process's own limit from which it follows.
 
-use super::settings::Settings;
-use keel_tools::exit::ExitError;
 use std::path::Path;
 
 /// The part of the process's memory that clients get. The rest is for the index, the newest changes and the
@@ -12,18 +10,22 @@ const SHARE: u64 = 4;
 const BYTES_MIN: usize = 16 << 20;
 const REQUESTS_MIN: usize = 8;
 
-/// The value of `--client-memory-bytes`.
-pub(super) fn client_memory(settings: &Settings, request_bytes: usize) -> Result<usize, ExitError> {
+/// The budget for a value of `--client-memory-bytes`, and the size of the largest request.
+///
+/// # Errors
+///
+/// The value is too small.
+pub fn client_memory(flag: usize, request_bytes: usize) -> Result<usize, String> {
     let least = BYTES_MIN.max(request_bytes.min(keel_core::limits::ENTRY_BYTES_MAX) * REQUESTS_MIN);
-    match settings.parsed(flag!("client-memory-bytes"))? {
+    match flag {
         0 => {
             let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
             Ok(usize::try_from(limit / SHARE).unwrap_or(usize::MAX).max(least))
         }
         bytes if bytes >= least => Ok(bytes),
-        bytes => Err(ExitError::new(format!(
+        bytes => Err(format!(
             "--client-memory-bytes[{bytes}] is too small, and should be at least {least} bytes"
-        ))),
+        )),
     }
 }
 

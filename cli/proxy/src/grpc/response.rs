@@ -1,0 +1,108 @@
+//! The cluster's response to a unary call, within the budget of memory. A large one passes through as the
+//! client takes it, and costs its window. Only one that the proxy has to change is held whole.
+
+use super::connection::{MemberBody, STREAM_WINDOW};
+use super::message::{FramedMessages, answered, begun};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use keel_server::{ClientShare, HeldBytes};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Response;
+
+/// The size up to which a response is taken at once: it is in its call's window anyway.
+const SMALL_BYTES: usize = STREAM_WINDOW as usize / 4;
+
+/// The only unary call with large responses that is sure to change nothing.
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+/// A response for a client.
+pub(super) enum UnaryResponse {
+    /// Its message.
+    Whole(Bytes),
+    /// A large one, which is still arriving.
+    Arriving(ArrivingResponse),
+}
+
+/// A response of which only the length is known.
+pub(super) struct ArrivingResponse {
+    messages: FramedMessages,
+    len: usize,
+    is_read: bool,
+}
+
+/// A message that counts in the budget.
+struct HeldMessage {
+    message: Bytes,
+    _held: HeldBytes,
+}
+
+impl AsRef<[u8]> for HeldMessage {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
+}
+
+impl UnaryResponse {
+    /// Waits for the length of the response to a call at this path, and for all of a small one.
+    pub(super) async fn of(mut messages: FramedMessages, path: &str) -> Result<Self, Status> {
+        Ok(match messages.next_len().await? {
+            Some(len) if len > SMALL_BYTES => {
+                UnaryResponse::Arriving(ArrivingResponse { messages, len, is_read: path == RANGE })
+            }
+            _ => UnaryResponse::Whole(only_message(messages).await?),
+        })
+    }
+
+    /// The message, when there is room for it and for a changed copy.
+    pub(super) async fn whole(self, share: &ClientShare) -> Result<Bytes, Status> {
+        match self {
+            UnaryResponse::Whole(message) => Ok(message),
+            UnaryResponse::Arriving(arriving) => {
+                let held = share.reserve(2 * arriving.len).await;
+                let _held = held.map_err(|refusal| arriving.refused(refusal))?;
+                let message = only_message(arriving.messages).await?;
+                Ok(Bytes::from_owner(HeldMessage { message, _held }))
+            }
+        }
+    }
+
+    /// The response for a client with this share.
+    pub(super) fn into_http(self, share: &ClientShare) -> Result<Response<Body>, Status> {
+        let arriving = match self {
+            UnaryResponse::Whole(message) => return Ok(answered(&message)),
+            UnaryResponse::Arriving(arriving) => arriving,
+        };
+        let held = share.hold(arriving.len.min(STREAM_WINDOW as usize));
+        share.check_limit().map_err(|refusal| arriving.refused(refusal))?;
+        Ok(begun(holding(arriving.messages.into_rest(), held)))
+    }
+}
+
+impl ArrivingResponse {
+    /// "Too many requests" would tell the client of a write that nothing has happened.
+    fn refused(&self, refusal: Status) -> Status {
+        let text = "the proxy has no memory for the response; the request was executed";
+        if self.is_read { refusal } else { Status::resource_exhausted(text) }
+    }
+}
+
+/// The body of a streaming call that is forwarded unchanged. Its window counts for the client.
+pub(super) fn relayed(body: MemberBody, share: &ClientShare) -> Body {
+    holding(Body::new(body), share.hold(STREAM_WINDOW as usize))
+}
+
+fn holding(body: Body, held: HeldBytes) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        let _ = &held;
+        frame
+    }))
+}
+
+async fn only_message(mut messages: FramedMessages) -> Result<Bytes, Status> {
+    let message = messages.next().await?;
+    let message = message.ok_or_else(|| Status::internal("the response has no message"))?;
+    // The status follows the message.
+    messages.next().await?;
+    Ok(message)
+}

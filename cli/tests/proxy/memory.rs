@@ -1,0 +1,86 @@
+//! A client that asks a proxy for too much stays within its budget of memory, and the others are served.
+
+use crate::{ctl, ctl_stdout};
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_testing::calls::TIMEOUT;
+use keel_testing::proxy::Proxy;
+use keel_testing::server::{Server, http_get};
+use keel_testing::{block_on, ours};
+use keel_wire::messages::pb::etcdserverpb as pb;
+use prost::Message;
+use std::time::{Duration, Instant};
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const BUDGET: u64 = 32 << 20;
+const FLAG: &str = "--client-memory-bytes=33554432";
+const MB: usize = 1_000_000;
+
+/// A member with 40 keys of a megabyte below `in/`.
+async fn filled() -> Server {
+    let server = Server::start(&ours());
+    for nth in 0..40 {
+        let (key, value) = (format!("in/{nth}").into(), vec![b'v'; MB].into());
+        let put = pb::PutRequest { key, value, ..Default::default() }.encode_to_vec();
+        once(server.endpoint(), &Method::new("/etcdserverpb.KV/Put"), &put).await.expect("a put");
+    }
+    server
+}
+
+fn list(limit: i64) -> Vec<u8> {
+    let (key, range_end) = (vec![0].into(), vec![0].into());
+    pb::RangeRequest { key, range_end, limit, ..Default::default() }.encode_to_vec()
+}
+
+fn held_bytes(proxy: &Proxy) -> u64 {
+    let page = http_get(&proxy.endpoint, "/proxy/metrics").expect("it has pages");
+    let held = page.lines().find_map(|line| line.strip_prefix("keel_client_memory_bytes "));
+    held.and_then(|held| held.parse().ok()).expect("it has the gauge")
+}
+
+#[test]
+fn lists_that_nobody_reads_cost_their_windows_and_others_pass_whole() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let before = proxy.peak_memory();
+        let mut conn = Conn::with_receive_window(&proxy.endpoint, 1024).await.expect("it serves");
+        for _ in 0..100 {
+            conn.call(&Method::new(RANGE), &list(0));
+        }
+        let end = Instant::now() + TIMEOUT;
+        while held_bytes(&proxy) < BUDGET / 4 {
+            assert!(Instant::now() < end, "the lists do not count");
+            let _ = tokio::time::timeout(Duration::from_millis(20), conn.flush()).await;
+        }
+        let whole = once(&proxy.endpoint, &Method::new(RANGE), &list(0)).await.expect("it passes");
+        let whole = pb::RangeResponse::decode(whole).expect("it is a list");
+        assert_eq!(whole.kvs.iter().filter(|kv| kv.value.len() == MB).count(), 40);
+        assert!(held_bytes(&proxy) <= BUDGET);
+        let grown = proxy.peak_memory() - before;
+        assert!(grown < 3 * BUDGET, "it has grown by {grown} bytes");
+    });
+}
+
+#[test]
+fn lists_that_lose_a_namespace_wait_for_room_and_are_refused_if_they_never_fit() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG, "--namespace=in/"]);
+        let mut conn =
+            Conn::with_receive_window(&proxy.endpoint, 1 << 24).await.expect("it serves");
+        for _ in 0..6 {
+            conn.call(&Method::new(RANGE), &list(4));
+        }
+        let mut whole = 0;
+        while whole < 6 {
+            if let ConnectionEvent::Message(_, list) = conn.next().await.expect("none fails") {
+                assert!(list.len() > 4 * MB);
+                whole += 1;
+            }
+        }
+        let refusal = |words| String::from_utf8(ctl(&proxy.endpoint, words).stderr).expect("text");
+        assert!(refusal("get 0 --from-key").contains("etcdserver: too many requests"));
+        assert!(refusal("del 0 --from-key --prev-kv").contains("the request was executed"));
+        assert_eq!(ctl_stdout(&proxy.endpoint, "get 0 --from-key"), "");
+    });
+}
