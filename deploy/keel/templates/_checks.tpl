@@ -9,6 +9,9 @@
 {{- if gt (len (include "keel.name" .)) 52 -}}
   {{- fail "the name is too long for the labels of a StatefulSet's pods: set a fullnameOverride of at most 52 characters" -}}
 {{- end -}}
+{{- if ne (values .Values.containerPorts | toStrings | uniq | len) 3 -}}
+  {{- fail "containerPorts.client, containerPorts.peer and containerPorts.metrics must differ" -}}
+{{- end -}}
 {{- if ge (int .Values.shrinkTo) (int .Values.replicaCount) -}}
   {{- fail "shrinkTo is not below replicaCount: set shrinkTo=0 when you lower replicaCount" -}}
 {{- end -}}
@@ -18,10 +21,12 @@
   {{- $tls := include "keel.tls" (list $ $side) | fromYaml -}}
   {{- if and $tls.issued (not $.Values.certManager.issuerRef) -}}
     {{- fail (printf "auth.%s.secureTransport needs a certificate: set auth.%s.existingSecret or certManager.issuerRef" $side $side) -}}
-  {{- else if and (not $tls) (or $given.enableAuthentication $given.existingSecret $given.useAutoTLS) -}}
+  {{- else if and (not $tls) (or $given.enableAuthentication $given.caFilename $given.existingSecret $given.useAutoTLS) -}}
     {{- fail (printf "auth.%s has settings of TLS, which is off: set auth.%s.secureTransport=true" $side $side) -}}
-  {{- else if and $tls.auto $given.enableAuthentication -}}
-    {{- fail (printf "auth.%s.enableAuthentication needs a CA, which useAutoTLS lacks: set auth.%s.existingSecret in its place" $side $side) -}}
+  {{- else if and $tls.auto $given.existingSecret -}}
+    {{- fail (printf "set only one of auth.%s.useAutoTLS and auth.%s.existingSecret" $side $side) -}}
+  {{- else if and $tls.auto (or $given.enableAuthentication $given.caFilename) -}}
+    {{- fail (printf "authentication in auth.%s needs a CA, which useAutoTLS lacks: set auth.%s.existingSecret in its place" $side $side) -}}
   {{- end -}}
 {{- end -}}
 {{- if and .Values.certManager.issuerRef (not (or .Values.auth.client.secureTransport .Values.auth.peer.secureTransport)) -}}
@@ -42,11 +47,18 @@
   {{- else if and .restore .recipients (not .identitySecret) -}}
     {{- fail "archive.restore needs the private key of an encrypted archive: set archive.identitySecret" -}}
   {{- end -}}
+  {{- $hasPlace := not (hasPrefix "file://" .url) -}}
+  {{- range $mount := tpl (toYaml $.Values.extraVolumeMounts) $ | fromYamlArray -}}
+    {{- $hasPlace = or $hasPlace (hasPrefix (printf "file://%s/" (clean $mount.mountPath)) (printf "%s/" $.Values.archive.url)) -}}
+  {{- end -}}
+  {{- if not $hasPlace -}}
+    {{- fail "an archive of files needs a volume that all pods share: add it to extraVolumes and extraVolumeMounts" -}}
+  {{- end -}}
 {{- end -}}
 {{- if and .Values.metrics.prometheusRule.enabled (not .Values.metrics.serviceMonitor.enabled) -}}
   {{- fail "the alerts would see no metrics: set metrics.serviceMonitor.enabled=true" -}}
 {{- end -}}
-{{- if and .Values.pdb.minAvailable .Values.pdb.maxUnavailable -}}
+{{- if and (include "keel.text" .Values.pdb.minAvailable) (include "keel.text" .Values.pdb.maxUnavailable) -}}
   {{- fail "set only one of pdb.minAvailable and pdb.maxUnavailable" -}}
 {{- end -}}
 

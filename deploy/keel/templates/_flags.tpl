@@ -17,8 +17,8 @@
 {{- with .Values.autoCompactionMode }}
 - --auto-compaction-mode={{ . }}
 {{- end }}
-{{- with .Values.autoCompactionRetention }}
-- --auto-compaction-retention={{ kindIs "string" . | ternary . (int64 .) }}
+{{- with include "keel.text" .Values.autoCompactionRetention }}
+- --auto-compaction-retention={{ . }}
 {{- end }}
 
 {{- range $side, $prefix := dict "client" "--" "peer" "--peer-" }}

@@ -10,6 +10,20 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 
 {{- define "keel.name" -}}{{ include "common.names.fullname" . }}{{- end -}}
 
+{{/* A value that is a text or a whole number, as text. Helm would print 1e+07, and take 0 for none. */}}
+{{- define "keel.text" -}}
+{{ if kindIs "string" . }}{{ . }}{{ else if not (kindIs "invalid" .) }}{{ int64 . }}{{ end }}
+{{- end -}}
+
+{{/* (list $ MAP...): labels or annotations, which may hold templates, as YAML. Of equal keys the first counts. */}}
+{{- define "keel.merged" -}}
+{{- $merged := dict -}}
+{{- range rest . | reverse -}}
+{{- range $key, $value := . }}{{ $_ := set $merged $key (tpl $value (first $)) }}{{ end -}}
+{{- end -}}
+{{- with $merged }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
 {{/* A pod's name and a dot before this is its host name. */}}
 {{- define "keel.domain" -}}
 {{ include "keel.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -53,11 +67,11 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{- $labels := include "keel.selector" $root | fromYaml -}}
 {{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
 {{- $_ := set $labels "helm.sh/chart" (printf "keel-%s" $root.Chart.Version | replace "+" "_") -}}
-name: {{ include "keel.name" $root }}{{ .suffix | default "" }}
+name: {{ print (include "keel.name" $root) (.suffix | default "") | quote }}
 namespace: {{ $root.Release.Namespace | quote }}
-labels: {{- merge $labels (.labels | default dict) $root.Values.commonLabels | toYaml | nindent 2 }}
-{{- with merge dict (.annotations | default dict) $root.Values.commonAnnotations }}
-annotations: {{- toYaml . | nindent 2 }}
+labels: {{- include "keel.merged" (list $root $labels .labels $root.Values.commonLabels) | nindent 2 }}
+{{- with include "keel.merged" (list $root .annotations $root.Values.commonAnnotations) }}
+annotations: {{- . | nindent 2 }}
 {{- end }}
 {{- end -}}
 
@@ -94,7 +108,7 @@ securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | ninden
 {{- if $image.digest -}}
 image: {{ printf "%s@%s" $name $image.digest | quote }}
 {{- else -}}
-image: {{ printf "%s:%v" $name ($image.tag | default .Chart.AppVersion) | quote }}
+image: {{ printf "%s:%s" $name (include "keel.text" $image.tag | default .Chart.AppVersion) | quote }}
 {{- end }}
 imagePullPolicy: {{ $image.pullPolicy }}
 # The image's own belongs to its own user.

@@ -4,10 +4,11 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {{- include "keel.metadata" (dict "root" .) | nindent 2 }}
 spec:
-  {{- with .Values.pdb.maxUnavailable }}
+  {{- with include "keel.text" .Values.pdb.maxUnavailable }}
   maxUnavailable: {{ . }}
   {{- else }}
-  minAvailable: {{ .Values.pdb.minAvailable | default (div (int .Values.replicaCount) 2 | add1) }}
+  {{- /* Not of shrinkTo: the members beyond it count for the quorum until they have left. */}}
+  minAvailable: {{ include "keel.text" .Values.pdb.minAvailable | default (div (int .Values.replicaCount) 2 | add1) }}
   {{- end }}
   selector:
     matchLabels: {{- include "keel.selector" . | nindent 6 }}

@@ -15,7 +15,7 @@ spec:
   template:
     metadata:
       {{- /* Not the selector's: this pod is no member. */}}
-      labels: {{- merge (dict "app.kubernetes.io/name" "etcdctl" "app.kubernetes.io/instance" .Release.Name) .Values.commonLabels | toYaml | nindent 8 }}
+      labels: {{- include "keel.merged" (list . (dict "app.kubernetes.io/name" "etcdctl" "app.kubernetes.io/instance" .Release.Name) .Values.commonLabels) | nindent 8 }}
     spec:
       {{- include "keel.pod" . | nindent 6 }}
       restartPolicy: OnFailure

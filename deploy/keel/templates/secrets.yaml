@@ -19,6 +19,6 @@ kind: Secret
 metadata: {{- include "keel.metadata" (dict "root" $ "suffix" "-jwt-token") | nindent 2 }}
 type: Opaque
 data:
-  {{ .filename }}: {{ or $live (genPrivateKey "rsa" | b64enc) | quote }}
+  {{ quote .filename }}: {{ or $live (genPrivateKey "rsa" | b64enc) | quote }}
 {{- end }}
 {{- end }}

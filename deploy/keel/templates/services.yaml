@@ -16,7 +16,7 @@ spec:
     - name: client
       port: {{ include "keel.servicePort" . }}
       targetPort: client
-      {{- with (.Values.service.nodePorts).client }}
+      {{- with and (ne .Values.service.type "ClusterIP") (.Values.service.nodePorts).client }}
       nodePort: {{ int . }}
       {{- end }}
 ---

@@ -26,16 +26,10 @@ spec:
   {{- /* A change below restarts the members. So nothing here tells the chart's version, or an install from an upgrade. */}}
   template:
     metadata:
-      labels: {{- merge dict $selector .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
-      annotations:
-        keel/size: {{ include "keel.size" . | quote }}
-        {{- if .Values.metrics.enabled }}
-        prometheus.io/scrape: "true"
-        prometheus.io/port: {{ int .Values.containerPorts.metrics | quote }}
-        {{- end }}
-        {{- with .Values.podAnnotations }}
-        {{- tpl (toYaml .) $ | nindent 8 }}
-        {{- end }}
+      labels: {{- include "keel.merged" (list . $selector .Values.podLabels .Values.commonLabels) | nindent 8 }}
+      {{- $size := dict "keel/size" (include "keel.size" .) }}
+      {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" (include "keel.text" .Values.containerPorts.metrics) }}
+      annotations: {{- include "keel.merged" (list . $size .Values.podAnnotations (ternary $scrape dict .Values.metrics.enabled)) | nindent 8 }}
     spec:
       {{- include "keel.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 30 | int }}
@@ -134,10 +128,10 @@ spec:
     - metadata:
         name: data
         {{- with .annotations }}
-        annotations: {{- toYaml . | nindent 10 }}
+        annotations: {{- include "keel.merged" (list $ .) | nindent 10 }}
         {{- end }}
         {{- with .labels }}
-        labels: {{- toYaml . | nindent 10 }}
+        labels: {{- include "keel.merged" (list $ .) | nindent 10 }}
         {{- end }}
       spec:
         accessModes: {{ toJson .accessModes }}
