@@ -5,6 +5,8 @@
 replicaCount: 3
 # The first of the two steps that shrink a cluster: the members beyond this number leave, and their pods stay.
 shrinkTo: 0
+# Lets a single member start empty, or from the archive, after it has lost its volume. An install does not need it.
+foundAlone: false
 
 # `docker build --target chart` makes it.
 image:

@@ -79,4 +79,9 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
     assert_eq!(pods("{replicaCount: 3, shrinkTo: 1}", "--is-upgrade"), installed);
     let upgraded = render(&helm, "replicaCount: 1", &["--is-upgrade"]).expect("it is rendered");
     assert!(!upgraded.contains("kind: ConfigMap"), "{upgraded}");
+    for reason in ["foundAlone: true", "persistence: {enabled: false}"] {
+        let values = format!("replicaCount: 1\n{reason}");
+        let upgraded = render(&helm, &values, &["--is-upgrade"]).expect("it is rendered");
+        assert!(upgraded.contains("kind: ConfigMap"), "{upgraded}");
+    }
 }

@@ -8,6 +8,7 @@
 #   KEEL        a directory with keel's etcd and etcdctl
 #   ETCD        a directory with etcd, etcdctl and etcdutl of a release of etcd
 #   STEP        by default all; each installs what it needs:
+#     consent       a lone member starts after a failed install, and after a lost volume only with foundAlone
 #     install       one member; an upgrade takes the consent away and restarts nothing
 #     resize        1, 3, 5, 3, 1, 3 members; to shrink in one step is refused
 #     upgrade       another image
@@ -28,7 +29,7 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 chart=$(realpath "$here/../../../deploy/keel") target=$(realpath -m "$here/../../../target/chart")
 export TOOLS=${TOOLS:-$target/tools} WORK=${WORK:-$target/node}
-steps=(install resize upgrade volumes two-of-five certificates worst-order recover archive takeover)
+steps=(consent install resize upgrade volumes two-of-five certificates worst-order recover archive takeover)
 namespace=store domain=etcd-headless.store.svc.cluster.local minio=10.244.0.1:9000
 members=app.kubernetes.io/name=etcd
 
@@ -286,6 +287,24 @@ stay_unready() {
 }
 
 # The steps
+
+step_consent() {
+  start_anew
+  common_values >"$WORK/values.yaml"
+  install --set replicaCount=1,image.tag=missing
+  wait_for "the install to fail" contains ErrImageNeverPull kubectl get pod etcd-0
+  upgrade --set-string image.tag=1
+  settle 1
+  upgrade
+  lose etcd-0
+  stay_unready etcd-0
+  upgrade --set foundAlone=true
+  kubectl delete pod etcd-0 >/dev/null
+  settle 1
+  upgrade --set foundAlone=false
+  contains NotFound kubectl get configmap etcd-consent || fail "the consent cannot be taken back"
+  say "a lone member has started with consent, and not without"
+}
 
 step_install() {
   local before

@@ -15,6 +15,9 @@
 {{- if ge (int .Values.shrinkTo) (int .Values.replicaCount) -}}
   {{- fail "shrinkTo is not below replicaCount: set shrinkTo=0 when you lower replicaCount" -}}
 {{- end -}}
+{{- if and .Values.foundAlone (gt (int .Values.replicaCount) 1) -}}
+  {{- fail "foundAlone is for a single member: set foundAlone=false" -}}
+{{- end -}}
 
 {{- range $side := list "client" "peer" -}}
   {{- $given := get $.Values.auth $side -}}
@@ -63,12 +66,14 @@
 {{- end -}}
 
 {{- /* The server refuses to start with a flag and its variable. */ -}}
-{{- $taken := list "ETCD_AUTOPILOT_FOUND_ALONE" "ETCD_CONFIG_FILE" -}}
+{{- $taken := list "ETCD_CONFIG_FILE" -}}
 {{- range include "keel.flags" . | fromYamlArray -}}
   {{- $taken = splitList "=" . | first | trimPrefix "--" | replace "-" "_" | upper | printf "ETCD_%s" | append $taken -}}
 {{- end -}}
 {{- range .Values.extraEnvVars -}}
-  {{- if has .name $taken -}}
+  {{- if eq .name "ETCD_AUTOPILOT_FOUND_ALONE" -}}
+    {{- fail (printf "take %s out of extraEnvVars: set foundAlone=true" .name) -}}
+  {{- else if has .name $taken -}}
     {{- fail (printf "take %s out of extraEnvVars: the chart's own flags decide that" .name) -}}
   {{- end -}}
 {{- end -}}

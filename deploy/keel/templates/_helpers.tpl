@@ -54,6 +54,16 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{/* The number of members that the pods declare. */}}
 {{- define "keel.size" -}}{{ .Values.shrinkTo | default .Values.replicaCount | int }}{{- end -}}
 
+{{/* Not empty if a lone member may start empty. An upgrade that mends a failed install leaves it the consent. */}}
+{{- define "keel.mayFoundAlone" -}}
+{{- $name := include "keel.name" . -}}
+{{- $isReady := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 -}}
+{{- $isUnused := and (not $isReady) (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-consent" $name)) -}}
+{{- if and (eq (int .Values.replicaCount) 1) (or .Release.IsInstall $isUnused .Values.foundAlone (not .Values.persistence.enabled)) -}}
+true
+{{- end -}}
+{{- end -}}
+
 {{/* A selector cannot be changed, and Bitnami's has a third label in some versions. So a live one stays. */}}
 {{- define "keel.selector" -}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) -}}

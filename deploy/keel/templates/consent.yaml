@@ -1,8 +1,8 @@
 {{- /*
 Nobody can tell a lone member that it has lost its volume, so it founds a cluster only with this. It is no flag of the
-pods: the first upgrade takes it away without a restart.
+pods: an upgrade takes it away without a restart.
 */}}
-{{- if and .Release.IsInstall (eq (int .Values.replicaCount) 1) -}}
+{{- if include "keel.mayFoundAlone" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "keel.metadata" (dict "root" . "suffix" "-consent") | nindent 2 }}
