@@ -61,12 +61,14 @@ auth:
     caFilename: ""  # ca.crt; naming one acts as enableAuthentication
   peer:
     secureTransport: false
-    enableAuthentication: false
+    enableAuthentication: false  # always so, except with useAutoTLS
+    # The name that a peer's certificate must have, and no other of its CA may: peer.etcd.NAMESPACE.svc.cluster.local
+    allowedHostname: ""
     existingSecret: ""
     useAutoTLS: false
     certFilename: cert.pem
     certKeyFilename: key.pem
-    caFilename: ""
+    caFilename: ""  # ca.crt
 
 certManager:
   issuerRef: {}  # {name: my-ca, kind: ClusterIssuer}; it has to supply ca.crt

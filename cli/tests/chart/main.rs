@@ -85,3 +85,18 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
         assert!(upgraded.contains("kind: ConfigMap"), "{upgraded}");
     }
 }
+
+#[test]
+fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
+    let Some(helm) = Helm::find() else { return };
+    for (peer, is_open) in [
+        ("{}", true),
+        ("{secureTransport: true, useAutoTLS: true}", true),
+        ("{secureTransport: true, existingSecret: peers}", false),
+    ] {
+        let values = format!("auth: {{rbac: {{create: true}}, peer: {peer}}}");
+        let args = ["install", "shop", "--dry-run=client", "--values=-"];
+        let printed = helm.run(&chart(), &args, &values).expect("it is rendered");
+        assert_eq!(printed.contains("can join and read all keys"), is_open, "{peer}");
+    }
+}

@@ -89,7 +89,7 @@ certify() {
 
 certify_members() {
   certify client "DNS:*.$domain,DNS:etcd.$namespace.svc.cluster.local"
-  certify peer "DNS:*.$domain"
+  certify peer "DNS:*.$domain,DNS:peer.etcd.$namespace.svc.cluster.local"
 }
 
 make_secrets() {
@@ -186,7 +186,7 @@ write_values() {
 auth:
   rbac: {create: true}
   client: {secureTransport: true, enableAuthentication: true, existingSecret: client-tls, $files}
-  peer: {secureTransport: true, enableAuthentication: true, existingSecret: peer-tls, $files}
+  peer: {secureTransport: true, existingSecret: peer-tls, $files}
 archive:
   url: s3://backups/$(date +%s)
   existingSecret: minio
@@ -395,6 +395,8 @@ step_recover() {
   lose etcd-0 etcd-1
   stay_unready etcd-0 etcd-1
   status etcd-2 || true
+  contains "does not answer" kubectl exec etcd-2 -- etcdctl autopilot recover --yes \
+    --peer-cert /tls/client/tls.crt --peer-key /tls/client/tls.key || fail "the clients' certificate was not refused"
   kubectl exec etcd-2 -- etcdctl autopilot recover --yes
   settle 3
   check "two of three have lost their volumes, and the cluster is recovered"

@@ -32,6 +32,9 @@
     {{- fail (printf "authentication in auth.%s needs a CA, which useAutoTLS lacks: set auth.%s.existingSecret in its place" $side $side) -}}
   {{- end -}}
 {{- end -}}
+{{- if and .Values.auth.peer.allowedHostname (not (include "keel.tls" (list . "peer") | fromYaml).verified) -}}
+  {{- fail "auth.peer.allowedHostname needs certificates of a CA: set auth.peer.secureTransport=true, without useAutoTLS" -}}
+{{- end -}}
 {{- if and .Values.certManager.issuerRef (not (or .Values.auth.client.secureTransport .Values.auth.peer.secureTransport)) -}}
   {{- fail "certManager.issuerRef is set, and TLS is off: set auth.client.secureTransport and auth.peer.secureTransport" -}}
 {{- end -}}
@@ -106,6 +109,8 @@
   {{- fail "the present pods leave the cluster when they stop: first upgrade the release with its present chart and removeMemberOnContainerTermination=false" -}}
 {{- else if and (contains "ETCD_ROOT_PASSWORD" (toJson $container)) (not (include "keel.hasRoot" $root)) -}}
   {{- fail "the release has a password for root, whose Secret would be deleted: set auth.rbac.create=true" -}}
+{{- else if and $root.Values.auth.peer.existingSecret (not $root.Values.auth.peer.allowedHostname) -}}
+  {{- fail (printf "peers are admitted by a name in their certificate: set auth.peer.allowedHostname to one that the present certificate has, such as %s-0.%s" $live.metadata.name (include "keel.domain" $root)) -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,6 +1,5 @@
 {{/* The command line of a member, as a YAML list. It is the same at each moment of the member's life. */}}
 {{- define "keel.flags" -}}
-{{- $firstPod := printf "%s-0.%s" (include "keel.name" .) (include "keel.domain" .) -}}
 {{- $anyPod := printf "%s-{n}.%s" (include "keel.name" .) (include "keel.domain" .) -}}
 - --name=$(MY_POD_NAME)
 - --data-dir=/etcd-data/data
@@ -35,7 +34,7 @@
 {{- if eq $side "peer" }}
 {{- /* DNS lags behind a pod's address. The name, which all pods share, keeps other certificates of the CA out. */}}
 - --peer-skip-client-san-verification
-- --peer-cert-allowed-hostname={{ $firstPod }}
+- --peer-cert-allowed-hostname={{ include "keel.peerName" $ }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -33,6 +33,11 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{ include "keel.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{/* What admits a peer's certificate. The pods' names would not do: the clients' certificate has them too. */}}
+{{- define "keel.peerName" -}}
+{{ .Values.auth.peer.allowedHostname | default (printf "peer.%s" (include "keel.serviceHost" .)) }}
+{{- end -}}
+
 {{- define "keel.servicePort" -}}{{ .Values.service.port | default .Values.service.ports.client | int }}{{- end -}}
 
 {{- define "keel.serviceUrl" -}}
@@ -148,6 +153,8 @@ paths `cert` and `key`, the path `ca` if the Secret is known to have one, and wh
 {{- $root := first . -}}
 {{- $side := last . -}}
 {{- $tls := get $root.Values.auth $side -}}
+{{- /* Peers need their CA to dial each other, and a member that has one demands certificates. */ -}}
+{{- $verified := or $tls.enableAuthentication (not (empty $tls.caFilename)) (eq $side "peer") -}}
 {{- if not $tls.secureTransport -}}
 {{- else if $tls.useAutoTLS -}}
 auto: true
@@ -155,7 +162,7 @@ auto: true
 secret: {{ tpl $tls.existingSecret $root | quote }}
 cert: /tls/{{ $side }}/{{ $tls.certFilename }}
 key: /tls/{{ $side }}/{{ $tls.certKeyFilename }}
-{{- if or $tls.enableAuthentication $tls.caFilename }}
+{{- if $verified }}
 ca: /tls/{{ $side }}/{{ $tls.caFilename | default "ca.crt" }}
 verified: true
 {{- end }}
@@ -165,7 +172,7 @@ issued: true
 cert: /tls/{{ $side }}/tls.crt
 key: /tls/{{ $side }}/tls.key
 ca: /tls/{{ $side }}/ca.crt
-verified: {{ or $tls.enableAuthentication (not (empty $tls.caFilename)) (eq $side "peer") }}
+verified: {{ $verified }}
 {{- end -}}
 {{- end -}}
 

@@ -7,6 +7,8 @@
 {{- if eq $side "client" }}
 {{- $short := printf "%s.%s" $name $.Release.Namespace }}
 {{- $hosts = concat $hosts (list (include "keel.serviceHost" $) (printf "%s.svc" $short) $short $name "localhost") $.Values.certManager.extraDnsNames }}
+{{- else }}
+{{- $hosts = append $hosts (include "keel.peerName" $) }}
 {{- end }}
 ---
 apiVersion: cert-manager.io/v1

@@ -70,6 +70,8 @@ spec:
             - {name: ETCDCTL_PEER_CACERT, value: {{ quote $peerTls.ca }}}
             - {name: ETCDCTL_PEER_CERT, value: {{ quote $peerTls.cert }}}
             - {name: ETCDCTL_PEER_KEY, value: {{ quote $peerTls.key }}}
+            {{- else if and $peerTls.auto (not .Values.auth.client.useAutoTLS) }}
+            - {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
             {{- end }}
             {{- with .Values.extraEnvVars }}
             {{- tpl (toYaml .) $ | nindent 12 }}
