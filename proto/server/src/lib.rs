@@ -28,7 +28,6 @@ pub mod peer;
 mod rpcs;
 pub mod telemetry;
 
-pub use admission::{ClientBudget, ClientShare, HeldBytes};
 pub use api::{MemberInfo, Services};
 pub use member::*;
 pub use node::{

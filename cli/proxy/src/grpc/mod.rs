@@ -44,7 +44,7 @@ use message::{FramedMessages, read};
 use metrics::Metrics;
 use namespace::Namespace;
 use prost::Message;
-use response::{UnaryResponse, relayed};
+use response::{UnaryResponse, relayed, reserve_window};
 use std::rc::Rc;
 use tonic::Status;
 use tonic::body::Body;
@@ -100,22 +100,31 @@ impl Proxy {
             sent.map_or_else(Status::into_http, |response| response.map(|it| relayed(it, &share)))
         } else {
             let (head, body) = request.into_parts();
-            let answer = self.one(&path, head.headers, body).await;
-            answer.and_then(|answer| answer.into_http(&share)).unwrap_or_else(Status::into_http)
+            self.unary(&path, head.headers, body, &share).await.unwrap_or_else(Status::into_http)
         };
         call.answered(response)
     }
 
     /// Handles a unary call.
-    async fn one(
+    async fn unary(
         &self,
         path: &str,
         headers: HeaderMap,
         body: RequestBody,
-    ) -> Result<UnaryResponse, Status> {
-        let mut asked = FramedMessages::of(body, REQUEST_MAX);
-        let asked = asked.next().await?;
+        share: &ClientShare,
+    ) -> Result<Response<Body>, Status> {
+        let asked = FramedMessages::of(body, REQUEST_MAX).next().await?;
         let message = asked.ok_or_else(|| Status::internal("the call has no request message"))?;
+        let window = reserve_window(share, path, &message).await?;
+        self.respond(path, headers, message).await?.into_http(share, window)
+    }
+
+    async fn respond(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        message: Bytes,
+    ) -> Result<UnaryResponse, Status> {
         if path == "/etcdserverpb.Cluster/MemberList"
             && let Some(members) = self.listing.members().await?
         {

@@ -2,10 +2,11 @@
 //! client takes it, and costs its window. Only one that the proxy has to change is held whole.
 
 use super::connection::{MemberBody, STREAM_WINDOW};
-use super::message::{FramedMessages, answered, begun};
+use super::message::{FramedMessages, answered, begun, read};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use keel_server::{ClientShare, HeldBytes};
+use keel_wire::messages::pb::etcdserverpb::request_op::Request;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -67,14 +68,20 @@ impl UnaryResponse {
         }
     }
 
-    /// The response for a client with this share.
-    pub(super) fn into_http(self, share: &ClientShare) -> Result<Response<Body>, Status> {
+    /// The response for a client with this share, and with the window that it may have reserved.
+    pub(super) fn into_http(
+        self,
+        share: &ClientShare,
+        window: Option<HeldBytes>,
+    ) -> Result<Response<Body>, Status> {
         let arriving = match self {
             UnaryResponse::Whole(message) => return Ok(answered(&message)),
             UnaryResponse::Arriving(arriving) => arriving,
         };
-        let held = share.hold(arriving.len.min(STREAM_WINDOW as usize));
-        share.check_limit().map_err(|refusal| arriving.refused(refusal))?;
+        if window.is_none() {
+            share.check_limit().map_err(|refusal| arriving.refused(refusal))?;
+        }
+        let held = window.unwrap_or_else(|| share.hold(arriving.len.min(STREAM_WINDOW as usize)));
         Ok(begun(holding(arriving.messages.into_rest(), held)))
     }
 }
@@ -84,6 +91,32 @@ impl ArrivingResponse {
     fn refused(&self, refusal: Status) -> Status {
         let text = "the proxy has no memory for the response; the request was executed";
         if self.is_read { refusal } else { Status::resource_exhausted(text) }
+    }
+}
+
+/// Waits for room for the window of a call that lists keys. Many of them would fill their windows before the first
+/// is seen to be large.
+pub(super) async fn reserve_window(
+    share: &ClientShare,
+    path: &str,
+    request: &Bytes,
+) -> Result<Option<HeldBytes>, Status> {
+    let request = match path {
+        RANGE => Request::RequestRange(read(request.clone())?),
+        "/etcdserverpb.KV/Txn" => Request::RequestTxn(read(request.clone())?),
+        _ => return Ok(None),
+    };
+    if lists(&request) { share.reserve(STREAM_WINDOW as usize).await.map(Some) } else { Ok(None) }
+}
+
+fn lists(request: &Request) -> bool {
+    match request {
+        Request::RequestRange(range) => !range.range_end.is_empty() && !range.count_only,
+        Request::RequestDeleteRange(delete) => !delete.range_end.is_empty() && delete.prev_kv,
+        Request::RequestTxn(txn) => {
+            txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref()).any(lists)
+        }
+        Request::RequestPut(_) => false,
     }
 }
 

@@ -8,14 +8,12 @@
 //!
 //! Those who wait are served by `queue`: fairly by user and connection, and by cost.
 
-mod client_budget;
 mod held_back;
 mod memory;
 mod queue;
 mod turns;
 mod waiters;
 
-pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
 pub(crate) use held_back::{HeldBack, Outcome, Resource};
 pub(crate) use memory::{Charge, IDLE_RESERVATION, Overloaded};
 pub(crate) use queue::{FairQueue, Flow, Place};

@@ -12,6 +12,7 @@ mod acceptor;
 pub mod archive;
 mod autopilot;
 mod balancer;
+mod client_budget;
 mod collector;
 pub mod config;
 mod corruption;
@@ -52,6 +53,7 @@ mod write_batch;
 mod write_gate;
 
 pub use acceptor::serve_alone;
+pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
 pub use config::Config;
 use corruption::Corruption;
 pub use http_server::{Answer, BoxedService, HttpServer};

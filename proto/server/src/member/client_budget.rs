@@ -1,6 +1,6 @@
 //! The budget of memory for a server that is no member, such as the gRPC proxy.
 
-use super::{Account, Admission, Charge};
+use crate::admission::{Account, Admission, Charge};
 use crate::api::RequestBody;
 use crate::telemetry::audit::ClientInfo;
 use crate::{Answer, Metrics};
