@@ -80,10 +80,9 @@ pub(super) fn complete(
     if let DeclaredPeers::InDns(records) = DeclaredPeers::of(settings)? {
         let Some(peers) = records.wait(has_begun(settings).then_some(DNS_PATIENCE), logger) else {
             logger.warn(
-                "DNS does not name all peers; running without the autopilot until the next start",
+                "DNS does not name all peers; keeping the cluster's own until the next start",
                 &[],
             );
-            config.autopilot = None;
             return Ok(());
         };
         autopilot.peers = peers;

@@ -35,7 +35,7 @@ use keel_server::api::VERSION;
 use keel_server::{Config, lifecycle_log};
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
-use restart::Program;
+use restart::OwnProgram;
 use runtime::Runtime;
 use std::env::consts::{ARCH, OS};
 use std::ffi::OsString;
@@ -83,7 +83,7 @@ fn serve_logged(
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
     lifecycle_log::beginning(logger, &config);
-    let program = Program::own();
+    let program = OwnProgram::find();
     let pages = StartupThread::start(&config, logger)?;
     autopilot::complete(&settings, &mut config, logger)?;
     if let Some(settings) = discovery::discovered(settings)? {

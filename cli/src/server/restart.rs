@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The file from which this process was started.
-pub(super) struct Program(PathBuf);
+pub(super) struct OwnProgram(PathBuf);
 
-impl Program {
+impl OwnProgram {
     /// To be called at the start: the kernel forgets the path when an upgrade replaces the file.
-    pub(super) fn own() -> Program {
+    pub(super) fn find() -> OwnProgram {
         let named = || env::args_os().next().unwrap_or_default().into();
-        Program(env::current_exe().unwrap_or_else(|_| named()))
+        OwnProgram(env::current_exe().unwrap_or_else(|_| named()))
     }
 
     /// Replaces the process, with the same arguments. Returns if a signal has asked it to stop.

@@ -9,6 +9,7 @@ use keel_testing::{block_on, program, runtimes};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::process::Command;
 
 const BUMP: i64 = REVISION_BUMP.cast_signed();
@@ -165,8 +166,11 @@ fn the_volume_of_a_removed_member_is_put_aside_and_it_joins_anew() {
         places.size = 3;
         places.roll(0..3).await;
         places.at_rest().await;
+        // Its flags are those that were overruled, so they alone do not bring it back.
         places.size = 4;
         places.start(3);
+        assert_eq!(places.waits_for(3, "restart another member").await.voters, 3);
+        places.roll(0..1).await;
         let after = places.at_rest().await;
         assert_ne!(places.listed(&after, 3).0, places.listed(&before, 3).0);
         assert!(has_put_files_aside(&places, 3));
@@ -210,6 +214,38 @@ fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
         assert!(places.runs(1) && has_put_files_aside(&places, 2));
         assert!(places.log(2).contains("replaced by a recovery"), "{}", places.log(2));
         assert!(writer.check(&places).await > revision + BUMP);
+    });
+}
+
+#[test]
+fn an_old_consent_recovers_nothing_and_old_or_copied_volumes_are_put_aside() {
+    let copy = |from: &Path, to: &Path| {
+        let _ = fs::remove_dir_all(to);
+        assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
+    };
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let (writer, old) = (Writer::begin(&places), places.dir.path().join("old"));
+        let cluster = places.start_all().await.cluster;
+        (0..3).for_each(|nth| places.kill(nth));
+        copy(&places.data(1), &old);
+        fs::write(places.data(0).join("keel.autopilot"), "recover at 1 s\n")
+            .expect("there is room");
+        places.start(0);
+        assert_eq!(places.waits_for(0, "a quorum").await.cluster, cluster);
+        (1..3).for_each(|nth| places.start(nth));
+        for (volume, nth) in [(old.clone(), 2), (old, 1)] {
+            let page = places.at_rest().await;
+            // Only a leader that stays remembers what a member has acknowledged.
+            places.ctl(&[0, 1, 2], &format!("move-leader {}", places.listed(&page, 0).0));
+            writer.goes_on(&places).await;
+            places.kill(nth);
+            copy(&volume, &places.data(nth));
+            places.start(nth);
+            places.until("it sees it", || has_put_files_aside(&places, nth).then_some(())).await;
+        }
+        assert_eq!(places.at_rest().await.cluster, cluster);
+        writer.check(&places).await;
     });
 }
 

@@ -168,7 +168,7 @@ impl Restorable {
 
 /// What the planner has to tell.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct PlannerReport {
     pub(super) notes: Vec<ArchiveNote>,
     pub(super) events: Vec<ArchiveEvent>,
     pub(super) restorable: Option<Restorable>,
@@ -226,7 +226,7 @@ pub struct ArchivePlanner {
     awaits_search: bool,
     /// The entry after the newest gap that was found in the log. A line that began before it would end there.
     log_start: Index,
-    report: Report,
+    report: PlannerReport,
 }
 
 impl ArchivePlanner {
@@ -251,7 +251,7 @@ impl ArchivePlanner {
             needed_after: Index(0),
             awaits_search: true,
             log_start: Index(0),
-            report: Report::default(),
+            report: PlannerReport::default(),
         }
     }
 

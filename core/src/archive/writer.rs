@@ -5,7 +5,7 @@ use super::heartbeat::StoredCheckpoint;
 use super::names::{
     ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RUN_ENTRIES_MAX, RunName,
 };
-use super::planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, Report, Restorable};
+use super::planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, PlannerReport, Restorable};
 use super::requests::{Answer, Requests};
 use super::run::encode_run;
 use super::search::LineEnd;
@@ -268,7 +268,7 @@ impl LineWriter {
         answer: Answer,
         now: Instant,
         date: u64,
-        report: &mut Report,
+        report: &mut PlannerReport,
     ) -> WriterOutcome {
         let created = answer.created();
         match self.job {
@@ -315,7 +315,11 @@ impl LineWriter {
         self.recent_bytes = if end { 0 } else { recent };
     }
 
-    fn check_done(&mut self, finding: Option<Finding>, report: &mut Report) -> WriterOutcome {
+    fn check_done(
+        &mut self,
+        finding: Option<Finding>,
+        report: &mut PlannerReport,
+    ) -> WriterOutcome {
         let (cluster, line) = (self.options.cluster, self.end.line);
         match finding {
             None => {}
@@ -359,7 +363,7 @@ impl LineWriter {
         result: TaskResult,
         created: Option<u64>,
         date: u64,
-        report: &mut Report,
+        report: &mut PlannerReport,
     ) {
         if let TaskResult::Snapshot(snapshot) = result {
             return self.begin_upload(snapshot, date);
@@ -388,7 +392,7 @@ impl LineWriter {
         }
     }
 
-    fn sweep_done(&mut self, result: TaskResult, report: &mut Report) {
+    fn sweep_done(&mut self, result: TaskResult, report: &mut PlannerReport) {
         let Some(sweep) = &mut self.sweep else { return };
         sweep.done(result);
         if sweep.task().is_none() {
@@ -404,7 +408,7 @@ impl LineWriter {
         source: &mut dyn LogSource,
         applied: (Index, Term),
         now: Instant,
-        report: &mut Report,
+        report: &mut PlannerReport,
     ) -> WriterOutcome {
         if self.job == WriterJob::Check {
             let finding = self.warden.read_log(source, applied, now, &self.end);

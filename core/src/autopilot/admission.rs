@@ -127,7 +127,7 @@ fn founding(survey: &Survey, may_found_alone: bool) -> Result<Founding, Wait> {
     let mut founding = Founding { members: BTreeMap::new(), served: None };
     for (url, report) in &survey.reports {
         let MemberStage::Empty { id, has_served, is_fetching: false } = report.stage else {
-            return Err(Wait::Quorum);
+            return Err(wait_for_leader(survey));
         };
         if has_served {
             founding.served = Some(url.clone());

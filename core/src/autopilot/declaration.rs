@@ -29,7 +29,8 @@ crate::code::code!(struct Declaration { peers, outdated });
 impl Declaration {
     /// What holds for a cluster that has none: the members that it has. `preferred` picks among several URLs of
     /// one member.
-    pub(super) fn of_members(cluster: &Cluster, preferred: &Peers) -> Declaration {
+    #[must_use]
+    pub fn of_members(cluster: &Cluster, preferred: &Peers) -> Declaration {
         let url = |member: &Member| {
             let urls = &member.peer_urls;
             urls.iter().find(|url| preferred.contains(*url)).or(urls.first()).cloned()

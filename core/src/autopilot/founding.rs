@@ -21,8 +21,9 @@ pub fn empty_state() -> Checkpoint {
         .checkpoint()
 }
 
-/// The first log write and checkpoint of a cluster with this id and these members. The members of the state's
-/// former cluster count as removed, so one that comes back learns that its data is not wanted.
+/// The first log write and checkpoint of a cluster with this id and these members. The state's former cluster
+/// counts as removed, by its own id and by its members': one that comes back learns that its data is not wanted,
+/// also if it joined later than this state knows.
 #[must_use]
 pub fn founded(
     state: &Checkpoint,
@@ -30,7 +31,9 @@ pub fn founded(
     members: BTreeMap<NodeId, Member>,
 ) -> (Write, Arc<Checkpoint>) {
     let former = &state.cluster;
-    let removed = former.removed.iter().chain(former.members.keys()).copied().collect();
+    let cluster = Some(NodeId(former.id)).filter(|it| *it != NodeId::NONE);
+    let removed = former.removed.iter().chain(former.members.keys()).chain(&cluster);
+    let removed = removed.copied().collect();
     begin_anew(state, Cluster { id, members, removed, ..Cluster::default() })
 }
 

@@ -1,6 +1,6 @@
 //! How many failures a cluster can take, and which survivor is best when it has had too many.
 
-use super::{Running, Survey, Wait, majority};
+use super::{MemberStage, Running, Survey, Wait, majority};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -46,16 +46,21 @@ impl Health {
 /// What a member that knows no leader waits for.
 #[must_use]
 pub fn wait_for_leader(survey: &Survey) -> Wait {
+    let recovering = survey.reports.iter().find(|(_, it)| it.stage == MemberStage::Recovering);
+    if let Some((url, _)) = recovering {
+        return Wait::Recovery(url.clone());
+    }
     let Some(Running { cluster, .. }) = survey.best_informed() else { return Wait::Quorum };
     let runs = |id| survey.running().any(|(_, it)| (it.cluster.id, it.id) == (cluster.id, id));
     let voters = cluster.voters().filter(|(id, _)| runs(*id));
-    let is_led = survey.running().any(|(_, it)| it.leader != NodeId::NONE);
+    let is_led =
+        survey.running().any(|(_, it)| it.cluster.id == cluster.id && it.leader != NodeId::NONE);
     let can_elect = voters.count() >= majority(cluster.voters().count());
     if is_led || can_elect { Wait::Election } else { Wait::Quorum }
 }
 
 /// The URL of the member whose log is the newest by raft's rule, if the majority is lost: no member knows a
-/// leader, and those that run cannot elect one.
+/// leader, those that run cannot elect one, and none is recovering the cluster already.
 #[must_use]
 pub fn best_survivor(survey: &Survey) -> Option<&String> {
     let cluster =

@@ -1,7 +1,7 @@
 //! What the leader does to bring the membership to its declaration.
 
 use super::declaration::unanimous;
-use super::{Declaration, Health, MemberStage, Peers, Survey, Wait, majority};
+use super::{Declaration, Health, MemberStage, Peers, Report, Survey, Wait, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, Instant, NodeId};
 use alloc::collections::BTreeMap;
@@ -26,6 +26,8 @@ pub struct Autopilot {
     lost_since: BTreeMap<NodeId, Instant>,
     /// What all who answer declare, and since when.
     agreed: Option<(Peers, Instant)>,
+    /// By URL, the last reports of members that are recovering the cluster.
+    recovering: BTreeMap<String, Report>,
 }
 
 /// The leader's next step.
@@ -66,7 +68,21 @@ impl Autopilot {
             health: Health::default(),
             lost_since: BTreeMap::new(),
             agreed: None,
+            recovering: BTreeMap::new(),
         }
+    }
+
+    /// Adds to a survey the members that were recovering the cluster when they last answered, while there is no
+    /// leader. They start again for that, and their silence must not let a second one begin.
+    pub fn complete(&mut self, survey: &mut Survey) {
+        let earlier = core::mem::take(&mut self.recovering);
+        if survey.running().all(|(_, it)| it.leader == NodeId::NONE) {
+            for (url, report) in earlier {
+                survey.reports.entry(url).or_insert(report);
+            }
+        }
+        let reports = survey.reports.iter().filter(|(_, it)| it.stage == MemberStage::Recovering);
+        self.recovering = reports.map(|(url, it)| (url.clone(), it.clone())).collect();
     }
 
     /// Takes in a survey. Every member does so, with each of its surveys.
@@ -119,9 +135,13 @@ impl Autopilot {
         if self.health.failure_tolerance().is_none() {
             return Some(Step::Wait(Wait::Healthy));
         }
-        let leader = Leader { autopilot: self, me: me.id, cluster, declaration, survey };
-        let step = leader.remove_useless(now).or_else(|| leader.grow()).or_else(|| leader.shrink());
-        Some(step.unwrap_or_else(|| leader.wait().map_or(Step::Rest, Step::Wait)))
+        let decision = Decision { autopilot: self, me: me.id, cluster, declaration, survey };
+        let step = decision
+            .hand_over()
+            .or_else(|| decision.remove_useless(now))
+            .or_else(|| decision.grow())
+            .or_else(|| decision.shrink());
+        Some(step.unwrap_or_else(|| decision.wait().map_or(Step::Rest, Step::Wait)))
     }
 
     fn is_over(&self, now: Instant, since: Instant, elections: u32) -> bool {
@@ -136,7 +156,7 @@ fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
 }
 
 /// What one decision rests on. A quorum of the voters is healthy.
-struct Leader<'a> {
+struct Decision<'a> {
     autopilot: &'a Autopilot,
     me: NodeId,
     cluster: &'a Cluster,
@@ -144,7 +164,15 @@ struct Leader<'a> {
     survey: &'a Survey,
 }
 
-impl Leader<'_> {
+impl Decision<'_> {
+    /// A leader that is listed at another URL than its own must go, and cannot remove itself.
+    fn hand_over(&self) -> Option<Step> {
+        let mut healthy = self.cluster.voters().map(|(id, _)| id).filter(|id| self.is_healthy(*id));
+        let is_misplaced = !self.cluster.members.get(&self.me)?.peer_urls.contains(&self.survey.me);
+        let must_go = is_misplaced && !self.declaration.includes(&self.cluster.members[&self.me]);
+        healthy.find(|id| must_go && *id != self.me).map(Step::MoveLeader)
+    }
+
     /// Removes a member that is in no healthy quorum, so the others keep theirs.
     fn remove_useless(&self, now: Instant) -> Option<Step> {
         let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
@@ -179,7 +207,7 @@ impl Leader<'_> {
                 let is_free = !self.cluster.members.contains_key(&id);
                 is_free.then(|| Step::AddLearner(id, url.clone()))
             }
-            MemberStage::Damaged | MemberStage::Running(_) => None,
+            MemberStage::Damaged | MemberStage::Recovering | MemberStage::Running(_) => None,
         })
     }
 

@@ -29,6 +29,8 @@ pub enum MemberStage {
     },
     /// Files on which it cannot start.
     Damaged,
+    /// The operator's consent to make a new cluster of its state.
+    Recovering,
     /// A state, on which it runs.
     Running(Running),
 }
@@ -38,7 +40,7 @@ pub enum MemberStage {
 pub struct Running {
     /// Its id.
     pub id: NodeId,
-    /// The membership that it has applied. Of the removed members only the one that asks is needed.
+    /// The membership that it has applied. Of the removed ids only those of the one that asks are needed.
     pub cluster: Cluster,
     /// The leader that it knows.
     pub leader: NodeId,
@@ -67,7 +69,7 @@ impl Report {
     pub fn running(&self) -> Option<&Running> {
         match &self.stage {
             MemberStage::Running(running) => Some(running),
-            MemberStage::Empty { .. } | MemberStage::Damaged => None,
+            MemberStage::Empty { .. } | MemberStage::Damaged | MemberStage::Recovering => None,
         }
     }
 
@@ -96,11 +98,27 @@ impl Survey {
         member.peer_urls.iter().find_map(|url| self.reports.get(url))
     }
 
-    /// The URL of a member that knows that this id was removed: from its cluster, or by a recovery or restore
-    /// that has made a new one.
+    /// The URL of a member that knows that the one that has asked, with this id, was removed: from its cluster,
+    /// or with its cluster by a recovery or restore that has made a new one.
     #[must_use]
     pub fn knows_removed(&self, id: NodeId) -> Option<&String> {
-        self.running().find(|(_, it)| it.cluster.removed.contains(&id)).map(|(url, _)| url)
+        let cluster = self.own().running().map(|own| NodeId(own.cluster.id));
+        let knows = |it: &Running| {
+            [id].iter().chain(&cluster).any(|gone| it.cluster.removed.contains(gone))
+        };
+        self.running().find(|(_, it)| knows(it)).map(|(url, _)| url)
+    }
+
+    /// The URL of the member of whose volume the one that has asked has a copy.
+    #[must_use]
+    pub fn original(&self) -> Option<&String> {
+        let own = self.own().running()?;
+        let is_original = |(url, it): &(&String, &Running)| {
+            let urls = it.cluster.members.get(&it.id).map(|member| &member.peer_urls);
+            (it.cluster.id, it.id) == (own.cluster.id, own.id)
+                && urls.is_some_and(|urls| urls.contains(url) && !urls.contains(&self.me))
+        };
+        self.running().find(is_original).map(|(url, _)| url)
     }
 
     /// The member that knows most about the cluster of the one that has asked. For one without a state that is

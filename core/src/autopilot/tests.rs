@@ -44,6 +44,7 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
         let stage = match words {
             _ if has(words, "gone") || has(words, "silent") => return None,
             _ if has(words, "damaged") => MemberStage::Damaged,
+            _ if has(words, "recovering") => MemberStage::Recovering,
             _ if ["lost", "empty", "added"].iter().any(|it| has(words, it)) => MemberStage::Empty {
                 id: NodeId(if has(words, "copy") { DRAWN + 1 } else { DRAWN + place }),
                 has_served: has(words, "served"),
@@ -78,6 +79,7 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
         ("empty empty empty+copy", 1, 3, "waiting for m3, whose directory is a copy"),
         ("empty empty empty+fetching", 1, 3, "waiting for a quorum"),
         ("empty empty damaged", 1, 3, "waiting for a quorum"),
+        ("empty empty recovering", 1, 3, "waiting for m3 to recover"),
         ("empty empty empty empty", 4, 3, "waiting for a larger size"),
         ("empty", 1, 1, "waiting for consent to found a cluster of one"),
         ("voter voter+added gone", 2, 3, "join from m1"),
@@ -252,4 +254,69 @@ fn health_counts_the_voters_that_have_caught_up() {
         assert_eq!(autopilot.health().failure_tolerance(), tolerance, "{places}");
         assert_eq!(best_survivor(&survey).map(String::as_str), survivor, "{places}");
     }
+}
+
+#[test]
+fn nobody_is_the_best_survivor_while_one_recovers() {
+    let mut autopilot = Autopilot::new(Duration::ZERO);
+    for (places, survivor) in [
+        ("voter voter lost lost lost", Some("m2")),
+        ("voter voter+recovering lost lost lost", None),
+        ("voter gone lost lost lost", None),
+        ("voter gone lost lost lost", None),
+        ("voter lost lost lost lost", Some("m1")),
+        ("voter gone lost lost lost", Some("m1")),
+    ] {
+        let mut survey = survey(places, 1, 5);
+        autopilot.complete(&mut survey);
+        assert_eq!(best_survivor(&survey).map(String::as_str), survivor, "{places}");
+    }
+}
+
+fn running_at(survey: &mut Survey, place: u64) -> &mut Running {
+    match &mut survey.reports.get_mut(&url(place)).expect("it answers").stage {
+        MemberStage::Running(running) => running,
+        other => panic!("it is {other:?}"),
+    }
+}
+
+#[test]
+fn a_new_cluster_turns_away_members_of_the_old_one_that_it_has_never_heard_of() {
+    let mut state = empty_state();
+    state.cluster = Cluster { id: CLUSTER, ..Cluster::default() }.into();
+    let (_, recovered) = founded(&state, 8, successor(NodeId(DRAWN), &url(2)));
+    let mut survey = survey("voter voter", 1, 2);
+    assert_eq!(survey.knows_removed(NodeId(1)), None);
+    running_at(&mut survey, 2).cluster = Cluster::clone(&recovered.cluster);
+    assert_eq!(survey.knows_removed(NodeId(1)), Some(&url(2)));
+}
+
+#[test]
+fn the_leader_of_another_cluster_does_not_hide_a_lost_majority() {
+    let mut survey = survey("voter gone voter+foreign", 1, 3);
+    running_at(&mut survey, 3).leader = NodeId(3);
+    assert_eq!(best_survivor(&survey), Some(&url(1)));
+}
+
+#[test]
+fn of_two_volumes_of_one_member_that_at_its_url_counts() {
+    for (me, original) in [(1, None), (2, None), (3, Some(url(1)))] {
+        let mut survey = survey("leader voter voter", me, 3);
+        running_at(&mut survey, 3).id = NodeId(1);
+        assert_eq!(survey.original(), original.as_ref(), "at {me}");
+    }
+}
+
+#[test]
+fn a_leader_that_is_listed_at_another_url_hands_over() {
+    let mut survey = survey("leader voter voter", 1, 3);
+    for place in 1..=3 {
+        let members = &mut running_at(&mut survey, place).cluster.members;
+        members.get_mut(&NodeId(1)).expect("it is listed").peer_urls = [url(9)].into();
+    }
+    let mut autopilot = Autopilot::new(Duration::from_secs(1));
+    autopilot.observe(Instant(0), &survey);
+    let declaration = Declaration { peers: peers(3), ..Declaration::default() };
+    let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
+    assert_eq!(step, Some(Step::MoveLeader(NodeId(2))));
 }

@@ -37,6 +37,8 @@ pub enum Wait {
     Election,
     /// There is a cluster, but too few of its members run.
     Quorum,
+    /// This member is making a new cluster of itself.
+    Recovery(String),
     /// There is a leader, but no quorum of voters has caught up.
     Healthy,
     /// This member is behind.
@@ -68,8 +70,13 @@ impl fmt::Display for Wait {
                 "data: all members are empty, but {url} has put files aside; restore a backup, or \
                  remove its data directory to begin with an empty cluster"
             ),
-            Wait::Undeclared => f.write_str("a larger size: this member is not among the declared ones"),
-            Wait::Admission => f.write_str("the leader to add this member, if it is declared"),
+            Wait::Undeclared => f.write_str(
+                "a larger size or other flags: this member's peer URL is not among the declared ones",
+            ),
+            Wait::Admission => f.write_str(
+                "the leader to add this member; if it was dropped with these flags, restart another \
+                 member with them",
+            ),
             Wait::Replacement(url) => write!(
                 f,
                 "the leader to replace this member: its repair needs {url}, which does not answer"
@@ -77,6 +84,10 @@ impl fmt::Display for Wait {
             Wait::Quorum => f.write_str(
                 "a quorum: start the other members, or run `etcdctl autopilot recover` if their data \
                  is lost",
+            ),
+            Wait::Recovery(url) => write!(
+                f,
+                "{url} to recover the cluster: if it is lost too, restart the members that are left"
             ),
             Wait::Election => f.write_str("the election of a leader"),
             Wait::Healthy => f.write_str("a quorum of the voters to answer and catch up"),

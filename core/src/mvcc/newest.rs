@@ -34,7 +34,7 @@ impl<'a> NewestVersion<'a> {
 
 /// What a store needs to know of a restored history.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct HistorySurvey {
     /// The keys of the versions that have no later one, one after the other.
     keys: Vec<u8>,
     /// The end of each of these keys, and its version.
@@ -45,14 +45,14 @@ pub(super) struct Survey {
     pub(super) untrimmed: Vec<u64>,
 }
 
-impl Survey {
+impl HistorySurvey {
     /// Reads a history. Fails if it is not in revision order or goes beyond `revision`.
     pub(super) fn of(
         history: &History,
         revision: i64,
         compacted: i64,
-    ) -> Result<Survey, &'static str> {
-        let mut survey = Survey::default();
+    ) -> Result<HistorySurvey, &'static str> {
+        let mut survey = HistorySurvey::default();
         // In reverse order, so that versions with a later one are skipped.
         let mut followed = Positions::default();
         let mut later = Revision { main: revision, sub: i64::MAX };
@@ -98,7 +98,7 @@ impl Survey {
         all
     }
 
-    /// The keys that are attached to leases, given the result of [`newest`](Survey::newest).
+    /// The keys that are attached to leases, given the result of [`newest`](HistorySurvey::newest).
     pub(super) fn leased(&self, newest: &[NewestVersion<'_>]) -> Vec<(LeaseId, Bytes)> {
         let is_newest = |version: &NewestVersion<'_>| {
             newest.len() == self.slots.len()

@@ -2,7 +2,7 @@
 
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
-use super::newest::Survey;
+use super::newest::HistorySurvey;
 use super::state::State;
 use super::store::Store;
 use super::tree::Tree;
@@ -76,7 +76,7 @@ impl Store {
     /// have made dead.
     fn index(&mut self, compacted: i64) -> Result<(), &'static str> {
         let State { tree, history, revision, .. } = &mut self.state;
-        let survey = Survey::of(history, *revision, compacted)?;
+        let survey = HistorySurvey::of(history, *revision, compacted)?;
         let newest = survey.newest();
         *tree = Tree::of(&newest);
         if mutant!(RestoreLosesRevision) {

@@ -129,7 +129,8 @@ impl Author {
             }
             Episode::Stall => {
                 let long = round_to_micros(self.random.span(self.election * 3));
-                let stall = [Action::Pause(one, long), Action::Slow(one, long / 8)];
+                let stall =
+                    [Action::Pause(one, long), Action::Slow(one, round_to_micros(long / 8))];
                 self.act_one_of(&stall);
                 self.now += long;
             }

@@ -73,6 +73,9 @@ fn checked(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<Strin
         if split_host_port(&url).0.is_empty() {
             return Err(format!("unexpected empty host ({url})"));
         }
+        if url.contains('@') {
+            return Err(String::from("a URL must have no user or password: the status shows it"));
+        }
         if urls.contains(&url) {
             return Err(format!("{url} is named twice"));
         }

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::mvcc::history::History;
     use crate::mvcc::leaf::Slot;
-    use crate::mvcc::newest::Survey;
+    use crate::mvcc::newest::HistorySurvey;
     use crate::mvcc::record::Fields;
     use crate::types::Revision;
     use std::collections::BTreeMap;
@@ -102,8 +102,8 @@ mod tests {
             slot
         }
 
-        fn survey(&self) -> Survey {
-            Survey::of(&self.history, i64::MAX, -1).expect("a history in order")
+        fn survey(&self) -> HistorySurvey {
+            HistorySurvey::of(&self.history, i64::MAX, -1).expect("a history in order")
         }
 
         fn compare(&self, tree: &Tree) {
@@ -183,7 +183,7 @@ mod tests {
     fn a_history_beyond_its_revision_is_refused() {
         let both = load_keys(10);
         let last = 1 + i64::try_from(both.history.end()).expect("a small history");
-        assert!(Survey::of(&both.history, last, -1).is_ok());
-        assert!(Survey::of(&both.history, last - 1, -1).is_err());
+        assert!(HistorySurvey::of(&both.history, last, -1).is_ok());
+        assert!(HistorySurvey::of(&both.history, last - 1, -1).is_err());
     }
 }

@@ -80,6 +80,8 @@ pub(super) struct Driver<H, D> {
     pub(super) leave: Stop,
     /// Whether it was.
     pub(super) has_left: bool,
+    /// Whether a leader has shown that the log lacks entries which this member has acknowledged.
+    pub(super) has_lost_log: bool,
     /// Until when a removed member continues.
     pub(super) linger_until: Option<Instant>,
     /// The number of plans in flight.
@@ -441,6 +443,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Output::Note(note) => {
                     match note {
                         Note::LogLost { leader, committed, last } => {
+                            self.has_lost_log = true;
                             self.failure = Some(log_lost(leader, committed, last));
                         }
                         Note::Published => self.publisher.set_listed(),

@@ -180,6 +180,7 @@ impl Engine {
             links,
             leave: stop,
             has_left: false,
+            has_lost_log: false,
             linger_until: None,
             plans: 0,
             group_commit: GroupCommit::default(),

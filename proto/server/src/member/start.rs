@@ -195,7 +195,10 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
         } = self;
         let mut result = supervise(driver.run(), &finish, results, &stop).await;
         if let Some(autopilot) = autopilot {
-            result = result.and_then(|()| autopilot.finish(&mut driver.disk, driver.has_left));
+            result = match driver.has_lost_log {
+                true => autopilot.finish_with_lost_log(&mut driver.disk),
+                false => result.and_then(|()| autopilot.finish(&mut driver.disk, driver.has_left)),
+            };
         }
         drop(driver);
         if let Some(archive) = archive {

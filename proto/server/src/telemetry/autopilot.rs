@@ -50,7 +50,7 @@ impl AutopilotStatus {
         let help = "How many more voters may fail; -1 without a healthy quorum.";
         gauge("failure_tolerance", help, None, page.failure_tolerance.map_or(-1, count));
         let help = "Whether the cluster is as declared.";
-        gauge("at_rest", help, None, i64::from(page.activity.is_empty()));
+        gauge("at_rest", help, None, i64::from(page.is_at_rest()));
         // What follows a colon is advice, or an error whose words may vary without end.
         let activity = page.activity.split(": ").next().unwrap_or_default();
         gauge(

@@ -34,6 +34,16 @@ pub struct StatusPage {
     pub members: Vec<MemberStatus>,
 }
 
+impl StatusPage {
+    /// Whether the cluster is as declared.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        // A follower learns of the leader's activity a round later than of a failure.
+        let is_whole = self.healthy_voters == self.voters && self.voters == self.size;
+        is_whole && self.failure_tolerance.is_some() && self.activity.is_empty()
+    }
+}
+
 /// One place of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -46,7 +56,8 @@ pub struct MemberStatus {
     pub name: String,
     /// `leader`, `voter`, `learner` or `none`.
     pub role: String,
-    /// `healthy`, `behind`, `running` (without a leader), `silent`, `empty`, `fetching`, `damaged` or `foreign`.
+    /// `healthy`, `behind`, `running` (without a leader), `silent`, `empty`, `fetching`, `damaged`, `recovering`,
+    /// `misplaced` (with the volume of another place) or `foreign`.
     pub state: String,
     /// The size that its flags declare; 0 if it is silent or has no autopilot.
     pub declares: usize,

@@ -30,11 +30,9 @@ pub(crate) enum Condition {
 
 impl Condition {
     pub(crate) fn of(page: &StatusPage) -> Condition {
-        // A follower learns of the leader's activity a round later than of a failure.
-        let is_whole = page.healthy_voters == page.voters && page.voters == page.size;
         match page.failure_tolerance {
             None => Condition::NoQuorum,
-            Some(_) if is_whole && page.activity.is_empty() => Condition::AtRest,
+            Some(_) if page.is_at_rest() => Condition::AtRest,
             Some(_) => Condition::Unsettled,
         }
     }

@@ -198,8 +198,9 @@ const WIDEST: usize = "make-mirror".len();
 const HELP: [&str; 2] = ["Usage:", "options can be passed to any command"];
 
 /// Commands and flags that only keel's tools have, or only they have everywhere.
-pub(super) const OWN: [&str; 14] = [
+pub(super) const OWN: [&str; 15] = [
     "archive",
+    "autopilot",
     "console",
     "inspect",
     "ls",

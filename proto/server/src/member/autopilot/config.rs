@@ -11,7 +11,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AutopilotConfig {
-    /// The peer URLs of all members (`--autopilot-peers`, `--autopilot-size`).
+    /// The peer URLs of all members (`--autopilot-peers`, `--autopilot-size`). Without any, those of the
+    /// member's state count.
     pub peers: Peers,
     /// Whether a cluster of one may be founded (`--autopilot-found-alone`).
     pub may_found_alone: bool,

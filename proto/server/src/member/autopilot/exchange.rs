@@ -36,12 +36,12 @@ pub(in crate::member) struct Exchange<H> {
     pub(super) url: String,
     /// The timeout of a request to a peer.
     pub(super) timeout: Duration,
-    declared: Peers,
+    declared: RefCell<Peers>,
     source: RefCell<ReportSource>,
     activity: RefCell<String>,
-    callers: RefCell<BTreeMap<String, Caller>>,
-    /// Whether the last survey has found the majority lost.
-    pub(super) may_recover: Cell<bool>,
+    callers: RefCell<BTreeMap<String, CallingPeer>>,
+    /// The best survivor, if the last survey has found the majority lost.
+    pub(super) best_survivor: RefCell<Option<String>>,
     /// Whether an operator has asked for a recovery since.
     pub(super) must_recover: Cell<bool>,
 }
@@ -52,7 +52,7 @@ pub(super) enum ReportSource {
     Running(Handle),
 }
 
-struct Caller {
+struct CallingPeer {
     called: Instant,
     /// Until when the address of a call is being checked.
     checking_until: Instant,
@@ -64,13 +64,17 @@ impl<H: Host> Exchange<H> {
             host,
             url: url.to_owned(),
             timeout,
-            declared: declared.clone(),
+            declared: RefCell::new(declared.clone()),
             source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
             activity: RefCell::default(),
             callers: RefCell::default(),
-            may_recover: Cell::new(false),
+            best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
         }
+    }
+
+    pub(super) fn declare(&self, peers: Peers) {
+        self.declared.replace(peers);
     }
 
     pub(super) fn report_from(&self, source: ReportSource) {
@@ -103,17 +107,18 @@ impl<H: Host> Exchange<H> {
                 })
             }
         };
-        Report { declared: self.declared.clone(), stage }
+        Report { declared: self.declared.borrow().clone(), stage }
     }
 
     /// The headers with which this member asks for reports.
     pub(super) fn request_headers(&self) -> HeaderMap {
-        let member = match self.report().stage {
-            MemberStage::Empty { id, .. } | MemberStage::Running(Running { id, .. }) => id,
-            MemberStage::Damaged => NodeId::NONE,
+        let (cluster, member) = match self.report().stage {
+            MemberStage::Running(Running { id, cluster, .. }) => (cluster.id, id),
+            MemberStage::Empty { id, .. } => (0, id),
+            MemberStage::Damaged | MemberStage::Recovering => (0, NodeId::NONE),
         };
         let peer_urls = [self.url.clone()].into();
-        PeerIdentity { cluster: 0, member, peer_urls }.request_headers(NodeId::NONE)
+        PeerIdentity { cluster, member, peer_urls }.request_headers(NodeId::NONE)
     }
 
     /// The peer URLs of those that have asked lately. A member that nobody has declared yet is found so.
@@ -141,7 +146,8 @@ impl<H: Host> Exchange<H> {
     }
 
     fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
-        let asker = headers::sender_id(headers).unwrap_or(NodeId::NONE);
+        let asker = [headers::sender_id(headers), headers::cluster(headers).map(NodeId)];
+        let asker = asker.map(|id| id.unwrap_or(NodeId::NONE));
         let report = ReportJson::new(self.url.clone(), self.activity(), self.report(), asker);
         if let Some(url) = headers::peer_urls(headers).pop() {
             self.note_caller(url, from);
@@ -161,7 +167,7 @@ impl<H: Host> Exchange<H> {
             return;
         }
         let caller =
-            callers.entry(url.clone()).or_insert(Caller { called: now, checking_until: now });
+            callers.entry(url.clone()).or_insert(CallingPeer { called: now, checking_until: now });
         caller.called = now;
         let address =
             address_of_name(&url, from).filter(|it| self.host.address(&place) != Some(*it));
@@ -181,7 +187,7 @@ impl<H: Host> Exchange<H> {
         trial.learn(&place, address);
         let headers = self.request_headers();
         let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
-        if matches!(answer, Ok(Some(_))) && trial.address(&place).is_some() {
+        if matches!(answer, Ok(Ok(_))) && trial.address(&place).is_some() {
             self.host.learn(&place, address);
         }
         if let Some(caller) = self.callers.borrow_mut().get_mut(&url) {
@@ -193,16 +199,23 @@ impl<H: Host> Exchange<H> {
         let body = Limited::new(request.into_body(), RECOVER_MAX).collect().await;
         let named = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
         let own = self.report().running().map(|it| format!("{:x}", it.cluster.id));
-        let (status, text) = match own {
-            None => (StatusCode::CONFLICT, "this member has no state to recover from"),
-            Some(own) if own.as_bytes() != named.trim_ascii() => {
-                (StatusCode::CONFLICT, "this member belongs to another cluster than the one named")
+        let refusal = match (own, &*self.best_survivor.borrow()) {
+            _ if self.must_recover.get() => None,
+            (None, _) => Some("this member has no state to recover from"),
+            (Some(own), _) if own.as_bytes() != named.trim_ascii() => {
+                Some("this member belongs to another cluster than the one named")
             }
-            Some(_) if !self.may_recover.get() => {
-                (StatusCode::CONFLICT, "the cluster has a leader, or enough members to elect one")
-            }
-            Some(_) => {
+            (_, None) => Some(
+                "the cluster has a leader, or enough members to elect one, or is being recovered",
+            ),
+            (_, Some(best)) if *best != self.url => Some("another member has a newer log"),
+            (_, Some(_)) => None,
+        };
+        let (status, text) = match refusal {
+            Some(why) => (StatusCode::CONFLICT, why),
+            None => {
                 self.must_recover.set(true);
+                self.report_from(ReportSource::Starting(MemberStage::Recovering));
                 (StatusCode::ACCEPTED, "this member becomes a new cluster")
             }
         };

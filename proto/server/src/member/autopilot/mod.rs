@@ -24,7 +24,8 @@ pub(super) use running::PilotEnd;
 use super::Config;
 use config::AutopilotConfig;
 use keel_core::NodeId;
-use keel_core::autopilot::{Autopilot, Declaration, Survey};
+use keel_core::autopilot::{Autopilot, Declaration, Peers, Survey};
+use keel_core::members::Cluster;
 use keel_core::rng::Rng;
 use keel_host::{Host, Logger, Time};
 use std::rc::Rc;
@@ -74,9 +75,18 @@ impl<H: Host> Pilot<H> {
         Rc::clone(&self.exchange)
     }
 
+    /// A member whose flags could not be resolved declares what its state has, and so changes nothing.
+    fn follow_state(&self, cluster: &Cluster, committed: Option<&Declaration>) {
+        if self.settings.peers.is_empty() {
+            let listed = || Declaration::of_members(cluster, &Peers::new());
+            self.exchange.declare(committed.cloned().unwrap_or_else(listed).peers);
+        }
+    }
+
     /// Asks all other members once.
     async fn survey(&mut self, committed: Option<&Declaration>) -> Survey {
-        let survey = self.surveyor.ask_all(committed).await;
+        let mut survey = self.surveyor.ask_all(committed).await;
+        self.autopilot.complete(&mut survey);
         self.autopilot.observe(self.host.time().now(), &survey);
         survey
     }

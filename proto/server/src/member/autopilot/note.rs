@@ -10,7 +10,10 @@ pub(super) enum DiskNote {
     /// The member has no state.
     Empty(Vacancy),
     /// An operator has agreed that this member makes a new cluster of itself.
-    Recover,
+    Recover {
+        /// When the member stopped for that, in seconds since 1970.
+        at: u64,
+    },
     /// It has begun to: its files may be aside.
     Recovering {
         /// Whether a part of the new state may be in their place.
@@ -57,7 +60,7 @@ impl DiskNote {
             DiskNote::Empty(Vacancy { id, has_served, has_void_files }) => {
                 format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
             }
-            DiskNote::Recover => String::from("recover\n"),
+            DiskNote::Recover { at } => format!("recover at {at} s\n"),
             DiskNote::Recovering { has_void_files } => {
                 format!("recovering\nvoid-files {has_void_files}\n")
             }
@@ -71,7 +74,7 @@ impl DiskNote {
                 has_served: served.parse().ok()?,
                 has_void_files: void.parse().ok()?,
             })),
-            ["recover"] => Some(DiskNote::Recover),
+            ["recover", "at", at, "s"] => Some(DiskNote::Recover { at: at.parse().ok()? }),
             ["recovering", "void-files", void] => {
                 Some(DiskNote::Recovering { has_void_files: void.parse().ok()? })
             }
@@ -88,7 +91,7 @@ mod tests {
     fn a_note_reads_back_and_a_part_of_one_does_not() {
         let vacancy = Vacancy { id: NodeId(u64::MAX), has_served: true, has_void_files: false };
         let recovering = DiskNote::Recovering { has_void_files: true };
-        for note in [DiskNote::Empty(vacancy), DiskNote::Recover, recovering] {
+        for note in [DiskNote::Empty(vacancy), DiskNote::Recover { at: 17 }, recovering] {
             let text = note.text();
             assert_eq!(DiskNote::parse(&text), Some(note));
             assert_eq!(DiskNote::parse(&text[..text.len() - 2]), None);

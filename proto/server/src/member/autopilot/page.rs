@@ -55,12 +55,18 @@ fn member_status(survey: &Survey, health: &Health, url: String) -> MemberStatus 
         Some((_, Member { learner: true, .. })) => "learner",
         Some(_) => "voter",
     };
+    let is_listed_elsewhere = |id| {
+        let member = informed.and_then(|it| it.cluster.members.get(&id));
+        member.is_some_and(|member| !member.peer_urls.contains(&url))
+    };
     let state = match report.map(|report| &report.stage) {
         None => "silent",
         Some(MemberStage::Empty { is_fetching: true, .. }) => "fetching",
         Some(MemberStage::Empty { .. }) => "empty",
         Some(MemberStage::Damaged) => "damaged",
+        Some(MemberStage::Recovering) => "recovering",
         Some(MemberStage::Running(it)) if it.cluster.id != cluster => "foreign",
+        Some(MemberStage::Running(it)) if is_listed_elsewhere(it.id) => "misplaced",
         Some(MemberStage::Running(it)) if health.healthy.contains(&it.id) => "healthy",
         Some(MemberStage::Running(it)) if it.leader == NodeId::NONE => "running",
         Some(MemberStage::Running(_)) => "behind",

@@ -23,6 +23,7 @@ pub(super) struct ReportJson {
 enum StageJson {
     Empty { id: u64, has_served: bool, is_fetching: bool },
     Damaged,
+    Recovering,
     Running(RunningJson),
 }
 
@@ -32,8 +33,8 @@ struct RunningJson {
     cluster: u64,
     /// In etcd's form.
     members: String,
-    /// The member that asks, if it was removed.
-    removed: Option<u64>,
+    /// The ids of the member that asks and of its cluster, if they were removed.
+    removed: Vec<u64>,
     leader: u64,
     commit: u64,
     applied: u64,
@@ -42,18 +43,27 @@ struct RunningJson {
 }
 
 impl ReportJson {
-    /// A report for the member with the id `asker`.
-    pub(super) fn new(url: String, activity: String, report: Report, asker: NodeId) -> ReportJson {
+    /// A report for a member with these ids: its own, and its cluster's.
+    pub(super) fn new(
+        url: String,
+        activity: String,
+        report: Report,
+        asker: [NodeId; 2],
+    ) -> ReportJson {
         let stage = match report.stage {
             MemberStage::Empty { id, has_served, is_fetching } => {
                 StageJson::Empty { id: id.0, has_served, is_fetching }
             }
             MemberStage::Damaged => StageJson::Damaged,
+            MemberStage::Recovering => StageJson::Recovering,
             MemberStage::Running(it) => StageJson::Running(RunningJson {
                 id: it.id.0,
                 cluster: it.cluster.id,
                 members: members::list(&it.cluster),
-                removed: it.cluster.removed.get(&asker).map(|id| id.0),
+                removed: asker
+                    .iter()
+                    .filter_map(|id| Some(it.cluster.removed.get(id)?.0))
+                    .collect(),
                 leader: it.leader.0,
                 commit: it.commit.0,
                 applied: it.applied.0,
@@ -71,12 +81,13 @@ impl ReportJson {
                 MemberStage::Empty { id: NodeId(id), has_served, is_fetching }
             }
             StageJson::Damaged => MemberStage::Damaged,
+            StageJson::Recovering => MemberStage::Recovering,
             StageJson::Running(it) => MemberStage::Running(Running {
                 id: NodeId(it.id),
                 cluster: Cluster {
                     id: it.cluster,
                     members: members::parse_list(it.members.as_bytes())?,
-                    removed: it.removed.map(NodeId).into_iter().collect(),
+                    removed: it.removed.into_iter().map(NodeId).collect(),
                     ..Cluster::default()
                 },
                 leader: NodeId(it.leader),

@@ -8,9 +8,9 @@ use keel_core::autopilot::{Removal, Step, Survey, best_survivor, wait_for_leader
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_declaration;
 use keel_core::raft::ChangeStep;
-use keel_core::{NodeId, Order, Refusal};
+use keel_core::{NodeId, Order, Refusal, View};
 use keel_host::disk::Disk;
-use keel_host::{Failure, Host, Stop, Time};
+use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
 use std::rc::Rc;
 
@@ -21,6 +21,7 @@ pub(in crate::member) struct PilotEnd<H> {
     removed: Stop,
     restart: Stop,
     next_id: NodeId,
+    logger: Logger,
 }
 
 impl<H: Host> Pilot<H> {
@@ -29,7 +30,8 @@ impl<H: Host> Pilot<H> {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
         let (removed, restart) = (Stop::new(), self.settings.restart.clone());
         let (exchange, next_id) = (self.exchange(), self.draw_id());
-        let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id };
+        let logger = self.logger.clone();
+        let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id, logger };
         self.host.clone().spawn(async move {
             tokio::select! {
                 biased;
@@ -43,16 +45,19 @@ impl<H: Host> Pilot<H> {
     /// Returns when the member must start again.
     async fn run(&mut self, handle: &Handle, removed: &Stop) {
         while !self.exchange.must_recover.get() {
-            let auth = handle.latest().auth;
+            let View { auth, cluster, .. } = handle.latest();
+            self.follow_state(&cluster, auth.declaration());
             let survey = self.survey(auth.declaration()).await;
             if let Some(witness) = survey.knows_removed(handle.status().id) {
                 self.log_removal(&survey, witness);
                 return removed.trigger();
             }
-            self.exchange.may_recover.set(best_survivor(&survey).is_some());
+            self.exchange.best_survivor.replace(best_survivor(&survey).cloned());
             self.act(handle, &survey).await;
             self.pause().await;
         }
+        // Each of the others asks once more, and so knows why this member falls silent.
+        self.host.time().sleep(self.exchange.timeout + self.interval * 2).await;
     }
 
     async fn act(&self, handle: &Handle, survey: &Survey) {
@@ -131,18 +136,27 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
     handle.reconfigure(make).await.map(drop)
 }
 
-impl<H> PilotEnd<H> {
-    /// Notes on the disk what the next start must do, and asks the process for that start. `has_left` says that
-    /// raft has told the member of its removal.
+impl<H: Host> PilotEnd<H> {
+    /// Has a member repaired whose log lacks what it has acknowledged. The leader that has shown so has it all.
+    pub(in crate::member) fn finish_with_lost_log(
+        self,
+        disk: &mut impl Disk,
+    ) -> Result<(), Failure> {
+        self.logger.warn("this member's files are older than what it has acknowledged", &[]);
+        self.finish(disk, true)
+    }
+
+    /// Notes on the disk what the next start must do, and asks the process for that start. `is_void` says that
+    /// raft has found the member's files useless.
     pub(in crate::member) fn finish(
         self,
         disk: &mut impl Disk,
-        has_left: bool,
+        is_void: bool,
     ) -> Result<(), Failure> {
-        let note = match (has_left || self.removed.is_triggered(), self.exchange.must_recover.get())
+        let note = match (is_void || self.removed.is_triggered(), self.exchange.must_recover.get())
         {
             (true, _) => DiskNote::Empty(Vacancy::after_member(self.next_id)),
-            (false, true) => DiskNote::Recover,
+            (false, true) => DiskNote::Recover { at: self.exchange.host.time().unix().as_secs() },
             (false, false) => return Ok(()),
         };
         note.write(disk)?;

@@ -22,18 +22,22 @@ use crate::member::{Config, repair};
 use crate::peer::headers::PeerIdentity;
 use keel_core::autopilot::{
     Admission, Founding, MemberStage, Origin, REVISION_BUMP, Report, Running, Survey, admission,
-    empty_state, founded, successor, wait_for_leader,
+    best_survivor, empty_state, founded, successor, wait_for_leader,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, repaired};
 use keel_core::state::Checkpoint;
 use keel_core::{NodeId, Write};
-use keel_host::Failure;
 use keel_host::disk::Disk;
+use keel_host::{Failure, Host, Time};
 use keel_wire::files::restore::raised;
 use keel_wire::messages::convert::after_whole_log;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// For how many seconds after its stop a member may begin a recovery. Later the majority may have been back, and be
+/// silent only now.
+const CONSENT_SECONDS: u64 = 10;
 
 /// A member's id, with its first write and checkpoint.
 type FirstState = (NodeId, (Write, Arc<Checkpoint>));
@@ -53,20 +57,22 @@ impl<R: ServerRuntime> Pilot<R> {
         disk: &mut D,
     ) -> Result<(InitialState, Option<WayBack>), Failure> {
         let (host, logger) = (self.host.runtime.clone(), self.logger.clone());
-        let note = match DiskNote::read(disk)? {
-            Some(DiskNote::Recovering { has_void_files }) => undo_recovery(disk, has_void_files)?,
-            note => note,
-        };
+        let note = DiskNote::read(disk)?;
+        let has_consent = self.take_consent(disk, note)?;
         let vacancy = match self.vacancy(disk, note)? {
             Some(vacancy) => vacancy,
             None => match read(config, &host, disk, &logger).await {
-                Ok(found) => match self.judge(config, &found.0, note).await? {
+                Ok(found) => match self.judge(config, &found.0, has_consent).await? {
                     Verdict::Run if note.is_none() => return Ok(found),
                     Verdict::Run => return settle(disk).map(|()| found),
                     Verdict::Discard => Vacancy::after_member(self.draw_id()),
                     Verdict::Recover => {
                         drop(found.1);
-                        self.recover(config, disk, found.0).await?;
+                        let stage = MemberStage::Recovering;
+                        self.exchange.report_from(ReportSource::Starting(stage));
+                        let port = self.exchange().before(LogState::Repairing.service());
+                        let recovered = self.recover(config, disk, found.0);
+                        while_serving(&host, config, &logger, port, recovered).await??;
                         return read(config, &host, disk, &logger).await;
                     }
                 },
@@ -82,6 +88,25 @@ impl<R: ServerRuntime> Pilot<R> {
         let filled = while_serving(&host, config, &logger, port, self.fill(config, disk, vacancy));
         filled.await??;
         read(config, &host, disk, &logger).await
+    }
+
+    /// Whether this start is the one for which an operator has agreed to a recovery. No later one is.
+    fn take_consent<D: Disk>(&self, disk: &mut D, note: Option<DiskNote>) -> Result<bool, Failure> {
+        let is_fresh = match note {
+            None | Some(DiskNote::Empty(_)) => return Ok(false),
+            Some(DiskNote::Recover { at }) => {
+                self.host.time().unix().as_secs().abs_diff(at) <= CONSENT_SECONDS
+            }
+            Some(DiskNote::Recovering { has_void_files }) => {
+                undo_recovery(disk, has_void_files)?;
+                false
+            }
+        };
+        disk.set_autopilot_note(None)?;
+        if !is_fresh {
+            self.logger.warn("a recovery was interrupted; ask for it again if it is needed", &[]);
+        }
+        Ok(is_fresh)
     }
 
     fn has_peers(&self) -> bool {
@@ -110,13 +135,17 @@ impl<R: ServerRuntime> Pilot<R> {
         &mut self,
         config: &Config,
         found: &InitialState,
-        note: Option<DiskNote>,
+        has_consent: bool,
     ) -> Result<Verdict, Failure> {
         let id = found.node_config.id;
         let stored = found.boot.checkpoint.as_ref().map(|state| state.cluster.clone());
         let cluster = Cluster { id: found.node_config.cluster_id, ..stored.unwrap_or_default() };
-        let stage = MemberStage::Running(Running { id, cluster, ..Running::default() });
-        self.exchange.report_from(ReportSource::Starting(stage));
+        let committed = found.boot.checkpoint.as_ref().and_then(|state| state.auth.declaration());
+        self.follow_state(&cluster, committed);
+        let last = found.boot.entries.last().map(|entry| (entry.term, entry.index));
+        let last = last.or(found.boot.checkpoint.as_ref().map(|state| (state.term, state.index)));
+        let running = Running { id, cluster, last: last.unwrap_or_default(), ..Running::default() };
+        self.exchange.report_from(ReportSource::Starting(MemberStage::Running(running)));
         let survey = self.survey(None).await;
         if let Some(witness) = survey.knows_removed(id) {
             self.log_removal(&survey, witness);
@@ -126,9 +155,17 @@ impl<R: ServerRuntime> Pilot<R> {
             self.wait_for_a_source(config, "the cluster found this member's state corrupt").await?;
             return Ok(Verdict::Discard);
         }
-        // The majority may be back since the operator has agreed.
-        let is_led = survey.running().any(|(_, it)| it.leader != NodeId::NONE);
-        Ok(if note == Some(DiskNote::Recover) && !is_led { Verdict::Recover } else { Verdict::Run })
+        if let Some(original) = survey.original() {
+            let fields = [("original", original.as_str().into())];
+            self.logger.warn("this data directory is a copy of another member's", &fields);
+            return Ok(Verdict::Discard);
+        }
+        // Others may be back since the operator has agreed.
+        let is_best = best_survivor(&survey) == Some(&survey.me);
+        if has_consent && !is_best {
+            self.logger.warn("not recovering: the survivors have changed", &[]);
+        }
+        Ok(if has_consent && is_best { Verdict::Recover } else { Verdict::Run })
     }
 
     /// Leaves damaged files where an operator looks for them, as long as they may be the best that is left.
@@ -250,6 +287,9 @@ impl<R: ServerRuntime> Pilot<R> {
             None => false,
         };
         let origin = founding.origin(is_archived, may_restore).map_err(|wait| wait.to_string())?;
+        if may_restore && origin == Origin::Empty {
+            self.logger.warn("the archive is empty: there is nothing to restore", &[]);
+        }
         let state = match archive.filter(|_| origin == Origin::Archive) {
             Some(archive) => {
                 self.begin_fetch(survey, vacancy, String::from("restoring the archive"));
@@ -310,7 +350,7 @@ impl<R: ServerRuntime> Pilot<R> {
 }
 
 /// Gives a member its files back after an interrupted recovery: they are the best that its cluster has left.
-fn undo_recovery<D: Disk>(disk: &mut D, has_void_files: bool) -> Result<Option<DiskNote>, Failure> {
+fn undo_recovery<D: Disk>(disk: &mut D, has_void_files: bool) -> Result<(), Failure> {
     if has_void_files {
         disk.remove_own_files()?;
         DiskNote::Recovering { has_void_files: false }.write(disk)?;
@@ -319,8 +359,7 @@ fn undo_recovery<D: Disk>(disk: &mut D, has_void_files: bool) -> Result<Option<D
     if disk.is_unsettled() {
         disk.settled()?;
     }
-    DiskNote::Recover.write(disk)?;
-    Ok(Some(DiskNote::Recover))
+    Ok(())
 }
 
 /// Records that the files count.

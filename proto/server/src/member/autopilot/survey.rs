@@ -13,6 +13,7 @@ use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use keel_wire::messages::{members, urls};
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use tonic::body::Body;
 
@@ -32,7 +33,7 @@ impl<H: Host> Surveyor<H> {
         Surveyor { exchange, connections, activities, listed: Vec::new() }
     }
 
-    /// What the others said they were doing, in the last survey.
+    /// What the others said they were doing, or why they said nothing, in the last survey.
     pub(super) fn activities(&self) -> &BTreeMap<String, String> {
         &self.activities
     }
@@ -46,10 +47,15 @@ impl<H: Host> Surveyor<H> {
         let me = exchange.url.clone();
         let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
         self.activities.clear();
-        for (url, connection, (report, activity)) in answers.into_iter().flatten() {
-            self.connections.extend(connection.map(|connection| (url.clone(), connection)));
-            self.activities.insert(url.clone(), activity);
-            survey.reports.insert(url, report);
+        for (url, connection, answer) in answers.into_iter().flatten() {
+            match answer {
+                Ok((report, activity)) => {
+                    self.connections.extend(connection.map(|it| (url.clone(), it)));
+                    self.activities.insert(url.clone(), activity);
+                    survey.reports.insert(url, report);
+                }
+                Err(why) => drop(self.activities.insert(url, format!("no answer: {why}"))),
+            }
         }
         let informed = survey.best_informed().into_iter();
         self.listed = informed.flat_map(|it| it.cluster.members.values().cloned()).collect();
@@ -78,15 +84,16 @@ async fn ask_peer<H: Host>(
     exchange: &Exchange<H>,
     mut connection: Option<Connection>,
     url: String,
-) -> Option<(String, Option<Connection>, (Report, String))> {
+) -> Option<(String, Option<Connection>, io::Result<(Report, String)>)> {
     let (host, (_, place)) = (&exchange.host, urls::target(&url)?);
     let known = host.address(&place);
     let asked = ask(host, &url, exchange.request_headers(), &mut connection);
-    let answer = host.time().within(exchange.timeout, asked).await.ok().flatten();
-    if let (None, Some(address)) = (&answer, known) {
+    let answer = host.time().within(exchange.timeout, asked).await;
+    let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    if let (Err(_), Some(address)) = (&answer, known) {
         host.forget(&place, address);
     }
-    Some((url, connection, answer?))
+    Some((url, connection, answer))
 }
 
 /// The report and the activity of the member at a URL. The connection is kept for the next time.
@@ -95,18 +102,25 @@ pub(super) async fn ask<H: Host>(
     url: &str,
     headers: HeaderMap,
     kept: &mut Option<Connection>,
-) -> Option<(Report, String)> {
+) -> io::Result<(Report, String)> {
     let connection = match kept.take().filter(Connection::is_open) {
         Some(connection) => kept.insert(connection),
-        None => kept.insert(Connection::open(host, url).await.ok()?),
+        None => kept.insert(Connection::open(host, url).await?),
     };
-    let response = connection.send(Method::GET, REPORT_PATH, headers, Body::empty()).await.ok()?;
+    let response = connection.send(Method::GET, REPORT_PATH, headers, Body::empty()).await?;
     let status = response.status();
-    let body = read_response_body(response, LIST_MAX).await.ok()?;
-    if status == StatusCode::NOT_FOUND {
-        return Some((ask_without_autopilot(connection, url).await?, String::new()));
-    }
-    let json = serde_json::from_slice::<ReportJson>(&body).ok().filter(|json| json.url == url)?;
+    let body = read_response_body(response, LIST_MAX).await?;
+    let answer = match status {
+        StatusCode::NOT_FOUND => {
+            ask_without_autopilot(connection, url).await.zip(Some(String::new()))
+        }
+        _ => parse(&body, url),
+    };
+    answer.ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
+}
+
+fn parse(body: &[u8], url: &str) -> Option<(Report, String)> {
+    let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
     let activity = json.activity.clone();
     Some((json.report()?, activity))
 }
