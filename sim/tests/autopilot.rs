@@ -33,8 +33,8 @@ fn seeds_are_clean() {
 
 #[test]
 fn equal_plans_give_equal_runs() {
-    let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 4s\nat 0s trip n1 5\nat 0s start all\n\
-                at 1s start all\nat 3s move n2\nat 3s forget n3\nat 3s start all\n";
+    let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
+                at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";
     let (plan, _) = Plan::parse(text).expect("it is a plan");
     assert_eq!(world_twice(&plan, None).violation, None);
 }

@@ -94,11 +94,13 @@ impl Declaration {
         if self.peers.is_subset(wish) {
             return None;
         }
-        // Such as a pattern with a mistake.
+        let agrees = |url: &&String| declared.get(url) == Some(&wish);
+        // If nobody stays, all must agree, and one of the new members must exist: a pattern may have a mistake.
         if self.peers.is_disjoint(wish) {
-            return self.peers.first();
+            let is_real = wish.iter().any(|url| agrees(&url));
+            return self.peers.iter().find(|url| !is_real || !agrees(url));
         }
-        self.peers.iter().find(|url| wish.contains(*url) && declared.get(url) != Some(&wish))
+        self.peers.iter().find(|url| wish.contains(*url) && !agrees(url))
     }
 }
 

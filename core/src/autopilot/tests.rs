@@ -238,6 +238,14 @@ fn a_pattern_that_names_no_member_changes_nothing() {
 }
 
 #[test]
+fn a_survivor_that_is_not_declared_takes_in_those_that_are() {
+    let recovered = Declaration { peers: [url(4)].into(), ..Declaration::default() };
+    for (places, size) in [("empty empty silent leader", 3), ("empty empty empty leader=5", 5)] {
+        assert_eq!(recovered.next(CLUSTER, &survey(places, 4, 3)).peers, peers(size), "{places}");
+    }
+}
+
+#[test]
 fn health_counts_the_voters_that_have_caught_up() {
     for (places, tolerance, survivor) in [
         ("leader voter voter voter voter", Some(2), None),

@@ -19,6 +19,8 @@ pub enum Wait {
     },
     /// The member that founds the cluster is another one.
     Founder(String),
+    /// Members that this one does not declare have not had the time to call.
+    Callers,
     /// Two empty directories hold the same id.
     SameId(String),
     /// A cluster of one needs consent.
@@ -56,6 +58,7 @@ impl fmt::Display for Wait {
             Wait::Silent(urls) => write!(f, "{} to answer", urls.join(", ")),
             Wait::Agreement { size, url } => write!(f, "{url} to declare the same {size} members"),
             Wait::Founder(url) => write!(f, "{url} to found the cluster"),
+            Wait::Callers => f.write_str("calls from an earlier cluster, before it founds one"),
             Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
             Wait::SingleConsent => f.write_str(
                 "consent to found a cluster of one: if no data was lost, start with \
@@ -68,7 +71,7 @@ impl fmt::Display for Wait {
             Wait::HasServed(url) => write!(
                 f,
                 "data: all members are empty, but {url} has put files aside; restore a backup, or \
-                 remove its data directory to begin with an empty cluster"
+                 restart it without its data directory to begin with an empty cluster"
             ),
             Wait::Undeclared => f.write_str(
                 "a larger size or other flags: this member's peer URL is not among the declared ones",

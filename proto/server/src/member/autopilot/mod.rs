@@ -102,6 +102,11 @@ impl<H: Host> Pilot<H> {
         self.settings.status.set(page);
     }
 
+    /// The time within which every member that knows of this one asks it.
+    fn round(&self) -> Duration {
+        self.exchange.timeout + self.interval * 2
+    }
+
     async fn pause(&self) {
         self.host.time().sleep(self.interval).await;
     }

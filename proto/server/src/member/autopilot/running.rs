@@ -57,7 +57,7 @@ impl<H: Host> Pilot<H> {
             self.pause().await;
         }
         // Each of the others asks once more, and so knows why this member falls silent.
-        self.host.time().sleep(self.exchange.timeout + self.interval * 2).await;
+        self.host.time().sleep(self.round()).await;
     }
 
     async fn act(&self, handle: &Handle, survey: &Survey) {

@@ -21,8 +21,8 @@ use crate::member::way_back::{WayBack, has_etcd_files};
 use crate::member::{Config, repair};
 use crate::peer::headers::PeerIdentity;
 use keel_core::autopilot::{
-    Admission, Founding, MemberStage, Origin, REVISION_BUMP, Report, Running, Survey, admission,
-    best_survivor, empty_state, founded, successor, wait_for_leader,
+    Admission, Founding, MemberStage, Origin, REVISION_BUMP, Report, Running, Survey, Wait,
+    admission, best_survivor, empty_state, founded, successor, wait_for_leader,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, repaired};
@@ -217,7 +217,10 @@ impl<R: ServerRuntime> Pilot<R> {
         disk: &mut D,
         mut vacancy: Vacancy,
     ) -> Result<(), Failure> {
+        let began = self.host.time().now();
         loop {
+            // Members that are not declared here may have the data, and are only known once they have called.
+            let has_listened = self.host.time().now().since(began) >= self.round();
             let survey = self.survey(None).await;
             let attempt = match admission(vacancy.id, &survey, self.settings.may_found_alone) {
                 Admission::Wait(wait) => Err(wait.to_string()),
@@ -226,6 +229,7 @@ impl<R: ServerRuntime> Pilot<R> {
                     vacancy = self.vacate(disk, Vacancy { id, ..vacancy })?;
                     continue;
                 }
+                Admission::Found(_) if !has_listened => Err(Wait::Callers.to_string()),
                 Admission::Found(founding) => self.found(disk, &survey, vacancy, founding).await,
                 Admission::Join { from, source, cluster } => {
                     self.begin_fetch(
