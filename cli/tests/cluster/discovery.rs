@@ -89,7 +89,12 @@ fn the_autopilot_waits_for_srv_records_unless_a_quorum_may_depend_on_it() {
         }
         knows_services.store(false, Relaxed);
         members[0].restart().await.expect("it knows the others");
-        assert!(members[0].last_words().contains("running without the autopilot"));
+        assert!(members[0].last_words().contains("keeping the cluster's own"));
+        let declares = |page: String| page.matches("\"declares\":3").count() == MEMBERS;
+        while !http_get(&members[0].addr, "/autopilot").is_some_and(declares) {
+            assert!(begun.elapsed() < TIMEOUT * 2, "it has no autopilot");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     });
 }
 

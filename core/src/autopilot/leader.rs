@@ -1,7 +1,7 @@
 //! What the leader does to bring the membership to its declaration.
 
 use super::declaration::unanimous;
-use super::{Declaration, Health, MemberStage, Peers, Report, Survey, Wait, majority};
+use super::{Declaration, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, Instant, NodeId};
 use alloc::collections::BTreeMap;
@@ -14,6 +14,10 @@ const REPAIR_PATIENCE: u32 = 10;
 
 /// For how many election timeouts a declaration holds that nobody who answers shares.
 const DECLARATION_PATIENCE: u32 = 60;
+
+/// How long clients may take to find a member at a new address: DNS keeps the old one for half a minute, and gRPC
+/// asks as seldom.
+const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a member remembers from one survey to the next.
 #[derive(Clone, Debug)]
@@ -28,6 +32,8 @@ pub struct Autopilot {
     agreed: Option<(Peers, Instant)>,
     /// By URL, the last reports of members that are recovering the cluster.
     recovering: BTreeMap<String, Report>,
+    /// By URL, when members were last found at a new address.
+    moved: BTreeMap<String, Instant>,
 }
 
 /// The leader's next step.
@@ -69,6 +75,7 @@ impl Autopilot {
             lost_since: BTreeMap::new(),
             agreed: None,
             recovering: BTreeMap::new(),
+            moved: BTreeMap::new(),
         }
     }
 
@@ -100,6 +107,28 @@ impl Autopilot {
         if agreed != self.agreed.as_ref().map(|(peers, _)| peers) {
             self.agreed = agreed.map(|peers| (peers.clone(), now));
         }
+    }
+
+    /// Notes that the member with this URL has a new address.
+    pub fn on_moved(&mut self, now: Instant, url: String) {
+        self.moved.retain(|_, at| now.since(*at) < ADDRESS_PATIENCE);
+        self.moved.insert(url, now);
+    }
+
+    /// Whether the member that has made the survey sends its clients away now. It is the next to be removed, and
+    /// would not hear what has become of their writes.
+    #[must_use]
+    pub fn must_drain(&self, now: Instant, survey: &Survey, declaration: &Declaration) -> bool {
+        let Some(Running { id, cluster, leader, .. }) = survey.own().running() else {
+            return false;
+        };
+        let decision = Decision { autopilot: self, me: *id, cluster, declaration, survey };
+        let stays = |id| cluster.members.get(id).is_some_and(|it| declaration.includes(it));
+        let is_known =
+            |url| self.moved.get(url).is_none_or(|at| now.since(*at) >= ADDRESS_PATIENCE);
+        decision.next_to_leave().is_some_and(|(leaving, _)| leaving == *id)
+            && stays(leader)
+            && declaration.peers.iter().any(is_known)
     }
 
     /// The health in the last survey.
@@ -211,19 +240,32 @@ impl Decision<'_> {
         })
     }
 
-    /// Removes a healthy voter when all that stay are voters, and a quorum of them is healthy.
+    /// Removes a healthy voter, once it has no clients.
     fn shrink(&self) -> Option<Step> {
-        let (leaving, _) = self.cluster.voters().find(|(_, it)| !self.declaration.includes(it))?;
-        let staying = || self.cluster.voters().filter(|(_, it)| self.declaration.includes(it));
-        let healthy = || staying().map(|(id, _)| id).filter(|id| self.is_healthy(*id));
+        let (leaving, member) = self.next_to_leave()?;
+        if !self.declaration.includes(&self.cluster.members[&self.me]) {
+            return self.staying().find(|id| self.is_healthy(*id)).map(Step::MoveLeader);
+        }
+        // One without the autopilot would never send them away.
+        let has_clients = self.survey.at(member).is_some_and(|report| {
+            !report.declared.is_empty() && report.running().is_some_and(|it| !it.is_drained)
+        });
+        Some(match has_clients {
+            true => Step::Wait(Wait::Drain(member.peer_urls.join(","))),
+            false => Step::Remove(leaving, Removal::Undeclared),
+        })
+    }
+
+    /// A voter that is not declared, when all that stay are voters, and a quorum of them is healthy.
+    fn next_to_leave(&self) -> Option<(NodeId, &Member)> {
         let is_complete = self.learner().is_none() && self.unlisted().next().is_none();
-        if !is_complete || healthy().count() < majority(staying().count()) {
-            return None;
-        }
-        match self.declaration.includes(&self.cluster.members[&self.me]) {
-            true => Some(Step::Remove(leaving, Removal::Undeclared)),
-            false => healthy().next().map(Step::MoveLeader),
-        }
+        let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
+        let leaving = self.cluster.voters().find(|(_, it)| !self.declaration.includes(it));
+        leaving.filter(|_| is_complete && healthy >= majority(self.staying().count()))
+    }
+
+    fn staying(&self) -> impl Iterator<Item = NodeId> {
+        self.cluster.voters().filter(|(_, it)| self.declaration.includes(it)).map(|(id, _)| id)
     }
 
     /// What is not as it should be.

@@ -52,6 +52,8 @@ pub struct Running {
     pub last: (Term, Index),
     /// The revision of its store.
     pub revision: i64,
+    /// Whether it has sent its clients away, because it is about to be removed.
+    pub is_drained: bool,
 }
 
 /// The reports of one round.

@@ -61,6 +61,7 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
                 applied: Index(if has(words, "behind") { 10 } else { 50 }),
                 last: (Term(if has(words, "newer") { 3 } else { 2 }), Index(50 + place)),
                 revision: 1,
+                is_drained: has(words, "drained"),
             }),
         };
         let size = words.split_once('=').map_or(size, |(_, size)| size.parse().expect("a size"));
@@ -152,7 +153,8 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter gone lost", 5, 9, "waiting for m4 to answer"),
         ("leader voter voter gone lost", 5, 10, "remove 5: Lost"),
         ("leader voter lost+fetching", 3, 9999, "waiting for m3 to catch up"),
-        ("leader voter voter voter voter", 3, 0, "remove 4: Undeclared"),
+        ("leader voter voter voter voter", 3, 0, "waiting for m4 to send its clients away"),
+        ("leader voter voter voter+drained voter", 3, 0, "remove 4: Undeclared"),
         ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
         ("leader gone voter+behind", 1, 0, "waiting for a quorum of the voters"),
@@ -160,6 +162,28 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
     ] {
         let decided = step(places, size, seconds);
         assert!(decided.starts_with(expected), "{places}: {decided}");
+    }
+}
+
+#[test]
+fn the_next_to_be_removed_drains_when_clients_can_find_a_member_that_stays() {
+    for (places, me, size, moved, seconds, drains) in [
+        ("leader voter voter", 2, 1, None, 0, true),
+        ("leader voter voter", 3, 1, None, 0, false),
+        ("leader voter voter", 2, 3, None, 0, false),
+        ("voter voter leader", 2, 1, None, 0, false),
+        ("leader gone gone voter voter", 4, 3, None, 0, false),
+        ("leader voter voter", 2, 1, Some(1), 59, false),
+        ("leader voter voter", 2, 1, Some(1), 60, true),
+        ("leader voter voter", 3, 2, Some(1), 0, true),
+    ] {
+        let (survey, mut autopilot) = (survey(places, me, size), Autopilot::new(Duration::ZERO));
+        moved.into_iter().for_each(|place| autopilot.on_moved(Instant(0), url(place)));
+        let now = Instant(0).after(Duration::from_secs(seconds));
+        autopilot.observe(now, &survey);
+        let declaration = Declaration { peers: peers(size), ..Declaration::default() };
+        let decided = autopilot.must_drain(now, &survey, &declaration);
+        assert_eq!(decided, drains, "{places}, at {me} for {size} after {seconds} s");
     }
 }
 

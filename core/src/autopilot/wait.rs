@@ -45,6 +45,8 @@ pub enum Wait {
     Healthy,
     /// This member is behind.
     CatchUp(String),
+    /// This member is to be removed, and still has clients.
+    Drain(String),
     /// This member belongs to another cluster.
     Foreign(String),
     /// The peers belong to several clusters with leaders.
@@ -95,6 +97,10 @@ impl fmt::Display for Wait {
             Wait::Election => f.write_str("the election of a leader"),
             Wait::Healthy => f.write_str("a quorum of the voters to answer and catch up"),
             Wait::CatchUp(url) => write!(f, "{url} to catch up"),
+            Wait::Drain(url) => write!(
+                f,
+                "{url} to send its clients away: that takes a minute if all members that stay have new addresses"
+            ),
             Wait::Foreign(url) => write!(
                 f,
                 "{url}, which belongs to another cluster: empty its data directory if that is not needed"

@@ -128,10 +128,18 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         host.spawn(checks().check_compactions(first.clone(), compactions));
     }
     let exchange = pilot.as_ref().map(Pilot::exchange);
-    let autopilot = pilot.map(|pilot| pilot.spawn(handle.clone(), stop.clone()));
-    peers.listen(&peer_host, config, (&first, exchange), &logger, &stop).await?;
-    let shares = shares(hubs.len(), config.listeners().count(), descriptors);
     let (sender, results) = mpsc::unbounded_channel();
+    let peer_stop = if pilot.is_some() { Stop::new() } else { stop.clone() };
+    let autopilot = pilot.map(|pilot| {
+        // The driver ends when no sender is left.
+        let (peer_stop, sender) = (peer_stop.clone(), sender.clone());
+        pilot.spawn(handle.clone(), stop.clone(), move || {
+            peer_stop.trigger();
+            drop(sender);
+        })
+    });
+    peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
+    let shares = shares(hubs.len(), config.listeners().count(), descriptors);
     let (sender, mut ready) = (ShardResults(sender), Some(parts.ready));
     for (number, ((hub, hub_calls), connections)) in
         hubs.into_iter().zip(calls).zip(shares).enumerate()

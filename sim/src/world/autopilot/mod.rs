@@ -37,8 +37,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the cluster may take to come to rest after the last fault and the last step of a rollout. It may need a
-/// recovery, and then takes in one member after the other, each when the links are five seconds old.
-const CALM: Duration = Duration::from_secs(90);
+/// recovery, and then takes in one member after the other, each when the links are five seconds old. A
+/// declaration may have to lapse, and clients to find a new address.
+const CALM: Duration = Duration::from_secs(180);
 
 /// Runs the plan of a world.
 pub(super) fn simulate(world: &mut World) -> Result<(), Violation> {

@@ -40,6 +40,12 @@ pub(in crate::member) struct Exchange<H> {
     source: RefCell<ReportSource>,
     activity: RefCell<String>,
     callers: RefCell<BTreeMap<String, CallingPeer>>,
+    /// By peer URL, where declared members have last answered.
+    last_addresses: RefCell<BTreeMap<String, SocketAddr>>,
+    /// The peer URLs of those that were found at a new address since the last survey.
+    pub(super) moved: RefCell<Peers>,
+    /// Whether this member has sent its clients away.
+    pub(super) is_drained: Cell<bool>,
     /// The best survivor, if the last survey has found the majority lost.
     pub(super) best_survivor: RefCell<Option<String>>,
     /// Whether an operator has asked for a recovery since.
@@ -68,6 +74,9 @@ impl<H: Host> Exchange<H> {
             source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
             activity: RefCell::default(),
             callers: RefCell::default(),
+            last_addresses: RefCell::default(),
+            moved: RefCell::default(),
+            is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
         }
@@ -104,6 +113,7 @@ impl<H: Host> Exchange<H> {
                     applied: view.index,
                     last: handle.last_entry(),
                     revision: view.kv.revision(),
+                    is_drained: self.is_drained.get(),
                 })
             }
         };
@@ -189,9 +199,19 @@ impl<H: Host> Exchange<H> {
         let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
         if matches!(answer, Ok(Ok(_))) && trial.address(&place).is_some() {
             self.host.learn(&place, address);
+            self.note_address(&url, address);
         }
         if let Some(caller) = self.callers.borrow_mut().get_mut(&url) {
             caller.checking_until = self.host.time().now();
+        }
+    }
+
+    fn note_address(&self, url: &str, address: SocketAddr) {
+        if self.declared.borrow().contains(url) {
+            let last = self.last_addresses.borrow_mut().insert(url.to_owned(), address);
+            if last.is_some_and(|last| last != address) {
+                self.moved.borrow_mut().insert(url.to_owned());
+            }
         }
     }
 

@@ -86,8 +86,10 @@ impl<H: Host> Pilot<H> {
     /// Asks all other members once.
     async fn survey(&mut self, committed: Option<&Declaration>) -> Survey {
         let mut survey = self.surveyor.ask_all(committed).await;
+        let now = self.host.time().now();
+        self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
-        self.autopilot.observe(self.host.time().now(), &survey);
+        self.autopilot.observe(now, &survey);
         survey
     }
 

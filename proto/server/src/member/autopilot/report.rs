@@ -40,6 +40,7 @@ struct RunningJson {
     applied: u64,
     last: (u64, u64),
     revision: i64,
+    is_drained: bool,
 }
 
 impl ReportJson {
@@ -69,6 +70,7 @@ impl ReportJson {
                 applied: it.applied.0,
                 last: (it.last.0.0, it.last.1.0),
                 revision: it.revision,
+                is_drained: it.is_drained,
             }),
         };
         ReportJson { url, activity, declared: report.declared, stage }
@@ -95,6 +97,7 @@ impl ReportJson {
                 applied: Index(it.applied),
                 last: (Term(it.last.0), Index(it.last.1)),
                 revision: it.revision,
+                is_drained: it.is_drained,
             }),
         };
         Some(Report { declared: self.declared, stage })

@@ -14,6 +14,10 @@ use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
 use std::rc::Rc;
 
+/// For how many rounds of surveys a member without clients waits for its removal. The leader may refuse it for the
+/// first five seconds of a link.
+const REMOVAL_ROUNDS: u32 = 5;
+
 /// What is left to do for the autopilot when its member has stopped.
 pub(in crate::member) struct PilotEnd<H> {
     exchange: Rc<Exchange<H>>,
@@ -25,32 +29,44 @@ pub(in crate::member) struct PilotEnd<H> {
 }
 
 impl<H: Host> Pilot<H> {
-    /// Runs beside the driver until `stop` is set, which it may do itself.
-    pub(in crate::member) fn spawn(mut self, handle: Handle, stop: Stop) -> PilotEnd<H> {
+    /// Runs beside the driver until `stop` is set, which it may do itself. It calls `release` when the member's
+    /// peers need it no longer: the driver and the peer ports last until then.
+    pub(in crate::member) fn spawn(
+        mut self,
+        handle: Handle,
+        stop: Stop,
+        release: impl FnOnce() + 'static,
+    ) -> PilotEnd<H> {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
         let (removed, restart) = (Stop::new(), self.settings.restart.clone());
         let (exchange, next_id) = (self.exchange(), self.draw_id());
         let logger = self.logger.clone();
         let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id, logger };
         self.host.clone().spawn(async move {
-            tokio::select! {
+            let must_drain = tokio::select! {
                 biased;
-                () = stop.triggered() => {}
-                () = self.run(&handle, &removed) => stop.trigger(),
+                () = stop.triggered() => false,
+                must_drain = self.run(&handle, &removed) => must_drain,
+            };
+            stop.trigger();
+            if must_drain {
+                self.await_removal(&handle, &removed).await;
             }
+            release();
         });
         end
     }
 
-    /// Returns when the member must start again.
-    async fn run(&mut self, handle: &Handle, removed: &Stop) {
+    /// Returns when the member must start again, and whether it waits for its removal before.
+    async fn run(&mut self, handle: &Handle, removed: &Stop) -> bool {
         while !self.exchange.must_recover.get() {
-            let View { auth, cluster, .. } = handle.latest();
-            self.follow_state(&cluster, auth.declaration());
-            let survey = self.survey(auth.declaration()).await;
-            if let Some(witness) = survey.knows_removed(handle.status().id) {
-                self.log_removal(&survey, witness);
-                return removed.trigger();
+            let Some(survey) = self.survey_as_member(handle).await else {
+                removed.trigger();
+                return false;
+            };
+            let (auth, now) = (handle.latest().auth, self.host.time().now());
+            if auth.declaration().is_some_and(|it| self.autopilot.must_drain(now, &survey, it)) {
+                return true;
             }
             self.exchange.best_survivor.replace(best_survivor(&survey).cloned());
             self.act(handle, &survey).await;
@@ -58,6 +74,33 @@ impl<H: Host> Pilot<H> {
         }
         // Each of the others asks once more, and so knows why this member falls silent.
         self.host.time().sleep(self.round()).await;
+        false
+    }
+
+    /// Goes on as a voter while the clients finish their calls and leave. If it is not removed then, it starts again
+    /// to serve them.
+    async fn await_removal(&mut self, handle: &Handle, removed: &Stop) {
+        self.logger.info("sending clients away: this member is about to be removed", &[]);
+        self.settings.restart.trigger();
+        self.host.time().sleep(self.interval * 2).await;
+        self.exchange.is_drained.set(true);
+        let until = self.host.time().now().after(self.round() * REMOVAL_ROUNDS);
+        while self.host.time().now() < until {
+            if self.survey_as_member(handle).await.is_none() {
+                return removed.trigger();
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Asks the others; `None` if this member was removed.
+    async fn survey_as_member(&mut self, handle: &Handle) -> Option<Survey> {
+        let View { auth, cluster, .. } = handle.latest();
+        self.follow_state(&cluster, auth.declaration());
+        let survey = self.survey(auth.declaration()).await;
+        let Some(witness) = survey.knows_removed(handle.status().id) else { return Some(survey) };
+        self.log_removal(&survey, witness);
+        None
     }
 
     async fn act(&self, handle: &Handle, survey: &Survey) {

@@ -57,8 +57,8 @@ impl<R: ServerRuntime> Pilot<R> {
         disk: &mut D,
     ) -> Result<(InitialState, Option<WayBack>), Failure> {
         let (host, logger) = (self.host.runtime.clone(), self.logger.clone());
+        let has_consent = self.take_consent(disk)?;
         let note = DiskNote::read(disk)?;
-        let has_consent = self.take_consent(disk, note)?;
         let vacancy = match self.vacancy(disk, note)? {
             Some(vacancy) => vacancy,
             None => match read(config, &host, disk, &logger).await {
@@ -91,8 +91,8 @@ impl<R: ServerRuntime> Pilot<R> {
     }
 
     /// Whether this start is the one for which an operator has agreed to a recovery. No later one is.
-    fn take_consent<D: Disk>(&self, disk: &mut D, note: Option<DiskNote>) -> Result<bool, Failure> {
-        let is_fresh = match note {
+    fn take_consent<D: Disk>(&self, disk: &mut D) -> Result<bool, Failure> {
+        let is_fresh = match DiskNote::read(disk)? {
             None | Some(DiskNote::Empty(_)) => return Ok(false),
             Some(DiskNote::Recover { at }) => {
                 self.host.time().unix().as_secs().abs_diff(at) <= CONSENT_SECONDS
