@@ -224,6 +224,8 @@ pub struct ArchivePlanner {
     needed_after: Index,
     /// Whether no search has ended since the store showed the line. An earlier line may need the whole log.
     awaits_search: bool,
+    /// When the lines that were taken for others' may be examined again.
+    reconsider_at: Instant,
     /// The entry after the newest gap that was found in the log. A line that began before it would end there.
     log_start: Index,
     report: PlannerReport,
@@ -250,6 +252,7 @@ impl ArchivePlanner {
             since: now,
             needed_after: Index(0),
             awaits_search: true,
+            reconsider_at: now,
             log_start: Index(0),
             report: PlannerReport::default(),
         }
@@ -585,6 +588,18 @@ impl ArchivePlanner {
             }
         };
         self.search_requests.pause_until(now.after(pause));
+        self.reconsider(now);
+    }
+
+    /// A run of a copy may have made this member reject the line that its leader goes on writing, and checks.
+    fn reconsider(&mut self, now: Instant) {
+        let period = self.options.period();
+        let is_stale = self.restorable_age(now).is_none_or(|age| age > period * 2);
+        let only_watches = !self.writes && !self.is_leaderless;
+        if only_watches && is_stale && now >= self.reconsider_at && self.search.is_idle() {
+            self.search.forget_rejections();
+            self.reconsider_at = now.after(period);
+        }
     }
 
     fn found(&mut self, now: Instant, end: LineEnd) {

@@ -150,6 +150,16 @@ impl LineSearch {
         self.known.take_if(|known| known.line == line);
     }
 
+    /// Has the next search examine all lines again.
+    pub(super) fn forget_rejections(&mut self) {
+        self.foreign.clear();
+    }
+
+    /// Whether no search is under way.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.step, SearchStep::Lines)
+    }
+
     pub(super) fn is_foreign(&self, line: ArchiveLine) -> bool {
         self.foreign.contains(&line)
     }

@@ -103,7 +103,10 @@ fn repair(survey: &Survey) -> Result<Admission, Wait> {
     let cluster =
         &led().max_by_key(|it| it.applied).ok_or_else(|| wait_for_leader(survey))?.cluster;
     let mine = cluster.voters().find(|(_, member)| member.peer_urls.contains(&survey.me));
-    let Some((id, _)) = mine else { return Err(Wait::Admission) };
+    let Some((id, _)) = mine else {
+        let is_declared = survey.own().declared.contains(&survey.me);
+        return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
+    };
     let tells_term = |member| {
         let report = survey.at(member);
         report.is_some_and(|it| it.running().is_none_or(|it| it.cluster.id == cluster.id))

@@ -86,6 +86,7 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
         ("voter voter+added gone", 2, 3, "join from m1"),
         ("leader voter learner+added", 3, 3, "join from m2"),
         ("leader voter empty", 3, 3, "waiting for the leader to add"),
+        ("leader voter empty", 3, 2, "waiting for a larger size"),
         ("leader voter empty+removed", 3, 3, "DrawId"),
         ("lost leader voter", 1, 3, "repair as 1"),
         ("lost leader voter voter lost", 1, 5, "repair as 1"),
