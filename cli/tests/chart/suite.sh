@@ -322,6 +322,7 @@ step_install() {
 step_resize() {
   need 1
   for size in 3 5 3 1 3; do resize $size; done
+  wait_for "the autopilot to rest" status etcd-0
   status etcd-0
 }
 
