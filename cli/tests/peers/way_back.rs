@@ -154,8 +154,9 @@ fn it_stays_open_through_a_repair_and_a_forced_cluster() {
         let log =
             member.launched().dir.join("data/member/wal/0000000000000000-0000000000000000.wal");
         let mut bytes = fs::read(&log).expect("it has a log");
-        let used = bytes.iter().rposition(|byte| *byte != 0).expect("with records");
-        bytes[used - 1000] ^= 1;
+        // In the first value: no checksum covers the padding of a record.
+        let value = bytes.windows(5).position(|it| it == b"value").expect("with records");
+        bytes[value] ^= 1;
         fs::write(&log, bytes).expect("it can be written");
         let error = refusal(member, &ours(), &[]).await;
         assert!(error.contains("--self-repair"), "{error}");
