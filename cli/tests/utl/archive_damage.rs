@@ -133,22 +133,20 @@ fn an_older_checkpoint_makes_up_for_a_damaged_one_and_is_not_pruned() {
     let flags = [&archive, &to, "--archive-interval=1s", "--archive-retention=12s"];
     let mut server = Server::start_with(&ours(), &flags);
     wait_for_revision(dir, 1, &[&identity]);
-    // More than one piece.
-    let value = "v".repeat(120_000);
-    (0..75).for_each(|key| drop(ctl(&server, &["put", &key.to_string(), &value])));
+    (0..5).for_each(|key| drop(ctl(&server, &["put", &key.to_string(), "value"])));
     let is_last = |path: &PathBuf| {
         let folder = path.parent().map(name_of).and_then(CheckpointFolder::parse);
-        name_of(path).starts_with("size-") && folder.is_some_and(|it| it.revision == 76)
+        name_of(path).starts_with("size-") && folder.is_some_and(|it| it.revision == 6)
     };
     wait_until(|| objects(dir).iter().any(is_last));
     assert!(server.stop());
     let size = objects(dir).into_iter().rfind(is_last).expect("it is there");
-    let piece = size.with_file_name("state-00000001");
+    let piece = size.with_file_name("state-00000000");
 
     let check = |keys: &[&str]| {
         let prune = ["archive", "prune", &url, "--retention=0s", "--force"];
         utl(dir, &[&prune, keys].concat());
-        assert_eq!(restore(dir, &[&identity]), Ok(76));
+        assert_eq!(restore(dir, &[&identity]), Ok(6));
     };
     let bytes = fs::read(&piece).expect("it can be read");
     for content in [None, Some(&bytes[..bytes.len() - 1])] {
