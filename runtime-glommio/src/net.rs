@@ -1,6 +1,7 @@
 //! The glommio runtime as the server uses it, and its sockets.
 
 use crate::clock::{Clock, MovableTimer, Timers};
+use crate::workarounds::accept::Acceptor;
 use futures_io::{AsyncRead as _, AsyncWrite as _};
 use glommio::net::{TcpListener, TcpStream};
 use glommio::{GlommioError, Latency, Shares, TaskQueueHandle};
@@ -223,7 +224,7 @@ fn connect_to_file(path: &Path) -> io::Result<Stream> {
 pub(crate) struct RingListener {
     /// The file of a Unix socket. Declared before the socket, so that it goes first.
     file: Option<SocketFile>,
-    socket: TcpListener,
+    socket: Acceptor,
     /// The number of accepted connections, including those that were closed at once.
     accept_count: usize,
 }
@@ -250,10 +251,10 @@ impl RingListener {
         file: Option<SocketFile>,
     ) -> io::Result<RingListener> {
         socket.listen(BACKLOG)?;
-        // SAFETY: the descriptor is a listening socket that was just created, and `into_raw_fd`
-        // gave up its only owner. The new listener owns it.
-        let socket = unsafe { TcpListener::from_raw_fd(socket.into_raw_fd()) };
-        Ok(RingListener { file, socket, accept_count: 0 })
+        // SAFETY: the descriptor is a copy of a listening socket, and `into_raw_fd` gave up its only
+        // owner. The new listener owns it.
+        let listener = unsafe { TcpListener::from_raw_fd(socket.try_clone()?.into_raw_fd()) };
+        Ok(RingListener { file, socket: Acceptor::new(listener, socket), accept_count: 0 })
     }
 }
 
@@ -267,7 +268,7 @@ impl Listener for RingListener {
             if self.accept_count.is_multiple_of(ACCEPTS_PER_YIELD) {
                 yield_now().await;
             }
-            let stream = self.socket.accept().await.map_err(to_io_error)?;
+            let stream = self.socket.accept().await?;
             if self.file.is_some() {
                 break (stream, SOCKET_CLIENT);
             }
@@ -292,7 +293,7 @@ impl Listener for RingListener {
     fn addr(&self) -> io::Result<SocketAddr> {
         match self.file {
             Some(_) => Ok(SOCKET_CLIENT),
-            None => self.socket.local_addr().map_err(to_io_error),
+            None => self.socket.local_addr(),
         }
     }
 }

@@ -48,6 +48,28 @@ fn a_client_that_is_gone_before_it_is_accepted_is_passed_over() {
     });
 }
 
+#[test]
+fn a_connection_that_the_ring_accepts_as_the_listener_goes_is_closed() {
+    with_executor(async {
+        let (mut listener, addr) = listen();
+        let pause = || glommio::timer::sleep(Duration::from_millis(10));
+        let mut accept = Box::pin(listener.accept());
+        assert!(
+            std::future::poll_fn(|cx| Poll::Ready(accept.as_mut().poll(cx))).await.is_pending()
+        );
+        pause().await;
+        let mut client = std::net::TcpStream::connect(addr).expect("the kernel takes it");
+        pause().await;
+        drop(accept);
+        drop(listener);
+        pause().await;
+        client.set_read_timeout(Some(Duration::from_secs(10))).expect("it is open");
+        let read = io::Read::read(&mut client, &mut [0]).map_err(|error| error.kind());
+        assert!(matches!(read, Ok(0) | Err(io::ErrorKind::ConnectionReset)), "{read:?}");
+        std::net::TcpStream::connect(addr).expect_err("nobody listens");
+    });
+}
+
 /// The number of polls until a task is done.
 async fn count_polls(task: impl Future<Output = ()>) -> usize {
     let (mut task, mut turns) = (std::pin::pin!(task), 0);
