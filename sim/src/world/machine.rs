@@ -22,6 +22,7 @@ use keel_runtime_tokio::{World, start};
 use keel_server::config::AutopilotConfig;
 use keel_server::{Config, Handle};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -78,6 +79,8 @@ pub(super) struct Machine {
     pub(super) ended: RefCell<Option<Result<(), String>>>,
     /// The last state that was checked.
     pub(super) looked: RefCell<Option<View>>,
+    /// The ids of the peers that the running process has last logged as active.
+    pub(super) active_peers: RefCell<BTreeSet<String>>,
     random: RefCell<Random>,
     /// The current disk operation of each lane.
     under_way: RefCell<[Option<DiskOp>; 2]>,
@@ -124,6 +127,7 @@ impl Machine {
             handle: RefCell::default(),
             ended: RefCell::default(),
             looked: RefCell::default(),
+            active_peers: RefCell::default(),
             random: RefCell::new(Random::stream(seed, &format!("disk {at}"))),
             under_way: RefCell::default(),
             lines: RefCell::default(),
@@ -158,6 +162,7 @@ impl Machine {
     pub(super) fn on_process_end(&self, power: bool) {
         self.handle.take();
         self.looked.take();
+        self.active_peers.take();
         self.ended.take();
         self.tripped.set(false);
         self.power_loss_in.set(None);

@@ -96,7 +96,12 @@ impl World {
             self.context.log_event(&format!("{} leads in term {}", machine.name(), term.0));
             self.elected(machine.at);
         }
+        let peer = || fields["peer-id"].as_str().expect("the line names it").to_owned();
         match message {
+            "peer became active" => drop(machine.active_peers.borrow_mut().insert(peer())),
+            "peer became inactive (message send to peer failed)" => {
+                machine.active_peers.borrow_mut().remove(&peer());
+            }
             "saved snapshot to disk" => self.context.count_reached(CoveragePoint::Checkpoint),
             "finished scheduled compaction" => self.context.count_reached(CoveragePoint::Compacted),
             // Members compact by themselves, too. `usize::MAX` stands for one who is not a client.

@@ -103,6 +103,14 @@ impl World {
                 return Err(format!("watcher {number} has not received revision {due}"));
             }
         }
+        // A member that misses a peer refuses changes of the membership.
+        for machine in self.final_members() {
+            let active = machine.active_peers.borrow();
+            let mut peers = self.final_members().filter(|peer| peer.at != machine.at);
+            if let Some(peer) = peers.find(|peer| !active.contains(&peer.id.get().to_string())) {
+                return Err(format!("{} takes {} for unreachable", machine.name(), peer.name()));
+            }
+        }
         Ok(())
     }
 

@@ -32,7 +32,7 @@ use keel_core::members::Cluster;
 use keel_core::raft::{Body, Message};
 use keel_core::state::Checkpoint;
 use keel_host::{Host, Logger, TaskGuard, Time};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -149,16 +149,18 @@ impl<H: Host> PeerLinks<H> {
     fn new_send_only_link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
         let urls = Rc::new(RefCell::new(urls));
         let (post, posts) = mpsc::channel(POSTS);
-        let tasks =
-            vec![self.host.spawn_guarded(pipeline::post(self.link_context(peer, &urls), posts))];
+        let has_lost_post = Rc::default();
+        let pipeline =
+            pipeline::post(self.link_context(peer, &urls), posts, Rc::clone(&has_lost_post));
         PeerLink {
             urls,
             appends: None,
             messages: None,
             checks_term: false,
             post,
+            has_lost_post,
             state: None,
-            tasks,
+            tasks: vec![self.host.spawn_guarded(pipeline)],
         }
     }
 
@@ -247,16 +249,17 @@ impl<H: Host> PeerLinks<H> {
         self.removed_peers.clear();
     }
 
-    /// Sends a message if there is room for it; `false` if it is lost.
+    /// Sends a message if there is room for it; `false` if it is lost, or a post before it was.
     pub fn send(&mut self, to: NodeId, message: Message) -> bool {
         let others = [&mut self.unknown_peers, &mut self.removed_peers];
         let link = self.links.get_mut(&to);
         let link = link.or_else(|| others.into_iter().find_map(|links| links.get_mut(&to)));
+        let has_lost_post = link.as_ref().is_some_and(|link| link.has_lost_post.take());
         let sent = link.is_some_and(|link| link.send(message));
         if !sent {
             self.metrics.lost(to);
         }
-        sent
+        sent && !has_lost_post
     }
 }
 
@@ -268,6 +271,8 @@ struct PeerLink {
     /// Whether the reader of the streams accepts proposals that name a term.
     checks_term: bool,
     post: mpsc::Sender<Message>,
+    /// Whether a post has failed since the last message.
+    has_lost_post: Rc<Cell<bool>>,
     /// The snapshot that is being sent.
     state: Option<TaskGuard>,
     /// The tasks that end with the link.

@@ -1,17 +1,23 @@
 //! Posts messages while a peer has no stream: one request for each, on one connection.
 
 use super::{LinkContext, SILENCE_TIMEOUT};
-use crate::peer::PeerInput;
 use http::{HeaderValue, Method, StatusCode, header};
 use keel_core::raft::Message;
 use keel_host::http1::{Connection, full};
 use keel_host::{Host, Time};
 use keel_wire::messages::raft::{bytes, path};
+use std::cell::Cell;
 use std::io;
+use std::rc::Rc;
 use tokio::sync::mpsc;
 
-/// Posts messages in order until the link is dropped.
-pub(super) async fn post<H: Host>(mut way: LinkContext<H>, mut messages: mpsc::Receiver<Message>) {
+/// Posts messages in order until the link is dropped, and sets `has_lost` if one fails. Only the readers of
+/// streams say whether a peer is up: a post may fail long after they have connected.
+pub(super) async fn post<H: Host>(
+    mut way: LinkContext<H>,
+    mut messages: mpsc::Receiver<Message>,
+    has_lost: Rc<Cell<bool>>,
+) {
     let mut kept = None;
     while let Some(message) = messages.recv().await {
         let posted = way.time().within(SILENCE_TIMEOUT, one(&way, &mut kept, &message)).await;
@@ -19,7 +25,7 @@ pub(super) async fn post<H: Host>(mut way: LinkContext<H>, mut messages: mpsc::R
             kept = None;
             way.metrics.lost(way.peer);
             way.failed();
-            way.report_input(PeerInput::Down { peer: way.peer }).await;
+            has_lost.set(true);
         }
     }
 }
