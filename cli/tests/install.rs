@@ -1,4 +1,7 @@
-//! `cargo install --git`, which reads neither `.cargo/config.toml` nor the lock file, gives programs that work.
+//! `cargo install --git`, which does not read `.cargo/config.toml`, gives programs that work.
+//!
+//! With `KEEL_UNLOCKED=1` it does not read the lock file either. That compiles all dependencies again as soon as the
+//! registry has a newer version of a basic one.
 
 use keel_testing::runtimes;
 use keel_testing::server::Server;
@@ -21,6 +24,9 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     install
         .args(["install", "keel-cli", "--debug", "--root=.", "--target-dir"])
         .arg(kept.join("target"));
+    if std::env::var_os("KEEL_UNLOCKED").is_none() {
+        install.arg("--locked");
+    }
     output_of(install.arg(format!("--git=file://{}", repository.display())));
 
     let programs = root.path().join("bin");
