@@ -54,13 +54,17 @@ pub struct History {
     /// By the value of the write.
     unanswered: Rc<RefCell<BTreeMap<String, Unanswered>>>,
     stop: Rc<Cell<bool>>,
-    /// Whether clients pause between their operations.
-    is_slow: Rc<Cell<bool>>,
+    /// Until when clients do not pause between their operations.
+    hurry_until: Rc<Cell<Option<Instant>>>,
     addrs: Rc<RefCell<Vec<String>>>,
 }
 
 /// Number of keys that clients share.
 const KEYS: usize = 5;
+/// How long clients stay at full speed after a test has waited for them: through its next fault and the election.
+const HURRY: Duration = Duration::from_secs(2);
+/// Their pause at other times, which leaves the cores to other tests.
+const PAUSE: Duration = Duration::from_millis(100);
 
 impl History {
     /// Starts a number of clients on these members.
@@ -83,8 +87,8 @@ impl History {
             if self.stop.get() {
                 return;
             }
-            if self.is_slow.get() {
-                tokio::time::sleep(POLL_INTERVAL).await;
+            if self.hurry_until.get().is_none_or(|until| until < Instant::now()) {
+                tokio::time::sleep(PAUSE).await;
             }
             let addr = {
                 let addrs = self.addrs.borrow();
@@ -141,16 +145,15 @@ impl History {
         let begun = Instant::now();
         while self.completed.borrow().len() < wanted {
             assert!(begun.elapsed() < TIMEOUT, "clients get no responses any more");
+            self.hurry_until.set(Some(Instant::now() + HURRY));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Lets time pass in which nothing happens to the cluster. Clients go on slowly, which leaves the cores
-    /// to other tests, and are back at full speed on return.
+    /// Lets time pass in which nothing happens to the cluster. Clients are back at full speed on return.
     pub async fn let_pass(&self, span: Duration) {
-        self.is_slow.set(true);
+        self.hurry_until.set(None);
         tokio::time::sleep(span).await;
-        self.is_slow.set(false);
         self.wait_for_more(20).await;
     }
 
