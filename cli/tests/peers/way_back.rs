@@ -8,7 +8,7 @@ use crate::workload::Random;
 use crate::{start, with_peers, with_release};
 use keel_load::cluster::Cluster;
 use keel_load::process::{Launch, Server};
-use keel_testing::calls::{put_request, retry, wait_until_equal};
+use keel_testing::calls::{put_request, retry, wait_until, wait_until_equal};
 use keel_testing::history::History;
 use keel_testing::members::{member_id, mix_runtimes};
 use keel_testing::ours;
@@ -114,6 +114,9 @@ fn it_opens_for_any_member_and_closes_for_good() {
             replace(&mut member, &ours(), &[&apart, "--way-back=off"]).await;
             replace(&mut member, &ours(), &[&apart]).await;
             assert!(!page_has(&member, "/metrics", "keel_way_back_open"));
+            // The cluster's version rises a moment after the start.
+            let has_risen = || page_has(&member, "/version", "\"etcdcluster\":\"3.7.0\"");
+            wait_until("the version is 3.7", has_risen).await;
             member.kill().expect("it runs");
             refusal(&member, &etcd.etcd, &[&apart]).await;
             let error = refusal(&member, &ours(), &[&apart, "--way-back=3.6"]).await;

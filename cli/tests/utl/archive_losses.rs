@@ -5,7 +5,7 @@ use crate::mock_store::{MockStore, response};
 use crate::restore::run;
 use crate::{utl, utl_fails};
 use keel_load::cluster::{Cluster, leader};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
+use keel_testing::calls::{TIMEOUT, wait_until};
 use keel_testing::ours;
 use std::fs;
 use std::io::{Read, Write};
@@ -20,14 +20,6 @@ fn restorable_age(addr: &str) -> f64 {
     stream.read_to_string(&mut page).expect("it responds");
     let value = page.lines().find_map(|it| it.strip_prefix("keel_archive_restorable_age_seconds "));
     value.expect("it has the metric").parse().expect("a number")
-}
-
-async fn wait_until(what: &str, is_so: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < TIMEOUT, "it never happens that {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 #[test]

@@ -57,6 +57,15 @@ async fn retry_for<R: Message + Default>(
     }
 }
 
+/// Waits until something is so.
+pub async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < TIMEOUT, "it never happens that {what}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// A request that puts a text.
 pub fn put_request(key: &str, value: &str) -> pb::PutRequest {
     let (key, value) = (key.to_owned().into(), value.to_owned().into());
