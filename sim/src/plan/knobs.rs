@@ -79,7 +79,8 @@ pub struct Knobs {
     /// seems to have; with a `stranger`, also at which a copy of the cluster adds a run to its line.
     pub store_losses: u64,
     /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions. With 8 it refuses
-    /// all but listings, and those are empty, as in a file share that is not mounted.
+    /// all but listings, and those are empty, as in a file share that is not mounted. With 16 it keeps only half
+    /// of each run.
     pub store_refuses: u64,
     /// Per mille of an archiver's steps at which another cluster with the same id writes to that store.
     pub stranger: u64,

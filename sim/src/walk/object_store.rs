@@ -20,6 +20,8 @@ pub(super) const STRANGER: NodeId = NodeId(0x7715);
 
 /// The bit of `refuses` with which the store is like a file share that is not mounted.
 const UNMOUNTED: u64 = 8;
+/// The bit with which it keeps only half of a run, and does not say so.
+const CUTS_RUNS: u64 = 16;
 
 /// What a store does wrong; see the knobs of these names.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,6 +105,13 @@ impl ObjectStore {
             }
             ArchiveTask::Put { name, .. } if self.below(&name).any(|(rest, _)| rest.is_empty()) => {
                 Response::Result(TaskResult::Done)
+            }
+            ArchiveTask::Put { name, bytes }
+                if wrong.refuses & CUTS_RUNS != 0 && run_of(&name, CLUSTER).is_some() =>
+            {
+                self.has_lost = true;
+                self.cut.insert(name, bytes.len() as u64 / 2);
+                Response::Created(bytes.len() as u64)
             }
             ArchiveTask::Put { name, bytes } => {
                 let size = bytes.len() as u64;
