@@ -8,7 +8,7 @@ use crate::workload::Random;
 use crate::{start, with_peers, with_release};
 use keel_load::cluster::Cluster;
 use keel_load::process::{Launch, Server};
-use keel_testing::calls::{put_request, retry, wait_until, wait_until_equal};
+use keel_testing::calls::{call, put_request, retry, wait_until, wait_until_equal};
 use keel_testing::history::History;
 use keel_testing::members::{member_id, mix_runtimes};
 use keel_testing::ours;
@@ -123,6 +123,28 @@ fn it_opens_for_any_member_and_closes_for_good() {
             assert!(error.contains("the cluster runs at version 3.7"), "{error}");
             member.revive().await.expect("nothing has changed");
             assert_eq!(hash(&member.addr).await, written);
+        });
+    }
+}
+
+#[test]
+fn no_etcd_executes_a_transaction_that_was_refused_for_its_range() {
+    use pb::request_op::Request::{RequestPut, RequestRange};
+    let future = pb::RangeRequest { key: "key".into(), revision: 999, ..Default::default() };
+    let ops = [RequestPut(put_request("refused", "")), RequestRange(future)];
+    let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
+    let txn = pb::TxnRequest { success, ..Default::default() };
+    for (version, release) in RELEASES {
+        with_release(version, async |etcd| {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let open = [format!("--way-back={release}")];
+            let mut member = start("member", &ours(), dir.path(), &open).await;
+            write(&member, 3).await;
+            let refused = call::<pb::TxnResponse>(&member.addr, "/etcdserverpb.KV/Txn", &txn).await;
+            assert!(refused.is_err(), "{refused:?}");
+            let written = write(&member, 3).await;
+            replace(&mut member, &etcd.etcd, &[]).await;
+            assert_eq!(hash(&member.addr).await, written, "{version}");
         });
     }
 }

@@ -1,7 +1,7 @@
 //! Log entries: built from requests, parsed when they are read back.
 
 use super::change::decode_change;
-use super::{known_fields, names, request, v2};
+use super::{known_fields, names, range_checks, request, v2};
 use crate::messages::DecodeError;
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
@@ -72,6 +72,7 @@ pub fn propose(
     if request.encoded_len() > bytes_max {
         return Err(BadRequest::RequestTooLarge);
     }
+    range_checks::add(&mut request);
     let bytes = Bytes::from(request.encode_to_vec());
     // A large command is parsed again, to share its entry's memory. The request's own is then free at once.
     if bytes.len() >= LARGE_ENTRY_BYTES
@@ -124,7 +125,11 @@ fn proposal(bytes: Bytes) -> Result<Proposal, DecodeError> {
     }
 }
 
-fn proposal_of(request: pb::InternalRaftRequest, bytes: Bytes) -> Result<Proposal, DecodeError> {
+fn proposal_of(
+    mut request: pb::InternalRaftRequest,
+    bytes: Bytes,
+) -> Result<Proposal, DecodeError> {
+    range_checks::remove(&mut request);
     let header = request.header.as_ref().map_or(0, |header| header.id);
     let ticket = Ticket(if request.id == 0 { header } else { request.id });
     let by = request.header.as_ref().and_then(identity).map(Arc::new);

@@ -8,6 +8,7 @@ mod entry;
 mod keys;
 mod known_fields;
 mod names;
+mod range_checks;
 pub mod request;
 mod v2;
 
