@@ -1,6 +1,7 @@
 //! Turns a node's writes and checkpoints into operations on etcd's files.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord, WayBackOptions};
+use crate::command::AlarmKind;
 use crate::disk::Lane;
 use crate::entry::{HardState, Write};
 use crate::limits::GROUP_BYTES;
@@ -39,6 +40,8 @@ pub struct EtcdFilesEnd {
     pub database: Index,
     /// The members and versions in it.
     pub cluster: Arc<Cluster>,
+    /// The alarms in it.
+    pub alarms: Arc<Vec<(NodeId, AlarmKind)>>,
 }
 
 /// What waits for etcd's files, in the node's order.
@@ -168,6 +171,8 @@ impl WayBackPlanner {
             || self.database_due.is_some_and(|due| due <= self.now)
             // etcd decides on a change of members by its flags of today, and opens no database of a later version.
             || view.cluster != self.end.cluster
+            // etcd 3.5 forgets all alarms when it replays the end of one.
+            || view.alarms != self.end.alarms
     }
 
     /// Takes the state for the next database.
@@ -308,6 +313,7 @@ impl WayBackPlanner {
             DatabaseStage::Log => None,
             DatabaseStage::Use => {
                 (self.end.database, self.end.cluster) = (index, Arc::clone(&state.cluster));
+                self.end.alarms = Arc::clone(&state.alarms);
                 let first = self.logs().rfind(|(_, first)| *first <= index);
                 let first = first.map_or(0, |(sequence, _)| sequence);
                 let is_obsolete = |file: &EtcdFile| match *file {

@@ -93,6 +93,7 @@ pub fn opening(
     let hard = HardState { commit: hard.commit.clamp(index, last), ..hard };
     records.push(EtcdRecord::State(hard));
     let bytes = records.iter().map(EtcdRecord::bytes).sum();
+    let alarms = Arc::clone(&state.alarms);
     let ops = vec![
         EtcdOp::WriteDatabase(state),
         EtcdOp::BeginLog(log, records),
@@ -109,6 +110,7 @@ pub fn opening(
             log_bytes: bytes,
             database: index,
             cluster,
+            alarms,
         },
     )
 }

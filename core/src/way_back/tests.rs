@@ -1,6 +1,7 @@
 //! The plans of the way back, step by step.
 
 use super::*;
+use crate::command::AlarmKind;
 use crate::disk::Lane;
 use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
 use crate::members::Cluster;
@@ -175,6 +176,12 @@ fn the_database_is_due_by_bytes_entries_age_and_members() {
         planner.postpone();
         assert!(!planner.wants_database(&view), "{why}");
     }
+}
+
+#[test]
+fn the_database_is_due_when_the_alarms_change() {
+    let alarms = Arc::new([(NodeId(1), AlarmKind::NoSpace)].into());
+    assert!(planner(WayBackOptions::default()).wants_database(&View { alarms, ..view(500) }));
 }
 
 #[test]

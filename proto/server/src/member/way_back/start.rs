@@ -160,9 +160,10 @@ impl EtcdStart<'_> {
         let read_database = || -> Result<_, FileError> {
             let backend = Backend::open(&database)?;
             let last = (backend.index()?, backend.term()?);
-            Ok((last, backend.db().transaction(), Arc::new(cluster(owner.0, &backend)?)))
+            let (cluster, alarms) = (cluster(owner.0, &backend)?, backend.alarms()?);
+            Ok((last, backend.db().transaction(), Arc::new(cluster), Arc::new(alarms)))
         };
-        let (last, transaction, cluster) =
+        let (last, transaction, cluster, alarms) =
             read_database().map_err(|why| damaged(self.files.path_of(database_file), why))?;
         let entries = wal.entries_after(last.0).map_err(|why| self.damaged_log(last_log, why))?;
         let end = EtcdFilesEnd {
@@ -173,6 +174,7 @@ impl EtcdStart<'_> {
             log_bytes: entries.iter().map(|entry| entry.bytes.len() as u64).sum(),
             database: last.0,
             cluster,
+            alarms,
         };
         if end.hard.commit > end.last {
             return Err(in_log(&"the log ends before its commit index"));
