@@ -360,12 +360,15 @@ fn in_claps_form(args: impl IntoIterator<Item = String>) -> Result<Vec<String>, 
         let Some(text) = dashed(&arg) else {
             return Err(ExitError::new(format!("{arg:?} is not a valid flag")));
         };
-        let takes_next = accepted_flags().any(|(name, kind)| name == text && kind != Kind::Switch);
+        let takes_next = text == "proxy"
+            || accepted_flags().any(|(name, kind)| name == text && kind != Kind::Switch);
         match takes_next.then(|| args.next()).flatten() {
             Some(value) => out.push(format!("--{text}={value}")),
             None => out.push(format!("--{text}")),
         }
     }
+    // With these, manifests for etcd 3.5 turn off what is gone.
+    out.retain(|arg| arg != "--enable-v2=false" && arg != "--proxy=off");
     Ok(out)
 }
 
