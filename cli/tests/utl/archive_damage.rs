@@ -7,7 +7,7 @@ use crate::lines::{archive_url, wait_for_revision, wait_until};
 use crate::put_back::ctl;
 use crate::{output, utl, utl_fails};
 use bytes::Bytes;
-use keel_core::archive::{CheckpointFolder, Heartbeat, RunName, decode_run, encode_run};
+use keel_core::archive::{CheckpointFolder, Heartbeat, LineFork, RunName, decode_run, encode_run};
 use keel_core::wal::LoggedEntry;
 use keel_testing::ours;
 use keel_testing::server::Server;
@@ -109,6 +109,12 @@ fn a_moment_behind_lost_or_forked_entries_is_refused() {
             assert_refused(dir, flags, "has two histories", 3);
         }
     });
+    let fork = LineFork { first: run_name(fourth).first };
+    let line = fourth.ancestors().nth(2).expect("a line");
+    with_content(&line.join(format!("heartbeat/{fork}")), Some(b""), || {
+        assert!(damage(dir, &url).contains("has two histories"));
+        assert_refused(dir, &[], "has two histories", 3);
+    });
     for newest in runs(dir).iter().filter(|run| *run >= fourth) {
         fs::remove_file(newest).expect("it is there");
     }
@@ -142,6 +148,12 @@ fn an_older_checkpoint_makes_up_for_a_damaged_one_and_is_not_pruned() {
     assert!(server.stop());
     let size = objects(dir).into_iter().rfind(is_last).expect("it is there");
     let piece = size.with_file_name("state-00000000");
+
+    let oldest = objects(dir).into_iter().find(|it| it.ends_with("manifest")).expect("it has one");
+    with_content(&oldest, None, || {
+        let verified = output(dir, &["archive", "verify", &url, &identity]);
+        assert!(String::from_utf8_lossy(&verified.stdout).contains("manifest is missing"));
+    });
 
     let check = |keys: &[&str]| {
         let prune = ["archive", "prune", &url, "--retention=0s", "--force"];

@@ -1,5 +1,6 @@
 //! Archives with several lines, and the search for the moment before a mistake.
 
+use crate::archive::objects;
 use crate::put_back::{self, ctl};
 use crate::{output, utl, utl_fails};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
@@ -175,4 +176,45 @@ fn what_a_restored_cluster_inherits_is_listed_once() {
     let history = utl(dir, &["inspect", "history", &url, "key"]);
     let ends: Vec<_> = history.lines().skip(1).filter_map(|row| row.rsplit(' ').next()).collect();
     assert_eq!(ends, ["1):", "\"one\"", "deleted", "\"two\"", "3):", "\"three\""], "{history}");
+}
+
+#[test]
+fn prune_keeps_the_line_that_was_written_last() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (dir, url) = (dir.path(), archive_url(dir.path()));
+    let mut original = start(dir);
+    let line = wait_for_line(dir, 1);
+    let mut drill = start(dir);
+    wait_for_line(dir, 2);
+    assert!(drill.stop());
+    ctl(&original, &["put", "key", "value"]);
+    wait_for_revision(dir, 2, &[&line]);
+    assert!(original.stop());
+    utl(dir, &["archive", "prune", &url, "--retention=0s", "--force"]);
+    wait_for_revision(dir, 2, &[]);
+}
+
+#[test]
+fn no_older_line_stands_in_for_the_lost_beginning_of_a_newer_one() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (dir, url) = (dir.path(), archive_url(dir.path()));
+    let mut older = start(dir);
+    ctl(&older, &["put", "key", "of the older one"]);
+    wait_for_revision(dir, 2, &[]);
+    assert!(older.stop());
+    let newer = start(dir);
+    let line = wait_for_line(dir, 2);
+    let has = |part: &str| {
+        let is_it = |name: &str| name.contains(&line["--line=".len()..]) && name.contains(part);
+        objects(dir).into_iter().find(|path| is_it(&path.to_string_lossy()))
+    };
+    wait_until(|| has("/heartbeat/").is_some());
+    let first = has("/manifest").expect("it is whole");
+    ctl(&newer, &["put", "key", "of the newer one"]);
+    ctl(&newer, &["put", "key", "later"]);
+    fs::remove_dir_all(first.parent().expect("a folder")).expect("it is there");
+    let restore = ["archive", "restore", &url, "--data-dir=restored", "--revision=2"];
+    assert!(utl_fails(dir, &restore).contains("has no whole checkpoint"));
+    wait_until(|| has("/manifest").is_some());
+    assert!(utl_fails(dir, &restore).contains("has no whole checkpoint before that moment"));
 }

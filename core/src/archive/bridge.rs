@@ -18,6 +18,8 @@ use bytes::Bytes;
 
 /// How often the log is read again for an entry that is applied and not in it yet.
 const READS_MAX: u32 = 3;
+/// How far the earlier line is filled while nobody completes the later one.
+const ALL: Index = Index(u64::MAX);
 
 /// The result of a step.
 #[derive(Debug)]
@@ -92,7 +94,8 @@ impl LineBridge {
         }
     }
 
-    pub(super) fn done(&mut self, result: TaskResult) -> BridgeOutcome {
+    /// Without a leader the later line may never get a checkpoint. Then the earlier one takes all entries.
+    pub(super) fn done(&mut self, result: TaskResult, is_leaderless: bool) -> BridgeOutcome {
         match (&mut self.step, result) {
             (BridgeStep::Link, _) if !self.fills => return BridgeOutcome::Done(None),
             (BridgeStep::Link, _) => self.step = BridgeStep::Checkpoints,
@@ -114,13 +117,20 @@ impl LineBridge {
                 let fill = RunFill::new(line, EntryGap { first: end.next(), last }, time);
                 self.step = BridgeStep::Fill(Box::new(fill), last);
             }
-            (BridgeStep::Fill(fill, _), _) => drop(fill.stored()),
+            (BridgeStep::Fill(fill, _), _) => {
+                if let Some((run, _)) = fill.stored() {
+                    self.earlier.extend(run.last, run.latest, run.mark);
+                }
+            }
             // Only an answer to another task ends here.
             _ => {}
         }
         if matches!(&self.step, BridgeStep::Whole(folders) if folders.is_empty()) {
-            self.step = BridgeStep::Checkpoints;
-            return BridgeOutcome::Later;
+            if !is_leaderless {
+                self.step = BridgeStep::Checkpoints;
+                return BridgeOutcome::Later;
+            }
+            self.step = BridgeStep::Runs(ALL);
         }
         BridgeOutcome::Going
     }
@@ -137,6 +147,10 @@ impl LineBridge {
             FillOutcome::Going => return Ok(BridgeOutcome::Going),
             FillOutcome::Done => {
                 fill.filled().map(|entries| ArchiveEvent::Filled { line, entries })
+            }
+            FillOutcome::Exhausted | FillOutcome::Gone(_) if *last == ALL => {
+                self.step = BridgeStep::Checkpoints;
+                return Ok(BridgeOutcome::Later);
             }
             FillOutcome::Exhausted if self.reads < READS_MAX => {
                 self.reads += u32::from(applied.0 > fill.position());

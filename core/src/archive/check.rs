@@ -3,6 +3,7 @@
 //! because a server may be unable to read what it has written.
 
 use super::comparison::{ComparisonOutcome, RunComparison};
+use super::fork::LineFork;
 use super::heartbeat::{Heartbeat, RunTally};
 use super::ledger::RunLedger;
 use super::names::{ArchiveLine, CheckpointSize, RunName};
@@ -40,8 +41,8 @@ pub(super) enum CheckOutcome {
     Later,
     /// Something is missing.
     Lost(Loss),
-    /// The line has this run of another history.
-    Forked(RunName),
+    /// The line has these entries of another history.
+    Forked(EntryGap),
     /// Nothing seems wrong, but there are runs that this member cannot vouch for.
     Unsure,
     /// The heartbeat is stored. It makes these objects needless.
@@ -147,12 +148,16 @@ impl LineCheck {
                 };
             }
             (CheckStep::Confirm(comparison), TaskResult::Confirmed(committed)) => {
-                if let Some(run) = comparison.furthest().filter(|run| run.last > committed) {
-                    return CheckOutcome::Forked(run);
+                if let Some(entries) = comparison.entries().filter(|it| it.last > committed) {
+                    return CheckOutcome::Forked(entries);
                 }
                 self.step = CheckStep::Compare(comparison);
             }
             (CheckStep::Heartbeats, TaskResult::Objects(objects)) => {
+                if let Some(LineFork { first }) = LineFork::all(&objects).min() {
+                    let last = self.claim.last.max(first);
+                    return CheckOutcome::Forked(EntryGap { first, last });
+                }
                 let earlier = Heartbeat::all(&objects);
                 self.claim.number = earlier.last().map_or(0, |it| it.number.saturating_add(1));
                 self.step = CheckStep::Put(earlier);
@@ -208,7 +213,9 @@ impl LineCheck {
         Ok(match comparison.read_log(source, applied, bytes)? {
             ComparisonOutcome::Going => CheckOutcome::Going,
             ComparisonOutcome::Later => CheckOutcome::Later,
-            ComparisonOutcome::Differs(run) => CheckOutcome::Forked(run),
+            ComparisonOutcome::Differs(RunName { first, last, .. }) => {
+                CheckOutcome::Forked(EntryGap { first, last })
+            }
             ComparisonOutcome::Done => {
                 comparison.sizes().for_each(|(run, bytes)| ledger.vouch(&run, bytes));
                 self.judge(ledger)
@@ -252,8 +259,12 @@ impl LineCheck {
         let gaps = entry_gaps(&whole, self.checkpoint().max(trusted), self.claim.last);
         let gap = EntryGap { first: gaps.first()?.first, last: gaps.last()?.last };
         let cut = self.runs.iter().filter(|it| is_cut(it)).map(|it| it.0);
-        let cut = cut.filter(|run| run.last >= gap.first && run.first <= gap.last);
+        let cut: Vec<_> =
+            cut.filter(|run| run.last >= gap.first && run.first <= gap.last).collect();
+        // A run that goes may also hold entries before the checkpoint.
+        let first = cut.iter().map(|run| run.first).fold(gap.first, Index::min);
         let folder = self.line.log_folder(self.cluster);
-        Some(Loss::Entries(gap, cut.map(|run| format!("{folder}{run}")).collect()))
+        let names = cut.iter().map(|run| format!("{folder}{run}")).collect();
+        Some(Loss::Entries(EntryGap { first, ..gap }, names))
     }
 }

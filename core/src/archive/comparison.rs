@@ -3,6 +3,7 @@
 
 use super::names::{RUN_ENTRIES_MAX, RunMark, RunName};
 use super::run::{HEADER_BYTES, command, entry_bytes};
+use super::survey::EntryGap;
 use crate::types::{Index, Term};
 use crate::wal::{CommittedEntries, LogCursor, LogSource, LoggedEntry, Unreadable};
 use alloc::vec::Vec;
@@ -40,14 +41,21 @@ pub(super) struct RunComparison {
 
 impl RunComparison {
     pub(super) fn new(runs: impl Iterator<Item = RunName>) -> RunComparison {
-        let runs: Vec<_> = runs.map(|name| ComparedRun { name, entries: 0, bytes: 0 }).collect();
-        let first = runs.iter().map(|run| run.name.first).min().unwrap_or(Index(1));
+        let mut runs: Vec<_> =
+            runs.map(|name| ComparedRun { name, entries: 0, bytes: 0 }).collect();
+        runs.sort_unstable_by_key(|run| run.name);
+        let first = runs.first().map_or(Index(1), |run| run.name.first);
         RunComparison { runs, cursor: LogCursor::new(first), reads: 0 }
     }
 
     /// The run that ends last.
     pub(super) fn furthest(&self) -> Option<RunName> {
         self.runs.iter().map(|run| run.name).max_by_key(|run| run.last)
+    }
+
+    /// The entries of all runs.
+    pub(super) fn entries(&self) -> Option<EntryGap> {
+        Some(EntryGap { first: self.runs.first()?.name.first, last: self.furthest()?.last })
     }
 
     /// The runs that the log holds whole, and their sizes without encryption.

@@ -1,6 +1,7 @@
 //! Joins the runs of a line into one sequence of entries. Runs of one cluster are equal where they overlap.
 //! If they differ, the line has a **fork**: a copy of the cluster has written to it, too.
 
+use super::fork::LineFork;
 use super::run::command;
 use crate::types::Index;
 use crate::wal::LoggedEntry;
@@ -16,6 +17,12 @@ pub struct RunMerge {
 }
 
 impl RunMerge {
+    /// For a line in which a writer may have marked a fork.
+    #[must_use]
+    pub fn with_fork(marked: Option<LineFork>) -> RunMerge {
+        RunMerge { held: VecDeque::new(), fork: marked.map(|fork| fork.first) }
+    }
+
     /// Adds the entries of a run. Those before it that were not taken are dropped.
     pub fn add(&mut self, run: Vec<LoggedEntry>) {
         let Some(first) = run.first().map(|it| it.entry.index) else { return };
@@ -33,7 +40,7 @@ impl RunMerge {
         self.held.drain(..self.count_before(end)).collect()
     }
 
-    /// The first entry at which two runs have different commands.
+    /// The first entry at which two runs have different commands, or that is marked.
     #[must_use]
     pub fn fork(&self) -> Option<Index> {
         self.fork

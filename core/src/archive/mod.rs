@@ -7,6 +7,7 @@
 //!                                 size-<…>           empty: what a listing shows while it is whole
 //!                    log/<first>-<last>-…            the entries, in runs
 //!                    heartbeat/<number>-<time>-…     empty: the line was seen to be restorable
+//!                    heartbeat/0-fork-<entry>        empty: from there on a copy has written, too
 //!                    follows/<line>                  empty: an earlier line of the same cluster
 //! ```
 //!
@@ -14,7 +15,8 @@
 //! begins a line of its own, and so does a member whose log no longer holds what the archive lacks.
 //! Objects are created and never changed, and only committed entries are written. So two members
 //! that both write can do no harm: their runs overlap, and are equal where they do. A copy of
-//! the cluster also continues its line. Whichever finds a run there that is not of its log begins a new one.
+//! the cluster also continues its line. Whichever finds a run there that is not of its log marks the
+//! fork, and both begin new ones.
 //!
 //! [`ArchivePlanner`] decides what to do next, one [`ArchiveTask`] at a time. A runtime carries the
 //! tasks out.
@@ -23,6 +25,7 @@ mod bridge;
 mod check;
 mod comparison;
 mod fill;
+mod fork;
 mod heartbeat;
 mod ledger;
 mod manifest;
@@ -39,6 +42,7 @@ mod tests;
 mod warden;
 mod writer;
 
+pub use fork::LineFork;
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub use manifest::ArchiveManifest;
 pub use merge::RunMerge;

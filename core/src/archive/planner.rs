@@ -192,6 +192,7 @@ enum ArchiveDuty {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PlannerJob {
     Duty,
+    Fork,
     Search,
     Bridge,
 }
@@ -209,6 +210,7 @@ pub struct ArchivePlanner {
     /// It is repeated each period.
     search: LineSearch,
     search_requests: Requests,
+    fork_requests: Requests,
     bridges: VecDeque<LineBridge>,
     bridge_requests: Requests,
     job: Option<PlannerJob>,
@@ -228,6 +230,8 @@ pub struct ArchivePlanner {
     reconsider_at: Instant,
     /// The entry after the newest gap that was found in the log. A line that began before it would end there.
     log_start: Index,
+    /// The last entry that this member has stored while there was no leader.
+    rescued: Index,
     report: PlannerReport,
 }
 
@@ -241,6 +245,7 @@ impl ArchivePlanner {
             duty: ArchiveDuty::Watch,
             duty_requests: Requests::default(),
             search_requests: Requests::default(),
+            fork_requests: Requests::default(),
             bridges: VecDeque::new(),
             bridge_requests: Requests::default(),
             job: None,
@@ -254,6 +259,7 @@ impl ArchivePlanner {
             awaits_search: true,
             reconsider_at: now,
             log_start: Index(0),
+            rescued: Index(0),
             report: PlannerReport::default(),
         }
     }
@@ -278,8 +284,13 @@ impl ArchivePlanner {
             (self.writes, self.since, self.duty) = (writes, now, ArchiveDuty::Watch);
         }
         self.aim_search(now);
-        [PlannerJob::Duty, PlannerJob::Search, PlannerJob::Bridge].into_iter().find_map(|job| {
+        let jobs = [PlannerJob::Fork, PlannerJob::Duty, PlannerJob::Search, PlannerJob::Bridge];
+        jobs.into_iter().find_map(|job| {
             let task = match job {
+                PlannerJob::Fork => {
+                    let (line, fork) = self.search.fork?;
+                    self.fork_requests.send(fork.put(self.options.cluster, line), now)
+                }
                 PlannerJob::Duty => self.duty_task(now),
                 PlannerJob::Search if !self.searches() => None,
                 PlannerJob::Search => self.search_requests.send(self.search.task(), now),
@@ -341,7 +352,8 @@ impl ArchivePlanner {
         };
         let search = self.searches().then(|| self.search_requests.ready_at());
         let bridge = self.bridges.front().map(|_| self.bridge_requests.ready_at());
-        [duty, search, bridge].into_iter().flatten().min().unwrap_or_default()
+        let fork = self.search.fork.map(|_| self.fork_requests.ready_at());
+        [duty, search, bridge, fork].into_iter().flatten().min().unwrap_or_default()
     }
 
     /// Takes the result of a task.
@@ -382,6 +394,11 @@ impl ArchivePlanner {
                     self.duty_done(result);
                 }
             }
+            (Some(PlannerJob::Fork), _) => {
+                if self.fork_requests.receive(answer, now, &self.options).is_some() {
+                    self.search.fork = None;
+                }
+            }
             (Some(PlannerJob::Search), _) => {
                 if let Some(result) = self.search_requests.receive(answer, now, &self.options) {
                     let outcome = self.search.done(result);
@@ -391,7 +408,7 @@ impl ArchivePlanner {
             (Some(PlannerJob::Bridge), _) => {
                 let result = self.bridge_requests.receive(answer, now, &self.options);
                 if let Some((result, bridge)) = result.zip(self.bridges.front_mut()) {
-                    let outcome = bridge.done(result);
+                    let outcome = bridge.done(result, self.is_leaderless);
                     self.bridged(now, outcome);
                 }
             }
@@ -406,7 +423,7 @@ impl ArchivePlanner {
                 self.report.notes.push(ArchiveNote::LogGone { archived: end.last, first });
                 self.log_start = if mutant!(LineBeginsBeforeGap) { Index(0) } else { first };
             }
-            WriterOutcome::Forked => self.search.disown(end.line),
+            WriterOutcome::Forked(first) => self.search.leave_forked(end.line, first),
         }
         self.duty = ArchiveDuty::Mark;
     }
@@ -440,7 +457,7 @@ impl ArchivePlanner {
     /// this member has applied.
     pub fn read_log(&mut self, now: Instant, source: &mut dyn LogSource, applied: (Index, Term)) {
         match self.job.take() {
-            None => {}
+            None | Some(PlannerJob::Fork) => {}
             Some(PlannerJob::Duty) => self.read_for_duty(now, source, applied),
             Some(PlannerJob::Search) => match self.search.read_log(source, applied) {
                 Ok(outcome) => self.searched(now, outcome),
@@ -468,6 +485,7 @@ impl ArchivePlanner {
                 Ok(FillOutcome::Done | FillOutcome::Exhausted | FillOutcome::Gone(_)) => {
                     if let Some((entries, known)) = fill.filled().zip(self.search.known.as_mut()) {
                         known.extend(entries.last, known.time, None);
+                        self.rescued = entries.last;
                         self.report.events.push(ArchiveEvent::Filled { line: fill.line, entries });
                     }
                     self.duty = ArchiveDuty::Watch;
@@ -504,7 +522,8 @@ impl ArchivePlanner {
     /// applied entry.
     #[must_use]
     pub fn lag(&self, now: Instant, applied: Index) -> Duration {
-        let is_behind = self.search.known.is_some_and(|known| known.last < applied);
+        let filled = self.bridges.iter().filter(|bridge| bridge.fills).map(|bridge| bridge.earlier);
+        let is_behind = filled.chain(self.search.known).any(|end| end.last < applied);
         match &self.duty {
             ArchiveDuty::Write(writer) => {
                 writer.incomplete_since(applied).map_or(Duration::ZERO, |since| now.since(since))
@@ -540,7 +559,7 @@ impl ArchivePlanner {
     #[must_use]
     pub fn is_finished(&self, now: Instant, applied: Index) -> bool {
         let owes = matches!(&self.duty, ArchiveDuty::Write(writer) if writer.owes_heartbeat());
-        !owes && self.lag(now, applied).is_zero()
+        !owes && self.search.fork.is_none() && self.lag(now, applied).is_zero()
     }
 
     /// The notes since the last call.
@@ -603,7 +622,7 @@ impl ArchivePlanner {
     }
 
     fn found(&mut self, now: Instant, end: LineEnd) {
-        let LineEnd { line, heartbeat, last, time, .. } = end;
+        let LineEnd { line, heartbeat, last, time, mark } = end;
         // An earlier line stays restorable until this one is.
         let is_current = self.heartbeat().is_some_and(|(known, _)| known == line);
         if self.heartbeat() != heartbeat.map(|it| (line, it)) && (is_current || heartbeat.is_some())
@@ -619,7 +638,9 @@ impl ArchivePlanner {
             let writer = LineWriter::resume(self.options.clone(), end, now);
             self.duty = ArchiveDuty::Write(Box::new(writer));
         } else if self.is_leaderless {
-            let rest = EntryGap { first: last.next(), last: Index(u64::MAX) };
+            // What follows the command that was compared may be a copy's. Runs that overlap show that.
+            let common = mark.map_or(last, |mark| mark.index.max(self.rescued).min(last));
+            let rest = EntryGap { first: common.next(), last: Index(u64::MAX) };
             self.duty = ArchiveDuty::Rescue(Box::new(RunFill::new(line, rest, time)));
         } else {
             self.mark_after_gap();

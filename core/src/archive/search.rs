@@ -4,6 +4,7 @@
 //! restored, or one with the same flags. So a line is continued only if the log holds its newest command.
 //! That is asked again of each new command, because a copy of this cluster may have continued the line.
 
+use super::fork::LineFork;
 use super::heartbeat::Heartbeat;
 use super::names::{ArchiveLine, CheckpointFolder, RunMark, RunName, cluster_folder};
 use super::requests::{list, list_after};
@@ -95,6 +96,8 @@ pub(super) struct LineSearch {
     pub(super) unreached: Option<(Index, Index)>,
     /// The lines that the log does not continue.
     foreign: BTreeSet<ArchiveLine>,
+    /// A line that the log has continued until a copy wrote to it, while that is not marked there.
+    pub(super) fork: Option<(ArchiveLine, LineFork)>,
     /// The lines before the one that this member writes: those that are dealt with, and those that will be
     /// at the end of this search.
     settled: BTreeSet<ArchiveLine>,
@@ -115,6 +118,7 @@ impl LineSearch {
             former: None,
             unreached: None,
             foreign: BTreeSet::new(),
+            fork: None,
             settled: BTreeSet::new(),
             settling: Vec::new(),
         }
@@ -144,8 +148,14 @@ impl LineSearch {
         self.step = SearchStep::Lines;
     }
 
+    /// Leaves a line that has another history from an entry on.
+    pub(super) fn leave_forked(&mut self, line: ArchiveLine, first: Index) {
+        self.fork = Some((line, LineFork { first }));
+        self.disown(line);
+    }
+
     /// The log does not continue this line, whatever was known of it.
-    pub(super) fn disown(&mut self, line: ArchiveLine) {
+    fn disown(&mut self, line: ArchiveLine) {
         self.foreign.insert(line);
         self.known.take_if(|known| known.line == line);
     }
@@ -183,6 +193,10 @@ impl LineSearch {
         match (core::mem::replace(&mut self.step, SearchStep::Lines), result) {
             (SearchStep::Lines, TaskResult::Names(names)) => return self.examine(&names),
             (SearchStep::Heartbeats(mut end), TaskResult::Objects(objects)) => {
+                if LineFork::all(&objects).next().is_some() {
+                    self.disown(end.line);
+                    return self.examine_next();
+                }
                 end.add_heartbeat(Heartbeat::all(&objects).pop());
                 let is_enough = self.goal == SearchGoal::Watch && end.heartbeat.is_some();
                 self.step = match end.mark {
@@ -207,10 +221,6 @@ impl LineSearch {
                     (None, _) if after.is_empty() => return self.examine_next(),
                     // Perhaps nothing but elections followed the checkpoint.
                     (None, _) => self.step = SearchStep::Runs(end, String::new()),
-                    // A member that is behind the line has nothing to add.
-                    (_, SearchGoal::Rescue) if self.known.is_some_and(|it| it.line == end.line) => {
-                        return self.found(end);
-                    }
                     (Some(mark), SearchGoal::Write) => self.step = SearchStep::Confirm(end, mark),
                     (Some(mark), _) => return self.compare(end, mark),
                 }
@@ -259,6 +269,8 @@ impl LineSearch {
         // This member is behind, and may hold it later.
         if applied.0 < mark.index {
             return Ok(match self.known.filter(|known| known.line == end.line) {
+                // It has nothing to add.
+                Some(_) if self.goal == SearchGoal::Rescue => self.found(end),
                 Some(known) => self.found(known),
                 None => self.examine_next(),
             });
@@ -311,7 +323,12 @@ impl LineSearch {
     }
 
     fn reject(&mut self, line: ArchiveLine) -> SearchOutcome {
-        self.disown(line);
+        // Otherwise another member writes, and its checks tell.
+        let would_write = matches!(self.goal, SearchGoal::Write | SearchGoal::Rescue);
+        match self.known.filter(|known| known.line == line && would_write).and_then(|it| it.mark) {
+            Some(common) => self.leave_forked(line, common.index.next()),
+            None => self.disown(line),
+        }
         self.examine_next()
     }
 

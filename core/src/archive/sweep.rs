@@ -2,8 +2,10 @@
 //! is old enough, so that each moment since then can still be restored.
 //!
 //! Whatever looks whole at any time during a sweep can be restored: a line loses its heartbeats before
-//! its checkpoints, a checkpoint its manifest before its pieces, and runs go last.
+//! its checkpoints, a checkpoint its manifest before its pieces, and runs go last. The size goes before the
+//! manifest, so one without a manifest is a sign of damage.
 
+use super::fork::LineFork;
 use super::heartbeat::Heartbeat;
 use super::names::{
     ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RunName, cluster_folder,
@@ -43,6 +45,8 @@ enum SweepStep {
     Runs(Index),
     /// List the links of a line that is gone, and delete them.
     Links,
+    /// The same for the marks of its forks.
+    Forks,
     /// Delete these objects, then go on with that step.
     Delete(Vec<String>, Box<SweepStep>),
 }
@@ -104,7 +108,7 @@ impl ArchiveSweep {
             SweepStep::Lines => ArchiveTask::Folders { folder: cluster_folder(cluster) },
             SweepStep::Ancestors(open) => list(open.last()?.follows_folder(cluster)),
             SweepStep::Checkpoints => ArchiveTask::Folders { folder: line?.folder(cluster) },
-            SweepStep::Heartbeats(_) => list(line?.heartbeat_folder(cluster)),
+            SweepStep::Heartbeats(_) | SweepStep::Forks => list(line?.heartbeat_folder(cluster)),
             SweepStep::Age(folders, _) => {
                 let after = RunName::bound_with(folders.last().map_or(Index(0), |it| it.index));
                 list_after(line?.log_folder(cluster), after)
@@ -182,8 +186,9 @@ impl ArchiveSweep {
                 // A store deletes the objects of one request in any order.
                 let (manifest, pieces): (Vec<_>, _) =
                     found.partition(|object| *object == CheckpointObject::Manifest);
-                let rest = [paths(&folder, pieces), paths(&folder, CheckpointSize::named(objects))];
-                delete(paths(&folder, manifest), delete(rest.concat(), empty(folders, end)))
+                let rest = delete(paths(&folder, pieces), empty(folders, end));
+                let size = paths(&folder, CheckpointSize::named(objects));
+                delete(size, delete(paths(&folder, manifest), rest))
             }
             SweepStep::Runs(end) => {
                 let old = paths(&line.log_folder(cluster), runs().filter(|run| run.last <= end));
@@ -191,7 +196,11 @@ impl ArchiveSweep {
             }
             SweepStep::Links => {
                 let links = paths(&line.follows_folder(cluster), ArchiveLine::all(names()));
-                delete(links, self.next_line())
+                delete(links, SweepStep::Forks)
+            }
+            SweepStep::Forks => {
+                let forks = paths(&line.heartbeat_folder(cluster), LineFork::all(objects));
+                delete(forks, self.next_line())
             }
             SweepStep::Lines | SweepStep::Checkpoints | SweepStep::Delete(..) => step,
         }

@@ -11,10 +11,10 @@ use super::check::{CheckBasis, CheckOutcome, LineCheck, Loss};
 use super::fill::{FillOutcome, RunFill};
 use super::heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 use super::ledger::RunLedger;
-use super::names::RunName;
 use super::planner::{ArchiveEvent, ArchiveOptions};
 use super::requests::{Answer, Requests};
 use super::search::LineEnd;
+use super::survey::EntryGap;
 use super::{ArchiveTask, TaskResult};
 use crate::types::{Index, Instant, Term};
 use crate::wal::{LogSource, Unreadable};
@@ -47,8 +47,8 @@ pub(super) enum Finding {
     Lost(ArchiveEvent),
     /// It is stored again.
     Mended(ArchiveEvent),
-    /// The line has this run of another history.
-    Forked(RunName),
+    /// The line has these entries of another history.
+    Forked(EntryGap),
 }
 
 #[derive(Debug)]
@@ -221,7 +221,7 @@ impl LineWarden {
             CheckOutcome::Later => self.requests.pause_until(now.after(self.options.interval / 10)),
             CheckOutcome::Unsure => self.give_up_checkpoint(now),
             CheckOutcome::Lost(loss) => return Some(Finding::Lost(self.mend(loss, now, end))),
-            CheckOutcome::Forked(run) => return Some(Finding::Forked(run)),
+            CheckOutcome::Forked(entries) => return Some(Finding::Forked(entries)),
             CheckOutcome::Passed(old) => return self.passed(old),
         }
         None

@@ -9,7 +9,6 @@ use super::planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, PlannerReport, R
 use super::requests::{Answer, Requests};
 use super::run::encode_run;
 use super::search::LineEnd;
-use super::survey::EntryGap;
 use super::sweep::ArchiveSweep;
 use super::warden::{Confirmation, Finding, LineWarden};
 use super::{ArchiveManifest, ArchiveTask, SnapshotInfo, TaskResult};
@@ -65,8 +64,8 @@ pub(super) enum WriterOutcome {
     Going,
     /// The log no longer holds what comes next. It begins with this entry.
     Gone(Index),
-    /// A copy of the cluster has written to the line.
-    Forked,
+    /// A copy of the cluster has written to the line, from this entry on.
+    Forked(Index),
 }
 
 #[derive(Debug)]
@@ -340,12 +339,10 @@ impl LineWriter {
                 report.events.push(event);
             }
             Some(Finding::Mended(event)) => report.events.push(event),
-            Some(Finding::Forked(RunName { first, last, .. })) => {
+            Some(Finding::Forked(entries)) => {
                 report.restorable = None;
-                report
-                    .events
-                    .push(ArchiveEvent::Forked { line, entries: EntryGap { first, last } });
-                return WriterOutcome::Forked;
+                report.events.push(ArchiveEvent::Forked { line, entries });
+                return WriterOutcome::Forked(entries.first);
             }
         }
         WriterOutcome::Going

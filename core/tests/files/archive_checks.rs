@@ -170,6 +170,92 @@ fn a_writer_leaves_the_line_that_a_copy_of_its_cluster_has_continued() {
 }
 
 #[test]
+fn a_fork_is_marked_where_no_runs_overlap_and_the_copy_leaves_the_line_too() {
+    let ((mut cluster, mut copy), mut other) = (copied(), planner(1, MONTH));
+    write(&mut copy, 2000, 2);
+    for now in (20..200).step_by(5) {
+        for (log, planner, seed) in
+            [(&mut copy, &mut other, 3000), (&mut cluster.log, &mut cluster.planner, 4000)]
+        {
+            while cluster.store.step(log, (now, now), planner) {
+                write(log, seed + now, planner.confirms_through_log().into());
+            }
+        }
+    }
+    let lines: Vec<_> = cluster.store.lines().into_keys().collect();
+    assert_eq!(cluster.names("fork"), [format!("{}0-fork-4", lines[0].heartbeat_folder(CLUSTER))]);
+    let own = [&cluster.planner, &other].map(|it| it.heartbeat().expect("it has gone on").0);
+    assert_eq!(own, lines[1..]);
+}
+
+/// Lets a member without a leader do what it can.
+fn survive(cluster: &mut Archived, survivor: &mut ArchivePlanner, during: Range<u64>) {
+    for now in during {
+        survivor.set_leaderless(Instant(now * 1_000_000_000), true);
+        while cluster.store.step_as(&cluster.log, (now, now), survivor, false) {}
+    }
+}
+
+#[test]
+fn a_survivor_never_continues_the_runs_of_a_copy() {
+    // What the copy commits, and what then shows the fork: a mark, or a run that overlaps the copy's.
+    let (election, command) = (Bytes::new(), Bytes::from("of the copy"));
+    for (entries, sign) in [
+        (vec![election.clone(), command], "/0-fork-4"),
+        (vec![election], "/log/0000000000000004-8-"),
+    ] {
+        let ((mut cluster, mut copy), mut survivor) = (copied(), planner(2, MONTH));
+        while cluster.store.step_as(&cluster.log, (19, 19), &mut survivor, false) {}
+        commit(&mut copy, &entries);
+        cluster.store.archive(&copy, 20, &mut planner(1, MONTH));
+        write(&mut cluster.log, 1000, 5);
+        survive(&mut cluster, &mut survivor, 21..60);
+        assert_eq!(cluster.names(sign).len(), 1, "{:?}", cluster.names("/"));
+        assert_eq!(cluster.names("/log/0000000000000006"), [""; 0]);
+    }
+}
+
+#[test]
+fn a_survivor_fills_the_earlier_line_if_the_newest_has_no_checkpoint() {
+    let (mut cluster, mut survivor) = (Archived::new(MONTH), planner(2, MONTH));
+    cluster.write(5..20);
+    while cluster.store.step_as(&cluster.log, (19, 19), &mut survivor, false) {}
+    // A leader begins a line while the store seems empty, and dies before its checkpoint is whole.
+    let before = std::mem::take(&mut cluster.store.objects);
+    cluster.planner = planner(1, MONTH);
+    cluster.write(20..30);
+    ["/manifest", "/size-", "/heartbeat/"].into_iter().for_each(|it| cluster.damage(it, false));
+    cluster.store.objects.extend(before);
+    write(&mut cluster.log, 1000, 5);
+    survive(&mut cluster, &mut survivor, 30..70);
+    let (earlier, checkpoints) = cluster.store.lines().pop_first().expect("there is a line");
+    let applied = cluster.log.applied().0;
+    assert_eq!(cluster.store.check_entries(earlier, checkpoints[0].index, &cluster.log), applied);
+    assert!(survivor.lag(Instant(70_000_000_000), applied).is_zero());
+}
+
+#[test]
+fn a_cut_run_that_spans_the_checkpoint_is_written_again_as_a_whole() {
+    let mut cluster = Archived::new(MONTH);
+    cluster.write(5..20);
+    // The checkpoint is lost, and the next one is taken between two reads of the log.
+    cluster.damage("/manifest", false);
+    while cluster.planner.take_events().is_empty() {
+        assert!(cluster.store.step(&cluster.log, (70, 70), &mut cluster.planner));
+    }
+    write(&mut cluster.log, 1000, 2);
+    cluster.store.archive(&cluster.log, 70, &mut cluster.planner);
+    write(&mut cluster.log, 2000, 2);
+    cluster.store.archive(&cluster.log, 80, &mut cluster.planner);
+    let run = "/log/0000000000000004-7-";
+    assert_eq!(cluster.names(run).len(), 1, "{:?}", cluster.names("/"));
+    cluster.damage(run, true);
+    cluster.write(140..150);
+    let line = cluster.store.lines().into_keys().next().expect("there is a line");
+    assert_eq!(cluster.store.check_entries(line, Index(3), &cluster.log), cluster.log.applied().0);
+}
+
+#[test]
 fn no_member_takes_the_heartbeats_of_a_copy_for_its_own() {
     // The entries of the cluster, whose writer hangs, and the age that another member then reports.
     for (own, expected) in [(5, None), (0, Some(495))] {

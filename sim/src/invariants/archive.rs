@@ -7,7 +7,7 @@ use super::committed::CommittedHistory;
 use bytes::Bytes;
 use keel_core::archive::{
     ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat,
-    LineSurvey, RunMerge, RunName, cluster_folder, decode_run, run_with,
+    LineFork, LineSurvey, RunMerge, RunName, cluster_folder, decode_run, run_with,
 };
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
@@ -34,6 +34,7 @@ impl<'a> LineObjects<'a> {
     fn add(&mut self, name: &str, bytes: &'a Bytes) -> Option<()> {
         match name.split_once('/')? {
             ("log", run) => drop(self.runs.insert(RunName::parse(run)?, bytes)),
+            ("heartbeat", name) if LineFork::parse(name).is_some() => {}
             ("heartbeat", name) => {
                 self.heartbeat = self.heartbeat.max(Some(Heartbeat::parse(name)?))
             }

@@ -6,7 +6,8 @@ use crate::exit::ExitError;
 use clap::Args;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, Heartbeat, RunName, cluster_folder,
+    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat, LineFork, RunName,
+    cluster_folder,
 };
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
@@ -158,6 +159,14 @@ impl Catalog {
         Ok(contents)
     }
 
+    /// Whether a checkpoint was completed, and has lost its manifest since.
+    pub async fn has_lost_manifest(&self, folder: &str) -> Result<bool, ExitError> {
+        let objects = self.store.objects(folder, "", "").await?;
+        let is_sized = objects.iter().any(|(name, _)| CheckpointSize::parse(name).is_some());
+        let manifest = CheckpointObject::Manifest.to_string();
+        Ok(is_sized && objects.iter().all(|(name, _)| *name != manifest))
+    }
+
     /// The runs of a line and their sizes: those that may hold entries after `after`, and begin at `until`
     /// at the latest.
     pub async fn runs(
@@ -175,10 +184,19 @@ impl Catalog {
 
     /// The newest heartbeat of a line.
     pub async fn heartbeat(&self, line: ArchiveLine) -> Result<Option<Heartbeat>, ExitError> {
+        Ok(Heartbeat::all(&self.newest_heartbeats(line).await?).pop())
+    }
+
+    /// The first fork that a writer has marked in a line.
+    pub async fn fork(&self, line: ArchiveLine) -> Result<Option<LineFork>, ExitError> {
+        Ok(LineFork::all(&self.newest_heartbeats(line).await?).min())
+    }
+
+    async fn newest_heartbeats(&self, line: ArchiveLine) -> Result<Vec<(String, u64)>, ExitError> {
         let folder = line.heartbeat_folder(self.cluster);
         let mut listing = self.store.listing(&folder, "", "");
         while self.store.read_page(&folder, &mut listing).await? && !listing.is_resumable() {}
-        Ok(Heartbeat::all(&listing.into_objects()).pop())
+        Ok(listing.into_objects())
     }
 
     /// The name of a checkpoint's folder.

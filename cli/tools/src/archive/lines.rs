@@ -9,6 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use keel_core::Index;
 use keel_core::archive::{ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with};
 use keel_host::Logger;
+use std::cmp::Reverse;
 use std::slice;
 
 /// Lines that are listed at the same time.
@@ -91,22 +92,40 @@ impl<'a> LineChoice<'a> {
         )))
     }
 
-    /// Refuses to pass over a line that had a moment and has lost its checkpoints: an older line would give
-    /// an older state.
+    /// Refuses to pass over a line that may have had a moment, and has lost the checkpoint for it: an older
+    /// line would give an older state, or one of another history.
     pub fn refuse_lost(&self, line: ArchiveLine, moment: Moment) -> Result<(), ExitError> {
-        let had_moment = match moment {
-            Moment::Newest => true,
-            Moment::Time(time) => line.begun <= time,
-            Moment::Revision(_) | Moment::Entry(_) => false,
+        let Some(at) = self.spans.iter().position(|it| it.line == line) else { return Ok(()) };
+        let LineSpan { first, follows, has_heartbeat, .. } = &self.spans[at];
+        let may_have_had = match moment {
+            Moment::Newest | Moment::Revision(_) => *has_heartbeat,
+            Moment::Time(time) => *has_heartbeat && line.begun <= time,
+            Moment::Entry(_) => false,
         };
-        let is_lost = |it: &LineSpan| it.line == line && it.has_heartbeat && it.first.is_none();
-        match had_moment && self.spans.iter().any(is_lost) {
+        let lacks = match first {
+            None => "no whole checkpoint left",
+            // A line that it follows is filled up to its first whole checkpoint.
+            Some(first) if first.time <= line.begun || !follows.is_empty() => return Ok(()),
+            Some(first) if at == 0 || moment.is_after(first) => return Ok(()),
+            Some(_) => "no whole checkpoint before that moment",
+        };
+        match may_have_had {
             true => Err(ExitError::new(format!(
-                "line {line} has no whole checkpoint left: choose an older state with --line, see \
-                 `etcdutl archive status`"
+                "line {line} has {lacks}: choose an older state with --line, see `etcdutl archive \
+                 status`"
             ))),
             false => Ok(()),
         }
+    }
+
+    /// The lines, first the one that was written last. It need not have begun last: a restored copy may have
+    /// run beside it for a while.
+    #[must_use]
+    pub fn newest_first(&self) -> Vec<ArchiveLine> {
+        let end = |line| self.spans.iter().find(|span| span.line == line).map(|span| span.end);
+        let mut lines = self.lines.clone();
+        lines.sort_unstable_by_key(|line| Reverse((end(*line), *line)));
+        lines
     }
 
     /// Whether a line may be the next one of the same cluster. Two members of it can both write for a
@@ -125,7 +144,10 @@ impl<'a> LineChoice<'a> {
 
     /// Warns of the lines that were not read: a member that lost its disk begins an empty one.
     pub fn name_others(&self, logger: &Logger, read: ArchiveLine) {
-        let others: Vec<_> = self.spans.iter().rev().filter(|span| span.line != read).collect();
+        // In a directory, the folders of a line outlive its objects.
+        let is_there = |span: &LineSpan| span.first.is_some() || span.mark.is_some();
+        let others = self.spans.iter().rev().filter(|span| span.line != read && is_there(span));
+        let others: Vec<_> = others.collect();
         if others.is_empty() {
             return;
         }

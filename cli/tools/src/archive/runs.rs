@@ -51,6 +51,10 @@ impl<'a> LineRuns<'a> {
         (checkpoint, until): (Index, Option<Index>),
         moment: Moment,
     ) -> Result<LineRuns<'a>, ExitError> {
+        let fork = catalog.fork(line).await?;
+        if let Some(fork) = fork.filter(|fork| fork.first <= checkpoint) {
+            return Err(forked(line, fork.first));
+        }
         // Before the runs are listed: then all that it knows of are there, unless they are lost.
         let known = match until {
             Some(until) => until,
@@ -79,7 +83,7 @@ impl<'a> LineRuns<'a> {
             waiting: runs.into(),
             fetching: FuturesOrdered::new(),
             fetching_bytes: 0,
-            merge: RunMerge::default(),
+            merge: RunMerge::with_fork(fork),
             unread: Vec::new(),
         })
     }

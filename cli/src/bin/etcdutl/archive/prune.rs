@@ -7,6 +7,7 @@ use clap::Args;
 use jiff::Timestamp;
 use keel_core::archive::{ArchiveLine, ArchiveSweep, ArchiveTask, CheckpointObject, TaskResult};
 use keel_host::Logger;
+use keel_tools::archive::lines::LineChoice;
 use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
@@ -90,10 +91,10 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
     }
 }
 
-/// The newest line with a whole checkpoint. A newer one may never get one. Older lines may go only if this
-/// one can be restored.
+/// The line with a whole checkpoint that was written last. A newer one may never get one. Other lines may go
+/// only if this one can be restored.
 async fn newest_restorable(catalog: &Catalog, logger: &Logger) -> Result<ArchiveLine, ExitError> {
-    for line in catalog.lines().await?.into_iter().rev() {
+    for line in LineChoice::of(catalog, None).await?.newest_first() {
         let mut was_whole = false;
         for folder in catalog.checkpoints(line).await? {
             if is_usable(catalog, logger, &catalog.folder(line, &folder)).await? {

@@ -12,8 +12,8 @@ use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, Heartbeat, LineSurvey, RunMerge, RunName,
-    decode_run, entry_gaps,
+    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
+    RunMerge, RunName, decode_run, entry_gaps,
 };
 use keel_core::wal::LoggedEntry;
 use keel_tools::command_line;
@@ -143,6 +143,7 @@ impl Findings {
         }
         self.report(catalog, line, &found, &whole).await?;
         let good = good(&runs);
+        self.holes.extend(whole.first().and_then(|first| before_first(line, &first.folder, &good)));
         for at in 1..whole.len() {
             let before = whole[at - 1].folder;
             if entry_gaps(&good, before.index, whole[at].folder.index).is_empty() {
@@ -163,6 +164,7 @@ impl Findings {
             self.objects += contents.objects;
             self.bytes += contents.bytes;
             if !contents.whole {
+                self.note_lost_manifest(catalog, &catalog.folder(line, &folder)).await?;
                 continue;
             }
             let known = self.damaged.len();
@@ -176,6 +178,18 @@ impl Findings {
         Ok(whole)
     }
 
+    async fn note_lost_manifest(
+        &mut self,
+        catalog: &Catalog,
+        place: &str,
+    ) -> Result<(), ExitError> {
+        // One listing may catch a server between the two objects.
+        if catalog.has_lost_manifest(place).await? && catalog.has_lost_manifest(place).await? {
+            self.damaged.push(format!("{place}{} is missing", CheckpointObject::Manifest));
+        }
+        Ok(())
+    }
+
     /// Reads the runs up to an entry that were not read yet, and compares those that overlap.
     async fn read_runs(
         &mut self,
@@ -187,7 +201,7 @@ impl Findings {
         let mut found = catalog.runs(line, Index(0), until).await?;
         found.retain(|(run, _)| !runs.contains_key(run));
         found.sort_unstable();
-        let mut merge = RunMerge::default();
+        let mut merge = RunMerge::with_fork(catalog.fork(line).await?);
         let bar = progress::bytes(found.iter().map(|(_, bytes)| bytes).sum());
         let read = stream::iter(&found)
             .map(async |(run, bytes)| (*run, *bytes, read_run(catalog, line, run).await));
@@ -201,7 +215,8 @@ impl Findings {
             bar.inc(bytes);
         }
         bar.finish_and_clear();
-        self.damaged.extend(merge.fork().map(|entry| forked(line, entry).to_string()));
+        let fork = merge.fork().map(|entry| forked(line, entry).to_string());
+        self.damaged.extend(fork.filter(|fork| !self.damaged.contains(fork)));
         Ok(())
     }
 
@@ -364,6 +379,14 @@ async fn read_run(
     let decode =
         |object| decode_run(catalog.cluster, run, &object).map_err(|why| damaged(&name, why));
     Ok(Some(object.and_then(decode)))
+}
+
+/// Describes the time of which a line has runs, but no checkpoint before them.
+fn before_first(line: ArchiveLine, first: &CheckpointFolder, runs: &[RunName]) -> Option<String> {
+    // A line begins with some entries that are older than it.
+    let run = runs.iter().find(|run| run.last < first.index && run.earliest > line.begun)?;
+    let (from, to) = (shown(run.earliest), shown(first.time));
+    Some(format!("from {from} to {to}, before the oldest whole checkpoint of line {line}"))
 }
 
 async fn still_whole(
