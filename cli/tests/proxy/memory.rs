@@ -2,7 +2,7 @@
 
 use crate::{ctl, ctl_stdout};
 use keel_load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_testing::calls::TIMEOUT;
+use keel_testing::calls::{TIMEOUT, wait_until};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, http_get};
 use keel_testing::{block_on, ours};
@@ -58,6 +58,25 @@ fn lists_that_nobody_reads_cost_their_windows_and_others_pass_whole() {
         assert!(held_bytes(&proxy) <= BUDGET);
         let grown = proxy.peak_memory() - before;
         assert!(grown < 3 * BUDGET, "it has grown by {grown} bytes");
+    });
+}
+
+#[test]
+fn a_small_list_does_not_wait_for_connections_that_read_nothing() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let mut paused = Vec::new();
+        while held_bytes(&proxy) < BUDGET * 3 / 4 {
+            let mut conn =
+                Conn::with_receive_window(&proxy.endpoint, 1024).await.expect("it serves");
+            conn.call(&Method::new(RANGE), &list(3));
+            conn.flush().await.expect("it is open");
+            let held = paused.len() as u64 + 1;
+            wait_until("its window counts", || held_bytes(&proxy) >= held << 20).await;
+            paused.push(conn);
+        }
+        assert_eq!(ctl_stdout(&proxy.endpoint, "get in/39 in/4 --keys-only"), "in/39\n\n");
     });
 }
 

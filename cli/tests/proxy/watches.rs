@@ -265,3 +265,52 @@ fn two_watches_that_each_fill_the_room_of_their_stream_both_go_on() {
         assert_eq!(revisions, (2..42).collect::<Vec<i64>>());
     });
 }
+
+fn create(key: &str, start_revision: i64) -> RequestUnion {
+    let key = key.to_owned().into();
+    RequestUnion::CreateRequest(pb::WatchCreateRequest {
+        key,
+        start_revision,
+        ..Default::default()
+    })
+}
+
+#[test]
+fn requests_are_answered_in_their_order_and_no_id_is_given_twice() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+        let client = Client::connect(&proxy.endpoint).await;
+        let mut watcher = Watcher(client.open(PATH));
+        for watch_id in 0..5 {
+            watcher.say(create("key", 0));
+            watcher.say(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
+        }
+        for (id, created) in (0..5).flat_map(|id| [(id, true), (id, false)]) {
+            let answer = watcher.receive().await;
+            assert_eq!((answer.watch_id, answer.created, answer.canceled), (id, created, !created));
+        }
+    });
+}
+
+#[test]
+fn progress_is_told_beside_a_watch_from_a_future_revision_and_floods_of_requests_are_merged() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+        let client = Client::connect(&proxy.endpoint).await;
+        let _after_a_list = Watcher::of(&client, "key", 2).await;
+        let mut watcher = Watcher::of(&client, "key", 0).await;
+        for nth in 0..50 {
+            watcher.say(create(&nth.to_string(), 0));
+            assert!(watcher.receive().await.created);
+        }
+        let before = proxy.peak_memory();
+        (0..10_000).for_each(|_| watcher.say(RequestUnion::ProgressRequest(Default::default())));
+        assert_eq!(watcher.receive().await.watch_id, -1);
+        watcher.say(create("last", 0));
+        while !watcher.receive().await.created {}
+        let grown = proxy.peak_memory() - before;
+        assert!(grown < 16 << 20, "it has grown by {grown} bytes");
+    });
+}

@@ -60,7 +60,7 @@ impl Drop for TakenRoom {
 pub(super) struct StreamSender {
     pub(super) out: mpsc::UnboundedSender<ProxyResponse>,
     room: Arc<Room>,
-    share: ClientShare,
+    pub(super) share: ClientShare,
     /// The revision of the newest event that was sent.
     newest: Cell<i64>,
     progress: RefCell<ProgressRequest>,
@@ -113,7 +113,7 @@ impl StreamSender {
     }
 
     /// Near the limit of its connection, a stream has room for one response.
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         let taken = self.room.taken.load(Relaxed);
         taken >= self.room.bytes || taken > 0 && self.share.is_near_limit()
     }

@@ -22,6 +22,8 @@ use tonic::body::Body;
 
 /// Flow control window of a call, in bytes.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
+/// That of a watch. There are many, and all get an event at once.
+pub(super) const WATCH_WINDOW: u32 = 128 << 10;
 /// The most calls, whose windows together are that of the connection.
 const CALLS_MAX: u32 = 1024;
 /// How long a member may take to send its settings, and how often they are looked for.
@@ -35,8 +37,21 @@ pub(super) trait MemberStream: hyper::rt::Read + hyper::rt::Write + Unpin {}
 
 impl<S: hyper::rt::Read + hyper::rt::Write + Unpin> MemberStream for S {}
 
+/// Which calls share connections. A member holds back a whole connection for the memory that it takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pool {
+    /// Unary calls and lists.
+    Calls,
+    /// Renewals of leases, which must never wait for those.
+    Renewals,
+    Watches,
+    /// Watches whose keys take much memory.
+    LargeWatches,
+}
+
 /// An open connection.
 pub(super) struct MemberConnection {
+    pub(super) pool: Pool,
     sender: http2::SendRequest<Body>,
     /// The member's limit of streams.
     streams_max: Box<dyn Fn() -> usize>,
@@ -57,12 +72,20 @@ pub(super) struct MemberBody {
 }
 
 impl MemberConnection {
-    pub(super) async fn open(stream: BoxedStream, bounds: Bounds) -> io::Result<MemberConnection> {
+    pub(super) async fn open(
+        stream: BoxedStream,
+        pool: Pool,
+        bounds: Bounds,
+    ) -> io::Result<MemberConnection> {
+        let window = match pool {
+            Pool::Calls | Pool::Renewals => STREAM_WINDOW,
+            Pool::Watches | Pool::LargeWatches => WATCH_WINDOW,
+        };
         let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
             .timer(TokioTimer::new())
             .initial_max_send_streams(0)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(STREAM_WINDOW * CALLS_MAX)
+            .initial_stream_window_size(window)
+            .initial_connection_window_size(window * CALLS_MAX)
             .keep_alive_interval(bounds.probe)
             .keep_alive_timeout(bounds.patience)
             .keep_alive_while_idle(bounds.idle)
@@ -82,7 +105,12 @@ impl MemberConnection {
             }
         };
         timeout(SETTINGS_TIMEOUT, settings).await?;
-        Ok(MemberConnection { sender, streams_max: Box::new(streams_max), calls: Arc::default() })
+        Ok(MemberConnection {
+            pool,
+            sender,
+            streams_max: Box::new(streams_max),
+            calls: Arc::default(),
+        })
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -10,12 +10,14 @@
 //! feed resumes at the next revision, and watchers do not notice.
 
 use super::client_stream::{ROOM_BYTES, StreamSender};
+use super::connection::{Pool, WATCH_WINDOW};
 use super::message::{FramedMessages, framed, read, streaming_body};
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::Upstream;
 use super::watcher::{ProxyWatcher, WatcherKey};
 use bytes::Bytes;
+use keel_server::HeldBytes;
 use keel_tools::connection::goes_on;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
@@ -33,6 +35,8 @@ const PATH: &str = "/etcdserverpb.Watch/Watch";
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a feed keeps its stream while its client reads nothing. The stream holds a window of responses.
 const STALL: Duration = Duration::from_secs(1);
+/// The bytes of keys from which a watch is large.
+const LARGE_KEYS: usize = 4096;
 
 /// What watches that share a feed have in common: the keys, and all that affects the responses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +75,8 @@ struct Feed {
     /// Whether it has all events that the cluster had at its last response, and waits for no watcher. Only
     /// then may others join it.
     is_current: Cell<bool>,
+    /// The revision at which its stream starts. Until the cluster has that, it tells no progress.
+    start: Cell<i64>,
     /// Sends requests to the cluster, while there is a stream.
     requests: RefCell<Option<mpsc::UnboundedSender<Bytes>>>,
     task: RefCell<Option<AbortHandle>>,
@@ -99,6 +105,7 @@ impl Feeds {
             next: Cell::new(watcher.next),
             watchers: RefCell::new([(place, watcher)].into()),
             is_current: Cell::default(),
+            start: Cell::default(),
             requests: RefCell::default(),
             task: RefCell::default(),
         });
@@ -166,7 +173,12 @@ impl Feeds {
     /// client of the only watcher if that has stalled.
     async fn listen(self: &Rc<Self>, feed: &Rc<Feed>) -> Result<Option<Rc<StreamSender>>, Status> {
         let mut answers = self.open(feed).await?;
-        while let Some(answer) = answers.next().await? {
+        while let Some(len) = answers.next_len().await? {
+            let _held = match feed.make_room(len).await {
+                Ok(held) => held,
+                Err(stalled) => return Ok(Some(stalled)),
+            };
+            let Some(answer) = answers.next().await? else { break };
             let mut answer: pb::WatchResponse = read(answer)?;
             self.namespace.watched(&mut answer);
             if let Some(header) = &answer.header
@@ -190,6 +202,7 @@ impl Feeds {
 
     async fn open(&self, feed: &Feed) -> Result<FramedMessages, Status> {
         let Subject { key, end, prev_kv, fragment, headers } = &feed.subject;
+        feed.start.set(feed.next.get());
         let mut create = pb::WatchCreateRequest {
             key: key.clone(),
             range_end: end.clone(),
@@ -217,7 +230,9 @@ impl Feeds {
             let value = value.as_slice().try_into();
             asked.insert(*name, value.map_err(|_| Status::internal("malformed header"))?);
         }
-        self.upstream.begin(PATH, asked, body).await
+        let is_large = key.len() + end.len() >= LARGE_KEYS;
+        let pool = if is_large { Pool::LargeWatches } else { Pool::Watches };
+        self.upstream.begin(pool, PATH, asked, body).await
     }
 
     /// Moves a feed's watchers to another feed that has sent nothing they do not know; returns
@@ -280,6 +295,34 @@ impl Feed {
         }
     }
 
+    /// Counts a large response before it is read, if it is for one client: that one may have many feeds. The
+    /// error is the client if it has stalled.
+    async fn make_room(&self, len: usize) -> Result<HeldBytes, Rc<StreamSender>> {
+        let client = match (len > WATCH_WINDOW as usize, self.only_client()) {
+            (true, Some(client)) => client,
+            _ => return Ok(HeldBytes::default()),
+        };
+        self.is_current.set(false);
+        loop {
+            // It is received and decoded. One that never fits has to pass, too.
+            let held = client.share.reserve(2 * len).await;
+            if !client.is_full() {
+                return Ok(held.unwrap_or_else(|_| client.share.hold(2 * len)));
+            }
+            drop(held);
+            let has_stalled = tokio::time::timeout(STALL, client.has_room()).await.is_err();
+            if has_stalled && !self.is_within_revision() {
+                return Err(client);
+            }
+        }
+    }
+
+    fn only_client(&self) -> Option<Rc<StreamSender>> {
+        let watchers = self.watchers.borrow();
+        let only = watchers.values().next().filter(|_| watchers.len() == 1)?;
+        Some(Rc::clone(&only.client))
+    }
+
     /// Passes a response to all watchers. Returns those that need a feed of their own: they have no room
     /// for it, or need none of the revisions for which this feed is canceled. It waits for the only watcher;
     /// the error is that one's client if it has stalled.
@@ -312,7 +355,8 @@ impl Feed {
                 return Err(client);
             }
         }
-        self.is_current.set(self.next.get() > header.revision && !answer.canceled);
+        let has_all = (self.start.get()..self.next.get()).contains(&header.revision);
+        self.is_current.set(has_all && !answer.canceled);
         Ok(leaving)
     }
 

@@ -9,6 +9,7 @@ use super::response::UnaryResponse;
 use super::upstream::Upstream;
 use bytes::Bytes;
 use keel_core::{Keys, Refusal};
+use keel_server::ClientShare;
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::refusal;
@@ -55,7 +56,8 @@ impl Kv {
     pub(super) async fn recover_order(&self) -> Result<(), Status> {
         let range = pb::RangeRequest { key: "_".into(), keys_only: true, ..Default::default() };
         let path = "/etcdserverpb.KV/Range";
-        self.ask_for_new(path, &HeaderMap::new(), &range.encode_to_vec()).await.map(drop)
+        let share = &self.upstream.share;
+        self.ask_for_new(path, &HeaderMap::new(), &range.encode_to_vec(), share).await.map(drop)
     }
 
     /// Handles a call of the service `etcdserverpb.KV`; `None` for a method that is not about keys.
@@ -64,13 +66,14 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Option<Result<UnaryResponse, Status>> {
         let method = path.strip_prefix("/etcdserverpb.KV/")?;
         let answer = match method {
-            "Range" => self.range(path, headers, message).await,
-            "Put" => self.put(path, headers, message).await,
-            "DeleteRange" => self.delete(path, headers, message).await,
-            "Txn" => self.txn(path, headers, message).await,
+            "Range" => self.range(path, headers, message, share).await,
+            "Put" => self.put(path, headers, message, share).await,
+            "DeleteRange" => self.delete(path, headers, message, share).await,
+            "Txn" => self.txn(path, headers, message, share).await,
             "Compact" => self.compact(path, headers, message).await,
             "RangeStream" => {
                 Err(Status::unimplemented("RangeStream is not supported by the gRPC proxy"))
@@ -86,6 +89,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::RangeRequest = read(message)?;
         // A client with credentials may get another response: the cluster decides.
@@ -117,8 +121,8 @@ impl Kv {
         if !self.namespace.is_all() {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
         }
-        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec()).await?;
-        let answer = self.shown(answer, Namespace::ranged).await?;
+        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec(), share).await?;
+        let answer = self.shown(answer, Namespace::ranged, share).await?;
         match &answer {
             _ if !anybody => {}
             UnaryResponse::Whole(message) => {
@@ -141,13 +145,15 @@ impl Kv {
         path: &str,
         headers: &HeaderMap,
         request: &[u8],
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         let Some(newest) = &self.newest else {
             return self.upstream.call(path, headers.clone(), request).await;
         };
         let known = newest.get();
         for _ in 0..=ROUNDS * self.upstream.width() {
-            let answer = self.upstream.ask(path, headers.clone(), request).await?;
+            let answer =
+                self.upstream.call(path, headers.clone(), request).await?.whole(share).await?;
             let revision = revision(&answer)?;
             if revision >= known {
                 newest.set(revision.max(newest.get()));
@@ -165,6 +171,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::PutRequest = read(message.clone())?;
         let _changing = self.changing(vec![Keys::One(request.key.clone())]);
@@ -178,7 +185,7 @@ impl Kv {
             namespace.enter(&mut request.key, &mut Bytes::new())?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::put).await
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::put, share).await
     }
 
     async fn delete(
@@ -186,6 +193,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::DeleteRangeRequest = read(message.clone())?;
         let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
@@ -199,7 +207,8 @@ impl Kv {
             namespace.enter(&mut request.key, &mut request.range_end)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::deleted).await
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::deleted, share)
+            .await
     }
 
     async fn txn(
@@ -207,6 +216,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::TxnRequest = read(message.clone())?;
         let mut changed = Vec::new();
@@ -222,7 +232,7 @@ impl Kv {
             namespace.txn(&mut request)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::done).await
+        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::done, share).await
     }
 
     async fn compact(
@@ -258,11 +268,12 @@ impl Kv {
         &self,
         answer: UnaryResponse,
         leave: impl FnOnce(&Namespace, &mut M),
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         if self.namespace.is_all() {
             return Ok(answer);
         }
-        let mut answer: M = read(answer.whole(&self.upstream.share).await?)?;
+        let mut answer: M = read(answer.whole(share).await?)?;
         leave(&self.namespace, &mut answer);
         Ok(UnaryResponse::Whole(answer.encode_to_vec().into()))
     }

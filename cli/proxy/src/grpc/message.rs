@@ -123,6 +123,12 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         }
     }
 
+    /// Whether the next message is compressed. Fails as [`next`](Self::next).
+    pub(super) async fn is_next_packed(&mut self) -> Result<bool, Status> {
+        self.next_len().await?;
+        Ok(self.head()?.is_some_and(|(is_packed, _)| is_packed))
+    }
+
     /// Waits for a frame; returns whether there was one.
     async fn receive(&mut self) -> Result<bool, Status> {
         match self.body.frame().await.transpose().map_err(|error| lost(&error))? {
@@ -164,12 +170,17 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
 }
 
 impl FramedMessages {
-    /// All that was not taken as a message, with the status. A connection that breaks ends it as any other call.
-    pub(super) fn into_rest(self) -> Body {
+    /// All that was not taken as a message, with the status. If the connection breaks, a client is told to try
+    /// again only if the call `is_repeatable`.
+    pub(super) fn into_rest(self, is_repeatable: bool) -> Body {
+        let broken = move |error| match is_repeatable {
+            true => Err(lost(&error)),
+            false => Ok(Frame::trailers(end(&lost(&error)))),
+        };
         let frames = tokio_stream::once(Ok(Frame::data(self.rest.freeze())))
             .chain(BodyStream::new(self.body))
-            .map(|frame| frame.unwrap_or_else(|error| Frame::trailers(end(&lost(&error)))));
-        Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)))
+            .map(move |frame| frame.or_else(broken));
+        Body::new(StreamBody::new(frames))
     }
 }
 

@@ -34,6 +34,7 @@ pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;
+use connection::Pool;
 use feeds::Feeds;
 use keel_server::api::RequestBody;
 use keel_server::{ClientBudget, ClientShare, Timing};
@@ -94,9 +95,12 @@ impl Proxy {
             renewals::keep_alive(&self.upstream, request, REQUEST_MAX)
         } else if path == SNAPSHOT || path == OBSERVE || path == RANGES && self.namespace.is_all() {
             // An election has many observers, and little to tell them.
-            let share = if path == OBSERVE { ClientShare::default() } else { share };
-            let sent =
-                self.upstream.send(request.map(|body| Body::new(call.receiving(body)))).await;
+            let (pool, share) = match path.as_str() {
+                OBSERVE => (Pool::Watches, ClientShare::default()),
+                _ => (Pool::Calls, share),
+            };
+            let request = request.map(|body| Body::new(call.receiving(body)));
+            let sent = self.upstream.send(pool, request).await;
             sent.map_or_else(Status::into_http, |response| response.map(|it| relayed(it, &share)))
         } else {
             let (head, body) = request.into_parts();
@@ -113,10 +117,17 @@ impl Proxy {
         body: RequestBody,
         share: &ClientShare,
     ) -> Result<Response<Body>, Status> {
-        let asked = FramedMessages::of(body, REQUEST_MAX).next().await?;
-        let message = asked.ok_or_else(|| Status::internal("the call has no request message"))?;
+        let mut asked = FramedMessages::of(body, REQUEST_MAX);
+        let (is_packed, message) = (asked.is_next_packed().await?, asked.next().await?);
+        let message = message.ok_or_else(|| Status::internal("the call has no request message"))?;
+        drop(asked);
+        // The connection has counted only what has arrived. A copy is sent on.
+        let _unpacked = share.hold(if is_packed { 2 * message.len() } else { 0 });
+        if is_packed {
+            share.check_limit()?;
+        }
         let window = reserve_window(share, path, &message).await?;
-        self.respond(path, headers, message).await?.into_http(share, window)
+        self.respond(path, headers, message, share).await?.into_http(share, window)
     }
 
     async fn respond(
@@ -124,6 +135,7 @@ impl Proxy {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
+        share: &ClientShare,
     ) -> Result<UnaryResponse, Status> {
         if path == "/etcdserverpb.Cluster/MemberList"
             && let Some(members) = self.listing.members().await?
@@ -133,7 +145,7 @@ impl Proxy {
         if path == "/etcdserverpb.Lease/LeaseTimeToLive" {
             return self.time_to_live(path, headers, &message).await.map(UnaryResponse::Whole);
         }
-        match self.kv.call(path, headers.clone(), message.clone()).await {
+        match self.kv.call(path, headers.clone(), message.clone(), share).await {
             Some(answer) => answer,
             None => self.upstream.call(path, headers, &message).await,
         }

@@ -2,6 +2,7 @@
 //! `/proxy`.
 
 use super::Proxy;
+use super::connection::Pool;
 use super::message::{framed, streaming_body};
 use super::upstream::Upstream;
 use http_body_util::Full;
@@ -93,8 +94,10 @@ async fn watches(upstream: &Upstream) -> Result<(), String> {
     let union = Some(RequestUnion::CreateRequest(create));
     let _ = requests.send(framed(&pb::WatchRequest { request_union: union }));
     let begun = async {
-        let mut answers =
-            upstream.begin("/etcdserverpb.Watch/Watch", HeaderMap::new(), body).await.ok()?;
+        let mut answers = upstream
+            .begin(Pool::Watches, "/etcdserverpb.Watch/Watch", HeaderMap::new(), body)
+            .await
+            .ok()?;
         answers.next().await.ok()?
     };
     let begun = tokio::time::timeout(WATCH, begun).await;

@@ -1,6 +1,7 @@
 //! A client's stream of lease keep-alives. It outlives the member that serves it: the renewals
 //! continue at another one, or at the same one after its restart.
 
+use super::connection::Pool;
 use super::message::{FramedMessages, begun, end, enframed, framed, read, streaming_body};
 use super::upstream::Upstream;
 use bytes::Bytes;
@@ -94,7 +95,8 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> KeepAliveStream<B> {
         let (requests, body) = streaming_body();
         let renew = |id: i64| drop(requests.send(framed(&pb::LeaseKeepAliveRequest { id })));
         self.pending.iter().copied().for_each(renew);
-        let mut renewed = self.upstream.begin(PATH, self.headers.clone(), body).await?;
+        let mut renewed =
+            self.upstream.begin(Pool::Renewals, PATH, self.headers.clone(), body).await?;
         while self.open || !self.pending.is_empty() {
             let accepts = self.open && self.pending.len() < PENDING_MAX;
             tokio::select! {

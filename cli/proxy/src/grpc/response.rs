@@ -82,7 +82,7 @@ impl UnaryResponse {
             share.check_limit().map_err(|refusal| arriving.refused(refusal))?;
         }
         let held = window.unwrap_or_else(|| share.hold(arriving.len.min(STREAM_WINDOW as usize)));
-        Ok(begun(holding(arriving.messages.into_rest(), held)))
+        Ok(begun(holding(arriving.messages.into_rest(arriving.is_read), held)))
     }
 }
 
@@ -106,7 +106,10 @@ pub(super) async fn reserve_window(
         "/etcdserverpb.KV/Txn" => Request::RequestTxn(read(request.clone())?),
         _ => return Ok(None),
     };
-    if lists(&request) { share.reserve(STREAM_WINDOW as usize).await.map(Some) } else { Ok(None) }
+    match lists(&request) {
+        true => share.reserve_at_most(STREAM_WINDOW as usize).await.map(Some),
+        false => Ok(None),
+    }
 }
 
 fn lists(request: &Request) -> bool {

@@ -1,5 +1,6 @@
 //! A lease that the proxy keeps alive for keys of its own.
 
+use super::connection::Pool;
 use super::message::{framed, read, streaming_body};
 use super::upstream::Upstream;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -70,7 +71,7 @@ impl Session {
         };
         let mut asked = ask();
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let mut answers = self.upstream.begin(path, HeaderMap::new(), body).await?;
+        let mut answers = self.upstream.begin(Pool::Renewals, path, HeaderMap::new(), body).await?;
         while let Some(answer) = answers.next().await? {
             if read::<pb::LeaseKeepAliveResponse>(answer)?.ttl <= 0 {
                 return Ok(());

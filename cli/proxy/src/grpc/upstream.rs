@@ -3,7 +3,7 @@
 //! An unreachable endpoint is tried last for a second. A call that was sent is not retried, since
 //! it may have been executed: clients know which of their calls they can repeat.
 
-use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection};
+use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection, Pool};
 use super::message::{FramedMessages, GRPC, enframed, lost};
 use super::response::UnaryResponse;
 use crate::endpoints::{connect, unreached};
@@ -149,6 +149,7 @@ impl Upstream {
     /// No endpoint is reachable, or the connection broke during the call.
     pub(super) async fn send(
         &self,
+        pool: Pool,
         request: Request<Body>,
     ) -> Result<Response<MemberBody>, Status> {
         let mut request = request;
@@ -160,7 +161,7 @@ impl Upstream {
         request.headers_mut().insert(header::CONTENT_TYPE, GRPC);
         let mut why = String::from("there is no endpoint");
         for member in self.in_turn() {
-            let mut slot = match member.slot(&self.dial, self.bounds).await {
+            let mut slot = match member.slot(pool, &self.dial, self.bounds).await {
                 Ok(slot) => slot,
                 Err(error) => {
                     why = error;
@@ -217,7 +218,8 @@ impl Upstream {
             let text = format!("trying to send message larger than max ({len} vs. {most})");
             return Err(Status::resource_exhausted(text));
         }
-        let messages = self.begin(path, headers, Body::new(Full::new(enframed(message)))).await?;
+        let messages =
+            self.begin(Pool::Calls, path, headers, Body::new(Full::new(enframed(message)))).await?;
         UnaryResponse::of(messages, path).await
     }
 
@@ -228,6 +230,7 @@ impl Upstream {
     /// The error with which the cluster responds at once, or no endpoint is reachable.
     pub(super) async fn begin(
         &self,
+        pool: Pool,
         path: &str,
         headers: HeaderMap,
         body: Body,
@@ -239,7 +242,7 @@ impl Upstream {
         for name in PACKED {
             request.headers_mut().remove(name);
         }
-        let (head, body) = self.send(request).await?.into_parts();
+        let (head, body) = self.send(pool, request).await?.into_parts();
         match Status::from_header_map(&head.headers) {
             Some(status) if status.code() != Code::Ok => Err(status),
             _ => Ok(FramedMessages::of(body, self.bounds.receive)),
@@ -277,20 +280,20 @@ impl UpstreamMember {
     }
 
     /// Room for a call on an open connection.
-    fn free_slot(&self) -> Option<CallSlot> {
+    fn free_slot(&self, pool: Pool) -> Option<CallSlot> {
         let mut open = self.open.borrow_mut();
         open.retain(|connection| !connection.is_closed());
-        open.iter().find(|connection| connection.has_room()).map(MemberConnection::slot)
+        open.iter().find(|it| it.pool == pool && it.has_room()).map(MemberConnection::slot)
     }
 
     /// Room for a call; dials if no connection has any.
-    async fn slot(&self, dial: &Dial, bounds: Bounds) -> Result<CallSlot, String> {
-        if let Some(slot) = self.free_slot() {
+    async fn slot(&self, pool: Pool, dial: &Dial, bounds: Bounds) -> Result<CallSlot, String> {
+        if let Some(slot) = self.free_slot(pool) {
             return Ok(slot);
         }
         let asked = Instant::now();
         let _dialing = self.dialing.lock().await;
-        if let Some(slot) = self.free_slot() {
+        if let Some(slot) = self.free_slot(pool) {
             return Ok(slot);
         }
         // If the attempt of another call failed meanwhile, it is not repeated.
@@ -298,7 +301,7 @@ impl UpstreamMember {
             return Err(why.clone());
         }
         let open =
-            async { MemberConnection::open(dial(self.address.clone()).await?, bounds).await };
+            async { MemberConnection::open(dial(self.address.clone()).await?, pool, bounds).await };
         match open.await {
             Ok(connection) => {
                 self.away.replace(None);

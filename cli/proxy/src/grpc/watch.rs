@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::rc::Rc;
-use tokio::sync::mpsc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
@@ -24,6 +26,10 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 
 /// The headers that decide at the cluster whether a watch is allowed and when it ends.
 const DECIDING: [&str; 3] = ["token", "authorization", "hasleader"];
+
+/// The time between two requests for a stream's progress, for each of its watchers: each is a request to the
+/// cluster. Those that come sooner are answered together.
+const PROGRESS_PAUSE: Duration = Duration::from_micros(500);
 
 struct ClientStream {
     feeds: Rc<Feeds>,
@@ -34,6 +40,11 @@ struct ClientStream {
     subjects: BTreeMap<i64, Subject>,
     /// The next watch id to assign.
     id: i64,
+    /// Ends when the last request to create a watcher is answered. Clients match those by their order.
+    creation: Option<oneshot::Receiver<()>>,
+    /// When the cluster may be asked for progress again, and whether the client waits for that.
+    progress_due: Instant,
+    wants_progress: bool,
 }
 
 /// Serves a watch stream in a task of its own, until the client leaves.
@@ -54,6 +65,9 @@ where
         headers: deciding(&head.headers),
         subjects: BTreeMap::new(),
         id: 0,
+        creation: None,
+        progress_due: Instant::now(),
+        wants_progress: false,
     };
     spawn_local(stream.serve(FramedMessages::of(body, most)));
     let frame = |response| match response {
@@ -80,7 +94,16 @@ impl ClientStream {
             let message = tokio::select! {
                 biased;
                 () = self.client.out.closed() => return,
+                () = sleep_until(self.progress_due), if self.wants_progress => {
+                    self.ask_progress();
+                    continue;
+                }
                 message = async {
+                    if let Some(creation) = &mut self.creation {
+                        // Its sender is only ever dropped.
+                        let _ = creation.await;
+                        self.creation = None;
+                    }
                     self.client.has_room().await;
                     asked.next().await
                 }, if asks => message,
@@ -103,15 +126,23 @@ impl ClientStream {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => {
-                // Nothing awaits here, so no response arrives before all watchers are asked.
-                for (id, subject) in &self.subjects {
-                    self.feeds.ask_progress(subject, (self.number, *id));
-                }
+            Some(RequestUnion::ProgressRequest(_)) if Instant::now() < self.progress_due => {
+                self.wants_progress = true;
             }
+            Some(RequestUnion::ProgressRequest(_)) => self.ask_progress(),
             None => {}
         }
         Ok(())
+    }
+
+    fn ask_progress(&mut self) {
+        // Nothing awaits here, so no response arrives before all watchers are asked.
+        for (id, subject) in &self.subjects {
+            self.feeds.ask_progress(subject, (self.number, *id));
+        }
+        let watchers = u32::try_from(self.subjects.len()).unwrap_or(u32::MAX);
+        (self.progress_due, self.wants_progress) =
+            (Instant::now() + PROGRESS_PAUSE * watchers, false);
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
@@ -123,7 +154,8 @@ impl ClientStream {
                 while self.subjects.contains_key(&self.id) {
                     self.id += 1;
                 }
-                self.id
+                self.id += 1;
+                self.id - 1
             }
             chosen => chosen,
         };
@@ -138,7 +170,9 @@ impl ClientStream {
             });
             return;
         }
-        let watcher = ProxyWatcher::new(Rc::clone(&self.client), id, &request);
+        let (created, creation) = oneshot::channel();
+        self.creation = Some(creation);
+        let watcher = ProxyWatcher::new(Rc::clone(&self.client), id, &request, created);
         let subject = Subject {
             key: request.key,
             end: request.range_end,

@@ -1,9 +1,14 @@
 //! A watcher of a proxy's client: which responses it gets from its feed.
 
 use super::client_stream::{ALL, StreamSender};
+use keel_server::HeldBytes;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use mvccpb::event::EventType;
 use std::rc::Rc;
+use tokio::sync::oneshot;
+
+/// The memory of a watcher besides its keys, as at a member.
+const WATCHER_BYTES: usize = 512;
 
 /// Identifies a watcher: the number of its client's stream, and its watch id.
 pub(super) type WatcherKey = (u64, i64);
@@ -15,8 +20,8 @@ pub(super) struct ProxyWatcher {
     id: i64,
     /// The first revision that was not sent yet; zero is the latest, before the feed has begun.
     pub(super) next: i64,
-    /// Whether the client knows that it exists. Each new stream to the cluster says so again.
-    is_created: bool,
+    /// Is dropped when the client knows that it exists. Each new stream to the cluster says so again.
+    creation: Option<oneshot::Sender<()>>,
     /// Whether it has sent a part of the revision `next`.
     pub(super) is_within_revision: bool,
     /// Types of events that the client does not want.
@@ -25,6 +30,7 @@ pub(super) struct ProxyWatcher {
     progress: bool,
     /// Whether the client waits for a requested progress notification.
     asks: bool,
+    _memory: HeldBytes,
 }
 
 impl ProxyWatcher {
@@ -32,17 +38,20 @@ impl ProxyWatcher {
         client: Rc<StreamSender>,
         id: i64,
         request: &pb::WatchCreateRequest,
+        creation: oneshot::Sender<()>,
     ) -> ProxyWatcher {
         use pb::watch_create_request::FilterType;
         let unwanted = request.filters().map(|filter| match filter {
             FilterType::Noput => EventType::Put,
             FilterType::Nodelete => EventType::Delete,
         });
+        let keys = request.key.len() + request.range_end.len();
         let mut watcher = ProxyWatcher {
+            _memory: client.share.hold(WATCHER_BYTES + 3 * keys),
             client,
             id,
             next: request.start_revision,
-            is_created: false,
+            creation: Some(creation),
             is_within_revision: false,
             unwanted: unwanted.collect(),
             progress: request.progress_notify,
@@ -111,19 +120,20 @@ impl ProxyWatcher {
 
     /// Tells the client that the watch was created, refused or canceled.
     fn deliver_change(&mut self, answer: &pb::WatchResponse) -> bool {
-        if self.is_created {
+        if self.creation.is_none() {
             return !answer.canceled
                 || self.send(&pb::WatchResponse { created: false, ..answer.clone() }, Vec::new());
         }
-        self.is_created = match answer.watch_id {
+        let is_sent = match answer.watch_id {
             // A rejected watch has no id.
             ALL => self.client.try_send(answer),
             _ => self.send(answer, Vec::new()),
         };
-        if self.is_created && answer.canceled {
+        if is_sent && answer.canceled {
             self.client.refused.borrow_mut().push(self.id);
         }
-        self.is_created
+        self.creation.take_if(|_| is_sent);
+        is_sent
     }
 
     fn send(&self, answer: &pb::WatchResponse, events: Vec<mvccpb::Event>) -> bool {

@@ -151,6 +151,12 @@ impl Account {
         self.0.as_ref().map_or(0, |account| account.memory.held.load(Relaxed))
     }
 
+    /// Whether the connection holds next to nothing, and so many bytes are free, counting the reserve.
+    pub(crate) fn is_light_with_room_for(&self, bytes: usize) -> bool {
+        let has_room = self.0.as_ref().is_none_or(|it| it.member.memory.free() >= bytes);
+        has_room && self.held() <= BLOCK_BYTES
+    }
+
     /// Whether the connection should be given nothing more to read until it has read some.
     pub(crate) fn is_near_limit(&self) -> bool {
         self.holds_more_than(|budget| budget.spare() / 2)

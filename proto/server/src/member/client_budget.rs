@@ -79,6 +79,19 @@ impl ClientShare {
         Ok(HeldBytes { _charge: self.0.reserve(bytes).await? })
     }
 
+    /// The same for bytes that will seldom all be needed. A connection that holds next to nothing need not
+    /// wait for those who hold much.
+    ///
+    /// # Errors
+    ///
+    /// As [`reserve`](ClientShare::reserve).
+    pub async fn reserve_at_most(&self, bytes: usize) -> Result<HeldBytes, Status> {
+        match self.0.is_light_with_room_for(bytes) {
+            true => Ok(self.hold(bytes)),
+            false => self.reserve(bytes).await,
+        }
+    }
+
     /// Refuses a connection that holds its whole share.
     ///
     /// # Errors

@@ -14,6 +14,7 @@ mod requests;
 
 pub(super) use requests::writes;
 
+use super::connection::Pool;
 use super::message::{FramedMessages, framed, read, streaming_body};
 use super::namespace::Namespace;
 use super::session::{RETRY_DELAY, Session};
@@ -249,7 +250,7 @@ impl Leasing {
         let (requests, body) = streaming_body();
         requests.send(framed(&request)).expect("the stream was just opened");
         let path = "/etcdserverpb.Watch/Watch";
-        let responses = self.upstream.begin(path, headers.clone(), body).await?;
+        let responses = self.upstream.begin(Pool::Watches, path, headers.clone(), body).await?;
         Ok(LeasingWatch { _requests: requests, responses, namespace: &self.namespace })
     }
 }

@@ -9,8 +9,8 @@ use keel_http2::{ErrorCode, Http2Connection, StreamKey};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
 /// The header block of a response with a gRPC message: status 200 and the content type.
 const MESSAGE_HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
@@ -114,8 +114,11 @@ pub(super) fn respond(
                 connection.finish(key, None);
                 return true;
             }
-            Poll::Ready(Some(Err(_))) => {
-                connection.reset(key, ErrorCode::Internal);
+            Poll::Ready(Some(Err(status))) => {
+                // Within a message no trailers can say so. gRPC's clients take this code for `Unavailable`.
+                let may_retry = status.code() == Code::Unavailable;
+                let code = if may_retry { ErrorCode::RefusedStream } else { ErrorCode::Internal };
+                connection.reset(key, code);
                 return true;
             }
             Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
