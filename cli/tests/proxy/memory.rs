@@ -2,7 +2,7 @@
 
 use crate::{ctl, ctl_stdout};
 use keel_load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_testing::calls::{TIMEOUT, wait_until};
+use keel_testing::calls::{TIMEOUT, put_request, wait_until};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, http_get};
 use keel_testing::{block_on, ours};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const BUDGET: u64 = 32 << 20;
 const FLAG: &str = "--client-memory-bytes=33554432";
+const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total ";
 const MB: usize = 1_000_000;
 
 /// A member with 40 keys of a megabyte below `in/`.
@@ -101,5 +102,35 @@ fn lists_that_lose_a_namespace_wait_for_room_and_are_refused_if_they_never_fit()
         assert!(refusal("get 0 --from-key").contains("etcdserver: too many requests"));
         assert!(refusal("del 0 --from-key --prev-kv").contains("the request was executed"));
         assert_eq!(ctl_stdout(&proxy.endpoint, "get 0 --from-key"), "");
+    });
+}
+
+#[test]
+fn a_large_event_for_many_watches_that_nobody_reads_stays_within_the_budget() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let mut conn =
+            Conn::with_receive_window(&proxy.endpoint, 1 << 16).await.expect("it serves");
+        let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
+        for nth in 0..100 {
+            let (key, range_end) = ("key".into(), format!("l{nth}").into());
+            let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
+            let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+            conn.send(stream, &pb::WatchRequest { request_union }.encode_to_vec());
+            while !matches!(conn.next().await.expect("it is open"), ConnectionEvent::Message(..)) {}
+        }
+        let before = proxy.peak_memory();
+        let put = put_request("key", &"v".repeat(MB)).encode_to_vec();
+        once(server.endpoint(), &Method::new("/etcdserverpb.KV/Put"), &put).await.expect("a put");
+        let has_stalled = || {
+            let page = http_get(server.endpoint(), "/metrics").expect("it has pages");
+            let count = page.lines().find_map(|it| it.strip_prefix(WATCHERS));
+            count.and_then(|count| count.parse::<u32>().ok()).expect("it has the gauge") < 20
+        };
+        wait_until("the proxy ends the watches at the cluster", has_stalled).await;
+        assert_eq!(ctl_stdout(&proxy.endpoint, "put other value"), "OK\n");
+        let grown = proxy.peak_memory() - before;
+        assert!(grown < 2 * BUDGET, "it has grown by {grown} bytes");
     });
 }

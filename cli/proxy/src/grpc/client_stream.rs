@@ -113,7 +113,7 @@ impl StreamSender {
     }
 
     /// Near the limit of its connection, a stream has room for one response.
-    pub(super) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         let taken = self.room.taken.load(Relaxed);
         taken >= self.room.bytes || taken > 0 && self.share.is_near_limit()
     }

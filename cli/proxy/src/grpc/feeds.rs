@@ -304,15 +304,16 @@ impl Feed {
         };
         self.is_current.set(false);
         loop {
-            // It is received and decoded. One that never fits has to pass, too.
-            let held = client.share.reserve(2 * len).await;
-            if !client.is_full() {
-                return Ok(held.unwrap_or_else(|_| client.share.hold(2 * len)));
-            }
-            drop(held);
             let has_stalled = tokio::time::timeout(STALL, client.has_room()).await.is_err();
             if has_stalled && !self.is_within_revision() {
                 return Err(client);
+            }
+            // It is received and decoded.
+            match client.share.reserve(2 * len).await {
+                Ok(held) => return Ok(held),
+                Err(_) if client.share.is_near_limit() => tokio::time::sleep(PAUSE).await,
+                // One that never fits has to pass, too.
+                Err(_) => return Ok(client.share.hold(2 * len)),
             }
         }
     }

@@ -127,7 +127,9 @@ impl Proxy {
             share.check_limit()?;
         }
         let window = reserve_window(share, path, &message).await?;
-        self.respond(path, headers, message, share).await?.into_http(share, window)
+        // A list would wait for the windows of its own connection, which wait for room themselves.
+        let for_whole = if window.is_some() { &self.upstream.share } else { share };
+        self.respond(path, headers, message, for_whole).await?.into_http(share, window)
     }
 
     async fn respond(
