@@ -9,8 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-const SOURCES: [&str; 7] =
-    ["Cargo.toml", "cli", "core", "proto", "runtime-glommio", "runtime-tokio", "sim"];
+const SOURCES: [&str; 8] =
+    ["Cargo.lock", "Cargo.toml", "cli", "core", "proto", "runtime-glommio", "runtime-tokio", "sim"];
 
 #[test]
 fn an_installed_server_puts_and_gets_on_each_runtime() {
