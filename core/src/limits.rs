@@ -124,6 +124,10 @@ pub const WATCH_SCAN_MAX: usize = 1024;
 /// The events that one such step gives to equal watches together. The more they are, the less it reads.
 pub const WATCH_FAN_OUT_MAX: usize = 64 * 1024;
 
+/// The events that one step of a server's hub may handle, each counted once and again for each range of keys
+/// that it matches. More are read from the history, in several steps.
+pub const WATCH_STEP_MAX: usize = 128 * 1024;
+
 /// The maximum number of unsynced watches that are processed together in one step.
 pub const WATCH_CATCH_UP_MAX: usize = 1024;
 

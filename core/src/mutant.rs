@@ -194,6 +194,7 @@ mutants! {
     WatchForgetsPast: "A watch from a past revision gets only new events.",
     FutureWatchHearsPast: "A watch from a future revision gets earlier events.",
     WatchStarves: "Events are lost when a stream has no credit.",
+    LargeRevisionLosesStart: "A watch gets only the last block of a large revision.",
     GapUnnoticed: "A batch is accepted although the one before it is missing.",
     CompactedWatchGoesOn: "A watch from a compacted revision is continued, not canceled.",
     WatchOutlivesUser: "A watch goes on after its user has lost the permission.",

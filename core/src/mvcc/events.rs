@@ -4,7 +4,7 @@ use super::history::{History, VersionRef};
 use super::record;
 use super::view::KvView;
 use crate::command::Event;
-use crate::types::LeaseId;
+use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
 
 /// The event for a version.
@@ -31,6 +31,47 @@ pub(super) fn events_from(history: &History, from: u64) -> Vec<Event> {
     history.scan(from).map(|found| event(history, &found)).collect()
 }
 
+/// A change in the history, of which nothing is copied until its event is wanted.
+pub(crate) struct ChangeRef<'a> {
+    history: &'a History,
+    found: VersionRef<'a>,
+}
+
+impl<'a> ChangeRef<'a> {
+    pub(crate) fn revision(&self) -> Revision {
+        self.found.revision()
+    }
+
+    pub(crate) fn is_deletion(&self) -> bool {
+        self.found.link.tombstone
+    }
+
+    pub(crate) fn key(&self) -> &'a [u8] {
+        record::key_of(self.found.record)
+    }
+
+    pub(crate) fn event(&self) -> Event {
+        event(self.history, &self.found)
+    }
+}
+
+impl KvView {
+    /// The changes from a revision on, which must not be compacted.
+    pub(crate) fn changes(&self, from: Revision) -> impl Iterator<Item = ChangeRef<'_>> {
+        assert!(from.main >= self.compacted(), "compacted changes are not asked for");
+        let history = &self.state().history;
+        changes(history, history.position_within(from))
+    }
+}
+
+/// The changes from a position on.
+fn changes(history: &History, from: u64) -> impl Iterator<Item = ChangeRef<'_>> {
+    // An imported database may have an empty record from a restore that raised the revision. It is
+    // not a change.
+    let versions = history.scan(from).filter(|found| !found.record.is_empty());
+    versions.map(move |found| ChangeRef { history, found })
+}
+
 /// An iterator over the changes in a view. It can be paused and resumed.
 #[derive(Clone, Debug)]
 pub struct Events {
@@ -50,13 +91,9 @@ impl Events {
         &mut self,
         wanted: impl FnOnce(&[u8]) -> bool,
     ) -> Option<(i64, Option<Event>)> {
-        let history = &self.view.state().history;
-        // An imported database may have an empty record from a restore that raised the revision. It is
-        // not a change.
-        let found = history.scan(self.position).find(|found| !found.record.is_empty())?;
-        self.position = found.position + 1;
-        let wanted = wanted(record::key_of(found.record));
-        Some((found.link.main, wanted.then(|| event(history, &found))))
+        let change = changes(&self.view.state().history, self.position).next()?;
+        self.position = change.found.position + 1;
+        Some((change.revision().main, wanted(change.key()).then(|| change.event())))
     }
 }
 

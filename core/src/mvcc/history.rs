@@ -337,6 +337,21 @@ impl History {
         versions.find(|found| found.link.main >= main).map_or(self.end(), |found| found.position)
     }
 
+    /// A position from which a scan begins with the first live version that is not older than `revision`.
+    pub(super) fn position_within(&self, revision: Revision) -> u64 {
+        let mut low = self.position_of(revision.main);
+        // Each position raises the sub revision, by more than one in an imported database with gaps.
+        let mut high = low.saturating_add(revision.sub.unsigned_abs()).min(self.end());
+        while low < high {
+            let middle = u64::midpoint(low, high);
+            match self.scan(middle).next() {
+                Some(found) if found.revision() < revision => low = middle + 1,
+                _ => high = middle,
+            }
+        }
+        low
+    }
+
     /// The last chunk whose first revision is below `main`; zero if there is none.
     fn last_chunk_begun_before(&self, main: i64) -> u64 {
         let (mut low, mut high) = (0, self.sealed);

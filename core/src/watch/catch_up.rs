@@ -11,19 +11,48 @@ use super::stream::WatchState;
 use super::{WatchResponse, stream::Watcher};
 use crate::command::Event;
 use crate::limits::WATCH_FAN_OUT_MAX;
+use crate::types::Revision;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
+
+/// A revision is large if it has more records than so many steps would read.
+const LARGE_SCANS: usize = 4;
+
+/// What a step has read.
+#[derive(Default)]
+struct Scanned {
+    records: usize,
+    /// The pairs of a record and a group of watches that wants it.
+    matches: usize,
+}
+
+impl Scanned {
+    fn add(&mut self, matches: usize) {
+        self.records += 1;
+        self.matches += matches;
+    }
+
+    fn is_large(&self, scan_max: usize, step_limit: usize) -> bool {
+        self.records > scan_max.saturating_mul(LARGE_SCANS)
+            || self.records + self.matches > step_limit
+    }
+}
 
 impl Hub {
     /// Runs one bounded step for unsynced watches.
     pub(super) fn catch_up(&mut self) {
+        self.scan_large_revision();
         let Some(lead) = self.next_stream() else { return };
         let (base, _) = *self.streams.get(lead).unsynced.first().expect("a ready stream is behind");
+        if self.large_scan.as_ref().is_some_and(|scan| scan.revision() == base) {
+            return;
+        }
         if base < self.view.kv.compacted() {
             return self.cancel_compacted(lead);
         }
-        let members = self.members(lead, base);
+        let members = self.members(lead, base..i64::MAX, self.config.catch_up_max);
         let mut index = WatchIndex::new(self.config.seed);
         let mut fan_out = 1;
         for (_, slot) in &members {
@@ -32,6 +61,10 @@ impl Hub {
             fan_out = fan_out.max(place.group_len());
         }
         let (events, next) = self.read(base, &index, WATCH_FAN_OUT_MAX.div_ceil(fan_out));
+        if next == base && next <= self.revision {
+            return self.begin_large_scan(lead, base);
+        }
+        assert!(index.match_events(&events, usize::MAX), "nothing exceeds this limit");
         let withheld = self.send_events(&mut index, &events, HeaderRevision::OfStore);
         let withheld: BTreeMap<u32, i64> = withheld.into_iter().collect();
         for (from, slot) in members {
@@ -48,37 +81,45 @@ impl Hub {
         Some(lead)
     }
 
-    /// The watches that take part from revision `base` on, those of the leading stream first.
-    fn members(&self, lead: u32, base: i64) -> Vec<(i64, u32)> {
+    /// Up to `max` watches that need one of these revisions next, those of the leading stream first.
+    pub(super) fn members(&self, lead: u32, next: Range<i64>, max: usize) -> Vec<(i64, u32)> {
         let streams = self.ready.range(lead..).chain(self.ready.range(..lead));
-        let behind = streams.flat_map(|slot| self.streams.get(*slot).unsynced.range((base, 0)..));
-        behind.take(self.config.catch_up_max).copied().collect()
+        let unsynced =
+            |slot: &u32| self.streams.get(*slot).unsynced.range((next.start, 0)..(next.end, 0));
+        streams.flat_map(unsynced).take(max).copied().collect()
     }
 
-    /// Reads events that match `index` from revision `base` on. It stops at the end of the revision
-    /// in which a limit is reached, and returns the next revision to read.
+    /// Reads events that match `index` from revision `base` on, and returns the next revision to read. It
+    /// stops at the end of the revision in which a limit is reached, or before one that is too large.
     fn read(&self, base: i64, index: &WatchIndex, events_max: usize) -> (Vec<Event>, i64) {
-        let mut events = Vec::new();
-        let mut last = 0;
-        let mut history = self
-            .view
-            .kv
-            .history(base)
-            .expect("watches behind the compacted revision were canceled");
-        let mut count = 0;
-        while let Some((main, event)) = history.next_where(|key| index.is_watched(key)) {
-            if (count >= self.config.scan_max || events.len() >= events_max) && main != last {
+        let scan_max = self.config.scan_max;
+        let mut events: Vec<Event> = Vec::new();
+        let (mut all, mut of_revision, mut last) = (Scanned::default(), Scanned::default(), 0);
+        for change in self.view.kv.changes(Revision { main: base, sub: 0 }) {
+            let main = change.revision().main;
+            if main != last {
+                if all.records >= scan_max
+                    || events.len() >= events_max
+                    || all.matches >= WATCH_FAN_OUT_MAX
+                {
+                    return (events, main);
+                }
+                (of_revision, last) = (Scanned::default(), main);
+            }
+            let matches = index.count_matches(change.key());
+            all.add(matches);
+            of_revision.add(matches);
+            if self.step_limit.is_some_and(|limit| of_revision.is_large(scan_max, limit)) {
+                events.truncate(events.partition_point(|event| event.revision.main < main));
                 return (events, main);
             }
-            last = main;
-            count += 1;
-            events.extend(event);
+            events.extend((matches > 0).then(|| change.event()));
         }
         (events, self.revision + 1)
     }
 
     /// Sets the next revision that an unsynced watch needs.
-    fn advance(&mut self, slot: u32, from: i64, reached: i64) {
+    pub(super) fn advance(&mut self, slot: u32, from: i64, reached: i64) {
         let watcher = self.watchers.get_mut(slot);
         let stream = watcher.stream;
         let behind = &mut self.streams.get_mut(stream).unsynced;

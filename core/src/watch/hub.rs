@@ -2,17 +2,21 @@
 
 use super::config::HubConfig;
 use super::index::WatchIndex;
+use super::large::LargeScan;
 use super::permit::DENIED;
 use super::slab::Slab;
 use super::split::{ANSWER_COST, EventBatch, SplitOptions};
+use super::stored::{EventFilter, Outgoing, StoredDelivery};
 use super::stream::{OpenStream, WatchState, Watcher};
 use super::{Delivery, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
 use crate::command::{Event, Keys};
 use crate::output::Batch;
 use crate::types::Instant;
 use crate::view::View;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -62,7 +66,31 @@ pub struct Hub {
     pub(super) last_stream: u32,
     /// The progress timers of streams that need one.
     timers: BTreeSet<(Instant, u32)>,
-    queue: VecDeque<Delivery>,
+    /// See [`Hub::with_step_limit`].
+    pub(super) step_limit: Option<usize>,
+    /// The search for the watches that a large revision concerns, while there is one.
+    pub(super) large_scan: Option<LargeScan>,
+    pub(super) queue: VecDeque<QueuedResponse>,
+}
+
+/// A response that waits to be polled.
+#[derive(Clone, Debug)]
+pub(super) enum QueuedResponse {
+    Plain(Delivery),
+    /// Events, and how to find them again in the history.
+    Events(Delivery, EventFilter),
+    Stored(Box<StoredDelivery>),
+}
+
+impl QueuedResponse {
+    fn stream(&self) -> StreamId {
+        match self {
+            QueuedResponse::Plain(delivery) | QueuedResponse::Events(delivery, _) => {
+                delivery.stream
+            }
+            QueuedResponse::Stored(stored) => stored.stream,
+        }
+    }
 }
 
 impl Hub {
@@ -83,8 +111,18 @@ impl Hub {
             ready: BTreeSet::new(),
             last_stream: 0,
             timers: BTreeSet::new(),
+            step_limit: None,
+            large_scan: None,
             queue: VecDeque::new(),
         }
+    }
+
+    /// The same hub, whose steps are bounded however large a batch or a revision is. A step handles about
+    /// `limit` events, each counted once and again for each range of keys that it matches. A revision that
+    /// is too large for a step stays in the history, so the driver must use [`Hub::poll_within`].
+    #[must_use]
+    pub fn with_step_limit(self, limit: usize) -> Hub {
+        Hub { step_limit: Some(limit), ..self }
     }
 
     /// Runs due timers, processes one input, and runs one bounded step for unsynced watches.
@@ -145,13 +183,36 @@ impl Hub {
 
     /// The next response. The driver must poll until `None` before it waits.
     pub fn poll(&mut self) -> Option<Delivery> {
-        self.queue.pop_front()
+        match self.poll_within(|_| true)? {
+            Outgoing::Whole(delivery) => Some(delivery),
+            Outgoing::Stored(_) => panic!("a hub with a step limit is polled with `poll_within`"),
+        }
+    }
+
+    /// The same for a driver with a limit of memory. Events for which it has no room stay in the history,
+    /// unless they have been compacted already.
+    pub fn poll_within(&mut self, has_room: impl FnOnce(&Delivery) -> bool) -> Option<Outgoing> {
+        let view = &self.view.kv;
+        let mut stored = match self.queue.pop_front()? {
+            QueuedResponse::Plain(delivery) => return Some(Outgoing::Whole(delivery)),
+            QueuedResponse::Events(delivery, filter) => {
+                let stored = match has_room(&delivery) {
+                    true => None,
+                    false => StoredDelivery::in_place_of(&delivery, filter, view, &self.config),
+                };
+                let Some(stored) = stored else { return Some(Outgoing::Whole(delivery)) };
+                Box::new(stored)
+            }
+            QueuedResponse::Stored(stored) => stored,
+        };
+        stored.release_view(view);
+        Some(Outgoing::Stored(stored))
     }
 
     /// The deadline of the next timer; now, if unsynced watches can receive events.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if !self.ready.is_empty() {
+        if !self.ready.is_empty() || self.large_scan.is_some() {
             return Some(self.now);
         }
         self.timers.first().map(|(at, _)| *at)
@@ -215,7 +276,7 @@ impl Hub {
             self.timers.remove(&(tick, slot));
         }
         self.slots.remove(&stream.id);
-        self.queue.retain(|delivery| delivery.stream != stream.id);
+        self.queue.retain(|queued| queued.stream() != stream.id);
     }
 
     /// Creates a watch, with etcd's order of checks and error messages.
@@ -280,6 +341,9 @@ impl Hub {
     /// Removes a watch that was already removed from its stream.
     fn remove_watcher(&mut self, slot: u32) {
         let watcher = self.watchers.remove(slot);
+        if let Some(scan) = &mut self.large_scan {
+            scan.remove(slot);
+        }
         match watcher.sync_state {
             WatchState::Synced(spot) => self.remove_synced(spot),
             WatchState::Unsynced(from) => {
@@ -356,7 +420,7 @@ impl Hub {
     }
 
     /// Sends the events of a batch to the synced watches. After a gap (an installed snapshot or a
-    /// missed batch), all watches read the history instead.
+    /// missed batch), or if the batch is too large for a step, all watches read the history instead.
     fn on_applied(&mut self, batch: &Batch) {
         if batch.view.index < self.view.index {
             return; // The hub was created with a newer state.
@@ -373,7 +437,9 @@ impl Hub {
         // the view.
         let last = batch.events.last().map(|event| event.revision.main);
         let gap = batch.before != before || last != Some(self.revision);
-        if gap && !mutant!(GapUnnoticed) {
+        let limit = self.step_limit.unwrap_or(usize::MAX);
+        if gap && !mutant!(GapUnnoticed) || !self.synced_watches.match_events(&batch.events, limit)
+        {
             return self.make_all_unsynced(before + 1);
         }
         let mut live = mem::take(&mut self.synced_watches);
@@ -384,8 +450,8 @@ impl Hub {
         }
     }
 
-    /// Sends events to all watches of an index. Returns the watches that could not receive all of
-    /// them for lack of credit, each with the first missed revision.
+    /// Sends events to the watches of an index that has matched them. Returns the watches that could not
+    /// receive all of them for lack of credit, each with the first missed revision.
     pub(super) fn send_events(
         &mut self,
         index: &mut WatchIndex,
@@ -395,7 +461,6 @@ impl Hub {
         let mut withheld = Vec::new();
         let mut shared: BTreeMap<(i64, SplitOptions), Vec<EventBatch>> = BTreeMap::new();
         let bounds = self.config;
-        index.match_events(events);
         index.drain_matches(|touched| {
             shared.clear();
             let first = events[touched.hits[0] as usize].revision.main;
@@ -405,7 +470,7 @@ impl Hub {
                     (watcher.next_revision().max(first), SplitOptions::of(&watcher.watch));
                 let cut_anew = || cut.pieces(events, touched.hits, from, &bounds);
                 let pieces = shared.entry((from, cut)).or_insert_with(cut_anew);
-                if let Some(from) = self.send(*slot, pieces, header) {
+                if let Some(from) = self.send(*slot, pieces, touched.keys, header) {
                     withheld.push((*slot, from));
                 }
             }
@@ -415,7 +480,13 @@ impl Hub {
 
     /// Sends responses to a watch while its stream has credit; a revision that was started is
     /// completed. Returns the first revision that was not sent.
-    fn send(&mut self, slot: u32, pieces: &[EventBatch], header: HeaderRevision) -> Option<i64> {
+    fn send(
+        &mut self,
+        slot: u32,
+        pieces: &[EventBatch],
+        keys: &Arc<Keys>,
+        header: HeaderRevision,
+    ) -> Option<i64> {
         let watcher = self.watchers.get_mut(slot);
         let stream = self.streams.get_mut(watcher.stream);
         for piece in pieces {
@@ -425,7 +496,7 @@ impl Hub {
             }
             stream.spend(piece.cost);
             watcher.eventful = true;
-            self.queue.push_back(Delivery {
+            let delivery = Delivery {
                 stream: stream.id,
                 id: watcher.id,
                 revision: match header {
@@ -438,7 +509,9 @@ impl Hub {
                     prev_kv: watcher.watch.prev_kv,
                     fragment: piece.fragment,
                 },
-            });
+            };
+            let filter = EventFilter::new(Arc::clone(keys), &watcher.watch);
+            self.queue.push_back(QueuedResponse::Events(delivery, filter));
         }
         None
     }
@@ -490,7 +563,8 @@ impl Hub {
         let stream = self.streams.get_mut(slot);
         stream.spend(ANSWER_COST);
         let stream = stream.id;
-        self.queue.push_back(Delivery { stream, id, revision, cost: ANSWER_COST, answer });
+        let delivery = Delivery { stream, id, revision, cost: ANSWER_COST, answer };
+        self.queue.push_back(QueuedResponse::Plain(delivery));
         self.update_ready(slot);
     }
 }

@@ -4,13 +4,17 @@ use super::intervals::Intervals;
 use super::slab::Slab;
 use crate::command::{Event, Keys};
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+
+/// The capacity for hits that a group keeps between batches.
+const HITS_KEPT: usize = 256;
 
 /// A group of watches with the same keys. Their events are selected and split once for all.
 #[derive(Clone, Debug)]
 struct Interest {
-    keys: Keys,
+    keys: Arc<Keys>,
     watches: Vec<u32>,
     /// The positions of the matching events in the current batch.
     hits: Vec<u32>,
@@ -32,6 +36,8 @@ impl IndexSlot {
 
 /// A group of watches and its matching events.
 pub(super) struct MatchedInterest<'a> {
+    /// The keys of the group.
+    pub(super) keys: &'a Arc<Keys>,
     /// The watches of the group.
     pub(super) watches: &'a [u32],
     /// The positions of the matching events, ascending.
@@ -73,20 +79,24 @@ impl WatchIndex {
         interest.watches.get(spot.position as usize).copied()
     }
 
-    /// Whether any watch covers this key.
-    pub(super) fn is_watched(&self, key: &[u8]) -> bool {
-        let mut wanted = self.exact.contains_key(key);
-        if !wanted {
-            self.ranges.find_containing(key, &mut |_| wanted = true);
-        }
-        wanted
+    /// The number of groups that watch this key.
+    pub(super) fn count_matches(&self, key: &[u8]) -> usize {
+        let mut groups = usize::from(self.exact.contains_key(key));
+        self.ranges.find_containing(key, &mut |_| groups += 1);
+        groups
     }
 
     /// Finds the matching groups for each event. [`drain_matches`](WatchIndex::drain_matches) must
-    /// follow before the next events.
-    pub(super) fn match_events(&mut self, events: &[Event]) {
+    /// follow before the next events. Returns `false`, with nothing found, if the events and their
+    /// matches are more than `limit` together.
+    #[must_use]
+    pub(super) fn match_events(&mut self, events: &[Event], limit: usize) -> bool {
         assert!(self.matched_interests.is_empty(), "the events before were served");
+        let mut work = events.len();
         for (event, position) in events.iter().zip(0..) {
+            if work > limit {
+                break;
+            }
             let (interests, touched) = (&mut self.interests, &mut self.matched_interests);
             let mut hit = |slot: u32| {
                 let interest = interests.get_mut(slot);
@@ -94,20 +104,26 @@ impl WatchIndex {
                     touched.push(slot);
                 }
                 interest.hits.push(position);
+                work += 1;
             };
             if let Some(slot) = self.exact.get(&event.key) {
                 hit(*slot);
             }
             self.ranges.find_containing(&event.key, &mut hit);
         }
+        if work > limit {
+            self.drain_matches(|_| {});
+        }
+        work <= limit
     }
 
     /// Passes on every group with matching events, in the order of their first match.
     pub(super) fn drain_matches(&mut self, mut each: impl FnMut(MatchedInterest<'_>)) {
         for slot in self.matched_interests.drain(..) {
-            let interest = self.interests.get_mut(slot);
-            each(MatchedInterest { watches: &interest.watches, hits: &interest.hits });
-            interest.hits.clear();
+            let Interest { keys, watches, hits } = self.interests.get_mut(slot);
+            each(MatchedInterest { keys, watches, hits });
+            hits.clear();
+            hits.shrink_to(HITS_KEPT);
         }
     }
 
@@ -119,7 +135,8 @@ impl WatchIndex {
     }
 
     fn create(&mut self, keys: &Keys) -> u32 {
-        let interest = Interest { keys: keys.clone(), watches: Vec::new(), hits: Vec::new() };
+        let interest =
+            Interest { keys: Arc::new(keys.clone()), watches: Vec::new(), hits: Vec::new() };
         let slot = self.interests.insert(interest);
         match bounds(keys) {
             KeyBounds::One(key) => {

@@ -10,23 +10,27 @@
 //! unsynced and victim watches. While a stream has credit, its watches receive events as they
 //! happen. Without credit they become unsynced, and read the missed events from the history when
 //! the stream has credit again. Queued responses count against the credit, so a slow client takes
-//! no more memory than its window.
+//! no more memory than its window. The last response may overdraw the credit by any amount; if the
+//! driver has no room for it, its events stay in the history: see [`StoredDelivery`].
 
 mod catch_up;
 mod config;
 mod hub;
 mod index;
 mod intervals;
+mod large;
 mod permit;
 mod router;
 mod slab;
 mod split;
+mod stored;
 mod stream;
 
 pub use config::HubConfig;
 pub use hub::{Counts, Hub};
 pub use permit::WatchPermit;
 pub use router::{Coverage, Router};
+pub use stored::{EventSpan, Outgoing, StoredDelivery, StoredResponse};
 
 use crate::command::{Event, Keys};
 use crate::output::Batch;
@@ -134,6 +138,14 @@ pub struct Delivery {
     pub cost: usize,
     /// The response.
     pub answer: WatchResponse,
+}
+
+impl Delivery {
+    /// The encoded size of its events in a response.
+    #[must_use]
+    pub fn events_len(&self) -> usize {
+        self.cost.saturating_sub(split::ANSWER_COST)
+    }
 }
 
 /// The content of a watch response.

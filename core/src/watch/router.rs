@@ -3,6 +3,7 @@
 use super::index::{IndexSlot, WatchIndex};
 use super::slab::Slab;
 use crate::command::{Event, Keys};
+use crate::limits::WATCH_STEP_MAX;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 
@@ -97,7 +98,9 @@ impl Router {
 
     /// Names each hub that may have a watch for one of these events, once or more.
     pub fn route(&mut self, events: &[Event], mut each: impl FnMut(usize)) {
-        self.index.match_events(events);
+        if !self.index.match_events(events, WATCH_STEP_MAX) {
+            return self.hubs().for_each(each);
+        }
         self.index.drain_matches(|matched| {
             matched.watches.iter().for_each(|slot| each(self.routes.get(*slot).hub));
         });

@@ -31,8 +31,8 @@ pub(super) struct EventBatch {
 pub(super) struct SplitOptions {
     no_put: bool,
     no_delete: bool,
-    prev_kv: bool,
-    fragment: bool,
+    pub(super) prev_kv: bool,
+    pub(super) fragment: bool,
 }
 
 impl SplitOptions {
@@ -46,8 +46,8 @@ impl SplitOptions {
     }
 
     /// Whether the watch wants this kind of event.
-    fn is_wanted(self, event: &Event) -> bool {
-        if event.tombstone { !self.no_delete } else { !self.no_put }
+    pub(super) fn wants(self, is_deletion: bool) -> bool {
+        if is_deletion { !self.no_delete } else { !self.no_put }
     }
 
     /// The responses for the events at `hits`, from revision `from` on.
@@ -62,7 +62,8 @@ impl SplitOptions {
         bounds: &HubConfig,
     ) -> Vec<EventBatch> {
         let chosen = hits.iter().map(|hit| &events[*hit as usize]);
-        let chosen = chosen.filter(|event| event.revision.main >= from && self.is_wanted(event));
+        let chosen =
+            chosen.filter(|event| event.revision.main >= from && self.wants(event.tombstone));
         let chosen: Vec<&Event> = chosen.collect();
         let mut pieces = Vec::new();
         let (mut start, mut end, mut cost) = (0, 0, ANSWER_COST);
@@ -107,7 +108,7 @@ impl SplitOptions {
     }
 
     /// The encoded size of an event in a response.
-    fn cost(self, event: &Event) -> usize {
+    pub(super) fn cost(self, event: &Event) -> usize {
         let mut kv = event.record.len();
         let mut inside = 0;
         if event.tombstone {

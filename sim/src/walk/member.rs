@@ -22,6 +22,7 @@ use crate::plan::Knobs;
 use crate::random::Random;
 use keel_core::auth::{Token, Tokens};
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
 use keel_core::{
@@ -128,7 +129,9 @@ pub(super) struct PlanInFlight {
 impl Process {
     pub(super) fn new(node: RecordedNode, planner: Planner, space: SpaceBudget) -> Process {
         let view = node.view();
-        let hub = Hub::new(hub(), view.clone());
+        // The second member's steps are so small that transactions are too large for them.
+        let step_limit = if node.status().id == NodeId(2) { 3 } else { WATCH_STEP_MAX };
+        let hub = Hub::new(hub(step_limit), view.clone()).with_step_limit(step_limit);
         let (asked, log, bulk, wake, end) = (OpenTickets::default(), None, None, None, None);
         Process {
             node,
@@ -201,12 +204,12 @@ impl Member {
 }
 
 /// A hub with small limits, so that fragments, catch-up and waiting also occur in a small store.
-fn hub() -> watch::HubConfig {
+fn hub(step_limit: usize) -> watch::HubConfig {
     watch::HubConfig {
         progress_interval: Duration::from_millis(500),
         fragment_bytes: 64,
         answer_bytes: 512,
-        scan_max: 8,
+        scan_max: if step_limit < WATCH_STEP_MAX { 2 } else { 8 },
         catch_up_max: 2,
         ..watch::HubConfig::default()
     }

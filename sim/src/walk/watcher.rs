@@ -10,8 +10,11 @@ use crate::invariants::{Violation, permits};
 use crate::watch_model::WatchModel;
 use keel_core::auth::ROOT;
 use keel_core::mvcc::record;
-use keel_core::watch::{Hub, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
+use keel_core::watch::{
+    Delivery, Hub, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
+};
 use keel_core::{Event, Index, Instant};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How often a watcher checks its stream.
@@ -179,7 +182,8 @@ impl Walk {
     /// Delivers the responses of a member's hub to the watchers.
     pub(super) fn deliver(&mut self, at: usize, life: &mut Process) -> Result<(), Violation> {
         let clock = self.members[at].clock.reading_at(self.now);
-        while let Some(delivery) = life.hub.poll() {
+        let mut loaded = VecDeque::new();
+        while let Some(delivery) = next_delivery(&mut life.hub, &mut loaded) {
             let number = usize::try_from(delivery.stream.0 & WHOSE).expect("watchers are few");
             let watcher = &mut self.watchers[number];
             // The watcher has another stream, so it does not read this one.
@@ -237,6 +241,19 @@ impl Walk {
         }
         Ok(())
     }
+}
+
+/// The next response of a hub. Some find no room, and are read from the history like large ones.
+fn next_delivery(hub: &mut Hub, loaded: &mut VecDeque<Delivery>) -> Option<Delivery> {
+    while loaded.is_empty() {
+        match hub.poll_within(|delivery| delivery.revision % 3 != 0)? {
+            Outgoing::Whole(delivery) => return Some(delivery),
+            Outgoing::Stored(stored) => {
+                loaded.extend(stored.load(&hub.view().kv).expect("the hub's state has its events"));
+            }
+        }
+    }
+    loaded.pop_front()
 }
 
 /// The change that an event reports to its watcher.

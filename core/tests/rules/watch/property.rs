@@ -3,7 +3,9 @@
 use super::store::{Change, Store};
 use bytes::Bytes;
 use keel_core::types::{Instant, Revision};
-use keel_core::watch::{Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchResponse};
+use keel_core::watch::{
+    Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchResponse,
+};
 use keel_core::{Event, Keys};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -121,8 +123,11 @@ impl World {
     fn new(seed: u64) -> World {
         let store = Store::new();
         let small = HubConfig { fragment_bytes: 200, answer_bytes: 150, ..HubConfig::default() };
-        let config = HubConfig { scan_max: 3, catch_up_max: 2, seed, ..small };
-        let hub = Hub::new(config, store.view());
+        let config = HubConfig { scan_max: 1 + seed as usize % 3, catch_up_max: 2, seed, ..small };
+        let mut hub = Hub::new(config, store.view());
+        if seed.is_multiple_of(2) {
+            hub = hub.with_step_limit(seed as usize / 6 % 8);
+        }
         let mut world = World {
             now: Instant(0),
             store,
@@ -154,8 +159,23 @@ impl World {
 
     fn step(&mut self, input: HubInput) {
         self.hub.step(self.now, input);
-        while let Some(delivery) = self.hub.poll() {
-            self.on_delivery(delivery);
+        let mut refused = None;
+        let has_room = |delivery: &Delivery, refused: &mut Option<Delivery>| {
+            *refused = delivery.cost.is_multiple_of(3).then(|| delivery.clone());
+            refused.is_none()
+        };
+        while let Some(outgoing) = self.hub.poll_within(|it| has_room(it, &mut refused)) {
+            let refused = refused.take();
+            match outgoing {
+                Outgoing::Whole(delivery) => self.on_delivery(delivery, false),
+                Outgoing::Stored(stored) => {
+                    let loaded = stored.load(&self.hub.view().kv).expect("none is compacted since");
+                    if let Some(refused) = &refused {
+                        assert_eq!(format!("{loaded:?}"), format!("{:?}", [refused]));
+                    }
+                    loaded.into_iter().for_each(|it| self.on_delivery(it, refused.is_none()));
+                }
+            }
         }
     }
 
@@ -220,8 +240,8 @@ impl World {
         }
     }
 
-    /// Checks a delivery.
-    fn on_delivery(&mut self, delivery: Delivery) {
+    /// Checks a delivery. That of a large revision needs no credit.
+    fn on_delivery(&mut self, delivery: Delivery, is_large: bool) {
         let at = self.clients.iter().position(|client| client.id == delivery.stream.0);
         let client = &mut self.clients[at.expect("nothing comes for a stream that is closed")];
         let credit = client.credit;
@@ -262,12 +282,16 @@ impl World {
                 let observed = client.watches.get_mut(&id).expect("it was created before");
                 assert_eq!(prev_kv, observed.watch.prev_kv);
                 assert!(observed.compacted.is_none(), "nothing follows the end");
-                assert!(!events.is_empty() && (credit > 0 || observed.open_fragment), "overdrawn");
+                assert!(!events.is_empty(), "a response without events");
+                assert!(credit > 0 || observed.open_fragment || is_large, "overdrawn");
                 assert!(!fragment || observed.watch.fragment, "cut without leave");
                 assert!(events.last().expect("not empty").revision.main <= revision);
                 if let (Some(last), false) = (observed.events.last(), observed.open_fragment) {
                     assert!(events[0].revision.main > last.main, "a revision is split");
                 }
+                assert!(
+                    events.iter().all(|event| event.prev.is_none() || self.history.contains(event))
+                );
                 observed.open_fragment = fragment;
                 observed.events.extend(events.iter().map(|event| event.revision));
             }
@@ -327,7 +351,7 @@ fn fixed(cases: u32) -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(fixed(400))]
+    #![proptest_config(fixed(800))]
 
     /// Every watch receives exactly the model's events in order: none is missing or repeated, a
     /// revision is split only if allowed, the credit is respected, and progress notifications are
