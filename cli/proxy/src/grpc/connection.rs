@@ -49,6 +49,16 @@ pub(super) enum Pool {
     LargeWatches,
 }
 
+impl Pool {
+    /// The flow control window of its calls.
+    pub(super) fn window(self) -> u32 {
+        match self {
+            Pool::Calls | Pool::Renewals => STREAM_WINDOW,
+            Pool::Watches | Pool::LargeWatches => WATCH_WINDOW,
+        }
+    }
+}
+
 /// An open connection.
 pub(super) struct MemberConnection {
     pub(super) pool: Pool,
@@ -77,10 +87,7 @@ impl MemberConnection {
         pool: Pool,
         bounds: Bounds,
     ) -> io::Result<MemberConnection> {
-        let window = match pool {
-            Pool::Calls | Pool::Renewals => STREAM_WINDOW,
-            Pool::Watches | Pool::LargeWatches => WATCH_WINDOW,
-        };
+        let window = pool.window();
         let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
             .timer(TokioTimer::new())
             .initial_max_send_streams(0)

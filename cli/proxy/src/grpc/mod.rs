@@ -95,13 +95,12 @@ impl Proxy {
             renewals::keep_alive(&self.upstream, request, REQUEST_MAX)
         } else if path == SNAPSHOT || path == OBSERVE || path == RANGES && self.namespace.is_all() {
             // An election has many observers, and little to tell them.
-            let (pool, share) = match path.as_str() {
-                OBSERVE => (Pool::Watches, ClientShare::default()),
-                _ => (Pool::Calls, share),
-            };
+            let pool = if path == OBSERVE { Pool::Watches } else { Pool::Calls };
             let request = request.map(|body| Body::new(call.receiving(body)));
             let sent = self.upstream.send(pool, request).await;
-            sent.map_or_else(Status::into_http, |response| response.map(|it| relayed(it, &share)))
+            sent.map_or_else(Status::into_http, |response| {
+                response.map(|it| relayed(it, pool, &share))
+            })
         } else {
             let (head, body) = request.into_parts();
             self.unary(&path, head.headers, body, &share).await.unwrap_or_else(Status::into_http)

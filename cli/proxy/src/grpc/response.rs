@@ -1,7 +1,7 @@
 //! The cluster's response to a unary call, within the budget of memory. A large one passes through as the
 //! client takes it, and costs its window. Only one that the proxy has to change is held whole.
 
-use super::connection::{MemberBody, STREAM_WINDOW};
+use super::connection::{MemberBody, Pool, STREAM_WINDOW};
 use super::message::{FramedMessages, answered, begun, read};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -124,8 +124,8 @@ fn lists(request: &Request) -> bool {
 }
 
 /// The body of a streaming call that is forwarded unchanged. Its window counts for the client.
-pub(super) fn relayed(body: MemberBody, share: &ClientShare) -> Body {
-    holding(Body::new(body), share.hold(STREAM_WINDOW as usize))
+pub(super) fn relayed(body: MemberBody, pool: Pool, share: &ClientShare) -> Body {
+    holding(Body::new(body), share.hold(pool.window() as usize))
 }
 
 fn holding(body: Body, held: HeldBytes) -> Body {
