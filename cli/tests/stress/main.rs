@@ -3,6 +3,7 @@
 mod garbage;
 mod load;
 mod neighbours;
+mod watches;
 
 use keel_load::http2::{Method, once};
 use keel_load::process::Server;

@@ -11,18 +11,18 @@ use pb::request_op::Request;
 use prost::Message;
 use std::time::{Duration, Instant};
 
-const PUT: &str = "/etcdserverpb.KV/Put";
-const TXN: &str = "/etcdserverpb.KV/Txn";
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 const BUDGET: u64 = 32 << 20;
-const FLAGS: [&str; 1] = ["--client-memory-bytes=33554432"];
+pub(crate) const FLAGS: [&str; 1] = ["--client-memory-bytes=33554432"];
 
-fn put(key: String, size: usize) -> pb::PutRequest {
+pub(crate) fn put(key: String, size: usize) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: vec![b'v'; size].into(), ..Default::default() }
 }
 
-fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
+pub(crate) fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     let success = ops.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
     pb::TxnRequest { success, ..Default::default() }
 }
@@ -31,7 +31,7 @@ fn list() -> pb::RangeRequest {
     pb::RangeRequest { key: "/k/".into(), range_end: "/k0".into(), ..Default::default() }
 }
 
-async fn call(server: &Server, path: &str, request: &impl Message) -> Bytes {
+pub(crate) async fn call(server: &Server, path: &str, request: &impl Message) -> Bytes {
     once(&server.addr, &Method::new(path), &request.encode_to_vec()).await.expect("it is answered")
 }
 
@@ -44,7 +44,7 @@ async fn fill(server: &Server, size: usize) {
 }
 
 /// The sum of a metric's values whose labels contain a text.
-fn metric(server: &Server, name: &str, labels: &str) -> u64 {
+pub(crate) fn metric(server: &Server, name: &str, labels: &str) -> u64 {
     let page = http_get(&server.addr, "/metrics").expect("it serves");
     let lines = page.lines().filter(|line| line.starts_with(name) && line.contains(labels));
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
@@ -60,7 +60,7 @@ async fn until_held_back(server: &Server, conn: &mut Conn, labels: &str) {
     }
 }
 
-async fn assert_others_are_served(server: &Server, heap_before: u64) {
+pub(crate) async fn assert_others_are_served(server: &Server, heap_before: u64) {
     call(server, PUT, &put("/polite".into(), 200_000)).await;
     let get = pb::RangeRequest { key: "/polite".into(), ..Default::default() };
     assert!(call(server, RANGE, &get).await.len() > 200_000);

@@ -153,3 +153,28 @@ fn a_websocket_has_one_json_value_a_frame() {
         });
     }
 }
+
+#[test]
+fn a_large_response_is_one_message_of_a_websocket() {
+    let server = Server::start(&ours());
+    let (port, value) = (server.endpoint(), "dnZ2".repeat(100_000));
+    block_on(async {
+        let mut watch = websocket(port, "/v3/watch").await;
+        say(&mut watch, r#"{"create_request":{"key":"YQ=="}}"#).await;
+        receive(&mut watch).await;
+        for value in [&value[..], "dg==", &value[..]] {
+            let mut put = websocket(port, "/v3/kv/put").await;
+            say(&mut put, &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
+            receive(&mut put).await;
+            let mut get = websocket(port, "/v3/kv/range").await;
+            say(&mut get, r#"{"key":"YQ=="}"#).await;
+            for (socket, path) in
+                [(&mut get, "/kvs/0/value"), (&mut watch, "/result/events/0/kv/value")]
+            {
+                let json: serde_json::Value =
+                    serde_json::from_str(&receive(socket).await).expect("one value");
+                assert!(json.pointer(path).is_some_and(|found| found == value), "{path}");
+            }
+        }
+    });
+}

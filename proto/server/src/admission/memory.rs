@@ -162,6 +162,17 @@ impl Account {
         self.holds_more_than(|budget| budget.spare() / 2)
     }
 
+    /// Whether there is room for bytes that could also be read again later. They never take the second half
+    /// of the budget.
+    pub(crate) fn has_room_to_keep(&self, bytes: usize) -> bool {
+        self.0.as_ref().is_none_or(|account| {
+            let (held, budget) =
+                (account.memory.held.load(Relaxed) + bytes, &account.member.memory);
+            held <= BLOCK_BYTES
+                || held <= budget.spare() / 2 && budget.free() >= budget.limit / 2 + bytes
+        })
+    }
+
     /// Refuses a connection that holds its whole share.
     pub(crate) fn check_limit(&self) -> Result<(), Overloaded> {
         if self.holds_more_than(MemoryBudget::free) { Err(self.refuse()) } else { Ok(()) }

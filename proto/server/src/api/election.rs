@@ -8,8 +8,11 @@ use super::key_queue::{
     queue_key_range, queue_of, write,
 };
 use super::open_streams::StreamEnd;
+use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
+use crate::admission::Account;
 use bytes::Bytes;
 use election::ElectionService;
+use futures_util::stream;
 use keel_core::Keys;
 use keel_core::mvcc::record;
 use keel_wire::messages::wire::tree::v3electionpb as election;
@@ -73,10 +76,11 @@ impl ElectionService for ServiceContext {
     ) -> Result<Response<Observation>, Status> {
         let stream_end = self.open_streams.register_stream(request.metadata());
         let by = self.extract_caller(&request);
+        let large = LargeResponse::of(&request).expect("no other service calls it");
         let queue = queue_of(&request.into_inner().name);
         let observer = Observer { context: self.clone(), by, queue, following: None };
         let next = Some(Box::pin(observer.next()) as NextLeader);
-        Ok(Response::new(Observation { stream_end, next }))
+        Ok(Response::new(Observation { stream_end, next, large }))
     }
 
     async fn resign(
@@ -121,6 +125,16 @@ fn leader_response(header: Option<pb::ResponseHeader>, kv: Bytes) -> election::L
     election::LeaderResponse { header, kv: Some(Stored(kv)) }
 }
 
+/// A response with a large value, which waits for room in the budget.
+async fn large_response(
+    fields: election::LeaderResponse,
+    kv: Stored,
+    account: Account,
+) -> Result<Pieces, Status> {
+    let memory = account.reserve(kv.0.len()).await?;
+    Pieces::of_version(&fields, (2, kv), memory)
+}
+
 type NextLeader =
     Pin<Box<dyn Future<Output = Result<(election::LeaderResponse, Observer), Status>> + Send>>;
 
@@ -128,17 +142,27 @@ type NextLeader =
 pub(crate) struct Observation {
     stream_end: StreamEnd,
     next: Option<NextLeader>,
+    /// Takes the responses with large values.
+    large: LargeResponse,
 }
 
 impl Stream for Observation {
     type Item = Result<election::LeaderResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.large.is_filled() {
+            return Poll::Pending;
+        }
         let Some(next) = &mut self.next else { return Poll::Ready(None) };
         let ended = match next.as_mut().poll(cx) {
-            Poll::Ready(Ok((answer, observer))) => {
+            Poll::Ready(Ok((mut answer, observer))) => {
+                let account = observer.by.account.clone();
                 self.next = Some(Box::pin(observer.next()));
-                return Poll::Ready(Some(Ok(answer)));
+                let Some(kv) = answer.kv.take_if(|kv| kv.0.len() > PIECE_BYTES) else {
+                    return Poll::Ready(Some(Ok(answer)));
+                };
+                self.large.send(stream::once(large_response(answer, kv, account)));
+                return Poll::Pending;
             }
             Poll::Ready(Err(why)) => why,
             Poll::Pending => match self.stream_end.poll(cx) {

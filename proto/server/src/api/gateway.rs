@@ -221,8 +221,8 @@ async fn call_and_encode(
     }
     let output = method.output();
     let body = if method.is_server_streaming() {
-        match ResponseLines::begin(body, output).await? {
-            Some(lines) => Body::new(lines),
+        match ResponseLines::begin(body, output, account).await? {
+            Some(lines) => lines,
             None => return Ok(Response::new(Body::empty())),
         }
     } else {

@@ -6,10 +6,14 @@
 
 use super::ServiceContext;
 use super::cleanup::Caller;
+use super::event_source::EventSource;
 use super::identity::CallerIdentity;
+use crate::admission::Charge;
+use crate::node::handle::Handle;
+use crate::node::hub::{HubStream, memory_of};
 use bytes::Bytes;
 use keel_core::mvcc::record::{self, Fields};
-use keel_core::watch::{Watch, WatchResponse};
+use keel_core::watch::{Outgoing, Watch, WatchResponse};
 use keel_core::{Event, Keys, NodeId, Refusal};
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::refusal;
@@ -17,7 +21,6 @@ use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::KvService;
 use pb::LeaseService;
 use std::future::poll_fn;
-use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// The TTL of the lease for a caller that names none, in seconds. Nothing renews it.
@@ -273,18 +276,20 @@ impl ServiceContext {
         start: i64,
     ) -> Result<KeyChanges, Status> {
         let permit = self.admit_watch(by, &keys).await.map_err(to_unknown_error)?;
-        let stream = self.hub.open();
+        let stream = self.hub.open_for(Some(&by.account));
         stream.create_permitted(Watch { keys: Some(keys), start, ..Watch::default() }, permit);
-        Ok(KeyChanges { stream, events: Arc::default(), seen: 0, revision: 0 })
+        let (handle, memory) = (self.handle.clone(), by.account.charge(0));
+        Ok(KeyChanges { stream, handle, events: None, memory, revision: 0 })
     }
 }
 
 /// The events of some keys, one by one.
 pub(super) struct KeyChanges {
-    stream: crate::node::hub::HubStream,
-    events: Arc<[Event]>,
-    /// The number of events that were returned.
-    seen: usize,
+    stream: HubStream,
+    handle: Handle,
+    /// The events that were received and not yet returned, and what they take.
+    events: Option<EventSource>,
+    memory: Charge,
     /// The revision in the header of the newest events.
     pub(super) revision: i64,
 }
@@ -293,18 +298,25 @@ impl KeyChanges {
     /// The next event.
     pub(super) async fn next(&mut self) -> Result<Event, Status> {
         loop {
-            if let Some(event) = self.events.get(self.seen) {
-                self.seen += 1;
-                return Ok(event.clone());
+            if let Some(event) = self.next_received().await? {
+                return Ok(event);
             }
-            let Some(delivery) = poll_fn(|cx| self.stream.poll_delivery(cx)).await else {
+            let delivery = match poll_fn(|cx| self.stream.poll_outgoing(cx)).await {
+                Some(Outgoing::Whole(delivery)) => delivery,
+                Some(Outgoing::Stored(stored)) => {
+                    self.revision = stored.revision;
+                    self.events =
+                        Some(EventSource::History(stored.into_events(), self.handle.clone()));
+                    continue;
+                }
                 // The member stops, and its watches end first.
-                return Err(refusal::status(Refusal::Stopped));
+                None => return Err(refusal::status(Refusal::Stopped)),
             };
+            self.memory.set(memory_of(&delivery));
             match delivery.answer {
                 WatchResponse::Events { events, .. } => {
                     self.revision = delivery.revision;
-                    (self.events, self.seen) = (events, 0);
+                    self.events = Some(EventSource::Memory { events, next: 0 });
                 }
                 WatchResponse::Canceled { compacted, .. } if compacted > 0 => {
                     return Err(to_unknown_error(refusal::status(Refusal::Compacted)));
@@ -315,6 +327,23 @@ impl KeyChanges {
                 WatchResponse::Created | WatchResponse::Progress => {}
             }
         }
+    }
+
+    /// The next event of the last response, if it has any left.
+    async fn next_received(&mut self) -> Result<Option<Event>, Status> {
+        let mut next = None;
+        while let Some(events) = self.events.as_mut().filter(|_| next.is_none()) {
+            if matches!(events, EventSource::History(..)) {
+                self.memory.account().turn().await;
+            }
+            let read = events.read(|event| next.is_none() && next.replace(event.clone()).is_none());
+            read.map_err(|_| to_unknown_error(refusal::status(Refusal::Compacted)))?;
+            if events.is_done() {
+                self.events = None;
+                self.memory.set(0);
+            }
+        }
+        Ok(next)
     }
 }
 

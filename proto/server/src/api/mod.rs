@@ -10,6 +10,7 @@ mod cluster;
 pub mod debug_vars;
 mod downgrade;
 mod election;
+mod event_source;
 mod gateway;
 mod health;
 mod identity;
@@ -27,6 +28,7 @@ mod pieces;
 mod range_stream;
 mod slow_requests;
 mod span_attributes;
+mod splice;
 mod top;
 mod unary;
 mod watch;
@@ -327,8 +329,10 @@ impl Services {
         if record.is_active() {
             request.extensions_mut().insert(record);
         }
+        let method = rpc.map(|at| (RPCS[at].service, RPCS[at].name));
+        let is_spliced = matches!(method, Some((rpcs::WATCH, _) | (rpcs::ELECTION, "Observe")));
         let large =
-            rpc.filter(|at| RPCS[*at].service == rpcs::KV).map(|_| LargeResponse::default());
+            (is_spliced || matches!(method, Some((rpcs::KV, _)))).then(LargeResponse::default);
         if let Some(large) = &large {
             request.extensions_mut().insert(large.clone());
         }
@@ -346,6 +350,7 @@ impl Services {
             timing.request(path, timing.since(begun), || None);
         }
         done.answered(match large {
+            Some(large) if is_spliced => large.splice(to_etcd_error(response)),
             Some(large) => large.complete(to_etcd_error(response)),
             None => to_etcd_error(response),
         })

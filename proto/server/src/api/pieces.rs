@@ -1,7 +1,9 @@
-//! Sends a large response of the service `KV` in pieces, each encoded when the client has taken the one
+//! Sends a large response in pieces, each encoded when the client has taken the one
 //! before. So it costs the memory of one piece, and no long step.
 
 use super::ENCODING;
+use super::event_source::EventFields;
+use super::splice::Splice;
 use super::unary::PREFIX;
 use crate::admission::{Account, Charge};
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::stream::{self, Stream, StreamExt};
 use http::{HeaderMap, Response};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
 use keel_core::mvcc::{Outline, RecordList};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
@@ -68,6 +70,8 @@ enum Part {
     Piece(Bytes),
     /// The records of a field with this number.
     Records(u8, RecordList),
+    /// The events of a watch response.
+    Events(Box<EventFields>),
 }
 
 /// A message with its prefix, which is being sent.
@@ -76,14 +80,27 @@ pub(super) struct Pieces {
     encoding: Encoding,
     account: Account,
     sent: usize,
-    _memory: Vec<Charge>,
+    compression: WhenCompressed,
+    memory: Vec<Charge>,
+}
+
+/// What becomes of a message if its call is compressed. Its length comes first, so all of it has to be
+/// in memory then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WhenCompressed {
+    /// It waits for that memory.
+    Reserve,
+    /// It takes the place of events that count for the connection already.
+    Replace,
+    /// It is sent as it is, which gRPC allows for any message.
+    Skip,
 }
 
 /// The messages of a response.
 type Messages = Pin<Box<dyn Stream<Item = Result<Pieces, Status>> + Send>>;
 
 /// Takes a large response past tonic, which would encode all of it at once. It is an extension of the
-/// request; a method that fills it returns an empty message.
+/// request. A method of `KV` that fills it returns an empty message; for other streams see [`Splice`].
 #[derive(Clone, Default)]
 pub(super) struct LargeResponse(Arc<Mutex<Option<Messages>>>);
 
@@ -163,15 +180,33 @@ impl LargeResponse {
 
     /// Replaces the body of tonic's response, if the method has sent its messages here.
     pub(super) fn complete(self, response: Response<Body>) -> Response<Body> {
-        let Some(messages) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() else {
-            return response;
-        };
-        match response.headers().contains_key(ENCODING) {
-            true => {
-                response.map(|_| body(Box::pin(messages.then(async |it| it?.compressed().await))))
-            }
-            false => response.map(|_| body(messages)),
+        match self.take_body(response.headers().contains_key(ENCODING)) {
+            Some(body) => response.map(|_| body),
+            None => response,
         }
+    }
+
+    /// Lets the stream of a response send some of its messages here, between those that tonic encodes.
+    pub(super) fn splice(self, response: Response<Body>) -> Response<Body> {
+        let is_compressed = response.headers().contains_key(ENCODING);
+        match response.body().is_end_stream() {
+            true => response,
+            false => response.map(|small| Body::new(Splice::new(small, self, is_compressed))),
+        }
+    }
+
+    /// Whether messages wait here.
+    pub(super) fn is_filled(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// The messages that wait here, and then trailers.
+    pub(super) fn take_body(&self, is_compressed: bool) -> Option<Body> {
+        let messages = self.0.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+        Some(match is_compressed {
+            true => body(Box::pin(messages.then(async |it| it?.compressed().await))),
+            false => body(messages),
+        })
     }
 }
 
@@ -180,10 +215,15 @@ fn body(messages: Messages) -> Body {
     let frames = stream::unfold(Some((messages, None::<Pieces>)), |state| async move {
         let (mut messages, mut current) = state?;
         let status = loop {
-            if let Some(pieces) = &mut current
-                && let Some(piece) = pieces.next().await
-            {
-                return Some((Ok(Frame::data(piece)), Some((messages, current))));
+            if let Some(pieces) = &mut current {
+                match pieces.next().await {
+                    Ok(Some(piece)) => {
+                        return Some((Ok(Frame::data(piece)), Some((messages, current))));
+                    }
+                    Ok(None) => {}
+                    // No trailers may follow a part of a message.
+                    Err(status) => return Some((Err(status), None)),
+                }
             }
             drop(current.take());
             match messages.next().await {
@@ -212,7 +252,35 @@ impl Pieces {
         }
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
-        Ok(Pieces { encoding, account: account.clone(), sent: 0, _memory: memory })
+        let (account, compression) = (account.clone(), WhenCompressed::Reserve);
+        Ok(Pieces { encoding, account, sent: 0, compression, memory })
+    }
+
+    /// A watch response, of which `fields` has all but the events. `memory` is what they take, if they
+    /// are not in the history.
+    pub(super) fn of_events(
+        fields: &pb::WatchResponse,
+        events: EventFields,
+        account: &Account,
+        memory: Option<Charge>,
+    ) -> Result<Pieces, Status> {
+        let mut encoding = Encoding::of(fields);
+        encoding.len += events.left() as u64;
+        encoding.parts.push_back(Part::Events(Box::new(events)));
+        let compression = memory.as_ref().map_or(WhenCompressed::Skip, |_| WhenCompressed::Replace);
+        let pieces = Pieces::new(encoding, false, account, Vec::from_iter(memory))?;
+        Ok(Pieces { compression, ..pieces })
+    }
+
+    /// A message whose last field is a version, for which `memory` is reserved.
+    pub(super) fn of_version(
+        fields: &impl Message,
+        (number, version): (u8, Stored),
+        memory: Charge,
+    ) -> Result<Pieces, Status> {
+        let encoding = Encoding::of(fields).records(number, None, vec![version]);
+        let pieces = Pieces::new(encoding, false, &memory.account().clone(), vec![memory])?;
+        Ok(Pieces { compression: WhenCompressed::Replace, ..pieces })
     }
 
     pub(super) fn into_body(self) -> Body {
@@ -220,30 +288,35 @@ impl Pieces {
     }
 
     /// The next piece, which is not empty; `None` after the last one.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.encoding.parts.is_empty() {
             self.sent += 1;
             if self.sent.is_multiple_of(PIECES_PER_TURN) {
                 self.account.turn().await;
             }
-            let piece = self.encoding.next_piece();
+            let piece = self.encoding.next_piece()?;
             if !piece.is_empty() {
-                return Some(piece);
+                return Ok(Some(piece));
             }
         }
-        None
+        Ok(None)
     }
 
-    /// The message compressed, which has to be in memory because its length comes first.
+    /// The message for a call that is compressed.
     async fn compressed(mut self) -> Result<Pieces, Status> {
+        if self.compression == WhenCompressed::Skip {
+            return Ok(self);
+        }
         let mut memory = self.account.reserve(0).await?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let mut skipped = PREFIX;
-        while let Some(piece) = self.next().await {
+        while let Some(piece) = self.next().await? {
             for part in piece[take(&mut skipped)..].chunks(PIECE_BYTES) {
                 self.account.turn().await;
                 encoder.write_all(part)?;
-                memory.resize(encoder.get_ref().capacity()).await?;
+                if self.compression == WhenCompressed::Reserve {
+                    memory.resize(encoder.get_ref().capacity()).await?;
+                }
             }
         }
         let bytes = Bytes::from(encoder.finish()?);
@@ -251,7 +324,11 @@ impl Pieces {
         let pieces =
             pieces.map(|at| Part::Piece(bytes.slice(at..bytes.len().min(at + PIECE_BYTES))));
         let encoding = Encoding { parts: pieces.collect(), len: bytes.len() as u64 };
-        Pieces::new(encoding, true, &self.account, vec![memory])
+        let memory = match self.compression {
+            WhenCompressed::Replace => take(&mut self.memory),
+            WhenCompressed::Reserve | WhenCompressed::Skip => vec![memory],
+        };
+        Pieces::new(encoding, true, &self.account, memory)
     }
 }
 
@@ -290,13 +367,13 @@ impl Encoding {
     }
 
     /// Encodes about [`PIECE_BYTES`], or what one step of a list yields.
-    fn next_piece(&mut self) -> Bytes {
+    fn next_piece(&mut self) -> Result<Bytes, Status> {
         let mut out = Vec::new();
         while out.len() < PIECE_BYTES {
             match self.parts.pop_front() {
                 None => break,
                 Some(Part::Fields(bytes)) => out.extend(bytes),
-                Some(Part::Piece(piece)) if out.is_empty() => return piece,
+                Some(Part::Piece(piece)) if out.is_empty() => return Ok(piece),
                 Some(Part::Piece(piece)) => {
                     self.parts.push_front(Part::Piece(piece));
                     break;
@@ -313,9 +390,17 @@ impl Encoding {
                     }
                     break;
                 }
+                Some(Part::Events(mut events)) => {
+                    let room = PIECE_BYTES - out.len();
+                    events.encode(&mut out, room)?;
+                    if events.left() > 0 {
+                        self.parts.push_front(Part::Events(events));
+                    }
+                    break;
+                }
             }
         }
-        out.into()
+        Ok(out.into())
     }
 }
 
@@ -420,7 +505,7 @@ mod tests {
         assert_eq!(encoding.len, whole.len() as u64);
         let mut sent = Vec::new();
         while !encoding.parts.is_empty() {
-            sent.extend(encoding.next_piece());
+            sent.extend(encoding.next_piece().expect("it is in memory"));
         }
         assert!(sent == whole);
     }

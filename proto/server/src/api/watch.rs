@@ -1,14 +1,19 @@
 //! The service `Watch`: each client's stream is a stream of the shard's hub.
 
 use super::ServiceContext;
+use super::event_source::{EventFields, EventSource, overtaken};
 use super::identity::CallerIdentity;
 use super::open_streams::StreamEnd;
+use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
 use crate::admission::Charge;
 use crate::node::hub;
 use crate::telemetry::audit::KeyAction;
 use crate::telemetry::metrics::SentTogether;
 use crate::telemetry::spans::Span;
-use keel_core::watch::{Delivery, Watch, WatchPermit, WatchResponse};
+use futures_util::stream;
+use keel_core::watch::{
+    Delivery, Outgoing, StoredDelivery, StoredResponse, Watch, WatchPermit, WatchResponse,
+};
 use keel_core::{Event, Refusal};
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::refusal;
@@ -38,7 +43,8 @@ impl pb::WatchService for ServiceContext {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<WatchStream>, Status> {
         let by = self.extract_caller(&request);
-        let stream = self.hub.open_for(&by.account);
+        let stream = self.hub.open_for(Some(&by.account));
+        let large = LargeResponse::of(&request).expect("no other service calls it");
         let stream_end = self.open_streams.register_watch_stream(request.metadata());
         let requests = Some(request.into_inner());
         let context = self.clone();
@@ -53,6 +59,8 @@ impl pb::WatchService for ServiceContext {
             permission_check,
             stream_end,
             stream,
+            large,
+            has_sent_large: false,
             encoded,
             watches,
             sent: SentTogether::default(),
@@ -74,6 +82,10 @@ pub(crate) struct WatchStream {
     permission_check: Option<PermissionCheck>,
     stream_end: StreamEnd,
     stream: hub::HubStream,
+    /// Takes the responses that are sent in pieces.
+    large: LargeResponse,
+    /// Whether the last response went there.
+    has_sent_large: bool,
     /// The newest encoded events: many watches get the same ones.
     encoded: Option<EncodedResponse>,
     watches: StreamWatches,
@@ -184,13 +196,18 @@ impl WatchStream {
         Poll::Ready(())
     }
 
-    fn answer(&mut self, delivery: Delivery) -> pb::WatchResponse {
+    /// The response for tonic; `None` if it is sent in pieces.
+    fn answer(&mut self, delivery: Delivery) -> Option<pb::WatchResponse> {
+        self.sent.add(&self.context.info.timing, &delivery.answer);
         self.watches.record_response(delivery.id, &delivery.answer);
         let mut response = pb::WatchResponse {
             header: self.context.header_now(delivery.revision),
             watch_id: delivery.id,
             ..Default::default()
         };
+        let memory = (delivery.cost > PIECE_BYTES)
+            .then(|| self.by.account.charge(hub::memory_of(&delivery)));
+        let len = delivery.events_len();
         match delivery.answer {
             WatchResponse::Created => response.created = true,
             WatchResponse::Refused { reason } => {
@@ -206,12 +223,19 @@ impl WatchStream {
             WatchResponse::Events { events, prev_kv, fragment } => {
                 let volume = || events.iter().map(|event| event.record.len()).sum();
                 self.by.record.count_messages(1, volume);
-                response.events = self.changes(events, prev_kv);
                 response.fragment = fragment;
+                if memory.is_some() {
+                    let events =
+                        EventFields::new(EventSource::Memory { events, next: 0 }, prev_kv, len);
+                    let pieces = Pieces::of_events(&response, events, &self.by.account, memory);
+                    self.large.send(stream::iter([pieces]));
+                    return None;
+                }
+                response.events = self.changes(events, prev_kv);
             }
             WatchResponse::Progress => {}
         }
-        response
+        Some(response)
     }
 
     /// Encodes events once for all watches that get them together.
@@ -226,6 +250,36 @@ impl WatchStream {
         self.encoded = Some(EncodedResponse { events, prev_kv, changes: changes.clone() });
         changes
     }
+}
+
+/// The responses for events in the history, each measured in turns before it begins.
+fn stored_responses(
+    context: ServiceContext,
+    by: CallerIdentity,
+    stored: Box<StoredDelivery>,
+) -> impl Stream<Item = Result<Pieces, Status>> {
+    stream::try_unfold((context, by, stored), async |(context, by, mut stored)| {
+        let StoredResponse { events, count, bytes, prev_kv, fragment } = loop {
+            if stored.is_done() {
+                return Ok(None);
+            }
+            by.account.turn().await;
+            match stored.cut(&context.handle.latest().kv) {
+                Ok(Some(response)) => break response,
+                Ok(None) => {}
+                Err(_) => return Err(overtaken()),
+            }
+        };
+        context.metrics.count_stored_events(count);
+        by.record.count_messages(1, || bytes);
+        let header = context.header_now(stored.revision);
+        let fields =
+            pb::WatchResponse { header, watch_id: stored.id, fragment, ..Default::default() };
+        let events =
+            EventFields::new(EventSource::History(events, context.handle.clone()), prev_kv, bytes);
+        let pieces = Pieces::of_events(&fields, events, &by.account, None)?;
+        Ok(Some((pieces, (context, by, stored))))
+    })
 }
 
 /// Returns the request for a watch if the user may read its keys.
@@ -279,6 +333,10 @@ impl Stream for WatchStream {
         if self.over {
             return Poll::Ready(None);
         }
+        if self.has_sent_large && self.large.is_filled() {
+            return Poll::Pending;
+        }
+        self.has_sent_large = false;
         loop {
             if self.poll_permission_check(cx).is_pending()
                 || self.watches.pending.len() >= UNANSWERED_MAX
@@ -302,21 +360,23 @@ impl Stream for WatchStream {
             return Poll::Ready(Some(Err(status)));
         }
         let this = &mut *self;
-        match this.stream.poll_delivery(cx) {
-            Poll::Ready(Some(delivery)) => {
-                this.sent.add(&this.context.info.timing, &delivery.answer);
-                Poll::Ready(Some(Ok(this.answer(delivery))))
+        match this.stream.poll_outgoing(cx) {
+            Poll::Ready(Some(Outgoing::Whole(delivery))) => match this.answer(delivery) {
+                Some(response) => return Poll::Ready(Some(Ok(response))),
+                None => this.has_sent_large = true,
+            },
+            Poll::Ready(Some(Outgoing::Stored(stored))) => {
+                this.large.send(stored_responses(this.context.clone(), this.by.clone(), stored));
+                this.has_sent_large = true;
             }
             // The member stops. Without an error the client would take the stream as complete.
             Poll::Ready(None) => {
                 this.over = true;
-                Poll::Ready(Some(Err(refusal::status(Refusal::Stopped))))
+                return Poll::Ready(Some(Err(refusal::status(Refusal::Stopped))));
             }
-            Poll::Pending => {
-                this.encoded = None;
-                this.sent.finish(&this.context.info.timing, &this.context.metrics);
-                Poll::Pending
-            }
+            Poll::Pending => this.sent.finish(&this.context.info.timing, &this.context.metrics),
         }
+        this.encoded = None;
+        Poll::Pending
     }
 }

@@ -13,9 +13,10 @@ use crate::admission::Account;
 use crate::node::handle::Handle;
 use crate::telemetry::metrics::{HubCounts, Metrics, events};
 use keel_core::Instant;
+use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::output::Batch;
 use keel_core::watch::{
-    Counts, Coverage, Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchPermit,
+    Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
 };
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -27,6 +28,7 @@ use tokio::sync::mpsc;
 mod mailbox;
 mod routes;
 
+pub(crate) use mailbox::memory_of;
 use mailbox::{MailboxReceiver, MailboxSender, mailbox};
 use routes::{HubRoute, RoutedBatch};
 
@@ -97,11 +99,12 @@ impl HubHandle {
     /// Opens a stream. Dropping it ends it.
     #[must_use]
     pub fn open(&self) -> HubStream {
-        self.open_for(&Account::default())
+        self.open_for(None)
     }
 
-    /// Opens a stream whose waiting responses count for a connection.
-    pub(crate) fn open_for(&self, account: &Account) -> HubStream {
+    /// Opens a stream whose waiting responses count for a connection. It is polled with
+    /// [`HubStream::poll_outgoing`].
+    pub(crate) fn open_for(&self, account: Option<&Account>) -> HubStream {
         let id = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
         // The hub's own window limits what can be queued here.
         let (answers, deliveries) = mailbox(account);
@@ -196,11 +199,22 @@ impl HubStream {
 
     /// The next response, if there is one. Its bytes are soon returned to the window.
     pub fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.poll_outgoing(cx).map(|outgoing| match outgoing? {
+            Outgoing::Whole(delivery) => Some(delivery),
+            Outgoing::Stored(_) => unreachable!("only a connection's stream gets stored events"),
+        })
+    }
+
+    /// The same for the stream of a connection, which may have to read the events from the history.
+    pub(crate) fn poll_outgoing(&mut self, cx: &mut Context<'_>) -> Poll<Option<Outgoing>> {
         let polled = self.deliveries.poll(cx, || {
             self.send_input(HubInput::Credit { stream: self.id, bytes: WITHDRAWN });
         });
-        if let Poll::Ready(Some(delivery)) = &polled {
-            self.taken += delivery.cost;
+        if let Poll::Ready(Some(outgoing)) = &polled {
+            self.taken += match outgoing {
+                Outgoing::Whole(delivery) => delivery.cost,
+                Outgoing::Stored(stored) => stored.cost,
+            };
             if self.taken >= CREDIT_BATCH_BYTES {
                 let bytes = std::mem::take(&mut self.taken);
                 self.send_input(HubInput::Credit { stream: self.id, bytes });
@@ -268,7 +282,8 @@ impl HubRunner {
                     answers.count_events(counts.queue());
                 }
                 self.streams.insert(stream, answers);
-                let begin = || Hub::new(self.config, self.handle.latest());
+                let begin =
+                    || Hub::new(self.config, self.handle.latest()).with_step_limit(WATCH_STEP_MAX);
                 self.hub.get_or_insert_with(begin).step(now, HubInput::Open { stream });
                 HubInput::Credit { stream, bytes: WINDOW }
             }
@@ -292,16 +307,7 @@ impl HubRunner {
 
     /// Delivers all responses. Returns when the next [`HubCall::Tick`] is due at the latest.
     pub fn settle(&mut self) -> Option<Instant> {
-        let mut events_sent = 0;
-        while let Some(hub) = &mut self.hub
-            && let Some(delivery) = hub.poll()
-        {
-            let stream = delivery.stream;
-            if let Some(answers) = self.streams.get(&stream) {
-                events_sent += events(&delivery.answer);
-                answers.send(delivery, || hub.withdraw_credit(stream, WITHDRAWN));
-            }
-        }
+        let events_sent = self.hub.as_mut().map_or(0, |hub| deliver(hub, &self.streams));
         if let Some(counts) = &mut self.counts {
             counts.update_counts(
                 self.hub.as_ref().map_or(Counts::default(), Hub::counts),
@@ -312,6 +318,32 @@ impl HubRunner {
             self.hub = None;
         }
         self.hub.as_ref().and_then(Hub::deadline)
+    }
+}
+
+/// Moves all responses of a hub into the mailboxes. Returns the number of their events.
+fn deliver(hub: &mut Hub, streams: &BTreeMap<StreamId, MailboxSender>) -> usize {
+    let mut events_sent = 0;
+    loop {
+        let mut found = None;
+        let has_room = |delivery: &Delivery| {
+            found = streams.get(&delivery.stream);
+            found.is_none_or(|mailbox| mailbox.has_room_for(delivery))
+        };
+        let Some(outgoing) = hub.poll_within(has_room) else { return events_sent };
+        let stream = outgoing.stream();
+        let Some(mailbox) = found.or_else(|| streams.get(&stream)) else { continue };
+        let mut send = |hub: &mut Hub, outgoing| {
+            events_sent += events(&outgoing);
+            mailbox.send(outgoing, || hub.withdraw_credit(stream, WITHDRAWN));
+        };
+        match outgoing {
+            Outgoing::Stored(stored) if mailbox.needs_whole() => {
+                let loaded = stored.load(&hub.view().kv).expect("the hub's state has its events");
+                loaded.into_iter().for_each(|delivery| send(hub, Outgoing::Whole(delivery)));
+            }
+            outgoing => send(hub, outgoing),
+        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! The schema as a server uses it: a stored key-value is kept in its encoded form, encoded once at
 //! its put and copied into every response.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use keel_core::Event;
-use prost::encoding::{DecodeContext, WireType};
+use prost::encoding::{DecodeContext, WireType, encode_varint, encoded_len_varint};
 use prost::{DecodeError, Message};
 
 macro_rules! raw_message {
@@ -55,28 +55,42 @@ impl Change {
     #[must_use]
     pub fn of(event: &Event, prev_kv: bool) -> Change {
         let prev = event.prev.as_ref().filter(|_| prev_kv);
-        let size = event.record.len() + prev.map_or(0, Bytes::len) + 32;
-        let mut out = BytesMut::with_capacity(size);
+        let mut out = Vec::with_capacity(event.record.len() + prev.map_or(0, Bytes::len) + 32);
+        Change::each_part(event, prev_kv, &mut |part| out.extend_from_slice(part));
+        Change(out.into())
+    }
+
+    /// Passes on the encoding of an event as a field of a `WatchResponse`, without a copy of its versions.
+    pub fn each_part_of_field(event: &Event, prev_kv: bool, part: &mut impl FnMut(&[u8])) {
+        let mut len = 0;
+        Change::each_part(event, prev_kv, &mut |part| len += part.len());
+        tagged_number(11 << 3 | 2, len as u64, part);
+        Change::each_part(event, prev_kv, part);
+    }
+
+    fn each_part(event: &Event, prev_kv: bool, part: &mut impl FnMut(&[u8])) {
+        let deleted_at = event.tombstone.then(|| event.revision.main.cast_unsigned());
         if event.tombstone {
-            out.put_slice(&[0x08, 1]);
-            let mut version = BytesMut::from(&event.record[..]);
-            version.put_u8(3 << 3);
-            prost::encoding::encode_varint(event.revision.main.cast_unsigned(), &mut version);
-            field(&mut out, 2, &version);
-        } else {
-            field(&mut out, 2, &event.record);
+            tagged_number(1 << 3, 1, part);
         }
-        if let Some(prev) = prev {
-            field(&mut out, 3, prev);
+        let added = deleted_at.map_or(0, |revision| 1 + encoded_len_varint(revision));
+        tagged_number(2 << 3 | 2, (event.record.len() + added) as u64, part);
+        part(&event.record);
+        if let Some(revision) = deleted_at {
+            tagged_number(3 << 3, revision, part);
         }
-        Change(out.freeze())
+        if let Some(prev) = event.prev.as_ref().filter(|_| prev_kv) {
+            tagged_number(3 << 3 | 2, prev.len() as u64, part);
+            part(prev);
+        }
     }
 }
 
-fn field(out: &mut BytesMut, tag: u32, body: &[u8]) {
-    prost::encoding::encode_key(tag, WireType::LengthDelimited, out);
-    prost::encoding::encode_varint(body.len() as u64, out);
-    out.put_slice(body);
+/// Passes on the tag of a field with its value or its length.
+fn tagged_number(tag: u8, number: u64, part: &mut impl FnMut(&[u8])) {
+    let mut bytes = [tag; 11];
+    encode_varint(number, &mut &mut bytes[1..]);
+    part(&bytes[..=encoded_len_varint(number)]);
 }
 
 /// The generated modules: services, and the messages that contain stored versions. All others are the
@@ -138,5 +152,13 @@ mod tests {
         assert_eq!(seen.prev_kv, Some(kv));
         let without = mvccpb::Event::decode(&Change::of(&event, false).0[..]).expect("an event");
         assert_eq!(without.prev_kv, None);
+
+        let mut field = Vec::new();
+        Change::each_part_of_field(&event, true, &mut |part| field.extend_from_slice(part));
+        let events = vec![Change::of(&event, true)];
+        assert_eq!(
+            field,
+            etcdserverpb::WatchResponse { events, ..Default::default() }.encode_to_vec()
+        );
     }
 }

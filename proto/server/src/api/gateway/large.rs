@@ -5,12 +5,14 @@
 use super::conversion::{CUT_OFF, to_json};
 use crate::admission::Account;
 use crate::api::pieces::PIECE_BYTES;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{FieldDescriptor, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -21,6 +23,8 @@ pub(super) struct JsonConverter {
     /// What has arrived and is not converted.
     input: BytesMut,
     output: Vec<u8>,
+    /// The bytes that are still to come of a large key or value that has begun.
+    value_left: usize,
 }
 
 struct OpenMessage {
@@ -37,8 +41,12 @@ struct OpenMessage {
 impl JsonConverter {
     /// For a message of this length.
     pub(super) fn new(kind: MessageDescriptor, len: usize, first: &[u8]) -> JsonConverter {
-        let mut converter =
-            JsonConverter { open: Vec::new(), input: first.into(), output: Vec::new() };
+        let mut converter = JsonConverter {
+            open: Vec::new(),
+            input: first.into(),
+            output: Vec::new(),
+            value_left: 0,
+        };
         converter.begin(kind, len);
         converter
     }
@@ -46,21 +54,34 @@ impl JsonConverter {
     /// The JSON, given the rest of the message.
     pub(super) fn into_body(self, rest: Body, account: Account) -> Body {
         let frames =
-            stream::try_unfold((self, rest, account), |(mut json, mut rest, account)| async move {
-                while !json.open.is_empty() {
-                    account.turn().await;
-                    while json.output.len() < 2 * PIECE_BYTES && json.convert_field()? {}
-                    if !json.output.is_empty() {
-                        let piece = Bytes::from(std::mem::take(&mut json.output));
-                        return Ok(Some((Frame::data(piece), (json, rest, account))));
-                    }
-                    let data =
-                        rest.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
-                    json.input.extend_from_slice(&data.ok_or_else(|| Status::internal(CUT_OFF))?);
-                }
-                Ok::<_, Status>(None)
+            stream::try_unfold((self, rest, account), async |(mut json, mut rest, account)| {
+                let piece = json.next_piece(&mut rest, &account).await?;
+                Ok::<_, Status>(piece.map(|piece| (Frame::data(piece), (json, rest, account))))
             });
         Body::new(StreamBody::new(frames))
+    }
+
+    /// The next piece of JSON, for which it reads from `rest`; `None` after the last one.
+    pub(super) async fn next_piece(
+        &mut self,
+        rest: &mut Body,
+        account: &Account,
+    ) -> Result<Option<Bytes>, Status> {
+        while !self.open.is_empty() {
+            account.turn().await;
+            while self.output.len() < 2 * PIECE_BYTES && self.convert_field()? {}
+            if !self.output.is_empty() {
+                return Ok(Some(std::mem::take(&mut self.output).into()));
+            }
+            let data = rest.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
+            self.input.extend_from_slice(&data.ok_or_else(|| Status::internal(CUT_OFF))?);
+        }
+        Ok(None)
+    }
+
+    /// What has arrived after the message.
+    pub(super) fn into_rest(self) -> BytesMut {
+        self.input
     }
 
     fn begin(&mut self, kind: MessageDescriptor, left: usize) {
@@ -76,6 +97,9 @@ impl JsonConverter {
 
     /// Converts the next field or the end of a message. Returns whether that has arrived.
     fn convert_field(&mut self) -> Result<bool, Status> {
+        if self.value_left > 0 {
+            return Ok(self.convert_value());
+        }
         let Some(message) = self.open.last_mut() else { return Ok(false) };
         if message.left == 0 {
             message.end_field(&mut self.output)?;
@@ -85,13 +109,23 @@ impl JsonConverter {
         }
         let Some((number, front, len)) = next_field(&self.input) else { return Ok(false) };
         let field = message.kind.get_field(number).filter(|field| !field.is_map());
+        let is_large_value =
+            |it: &FieldDescriptor| len > PIECE_BYTES && it.kind() == Kind::Bytes && !it.is_list();
+        let value = field.clone().filter(is_large_value);
         let inner = field.and_then(|field| Some((field.kind().as_message()?.clone(), field)));
-        let is_large = inner.is_some() && len > PIECE_BYTES;
+        let is_large = inner.is_some() && len > PIECE_BYTES || value.is_some();
         if !is_large && self.input.len() < front + len {
             return Ok(false);
         }
         message.left =
             message.left.checked_sub(front + len).ok_or_else(|| Status::internal(CUT_OFF))?;
+        if let Some(field) = value {
+            message.begin_value(&field, &mut self.output)?;
+            self.output.push(b'"');
+            self.input.advance(front);
+            self.value_left = len;
+            return Ok(true);
+        }
         let Some((kind, field)) = inner else {
             message.plain.extend_from_slice(&self.input.split_to(front + len));
             return Ok(true);
@@ -104,10 +138,23 @@ impl JsonConverter {
         }
         Ok(true)
     }
+
+    /// Converts the next part of a large key or value. Returns whether one has arrived.
+    fn convert_value(&mut self) -> bool {
+        let arrived = self.input.len().min(PIECE_BYTES);
+        // Only the end may be padded.
+        let len = if arrived >= self.value_left { self.value_left } else { arrived / 3 * 3 };
+        self.output.extend_from_slice(STANDARD.encode(self.input.split_to(len)).as_bytes());
+        self.value_left -= len;
+        if self.value_left == 0 {
+            self.output.push(b'"');
+        }
+        len > 0
+    }
 }
 
 impl OpenMessage {
-    /// Writes what precedes a message in a field.
+    /// Writes what precedes the value of a field.
     fn begin_value(&mut self, field: &FieldDescriptor, out: &mut Vec<u8>) -> Result<(), Status> {
         if self.list == Some(field.number()) {
             out.push(b',');
@@ -177,7 +224,7 @@ mod tests {
             ..Default::default()
         };
         let op = |response| pb::ResponseOp { response: Some(response) };
-        let kvs = [0, 40_000, 5, 300].map(version).to_vec();
+        let kvs = [0, 40_000, 5, 65_538, 300].map(version).to_vec();
         let range =
             op(Response::ResponseRange(pb::RangeResponse { header, kvs, more: true, count: 9 }));
         let inner =

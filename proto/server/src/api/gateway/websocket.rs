@@ -1,10 +1,11 @@
 //! Calls over WebSocket, for browsers, which cannot stream the body of a request. As with etcd's
-//! proxy, each frame of the client is one JSON request, and each frame of the server one response.
+//! proxy, each message of the client is one JSON request, and each message of the server one response.
 //!
 //! The connection's task runs the call after the response `101 Switching Protocols`, since only its
 //! turns send what was written.
 
 use super::{dispatch_json_call, request_limit, route};
+use crate::admission::Account;
 use crate::api::Services;
 use crate::api::pages::text;
 use base64::Engine as _;
@@ -19,14 +20,17 @@ use keel_host::{Stop, yield_now};
 use sha1::{Digest, Sha1};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::mem::replace;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as WebSocketFrame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
+use tonic::Status;
 use tonic::body::Body;
 
 /// What a server appends to the client's key (RFC 6455, section 1.3).
@@ -47,6 +51,7 @@ pub(crate) struct WebSocketCall {
     services: Services,
     uri: Uri,
     headers: HeaderMap,
+    account: Account,
 }
 
 /// The response to a request for a WebSocket, which has the call as an extension; `None` for other
@@ -83,6 +88,7 @@ fn switching<B>(services: &Services, request: &Request<B>, key: &str) -> Respons
         services: services.clone(),
         uri: request.uri().clone(),
         headers: call_headers(request.headers()),
+        account: request.extensions().get().cloned().unwrap_or_default(),
     });
     response
 }
@@ -147,6 +153,7 @@ impl WebSocketCall {
         let mut request = Request::new(RequestFrames { frames, single: !streams, ended: false });
         *request.method_mut() = Method::POST;
         (*request.uri_mut(), *request.headers_mut()) = (self.uri, self.headers);
+        request.extensions_mut().insert(self.account);
         // The servers are compiled once, for the bodies of clients.
         let call = dispatch_json_call(&self.services, request);
         let responses = ResponseFrames::Awaited(Box::pin(call));
@@ -168,6 +175,8 @@ async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
     mut responses: ResponseFrames<'_>,
     stop: &Stop,
 ) -> Option<CloseCode> {
+    // Whether a response has begun and is not complete.
+    let mut is_open = false;
     loop {
         tokio::select! {
             biased;
@@ -185,8 +194,16 @@ async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
                 Err(_) => return None,
             },
             response = poll_fn(|cx| responses.poll_next(cx)) => {
-                let Some(response) = response else { return Some(CloseCode::Normal) };
-                socket.send(Message::text(response)).await.ok()?;
+                let (piece, is_final) = match response {
+                    Some(Ok(piece)) => piece,
+                    Some(Err(_)) => return Some(CloseCode::Error),
+                    // A single response has no line end.
+                    None if is_open => (Bytes::new(), true),
+                    None => return Some(CloseCode::Normal),
+                };
+                let kind = if replace(&mut is_open, !is_final) { Data::Continue } else { Data::Text };
+                let frame = WebSocketFrame::message(piece, OpCode::Data(kind), is_final);
+                socket.send(Message::Frame(frame)).await.ok()?;
                 // The next response may be there at once, and other tasks wait.
                 yield_now().await;
             }
@@ -237,7 +254,7 @@ impl HttpBody for RequestFrames {
     }
 }
 
-/// The responses of the call, each of which is one frame of its body.
+/// The responses of the call. Each is one frame of its body, or several if it is large.
 enum ResponseFrames<'a> {
     /// The call has not answered yet.
     Awaited(Pin<Box<dyn Future<Output = Response<Body>> + 'a>>),
@@ -246,8 +263,8 @@ enum ResponseFrames<'a> {
 }
 
 impl ResponseFrames<'_> {
-    /// The next response; `None` at the end.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<String>> {
+    /// The next piece of a response, and whether it is known to be the last of it; `None` at the end.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(Bytes, bool), Status>>> {
         loop {
             let body = match self {
                 ResponseFrames::Awaited(call) => {
@@ -256,13 +273,15 @@ impl ResponseFrames<'_> {
                 }
                 ResponseFrames::Begun(body) => body,
             };
-            let Some(Ok(frame)) = ready!(Pin::new(body).poll_frame(cx)) else {
+            let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)?) else {
+                *body = Body::empty();
                 return Poll::Ready(None);
             };
-            let line = frame.into_data().unwrap_or_default();
-            let line = line.trim_ascii_end();
-            if !line.is_empty() {
-                return Poll::Ready(Some(String::from_utf8_lossy(line).into_owned()));
+            let mut piece = frame.into_data().unwrap_or_default();
+            let ends_line = piece.ends_with(b"\n");
+            piece.truncate(piece.len() - usize::from(ends_line));
+            if !piece.is_empty() {
+                return Poll::Ready(Some(Ok((piece, ends_line || body.is_end_stream()))));
             }
         }
     }

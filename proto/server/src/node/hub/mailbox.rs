@@ -7,7 +7,7 @@
 use crate::admission::{Account, Charge, Outcome, Resource};
 use crate::telemetry::metrics::QueuedEvents;
 use keel_core::Event;
-use keel_core::watch::{Delivery, WatchResponse};
+use keel_core::watch::{Delivery, Outgoing, StoredDelivery, WatchResponse};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -19,6 +19,9 @@ const KEPT: usize = 4;
 /// the budget is. From the history it gets the same events in fewer responses.
 const BACKLOG_RESPONSES: usize = 16;
 const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
+
+/// A response of this size takes little more memory than a reference to the history would.
+const ALWAYS_KEPT_BYTES: usize = 1024;
 
 /// The hub's side. Dropping it ends the stream after the queued responses.
 #[derive(Debug)]
@@ -33,7 +36,7 @@ struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Debug, Default)]
 struct MailboxState {
-    waiting: VecDeque<Delivery>,
+    waiting: VecDeque<Outgoing>,
     /// The task that found the mailbox empty last.
     waker: Option<Waker>,
     over: bool,
@@ -41,24 +44,36 @@ struct MailboxState {
     memory: Charge,
     /// Whether the hub sends no events until the mailbox is empty.
     is_paused: bool,
+    /// Whether the stream takes only responses that are in memory.
+    needs_whole: bool,
     /// Takes the events that leave the mailbox out of the metric of pending ones.
     events: Option<QueuedEvents>,
 }
 
-/// Both sides of a mailbox.
-pub(super) fn mailbox(account: &Account) -> (MailboxSender, MailboxReceiver) {
+/// Both sides of a mailbox. That of a connection's stream also takes events that are in the history.
+pub(super) fn mailbox(account: Option<&Account>) -> (MailboxSender, MailboxReceiver) {
     let mailbox = Arc::new(Mailbox::default());
-    mailbox.lock_state().memory = account.charge(0);
+    match account {
+        Some(account) => mailbox.lock_state().memory = account.charge(0),
+        None => mailbox.lock_state().needs_whole = true,
+    }
     (MailboxSender(Arc::clone(&mailbox)), MailboxReceiver(mailbox))
 }
 
 /// The memory of a response, which may be the last to refer to its versions.
-fn memory_of(delivery: &Delivery) -> usize {
+pub(crate) fn memory_of(delivery: &Delivery) -> usize {
     let events = match &delivery.answer {
         WatchResponse::Events { events, .. } => events.len(),
         _ => 0,
     };
     2 * size_of::<Delivery>() + events * size_of::<Event>() + delivery.cost
+}
+
+fn memory_while_waiting(outgoing: &Outgoing) -> usize {
+    match outgoing {
+        Outgoing::Whole(delivery) => memory_of(delivery),
+        Outgoing::Stored(_) => 2 * size_of::<Outgoing>() + size_of::<StoredDelivery>(),
+    }
 }
 
 impl Mailbox {
@@ -81,7 +96,7 @@ impl Drop for MailboxState {
     /// What was not taken is not pending any more.
     fn drop(&mut self) {
         if let Some(events) = &mut self.events {
-            self.waiting.iter().for_each(|delivery| events.take(&delivery.answer));
+            self.waiting.iter().for_each(|outgoing| events.take(outgoing));
         }
     }
 }
@@ -92,10 +107,21 @@ impl MailboxSender {
         self.0.lock_state().events = Some(events);
     }
 
+    /// Whether the stream takes only responses that are in memory.
+    pub(super) fn needs_whole(&self) -> bool {
+        self.0.lock_state().needs_whole
+    }
+
+    /// Whether the connection may keep a response in memory.
+    pub(super) fn has_room_for(&self, delivery: &Delivery) -> bool {
+        let bytes = memory_of(delivery);
+        bytes <= ALWAYS_KEPT_BYTES || self.0.lock_state().memory.account().has_room_to_keep(bytes)
+    }
+
     /// Queues a response. `pause` is called if the connection has no memory for more.
-    pub(super) fn send(&self, delivery: Delivery, pause: impl FnOnce()) {
+    pub(super) fn send(&self, outgoing: Outgoing, pause: impl FnOnce()) {
         let mut inner = self.0.lock_state();
-        let bytes = inner.memory.bytes() + memory_of(&delivery);
+        let bytes = inner.memory.bytes() + memory_while_waiting(&outgoing);
         inner.memory.set(bytes);
         let account = inner.memory.account();
         let has_backlog =
@@ -105,7 +131,7 @@ impl MailboxSender {
             inner.is_paused = true;
             pause();
         }
-        inner.waiting.push_back(delivery);
+        inner.waiting.push_back(outgoing);
         if inner.waiting.len() == 1 {
             inner.wake();
         }
@@ -126,15 +152,15 @@ impl MailboxReceiver {
         &self,
         cx: &mut Context<'_>,
         resume: impl FnOnce(),
-    ) -> Poll<Option<Delivery>> {
+    ) -> Poll<Option<Outgoing>> {
         let mut inner = self.0.lock_state();
-        if let Some(delivery) = inner.waiting.pop_front() {
-            let bytes = inner.memory.bytes() - memory_of(&delivery);
+        if let Some(outgoing) = inner.waiting.pop_front() {
+            let bytes = inner.memory.bytes() - memory_while_waiting(&outgoing);
             inner.memory.set(bytes);
             if let Some(events) = &mut inner.events {
-                events.take(&delivery.answer);
+                events.take(&outgoing);
             }
-            return Poll::Ready(Some(delivery));
+            return Poll::Ready(Some(outgoing));
         }
         if let Some(events) = &mut inner.events {
             events.settle();
@@ -170,14 +196,16 @@ mod tests {
         }
     }
 
-    fn answer(id: i64) -> Delivery {
-        Delivery { stream: StreamId(1), id, revision: 1, answer: WatchResponse::Progress, cost: 1 }
+    fn answer(id: i64) -> Outgoing {
+        let answer = WatchResponse::Progress;
+        Outgoing::Whole(Delivery { stream: StreamId(1), id, revision: 1, answer, cost: 1 })
     }
 
     /// The next response; `None` if the stream has to wait.
     fn take(deliveries: &MailboxReceiver, waker: &Waker) -> Option<Option<i64>> {
         match deliveries.poll(&mut Context::from_waker(waker), || ()) {
-            Poll::Ready(delivery) => Some(delivery.map(|delivery| delivery.id)),
+            Poll::Ready(Some(Outgoing::Whole(delivery))) => Some(Some(delivery.id)),
+            Poll::Ready(_) => Some(None),
             Poll::Pending => None,
         }
     }
@@ -186,7 +214,7 @@ mod tests {
     fn waiting() -> (Arc<Woken>, Waker, MailboxSender, MailboxReceiver) {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
-        let (answers, deliveries) = mailbox(&Account::default());
+        let (answers, deliveries) = mailbox(None);
         assert_eq!(take(&deliveries, &waker), None);
         (woken, waker, answers, deliveries)
     }

@@ -3,7 +3,7 @@
 use super::histogram;
 use crate::telemetry::timing::Timing;
 use keel_core::Instant;
-use keel_core::watch::{Counts, WatchResponse};
+use keel_core::watch::{Counts, Delivery, Outgoing, WatchResponse};
 use prometheus::{Histogram, IntCounter, IntGauge, Opts, Registry};
 
 /// The metrics that all hubs share.
@@ -86,6 +86,13 @@ impl Watches {
     }
 }
 
+impl super::Metrics {
+    /// Counts events that a stream sends from the history.
+    pub(crate) fn count_stored_events(&self, events: usize) {
+        self.0.watches.events.inc_by(events as u64);
+    }
+}
+
 /// What one hub adds to the gauges, until it is dropped.
 #[derive(Debug)]
 pub struct HubCounts {
@@ -135,7 +142,7 @@ pub(crate) struct QueuedEvents {
 
 impl QueuedEvents {
     /// Counts the events of a response that left the queue.
-    pub(crate) fn take(&mut self, response: &WatchResponse) {
+    pub(crate) fn take(&mut self, response: &Outgoing) {
         self.taken += events(response);
     }
 
@@ -154,10 +161,12 @@ impl Drop for QueuedEvents {
     }
 }
 
-/// The number of events in a response.
-pub(crate) fn events(response: &WatchResponse) -> usize {
+/// The number of events in a response. Those in the history are counted when they are read.
+pub(crate) fn events(response: &Outgoing) -> usize {
     match response {
-        WatchResponse::Events { events, .. } => events.len(),
+        Outgoing::Whole(Delivery { answer: WatchResponse::Events { events, .. }, .. }) => {
+            events.len()
+        }
         _ => 0,
     }
 }

@@ -1,0 +1,127 @@
+//! Events cost a member no more than its budget, however large they are and however many streams want them.
+
+use crate::neighbours::{FLAGS, PUT, TXN, WATCH, assert_others_are_served, call, metric, put, txn};
+use crate::with_flags;
+use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::process::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::request_op::Request;
+use prost::Message;
+
+const MB: usize = 1 << 20;
+
+/// Opens a stream for each watch, and waits until all are created.
+async fn watch(conn: &mut Conn, watches: impl IntoIterator<Item = pb::WatchCreateRequest>) {
+    let mut streams = 0;
+    for create in watches {
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let stream = conn.open(&Method::new(WATCH));
+        conn.send(stream, &pb::WatchRequest { request_union }.encode_to_vec());
+        streams += 1;
+    }
+    for _ in 0..streams {
+        assert!(next(conn).await.is_some_and(|response| response.created && !response.canceled));
+    }
+}
+
+/// The next response of any stream; `None` if one has ended.
+async fn next(conn: &mut Conn) -> Option<pb::WatchResponse> {
+    match conn.next().await.expect("the server lives") {
+        ConnectionEvent::Message(_, bytes) => Some(Message::decode(bytes).expect("a response")),
+        ConnectionEvent::End(_) => None,
+    }
+}
+
+fn with_previous(key: &str, range_end: &str) -> pb::WatchCreateRequest {
+    let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
+    pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() }
+}
+
+async fn slow_connection(server: &Server) -> Conn {
+    Conn::with_receive_window(&server.addr, 20_000).await.expect("a connection")
+}
+
+#[test]
+fn unread_streams_with_large_events_leave_the_budget_to_others_and_lose_nothing() {
+    with_flags(&FLAGS, async |server| {
+        call(server, PUT, &put("/large".into(), MB)).await;
+        let before = server.usage().expect("it lives").anonymous;
+        let mut conn = slow_connection(server).await;
+        watch(&mut conn, vec![with_previous("/large", ""); 100]).await;
+        call(server, PUT, &put("/large".into(), MB / 2)).await;
+        assert_others_are_served(server, before).await;
+        call(server, PUT, &put("/other".into(), MB)).await;
+        for _ in 0..100 {
+            let response = next(&mut conn).await.expect("no stream ends");
+            let sizes = response.events.iter().flat_map(|event| [&event.kv, &event.prev_kv]);
+            let sizes: Vec<_> = sizes.flatten().map(|kv| kv.value.len()).collect();
+            assert_eq!(sizes, [MB / 2, MB]);
+        }
+        assert_eq!(metric(server, "etcd_debugging_mvcc_events_total", ""), 100);
+        assert_eq!(metric(server, "keel_held_back_total{", "refused"), 0);
+    });
+}
+
+#[test]
+fn a_stream_whose_unread_events_are_compacted_gets_all_of_them_or_ends() {
+    with_flags(&FLAGS, async |server| {
+        let mut conn = slow_connection(server).await;
+        watch(&mut conn, vec![with_previous("/large", ""); 40]).await;
+        call(server, PUT, &put("/large".into(), MB)).await;
+        call(server, PUT, &put("/other".into(), 1)).await;
+        let compaction = pb::CompactionRequest { revision: 3, physical: true };
+        call(server, "/etcdserverpb.KV/Compact", &compaction).await;
+        let mut ended = 0;
+        for _ in 0..40 {
+            match next(&mut conn).await {
+                Some(response) => {
+                    assert!(response.events.len() == 1 && response.encoded_len() > MB)
+                }
+                None => ended += 1,
+            }
+        }
+        assert!((1..40).contains(&ended), "some are in memory and some are not: {ended} ended");
+    });
+}
+
+#[test]
+fn a_huge_deletion_is_read_from_the_history_by_each_watch_that_it_concerns() {
+    const KEYS: usize = 20_000;
+    with_flags(&FLAGS, async |server| {
+        for batch in 0..KEYS / 100 {
+            let key = |nth| format!("/k/{:05}", batch * 100 + nth);
+            call(server, TXN, &txn((0..100).map(|nth| Request::RequestPut(put(key(nth), 200)))))
+                .await;
+        }
+        let before = server.usage().expect("it lives").anonymous;
+        let mut unread = slow_connection(server).await;
+        watch(&mut unread, (0..200).map(|nth| with_previous("/k/", &format!("/l{nth}")))).await;
+        let table = [
+            (with_previous("/k/", "/k0"), 0..KEYS, 1),
+            (pb::WatchCreateRequest { fragment: true, ..with_previous("/k/", "/k0") }, 0..KEYS, 3),
+            (with_previous("/k/01000", "/k/03000"), 1000..3000, 1),
+            (with_previous("/k/19999", ""), 19_999..KEYS, 1),
+        ];
+        let mut readers = Vec::new();
+        for (create, ..) in &table {
+            let mut conn = Conn::connect(&server.addr).await.expect("a connection");
+            watch(&mut conn, [create.clone()]).await;
+            readers.push(conn);
+        }
+        let all =
+            pb::DeleteRangeRequest { key: "/k/".into(), range_end: "/k0".into(), prev_kv: false };
+        call(server, "/etcdserverpb.KV/DeleteRange", &all).await;
+        for ((_, deleted, responses), mut conn) in table.into_iter().zip(readers) {
+            let mut keys = Vec::new();
+            for nth in 1..=responses {
+                let response = next(&mut conn).await.expect("it goes on");
+                assert_eq!(response.fragment, nth < responses);
+                keys.extend(
+                    response.events.into_iter().filter_map(|event| Some(event.prev_kv?.key)),
+                );
+            }
+            assert!(keys.into_iter().eq(deleted.map(|nth| format!("/k/{nth:05}"))));
+        }
+        assert_others_are_served(server, before).await;
+    });
+}
