@@ -197,8 +197,7 @@ impl ChunkRecords {
 
     /// The bytes before the records of a packed chunk.
     pub(super) fn front(&self) -> Option<&[u8]> {
-        let ChunkBody::Packed(bytes) = &self.body else { return None };
-        bytes.get(..HEADER + 4 * self.present.count_ones() as usize)
+        self.packed_bytes()?.get(..HEADER + 4 * self.present.count_ones() as usize)
     }
 
     fn nth(&self, slot: u32) -> Option<usize> {
@@ -271,16 +270,37 @@ impl ChunkRecords {
 
     /// Decodes a chunk and checks every record; `None` if the bytes are invalid.
     pub(super) fn from_bytes(bytes: Bytes) -> Option<ChunkRecords> {
+        ChunkRecords::from_front(bytes).filter(ChunkRecords::has_valid_records)
+    }
+
+    /// The same, but it reads only where the records are. None of them may be decoded until they are checked.
+    pub(super) fn from_front(bytes: Bytes) -> Option<ChunkRecords> {
         let base = i64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
         let present = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
-        let segment = ChunkRecords { base, present, body: ChunkBody::Packed(bytes) };
+        let chunk = ChunkRecords { base, present, body: ChunkBody::Packed(bytes) };
+        set_bits(present).all(|slot| chunk.get(slot).is_some()).then_some(chunk)
+    }
+
+    /// Whether every record can be decoded.
+    pub(super) fn has_valid_records(&self) -> bool {
         let checked = |slot| {
-            let mut rest = segment.get(slot)?;
-            RecordLink::decode(base, &mut rest)?;
+            let mut rest = self.get(slot)?;
+            RecordLink::decode(self.base, &mut rest)?;
             record::decode(rest)
         };
-        set_bits(present).all(|slot| checked(slot).is_some()).then_some(segment)
+        set_bits(self.present).all(|slot| checked(slot).is_some())
     }
+
+    /// All bytes of a packed chunk. They are not read.
+    pub(super) fn packed_bytes(&self) -> Option<&[u8]> {
+        let ChunkBody::Packed(bytes) = &self.body else { return None };
+        Some(bytes)
+    }
+}
+
+/// The bytes of an encoded chunk that [`ChunkRecords::from_front`] may read.
+pub(super) fn front_of(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.len().min(HEADER + 4 * CHUNK_POSITIONS as usize)]
 }
 
 /// The positions of the set bits.

@@ -17,12 +17,13 @@ mod recording;
 use super::checksum::PrefixChecksum;
 use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
-    append_packed, pack, set_bits, step_back,
+    append_packed, front_of, pack, set_bits, step_back,
 };
 use super::meter::VisitMeter;
+use super::read_ahead::ReadAhead;
 use super::record;
 use super::sparse::SparseMap;
-use crate::limits::CHANGES_MAX;
+use crate::limits::{CHANGES_MAX, STEP_KEYS};
 use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -36,6 +37,11 @@ const DEAD: &[u8] = &[0; 6];
 
 /// A defragmentation rewrites a chunk only if at least one part in this many is dead.
 const DEFRAGMENT_FRACTION: u64 = 32;
+
+/// The chunks that are announced together while a restored history is read.
+const CHUNKS_AHEAD: usize = 32;
+
+const DAMAGED_CHUNK: &str = "a chunk of the history is damaged";
 
 /// The history. Clones share its data until one of them changes.
 #[derive(Clone, Debug, Default)]
@@ -370,12 +376,32 @@ impl History {
         Scan { history: self, from }
     }
 
-    /// All live versions, the newest first.
-    pub(super) fn scan_back(&self) -> impl Iterator<Item = VersionRef<'_>> {
-        let mut chunks: Vec<u64> = self.live.iter_from(0).map(|(chunk, _)| chunk).collect();
-        chunks.push(self.sealed);
-        let positions = |chunk: u64| (chunk * CHUNK_POSITIONS..(chunk + 1) * CHUNK_POSITIONS).rev();
-        chunks.into_iter().rev().flat_map(positions).filter_map(|at| self.get(at))
+    /// Passes on all live versions, the newest first. Each chunk is checked just before its versions, so
+    /// that a history which is larger than the memory is read only once.
+    pub(super) fn check_back<'a>(
+        &'a self,
+        read_ahead: Option<ReadAhead>,
+        mut each: impl FnMut(VersionRef<'a>) -> Result<(), &'static str>,
+    ) -> Result<(), &'static str> {
+        let mut versions = |chunk: u64| {
+            let positions = chunk * CHUNK_POSITIONS..(chunk + 1) * CHUNK_POSITIONS;
+            positions.rev().filter_map(|at| self.get(at)).try_for_each(&mut each)
+        };
+        versions(self.sealed)?;
+        let chunks: Vec<_> = self.chunks.iter_from(0).collect();
+        let mut batches = chunks.rchunks(CHUNKS_AHEAD).peekable();
+        while let Some(batch) = batches.next() {
+            if let Some((read_ahead, next)) = read_ahead.zip(batches.peek()) {
+                read_ahead(&mut next.iter().filter_map(|(_, records)| records.packed_bytes()));
+            }
+            for (number, records) in batch.iter().rev() {
+                if !records.has_valid_records() {
+                    return Err(DAMAGED_CHUNK);
+                }
+                versions(*number)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn sealed(&self) -> u64 {
@@ -461,22 +487,26 @@ impl History {
     }
 
     /// Restores a history with this many revisions from its chunks, in ascending order, and its
-    /// tail. All records count as live.
+    /// tail. All records count as live. None may be read before [`History::check_back`] has passed.
     pub(super) fn restore(
         revisions: u64,
-        chunks: impl IntoIterator<Item = (u64, Bytes)>,
+        chunks: &[(u64, Bytes)],
         tail: Bytes,
+        read_ahead: Option<ReadAhead>,
     ) -> Result<History, &'static str> {
         let mut history = History::default();
         let most = revisions.saturating_mul(CHANGES_MAX) / CHUNK_POSITIONS;
-        for (number, bytes) in chunks {
-            if number < history.sealed {
-                return Err("chunks of the history are out of order");
+        for batch in chunks.chunks(STEP_KEYS) {
+            if let Some(read_ahead) = read_ahead {
+                read_ahead(&mut batch.iter().map(|(_, bytes)| front_of(bytes)));
             }
-            history.skip_to(number, most)?;
-            let segment =
-                ChunkRecords::from_bytes(bytes).ok_or("a chunk of the history is damaged")?;
-            history.push_full(segment);
+            for (number, bytes) in batch {
+                if *number < history.sealed {
+                    return Err("chunks of the history are out of order");
+                }
+                history.skip_to(*number, most)?;
+                history.push_full(ChunkRecords::from_front(bytes.clone()).ok_or(DAMAGED_CHUNK)?);
+            }
         }
         let (number, rest) =
             tail.split_at_checked(8).ok_or("the tail of the history is damaged")?;

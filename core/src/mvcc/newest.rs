@@ -6,6 +6,7 @@
 
 use super::history::History;
 use super::leaf::{Slot, common_prefix_len, head};
+use super::read_ahead::ReadAhead;
 use super::record;
 use super::sparse::Positions;
 use crate::types::{LeaseId, Revision};
@@ -46,17 +47,18 @@ pub(super) struct HistorySurvey {
 }
 
 impl HistorySurvey {
-    /// Reads a history. Fails if it is not in revision order or goes beyond `revision`.
+    /// Reads a history. Fails if it is damaged, is not in revision order or goes beyond `revision`.
     pub(super) fn of(
         history: &History,
         revision: i64,
         compacted: i64,
+        read_ahead: Option<ReadAhead>,
     ) -> Result<HistorySurvey, &'static str> {
         let mut survey = HistorySurvey::default();
         // In reverse order, so that versions with a later one are skipped.
         let mut followed = Positions::default();
         let mut later = Revision { main: revision, sub: i64::MAX };
-        for found in history.scan_back() {
+        history.check_back(read_ahead, |found| {
             if found.revision() >= later || found.revision() <= Revision::default() {
                 return Err("the history is out of the order of revisions");
             }
@@ -72,7 +74,8 @@ impl HistorySurvey {
                 let slot = Slot { position: found.position, tombstone: found.link.tombstone };
                 survey.add(&record::fields(found.record), slot);
             }
-        }
+            Ok(())
+        })?;
         Ok(survey)
     }
 

@@ -10,8 +10,8 @@ use crate::limits::STEP_KEYS;
 /// take any item.
 pub type ReadAhead = fn(&mut dyn Iterator<Item = &[u8]>);
 
-/// The versions that a read visits before it announces any.
-const UNANNOUNCED: usize = 4;
+/// The versions that a read visits before it announces any: many reads want only the first.
+const UNANNOUNCED: usize = 2;
 
 /// How far a read has announced its versions. The window doubles, so a read that ends early has announced at
 /// most twice as many as it has visited.

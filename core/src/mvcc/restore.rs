@@ -3,6 +3,7 @@
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
 use super::newest::HistorySurvey;
+use super::read_ahead::ReadAhead;
 use super::state::State;
 use super::store::Store;
 use super::tree::Tree;
@@ -38,6 +39,15 @@ impl Store {
         at: RestoredStore,
         unfinished: Option<UnfinishedCompaction>,
     ) -> Result<Store, &'static str> {
+        Store::resume_from_files(at, unfinished, None)
+    }
+
+    /// The same for chunks that may not be in memory; see [`Store::set_read_ahead`].
+    pub(crate) fn resume_from_files(
+        at: RestoredStore,
+        unfinished: Option<UnfinishedCompaction>,
+        read_ahead: Option<ReadAhead>,
+    ) -> Result<Store, &'static str> {
         if at.compacted > at.revision {
             return Err("the history is compacted beyond its end");
         }
@@ -45,11 +55,12 @@ impl Store {
             return Err("the unfinished compaction does not fit the history");
         }
         let revisions = at.revision.max(0).cast_unsigned();
-        let mut history = History::restore(revisions, at.chunks, at.tail)?;
+        let mut history = History::restore(revisions, &at.chunks, at.tail, read_ahead)?;
         if !mutant!(DeadLiveAgain) {
             history.restore_dead(&at.dead)?;
         }
         let mut store = Store::from_history(history, at.revision, at.compacted);
+        store.set_read_ahead(read_ahead);
         store.index(unfinished.map_or(at.compacted, |it| it.previous))?;
         if let Some(unfinished) = unfinished {
             store.compactions = CompactionQueue::resume(unfinished, &store.state);
@@ -75,12 +86,12 @@ impl Store {
     /// Builds the index of a restored history, and removes the versions that compactions up to a revision
     /// have made dead.
     fn index(&mut self, compacted: i64) -> Result<(), &'static str> {
-        let State { tree, history, revision, .. } = &mut self.state;
-        let survey = HistorySurvey::of(history, *revision, compacted)?;
+        let State { tree, history, revision, read_ahead, .. } = &mut self.state;
+        let survey = HistorySurvey::of(history, *revision, compacted, *read_ahead)?;
         let newest = survey.newest();
         *tree = Tree::of(&newest);
         if mutant!(RestoreLosesRevision) {
-            *revision = history.scan_back().next().map_or(1, |found| found.link.main.max(1));
+            *revision = history.scan(0).last().map_or(1, |found| found.link.main.max(1));
         }
         for at in survey.untrimmed.iter().rev() {
             trim(tree, history, *at, compacted);

@@ -138,6 +138,13 @@ impl Restored {
     /// The state of a checkpoint that was read or received. It reads the whole history, and fails if that
     /// is inconsistent.
     pub fn of(image: RestoredImage) -> Result<Restored, &'static str> {
+        Restored::read(image, None)
+    }
+
+    fn read(
+        image: RestoredImage,
+        read_ahead: Option<mvcc::ReadAhead>,
+    ) -> Result<Restored, &'static str> {
         let chunks = image.chunks.into_iter().map(|chunk| (chunk.number, chunk.bytes));
         let restored = mvcc::RestoredStore {
             chunks: chunks.collect(),
@@ -146,7 +153,7 @@ impl Restored {
             revision: image.revision,
             compacted: image.compacted,
         };
-        let store = Store::resume(restored, image.compaction)?;
+        let store = Store::resume_from_files(restored, image.compaction, read_ahead)?;
         let RestoredImage { index, term, leases, alarms, cluster, auth, config, .. } = image;
         Ok(Restored { index, term, store, leases, alarms, cluster, auth, config })
     }
@@ -173,7 +180,17 @@ impl Boot {
     /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's
     /// history is inconsistent.
     pub fn recovered(from: Recovered, entries: Vec<Entry>) -> Result<Boot, &'static str> {
-        let checkpoint = from.checkpoint.map(Restored::of).transpose()?;
+        Boot::recovered_with(from, entries, None)
+    }
+
+    /// The same for files that may be larger than the memory; see [`Store::set_read_ahead`].
+    pub fn recovered_with(
+        from: Recovered,
+        entries: Vec<Entry>,
+        read_ahead: Option<mvcc::ReadAhead>,
+    ) -> Result<Boot, &'static str> {
+        let checkpoint =
+            from.checkpoint.map(|image| Restored::read(image, read_ahead)).transpose()?;
         Ok(Boot { hard: from.hard, checkpoint, entries, unwritten: None })
     }
 

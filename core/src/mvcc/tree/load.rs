@@ -103,7 +103,7 @@ mod tests {
         }
 
         fn survey(&self) -> HistorySurvey {
-            HistorySurvey::of(&self.history, i64::MAX, -1).expect("a history in order")
+            HistorySurvey::of(&self.history, i64::MAX, -1, None).expect("a history in order")
         }
 
         fn compare(&self, tree: &Tree) {
@@ -183,7 +183,7 @@ mod tests {
     fn a_history_beyond_its_revision_is_refused() {
         let both = load_keys(10);
         let last = 1 + i64::try_from(both.history.end()).expect("a small history");
-        assert!(HistorySurvey::of(&both.history, last, -1).is_ok());
-        assert!(HistorySurvey::of(&both.history, last - 1, -1).is_err());
+        assert!(HistorySurvey::of(&both.history, last, -1, None).is_ok());
+        assert!(HistorySurvey::of(&both.history, last - 1, -1, None).is_err());
     }
 }

@@ -282,7 +282,7 @@ fn a_range_announces_what_it_reads_and_little_more() {
         let records = store.view().range(&range).expect("a range").records;
         let announced = ANNOUNCED.take();
         assert!((least..=most).contains(&announced.len()), "{range:?}: {}", announced.len());
-        for record in records.iter().skip(4) {
+        for record in records.iter().skip(2) {
             assert!(announced.iter().any(|version| version.ends_with(record)), "{range:?}");
         }
     }

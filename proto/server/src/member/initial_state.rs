@@ -175,7 +175,7 @@ pub(super) async fn read<H: Host, D: Disk>(
     if let Some((cluster, node)) = recovered.owner {
         (mine.cluster_id, mine.id) = (cluster, node);
     }
-    let mut boot = boot(recovered, config)?;
+    let mut boot = boot(recovered, config, disk.read_ahead())?;
     if let Some(state) = &mut boot.checkpoint {
         mend_voters(state, config, logger)?;
         if let Err(why) = check_names(&state.auth) {

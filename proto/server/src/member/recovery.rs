@@ -5,6 +5,7 @@ use super::config::{Config, InitialMembership};
 use super::failure::{Failure, REPAIR_ADVICE};
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
+use keel_core::mvcc::ReadAhead;
 use keel_core::planner::{FileOptions, Recovered, Recovery};
 use keel_core::{Boot, Index, NodeId, Planner};
 use keel_host::disk::{Disk, DiskFailure, damaged, damaged_at};
@@ -90,7 +91,11 @@ fn unread(failure: DiskFailure) -> Failure {
 }
 
 /// What a node starts from: the recovered state, or the first entries of a new cluster.
-pub(super) fn boot(recovered: Recovered, config: &Config) -> Result<Boot, Failure> {
+pub(super) fn boot(
+    recovered: Recovered,
+    config: &Config,
+    read_ahead: Option<ReadAhead>,
+) -> Result<Boot, Failure> {
     // There may have been a crash between the creation of the first file and its first entries.
     let blank = recovered.checkpoint.is_none() && recovered.entries.is_empty();
     if blank && recovered.hard == HardState::default() {
@@ -118,7 +123,7 @@ pub(super) fn boot(recovered: Recovered, config: &Config) -> Result<Boot, Failur
         })
     });
     let entries = entries.collect::<Result<_, _>>()?;
-    Boot::recovered(recovered, entries).map_err(|why| {
+    Boot::recovered_with(recovered, entries, read_ahead).map_err(|why| {
         Failure::damage(format!("{at}: the state is damaged: {why}; {REPAIR_ADVICE}"))
     })
 }
