@@ -115,8 +115,10 @@ fn thread_usage() -> libc::rusage {
 ///
 /// That takes a system call for each slice, so it is done only if this thread has read from a device lately.
 pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
-    /// The calls without a read after which everything is taken to be in memory.
-    const QUIET_CALLS: u32 = 64;
+    /// The calls without a read after which everything is taken to be in memory. They are many, because reads
+    /// of what is in memory come between the others, and a window that is not announced costs as much as
+    /// hundreds that need not have been.
+    const QUIET_CALLS: u32 = 4096;
     thread_local! {
         /// The blocks that the thread has read, and the calls since that number has changed.
         static READ: Cell<(libc::c_long, u32)> = const { Cell::new((0, QUIET_CALLS)) };
@@ -237,9 +239,23 @@ fn device_read_error() -> io::Error {
 /// a long background write has only one piece in flight, and a commit's sync never waits behind a
 /// megabyte.
 pub(super) fn write_out(handle: &fs::File, at: u64, len: u64) -> io::Result<()> {
+    sync_file_range(handle, at, len, libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER)
+}
+
+/// The same, but it leaves this part and `lead` bytes before it in flight: the device works while the
+/// next one is made.
+pub(super) fn write_behind(handle: &fs::File, at: u64, len: u64, lead: u64) -> io::Result<()> {
+    sync_file_range(handle, at, len, libc::SYNC_FILE_RANGE_WRITE)?;
+    match at.saturating_sub(lead) {
+        // A length of zero would stand for the whole file.
+        0 => Ok(()),
+        end => sync_file_range(handle, 0, end, libc::SYNC_FILE_RANGE_WAIT_BEFORE),
+    }
+}
+
+fn sync_file_range(handle: &fs::File, at: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
     let at = libc::off64_t::try_from(at).map_err(io::Error::other)?;
     let len = libc::off64_t::try_from(len).map_err(io::Error::other)?;
-    let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     loop {
         // SAFETY: the descriptor is open, since `handle` is borrowed; the call takes no memory.
         let result = unsafe { libc::sync_file_range(handle.as_raw_fd(), at, len, flags) };

@@ -5,7 +5,7 @@
 //! the background were slower than the log, commits would have to wait for the next segment. So it
 //! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of a limited length.
 
-use super::map::write_out;
+use super::map::{write_behind, write_out};
 use keel_core::wal::GroupCommit;
 use std::fs;
 use std::io;
@@ -135,7 +135,12 @@ impl<'a> Pace<'a> {
         if len == 0 {
             return Ok(());
         }
-        write_out(self.handle, self.flushed, len)?;
+        match self.piece_bytes {
+            IDLE_PIECE_BYTES => {
+                write_behind(self.handle, self.flushed, len, IDLE_PIECE_BYTES as u64)?
+            }
+            _ => write_out(self.handle, self.flushed, len)?,
+        }
         self.flushed = self.offset;
         self.traffic.pause_for_commits(len);
         Ok(())
