@@ -12,6 +12,7 @@
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 mod archive_store;
+mod background_sync;
 mod data_dir;
 pub mod encryption;
 mod entropy;
@@ -26,6 +27,7 @@ pub mod portable;
 use crc32fast as _;
 
 pub use archive_store::ArchiveStore;
+pub use background_sync::SyncedFile;
 pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, lock};
 pub use etcd_dir::EtcdDir;
 

@@ -5,6 +5,7 @@ use super::interrupt::interrupted;
 use bytes::Bytes;
 use clap::Subcommand;
 use indicatif::ProgressBar;
+use keel_storage::SyncedFile;
 use keel_storage::encryption::{EncryptedStream, Recipients};
 use keel_storage::object_storage::StoredObject;
 use keel_storage::portable::private_file;
@@ -167,9 +168,9 @@ fn is_stdout(_: &str) -> bool {
 async fn replace(order: &SnapshotOrder<'_>, path: &str) -> Result<(i64, String), ExitError> {
     let part = format!("{path}.part");
     let written = order.client.in_explicit_timeout(async {
-        let mut file = private(&part)?;
+        let mut file = SyncedFile::new(private(&part)?);
         let saved = write(order, &part, &mut file).await?;
-        file.sync_all().map_err(|error| disk(&part, &error))?;
+        file.finish().map_err(|error| disk(&part, &error))?;
         Ok(saved)
     });
     let saved = match written.await {
@@ -192,7 +193,7 @@ async fn replace(order: &SnapshotOrder<'_>, path: &str) -> Result<(i64, String),
 async fn write(
     order: &SnapshotOrder<'_>,
     path: &str,
-    file: &mut File,
+    file: &mut impl Write,
 ) -> Result<(i64, String), ExitError> {
     let mut snapshot = IncomingSnapshot::request(order).await?;
     while let Some(piece) = snapshot.next().await? {
