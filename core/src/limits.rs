@@ -128,6 +128,11 @@ pub const WATCH_FAN_OUT_MAX: usize = 64 * 1024;
 /// that it matches. More are read from the history, in several steps.
 pub const WATCH_STEP_MAX: usize = 128 * 1024;
 
+/// For how long a hub keeps the state before a compaction if responses still refer to it, and how many such states.
+pub const WATCH_GRACE: Duration = Duration::from_secs(30);
+/// See [`WATCH_GRACE`].
+pub const WATCH_GRACE_STATES: usize = 2;
+
 /// The maximum number of unsynced watches that are processed together in one step.
 pub const WATCH_CATCH_UP_MAX: usize = 1024;
 

@@ -17,9 +17,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// A revision is large if it has more records than so many steps would read.
-const LARGE_SCANS: usize = 4;
-
 /// What a step has read.
 #[derive(Default)]
 struct Scanned {
@@ -32,11 +29,6 @@ impl Scanned {
     fn add(&mut self, matches: usize) {
         self.records += 1;
         self.matches += matches;
-    }
-
-    fn is_large(&self, scan_max: usize, step_limit: usize) -> bool {
-        self.records > scan_max.saturating_mul(LARGE_SCANS)
-            || self.records + self.matches > step_limit
     }
 }
 
@@ -109,7 +101,8 @@ impl Hub {
             let matches = index.count_matches(change.key());
             all.add(matches);
             of_revision.add(matches);
-            if self.step_limit.is_some_and(|limit| of_revision.is_large(scan_max, limit)) {
+            let Scanned { records, matches: pairs } = of_revision;
+            if self.is_large(records) || self.step_limit.is_some_and(|max| records + pairs > max) {
                 events.truncate(events.partition_point(|event| event.revision.main < main));
                 return (events, main);
             }

@@ -4,12 +4,14 @@ use super::config::HubConfig;
 use super::index::WatchIndex;
 use super::large::LargeScan;
 use super::permit::DENIED;
+use super::readable::{ReadableStates, Readers};
 use super::slab::Slab;
 use super::split::{ANSWER_COST, EventBatch, SplitOptions};
-use super::stored::{EventFilter, Outgoing, StoredDelivery};
+use super::stored::{EventFilter, EventSpan, Outgoing, StoredDelivery};
 use super::stream::{OpenStream, WatchState, Watcher};
 use super::{Delivery, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
 use crate::command::{Event, Keys};
+use crate::limits::WATCH_FAN_OUT_MAX;
 use crate::output::Batch;
 use crate::types::Instant;
 use crate::view::View;
@@ -70,6 +72,8 @@ pub struct Hub {
     pub(super) step_limit: Option<usize>,
     /// The search for the watches that a large revision concerns, while there is one.
     pub(super) large_scan: Option<LargeScan>,
+    pub(super) states: ReadableStates,
+    pub(super) readers: Readers,
     pub(super) queue: VecDeque<QueuedResponse>,
 }
 
@@ -102,6 +106,8 @@ impl Hub {
             config,
             now: Instant::default(),
             revision: view.kv.revision(),
+            states: ReadableStates::new(view.kv.clone()),
+            readers: Readers::default(),
             view,
             streams: Slab::default(),
             slots: BTreeMap::new(),
@@ -192,21 +198,37 @@ impl Hub {
     /// The same for a driver with a limit of memory. Events for which it has no room stay in the history,
     /// unless they have been compacted already.
     pub fn poll_within(&mut self, has_room: impl FnOnce(&Delivery) -> bool) -> Option<Outgoing> {
-        let view = &self.view.kv;
-        let mut stored = match self.queue.pop_front()? {
-            QueuedResponse::Plain(delivery) => return Some(Outgoing::Whole(delivery)),
-            QueuedResponse::Events(delivery, filter) => {
-                let stored = match has_room(&delivery) {
-                    true => None,
-                    false => StoredDelivery::in_place_of(&delivery, filter, view, &self.config),
+        Some(match self.queue.pop_front()? {
+            QueuedResponse::Events(delivery, filter) if !has_room(&delivery) => {
+                let span = |revisions| EventSpan {
+                    filter,
+                    revisions,
+                    compacted: self.view.kv.compacted(),
+                    scan_max: self.config.scan_max,
+                    _reader: self.readers.clone(),
                 };
-                let Some(stored) = stored else { return Some(Outgoing::Whole(delivery)) };
-                Box::new(stored)
+                match StoredDelivery::in_place_of(&delivery, span) {
+                    Some(stored) => Outgoing::Stored(Box::new(stored)),
+                    None => Outgoing::Whole(delivery),
+                }
             }
-            QueuedResponse::Stored(stored) => stored,
-        };
-        stored.release_view(view);
-        Some(Outgoing::Stored(stored))
+            QueuedResponse::Events(delivery, _) | QueuedResponse::Plain(delivery) => {
+                Outgoing::Whole(delivery)
+            }
+            QueuedResponse::Stored(stored) => Outgoing::Stored(stored),
+        })
+    }
+
+    /// The states from which stored events are read. Streams need those of the last step.
+    #[must_use]
+    pub fn readable_states(&self) -> &ReadableStates {
+        &self.states
+    }
+
+    /// Whether any stored events are still to be read.
+    #[must_use]
+    pub fn has_stored_events(&self) -> bool {
+        self.readers.has_any()
     }
 
     /// The deadline of the next timer; now, if unsynced watches can receive events.
@@ -215,7 +237,7 @@ impl Hub {
         if !self.ready.is_empty() || self.large_scan.is_some() {
             return Some(self.now);
         }
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.states.deadline()).min()
     }
 
     /// The state that the hub has reached.
@@ -249,6 +271,7 @@ impl Hub {
     fn advance_time(&mut self, now: Instant) {
         assert!(now >= self.now, "time never goes back");
         self.now = now;
+        self.states.expire(now, &self.readers);
         self.run_timers();
     }
 
@@ -420,13 +443,14 @@ impl Hub {
     }
 
     /// Sends the events of a batch to the synced watches. After a gap (an installed snapshot or a
-    /// missed batch), or if the batch is too large for a step, all watches read the history instead.
+    /// missed batch), all watches read the history instead. So do those for which the batch is too large.
     fn on_applied(&mut self, batch: &Batch) {
         if batch.view.index < self.view.index {
             return; // The hub was created with a newer state.
         }
         let before = self.revision;
         let auth = mem::replace(&mut self.view, batch.view.clone()).auth;
+        self.states.advance(self.now, batch.view.kv.clone(), &self.readers);
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
         self.cancel_denied(&auth);
@@ -437,21 +461,32 @@ impl Hub {
         // the view.
         let last = batch.events.last().map(|event| event.revision.main);
         let gap = batch.before != before || last != Some(self.revision);
-        let limit = self.step_limit.unwrap_or(usize::MAX);
-        if gap && !mutant!(GapUnnoticed) || !self.synced_watches.match_events(&batch.events, limit)
-        {
-            return self.make_all_unsynced(before + 1);
+        let is_sent = (!gap || mutant!(GapUnnoticed))
+            && (self.send_to_synced(&batch.events)
+                || self
+                    .set_large_aside(&batch.events, before + 1)
+                    .is_some_and(|small| self.send_to_synced(&small)));
+        if !is_sent {
+            self.make_unsynced_where(before + 1, |_| true);
+        }
+    }
+
+    /// Sends events to the synced watches. Returns `false`, with nothing sent, if that is too much for a step.
+    fn send_to_synced(&mut self, events: &[Event]) -> bool {
+        if !self.synced_watches.match_events(events, self.step_limit.unwrap_or(usize::MAX)) {
+            return false;
         }
         let mut live = mem::take(&mut self.synced_watches);
-        let withheld = self.send_events(&mut live, &batch.events, HeaderRevision::OfEvents);
+        let withheld = self.send_events(&mut live, events, HeaderRevision::OfEvents);
         self.synced_watches = live;
         for (watcher, from) in withheld {
             self.make_unsynced(watcher, from);
         }
+        true
     }
 
     /// Sends events to the watches of an index that has matched them. Returns the watches that could not
-    /// receive all of them for lack of credit, each with the first missed revision.
+    /// receive all of them, for lack of credit or of time, each with the first missed revision.
     pub(super) fn send_events(
         &mut self,
         index: &mut WatchIndex,
@@ -461,13 +496,26 @@ impl Hub {
         let mut withheld = Vec::new();
         let mut shared: BTreeMap<(i64, SplitOptions), Vec<EventBatch>> = BTreeMap::new();
         let bounds = self.config;
+        // Each start revision within the events needs a copy of its own.
+        let mut copies_left = WATCH_FAN_OUT_MAX;
         index.drain_matches(|touched| {
             shared.clear();
-            let first = events[touched.hits[0] as usize].revision.main;
+            let revision_of = |hit: usize| events[touched.hits[hit] as usize].revision.main;
+            let (first, last) = (revision_of(0), revision_of(touched.hits.len() - 1));
             for slot in touched.watches {
                 let watcher = self.watchers.get(*slot);
                 let (from, cut) =
                     (watcher.next_revision().max(first), SplitOptions::of(&watcher.watch));
+                if from > last {
+                    continue;
+                }
+                if from > first && !shared.contains_key(&(from, cut)) {
+                    let Some(left) = copies_left.checked_sub(touched.hits.len()) else {
+                        withheld.push((*slot, from));
+                        continue;
+                    };
+                    copies_left = left;
+                }
                 let cut_anew = || cut.pieces(events, touched.hits, from, &bounds);
                 let pieces = shared.entry((from, cut)).or_insert_with(cut_anew);
                 if let Some(from) = self.send(*slot, pieces, touched.keys, header) {
@@ -516,10 +564,10 @@ impl Hub {
         None
     }
 
-    /// Makes all synced watches unsynced from revision `from` on.
-    fn make_all_unsynced(&mut self, from: i64) {
+    /// Makes some of the synced watches unsynced from revision `from` on.
+    pub(super) fn make_unsynced_where(&mut self, from: i64, is_chosen: impl Fn(&Watcher) -> bool) {
         let live = |watcher: &Watcher| matches!(watcher.sync_state, WatchState::Synced(_));
-        let all = self.watchers.iter().filter(|(_, watcher)| live(watcher));
+        let all = self.watchers.iter().filter(|(_, watcher)| live(watcher) && is_chosen(watcher));
         let all: Vec<_> = all.map(|(slot, watcher)| (slot, watcher.start.max(from))).collect();
         for (slot, from) in all {
             // A watch that starts at a later revision has missed nothing.

@@ -20,6 +20,7 @@ mod index;
 mod intervals;
 mod large;
 mod permit;
+mod readable;
 mod router;
 mod slab;
 mod split;
@@ -29,6 +30,7 @@ mod stream;
 pub use config::HubConfig;
 pub use hub::{Counts, Hub};
 pub use permit::WatchPermit;
+pub use readable::ReadableStates;
 pub use router::{Coverage, Router};
 pub use stored::{EventSpan, Outgoing, StoredDelivery, StoredResponse};
 

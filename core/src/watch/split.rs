@@ -107,19 +107,8 @@ impl SplitOptions {
         }
     }
 
-    /// The encoded size of an event in a response.
     pub(super) fn cost(self, event: &Event) -> usize {
-        let mut kv = event.record.len();
-        let mut inside = 0;
-        if event.tombstone {
-            kv += 1 + varint::size(event.revision.main.unsigned_abs()); // The `mod_revision` is added.
-            inside += 2;
-        }
-        inside += field_size(kv);
-        if let Some(prev) = event.prev.as_ref().filter(|_| self.prev_kv) {
-            inside += field_size(prev.len());
-        }
-        field_size(inside)
+        event_cost(event, self.prev_kv)
     }
 }
 
@@ -131,6 +120,21 @@ impl EventBatch {
         let events = events.iter().map(|event| (*event).clone()).collect();
         EventBatch { events, cost, first, last, continues: false, fragment: false }
     }
+}
+
+/// The encoded size of an event in a response.
+pub(super) fn event_cost(event: &Event, prev_kv: bool) -> usize {
+    let mut kv = event.record.len();
+    let mut inside = 0;
+    if event.tombstone {
+        kv += 1 + varint::size(event.revision.main.unsigned_abs()); // The `mod_revision` is added.
+        inside += 2;
+    }
+    inside += field_size(kv);
+    if let Some(prev) = event.prev.as_ref().filter(|_| prev_kv) {
+        inside += field_size(prev.len());
+    }
+    field_size(inside)
 }
 
 /// The encoded size of a field with `len` bytes: a tag of one byte, the length, and the data.

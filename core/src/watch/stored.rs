@@ -1,11 +1,11 @@
 //! Responses whose events stay in the history until the client takes them.
 //!
-//! They cost the same small memory however large they are. They are read from the newest state, so a client
-//! that reads nothing keeps no old one alive either. If a compaction overtakes such a client, the read fails
-//! and its stream has to end.
+//! They cost the same small memory however large they are. If the client is so slow that none of the
+//! [`ReadableStates`] has them any more, the read fails and its stream has to end.
 
+use super::readable::{ReadableStates, Readers};
 use super::split::{ANSWER_COST, SplitOptions};
-use super::{Delivery, HubConfig, StreamId, Watch, WatchResponse};
+use super::{Delivery, StreamId, Watch, WatchResponse};
 use crate::command::{Event, Keys, Refusal};
 use crate::mvcc::KvView;
 use crate::types::Revision;
@@ -36,8 +36,8 @@ pub struct StoredDelivery {
     pub cost: usize,
     /// The events that are not yet counted for a response.
     rest: EventSpan,
-    /// The start of the response that is being counted, and its events and bytes so far.
-    counted: (Revision, usize, usize),
+    /// The start of the next response, and what is counted of it.
+    counted: (Revision, EventsSize),
     /// The encoded size at which a response is split.
     fragment_bytes: usize,
     /// Whether more events of the last revision follow in another delivery.
@@ -62,12 +62,13 @@ pub struct StoredResponse {
 /// The events of a watch in a part of the history.
 #[derive(Clone, Debug)]
 pub struct EventSpan {
-    filter: EventFilter,
+    pub(super) filter: EventFilter,
     /// What is not read yet.
-    revisions: Range<Revision>,
-    scan_max: usize,
-    /// The state to read from, if a compaction may remove previous versions from the newest one.
-    view: Option<KvView>,
+    pub(super) revisions: Range<Revision>,
+    /// The revision that was compacted when it was made; see [`without_compacted`].
+    pub(super) compacted: i64,
+    pub(super) scan_max: usize,
+    pub(super) _reader: Readers,
 }
 
 /// Which changes a watch wants.
@@ -75,6 +76,13 @@ pub struct EventSpan {
 pub(super) struct EventFilter {
     keys: Arc<Keys>,
     options: SplitOptions,
+}
+
+/// The number of some events, and their encoded size in a response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EventsSize {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
 }
 
 impl Outgoing {
@@ -95,68 +103,76 @@ impl EventFilter {
 }
 
 impl StoredDelivery {
-    /// The same events as a delivery has; `None` if `view` has lost them.
+    /// The same events as a delivery has, given the span for some revisions; `None` if they are compacted.
     pub(super) fn in_place_of(
         delivery: &Delivery,
-        filter: EventFilter,
-        view: &KvView,
-        config: &HubConfig,
+        span: impl FnOnce(Range<Revision>) -> EventSpan,
     ) -> Option<StoredDelivery> {
         let Delivery { stream, id, revision, cost, .. } = *delivery;
         let WatchResponse::Events { events, fragment, .. } = &delivery.answer else { return None };
         let (first, last) = (events.first()?.revision, events.last()?.revision);
-        (first.main >= view.compacted()).then(|| StoredDelivery {
+        let rest = span(first..Revision { sub: last.sub + 1, ..last });
+        let size = EventsSize { count: events.len(), bytes: delivery.events_len() };
+        let (compacted, counted) = (rest.compacted, (first, EventsSize::default()));
+        let (fragment_bytes, is_fragment) = (usize::MAX, *fragment);
+        let stored = StoredDelivery {
             stream,
             id,
             revision,
             cost,
-            rest: EventSpan::new(filter, first..after(last), view, config),
-            counted: (first, 0, 0),
-            fragment_bytes: usize::MAX,
-            is_fragment: *fragment,
-        })
+            rest,
+            counted,
+            fragment_bytes,
+            is_fragment,
+        };
+        match first.main.cmp(&compacted) {
+            core::cmp::Ordering::Less => None,
+            // They may lose previous versions.
+            core::cmp::Ordering::Equal => Some(stored),
+            core::cmp::Ordering::Greater => Some(stored.with_size(size)),
+        }
     }
 
     /// All events that a watch gets of one revision.
     pub(super) fn of_revision(
         (stream, id): (StreamId, i64),
         revision: i64,
-        events: EventSpan,
-        config: &HubConfig,
+        (events, size): (EventSpan, EventsSize),
+        fragment_bytes: usize,
     ) -> StoredDelivery {
         let may_split = events.filter.options.fragment;
-        StoredDelivery {
+        let stored = StoredDelivery {
             stream,
             id,
             revision,
             cost: ANSWER_COST,
-            counted: (events.revisions.start, 0, 0),
+            counted: (events.revisions.start, EventsSize::default()),
             rest: events,
-            fragment_bytes: if may_split { config.fragment_bytes } else { usize::MAX },
+            fragment_bytes,
             is_fragment: false,
-        }
+        };
+        if may_split { stored } else { stored.with_size(size) }
     }
 
-    /// Lets go of the old state if the newest one has all of the events.
-    pub(super) fn release_view(&mut self, newest: &KvView) {
-        if self.rest.is_intact_in(newest) {
-            self.rest.view = None;
-        }
+    /// As one response, which need not be counted.
+    fn with_size(mut self, size: EventsSize) -> StoredDelivery {
+        (self.counted.1, self.rest.revisions.start) = (size, self.rest.revisions.end);
+        self
     }
 
     /// Whether all responses are cut.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.rest.is_done()
+        self.rest.is_done() && self.counted.1.count == 0
     }
 
     /// One bounded step in finding the size of the next response, which precedes its bytes on the wire.
     /// Returns the response when that is known.
-    pub fn cut(&mut self, newest: &KvView) -> Result<Option<StoredResponse>, Refusal> {
+    pub fn cut(&mut self, states: &ReadableStates) -> Result<Option<StoredResponse>, Refusal> {
         let (options, bound) = (self.rest.filter.options, self.fragment_bytes);
-        let (_, count, bytes) = &mut self.counted;
+        let EventsSize { count, bytes } = &mut self.counted.1;
         let mut is_full = false;
-        self.rest.read(newest, |event| {
+        self.rest.read(states, |event| {
             let more = options.cost(event);
             is_full = *count > 0 && ANSWER_COST + *bytes + more >= bound;
             if !is_full {
@@ -168,8 +184,11 @@ impl StoredDelivery {
             return Ok(None);
         }
         let end = self.rest.revisions.start;
-        let (start, count, bytes) = core::mem::replace(&mut self.counted, (end, 0, 0));
+        let (start, EventsSize { count, bytes }) =
+            core::mem::replace(&mut self.counted, (end, EventsSize::default()));
         let events = EventSpan { revisions: start..end, ..self.rest.clone() };
+        // It is better not to begin a response than to break it off.
+        events.view_in(states)?;
         let fragment = is_full || self.is_fragment;
         Ok(Some(StoredResponse { events, count, bytes, prev_kv: options.prev_kv, fragment }))
     }
@@ -181,18 +200,20 @@ impl StoredDelivery {
     }
 
     /// Reads all its responses into memory at once. The first of them has the cost.
-    pub fn load(mut self, newest: &KvView) -> Result<Vec<Delivery>, Refusal> {
+    pub fn load(mut self, states: &ReadableStates) -> Result<Vec<Delivery>, Refusal> {
         let mut deliveries = Vec::new();
         while !self.is_done() {
-            let Some(mut response) = self.cut(newest)? else { continue };
-            let mut events = Vec::with_capacity(response.count);
+            let Some(mut response) = self.cut(states)? else { continue };
+            let (options, mut events) = (response.events.filter.options, Vec::new());
             while !response.events.is_done() {
-                response.events.read(newest, |event| {
+                response.events.read(states, |event| {
                     events.push(event.clone());
                     true
                 })?;
             }
-            let StoredResponse { prev_kv, fragment, .. } = response;
+            let StoredResponse { count, bytes, prev_kv, fragment, .. } = response;
+            let read = (events.len(), events.iter().map(|event| options.cost(event)).sum());
+            assert_eq!(read, (count, bytes), "a response has the size that it announces");
             deliveries.push(Delivery {
                 stream: self.stream,
                 id: self.id,
@@ -206,15 +227,6 @@ impl StoredDelivery {
 }
 
 impl EventSpan {
-    pub(super) fn new(
-        filter: EventFilter,
-        revisions: Range<Revision>,
-        view: &KvView,
-        config: &HubConfig,
-    ) -> EventSpan {
-        EventSpan { filter, revisions, scan_max: config.scan_max, view: Some(view.clone()) }
-    }
-
     /// Whether all events are read.
     #[must_use]
     pub fn is_done(&self) -> bool {
@@ -222,37 +234,40 @@ impl EventSpan {
     }
 
     /// One bounded step: passes on the next events until `take` returns `false`. That event comes again in
-    /// the next step. `newest` must be at least as new as the hub's state was.
+    /// the next step.
     pub fn read(
         &mut self,
-        newest: &KvView,
+        states: &ReadableStates,
         mut take: impl FnMut(&Event) -> bool,
     ) -> Result<(), Refusal> {
-        let view = match &self.view {
-            Some(view) => view,
-            None if self.is_intact_in(newest) => newest,
-            None => return Err(Refusal::Compacted),
-        };
-        let (EventFilter { keys, options }, rest) = (&self.filter, &mut self.revisions);
-        let end = rest.end;
-        let changes = view.changes(rest.start).take_while(|change| change.revision() < end);
-        for (nth, change) in changes.enumerate() {
-            let is_wanted = || options.wants(change.is_deletion()) && keys.contain(change.key());
-            if nth == self.scan_max || is_wanted() && !take(&change.event()) {
-                rest.start = change.revision();
-                return Ok(());
-            }
+        if self.is_done() {
+            return Ok(());
         }
-        rest.start = end;
+        let (view, Range { start, end }) = (self.view_in(states)?, self.revisions.clone());
+        let EventFilter { keys, options } = &self.filter;
+        let changes = view.changes(start).take_while(|change| change.revision() < end);
+        let left = changes.enumerate().find(|(nth, change)| {
+            let is_wanted = || options.wants(change.is_deletion()) && keys.contain(change.key());
+            *nth == self.scan_max
+                || is_wanted() && !take(&without_compacted(change.event(), self.compacted))
+        });
+        self.revisions.start = left.map_or(end, |(_, change)| change.revision());
         Ok(())
     }
 
-    /// Whether a state has the unread events and their previous versions.
-    fn is_intact_in(&self, view: &KvView) -> bool {
-        view.compacted() < self.revisions.start.main
+    /// A state that has the unread events, and the previous versions that they need.
+    pub(super) fn view_in<'a>(&self, states: &'a ReadableStates) -> Result<&'a KvView, Refusal> {
+        let Range { start, end } = self.revisions;
+        let needs_previous = self.filter.options.prev_kv && start.main > self.compacted;
+        let oldest = start.main - i64::from(needs_previous);
+        let has_all = |view: &&KvView| view.compacted() <= oldest && view.revision() >= end.main;
+        states.iter().find(has_all).ok_or(Refusal::Compacted)
     }
 }
 
-fn after(revision: Revision) -> Revision {
-    Revision { sub: revision.sub + 1, ..revision }
+/// An event of the compacted revision has no previous version, as in etcd. The history has that until the
+/// compaction reaches it, but a response must be the same each time that it is read.
+pub(super) fn without_compacted(mut event: Event, compacted: i64) -> Event {
+    event.prev.take_if(|_| event.revision.main <= compacted);
+    event
 }

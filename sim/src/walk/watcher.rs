@@ -249,7 +249,9 @@ fn next_delivery(hub: &mut Hub, loaded: &mut VecDeque<Delivery>) -> Option<Deliv
         match hub.poll_within(|delivery| delivery.revision % 3 != 0)? {
             Outgoing::Whole(delivery) => return Some(delivery),
             Outgoing::Stored(stored) => {
-                loaded.extend(stored.load(&hub.view().kv).expect("the hub's state has its events"));
+                loaded.extend(
+                    stored.load(hub.readable_states()).expect("the hub's state has its events"),
+                );
             }
         }
     }

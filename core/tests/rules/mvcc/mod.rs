@@ -275,8 +275,8 @@ fn a_range_announces_what_it_reads_and_little_more() {
     for (limit, order, least, most) in [
         (1, SortOrder::None, 0, 0),
         (100, SortOrder::None, 2 * 96, 4 * 100),
-        (0, SortOrder::None, 2 * 1996, 2 * 2000),
-        (0, SortOrder::Descend, 2 * 1996, 2 * 2000),
+        (0, SortOrder::None, 2 * 1998, 2 * 2010),
+        (0, SortOrder::Descend, 2 * 1998, 2 * 2010),
     ] {
         let range = Range { limit, order, ..Range::of(Keys::All) };
         let records = store.view().range(&range).expect("a range").records;

@@ -72,7 +72,7 @@ fn watch() -> impl Strategy<Value = Watch> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let transaction = prop::collection::vec((0u8..6, prop::bool::weighted(0.7)), 1..4);
+    let transaction = prop::collection::vec((0u8..6, prop::bool::weighted(0.7)), 1..9);
     let transactions = prop::collection::vec(transaction, 0..4);
     let stream = 0..STREAMS;
     prop_oneof![
@@ -169,8 +169,12 @@ impl World {
             match outgoing {
                 Outgoing::Whole(delivery) => self.on_delivery(delivery, false),
                 Outgoing::Stored(stored) => {
-                    let loaded = stored.load(&self.hub.view().kv).expect("none is compacted since");
-                    if let Some(refused) = &refused {
+                    let loaded =
+                        stored.load(self.hub.readable_states()).expect("none is compacted since");
+                    // At the compacted revision they lose their previous versions.
+                    if let Some(refused) =
+                        refused.as_ref().filter(|_| self.hub.view().kv.compacted() <= 0)
+                    {
                         assert_eq!(format!("{loaded:?}"), format!("{:?}", [refused]));
                     }
                     loaded.into_iter().for_each(|it| self.on_delivery(it, refused.is_none()));
