@@ -4,7 +4,7 @@ use crate::neighbours::{FLAGS, PUT, TXN, WATCH, assert_others_are_served, call, 
 use crate::with_flags;
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::process::Server;
-use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::{etcdserverpb as pb, v3electionpb as election};
 use pb::request_op::Request;
 use prost::Message;
 
@@ -35,6 +35,11 @@ async fn next(conn: &mut Conn) -> Option<pb::WatchResponse> {
 fn with_previous(key: &str, range_end: &str) -> pb::WatchCreateRequest {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
     pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() }
+}
+
+async fn compact(server: &Server, revision: i64) {
+    let compaction = pb::CompactionRequest { revision, physical: true };
+    call(server, "/etcdserverpb.KV/Compact", &compaction).await;
 }
 
 async fn slow_connection(server: &Server) -> Conn {
@@ -68,9 +73,11 @@ fn a_stream_whose_unread_events_are_compacted_gets_all_of_them_or_ends() {
         let mut conn = slow_connection(server).await;
         watch(&mut conn, vec![with_previous("/large", ""); 40]).await;
         call(server, PUT, &put("/large".into(), MB)).await;
-        call(server, PUT, &put("/other".into(), 1)).await;
-        let compaction = pb::CompactionRequest { revision: 3, physical: true };
-        call(server, "/etcdserverpb.KV/Compact", &compaction).await;
+        // The states before the last two compactions are kept for a while.
+        for revision in 3..6 {
+            call(server, PUT, &put("/other".into(), 1)).await;
+            compact(server, revision).await;
+        }
         let mut ended = 0;
         for _ in 0..40 {
             match next(&mut conn).await {
@@ -111,6 +118,8 @@ fn a_huge_deletion_is_read_from_the_history_by_each_watch_that_it_concerns() {
         let all =
             pb::DeleteRangeRequest { key: "/k/".into(), range_end: "/k0".into(), prev_kv: false };
         call(server, "/etcdserverpb.KV/DeleteRange", &all).await;
+        // It takes nothing from those who read on.
+        compact(server, 2 + KEYS as i64 / 100).await;
         for ((_, deleted, responses), mut conn) in table.into_iter().zip(readers) {
             let mut keys = Vec::new();
             for nth in 1..=responses {
@@ -123,5 +132,31 @@ fn a_huge_deletion_is_read_from_the_history_by_each_watch_that_it_concerns() {
             assert!(keys.into_iter().eq(deleted.map(|nth| format!("/k/{nth:05}"))));
         }
         assert_others_are_served(server, before).await;
+    });
+}
+
+#[test]
+fn observers_that_read_nothing_hold_no_values() {
+    with_flags(&FLAGS, async |server| {
+        call(server, PUT, &put("/election/leader".into(), MB)).await;
+        let before = server.usage().expect("it lives").anonymous;
+        let request = election::LeaderRequest { name: "/election".into() }.encode_to_vec();
+        let mut conns = Vec::new();
+        for _ in 0..40 {
+            let mut conn = slow_connection(server).await;
+            conn.call(&Method::new("/v3electionpb.Election/Observe"), &request);
+            conn.flush().await.expect("it is open");
+            conns.push(conn);
+        }
+        assert_others_are_served(server, before).await;
+        call(server, PUT, &put("/election/leader".into(), MB / 2)).await;
+        assert!(metric(server, "keel_client_memory_bytes", "") < 20 * MB as u64);
+        for (conn, len) in (0..conns.len()).flat_map(|conn| [(conn, MB), (conn, MB / 2)]) {
+            let Ok(ConnectionEvent::Message(_, bytes)) = conns[conn].next().await else {
+                panic!("it ends")
+            };
+            let leader = election::LeaderResponse::decode(bytes).expect("a response");
+            assert_eq!(leader.kv.map(|kv| kv.value.len()), Some(len));
+        }
     });
 }

@@ -24,7 +24,7 @@ pub(super) struct Output {
     pub(super) window: i64,
     /// Streams with data, whose own windows are open, in the order of their turns.
     pub(super) waiting: VecDeque<usize>,
-    /// The data of all streams that is not in `bytes` yet.
+    /// The data of all streams that is not in `bytes` yet. What is partly there counts whole: its memory is one.
     pub(super) unsent: usize,
     /// Whether the client has made its table of headers smaller, which the next block must confirm.
     pub(super) owes_table_size: bool,
@@ -36,6 +36,8 @@ pub(super) struct Outbox {
     /// How many bytes of data the client takes. It may be negative after a change of settings.
     pub(super) window: i64,
     data: Bytes,
+    /// The length that `data` had at first.
+    counted: usize,
     end: Option<End>,
     /// Whether the stream is among those that wait for their turn.
     is_waiting: bool,
@@ -93,7 +95,7 @@ impl Output {
 
 impl Outbox {
     pub(super) fn new(window: i64) -> Outbox {
-        Outbox { window, data: Bytes::new(), end: None, is_waiting: false }
+        Outbox { window, data: Bytes::new(), counted: 0, end: None, is_waiting: false }
     }
 
     /// Whether everything was sent, so that there may be more.
@@ -105,12 +107,13 @@ impl Outbox {
     pub(super) fn put(&mut self, data: Bytes, output: &mut Output) {
         assert!(self.data.is_empty(), "the caller waits until it is sent");
         output.unsent += data.len();
-        self.data = data;
+        (self.counted, self.data) = (data.len(), data);
     }
 
     /// Drops what was not sent.
     pub(super) fn discard(&mut self, output: &mut Output) {
-        output.unsent -= std::mem::take(&mut self.data).len();
+        output.unsent -= std::mem::take(&mut self.counted);
+        self.data = Bytes::new();
     }
 
     pub(super) fn finish(&mut self, end: End) {
@@ -148,13 +151,12 @@ impl Outbox {
             output.bytes.extend_from_slice(&now);
             self.window -= now.len() as i64;
             output.window -= now.len() as i64;
-            output.unsent -= now.len();
         }
         if !self.data.is_empty() {
             return Sent::Partly;
         }
         // An empty slice would keep the whole buffer.
-        self.data = Bytes::new();
+        self.discard(output);
         match self.end.take() {
             None => Sent::All,
             Some(End::Data) => Sent::Finished,

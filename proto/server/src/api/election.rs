@@ -9,7 +9,7 @@ use super::key_queue::{
 };
 use super::open_streams::StreamEnd;
 use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
-use crate::admission::Account;
+use super::version_source::VersionSource;
 use bytes::Bytes;
 use election::ElectionService;
 use futures_util::stream;
@@ -125,16 +125,6 @@ fn leader_response(header: Option<pb::ResponseHeader>, kv: Bytes) -> election::L
     election::LeaderResponse { header, kv: Some(Stored(kv)) }
 }
 
-/// A response with a large value, which waits for room in the budget.
-async fn large_response(
-    fields: election::LeaderResponse,
-    kv: Stored,
-    account: Account,
-) -> Result<Pieces, Status> {
-    let memory = account.reserve(kv.0.len()).await?;
-    Pieces::of_version(&fields, (2, kv), memory)
-}
-
 type NextLeader =
     Pin<Box<dyn Future<Output = Result<(election::LeaderResponse, Observer), Status>> + Send>>;
 
@@ -156,12 +146,14 @@ impl Stream for Observation {
         let Some(next) = &mut self.next else { return Poll::Ready(None) };
         let ended = match next.as_mut().poll(cx) {
             Poll::Ready(Ok((mut answer, observer))) => {
-                let account = observer.by.account.clone();
+                let (account, handle) =
+                    (observer.by.account.clone(), observer.context.handle.clone());
                 self.next = Some(Box::pin(observer.next()));
                 let Some(kv) = answer.kv.take_if(|kv| kv.0.len() > PIECE_BYTES) else {
                     return Poll::Ready(Some(Ok(answer)));
                 };
-                self.large.send(stream::once(large_response(answer, kv, account)));
+                let kv = VersionSource::new(&kv.0, handle);
+                self.large.send(stream::iter([Pieces::of_version(&answer, (2, kv), &account)]));
                 return Poll::Pending;
             }
             Poll::Ready(Err(why)) => why,

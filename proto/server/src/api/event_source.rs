@@ -1,6 +1,6 @@
 //! Reads the events of a watch response in bounded steps, from memory or from the history.
 
-use crate::node::handle::Handle;
+use crate::node::hub::SharedStates;
 use keel_core::Event;
 use keel_core::watch::EventSpan;
 use keel_wire::messages::wire::Change;
@@ -11,7 +11,7 @@ use tonic::Status;
 #[derive(Debug)]
 pub(super) enum EventSource {
     Memory { events: Arc<[Event]>, next: usize },
-    History(EventSpan, Handle),
+    History(EventSpan, SharedStates),
 }
 
 /// Events as the fields of a response, encoded in parts of any size. Between two parts nothing refers to a
@@ -47,8 +47,8 @@ impl EventSource {
                 *next += events[*next..].iter().take_while(|event| take(event)).count();
                 Ok(())
             }
-            EventSource::History(span, handle) => {
-                span.read(&handle.latest().kv, take).map_err(|_| overtaken())
+            EventSource::History(span, states) => {
+                states.read(|states| span.read(states, take)).map_err(|_| overtaken())
             }
         }
     }

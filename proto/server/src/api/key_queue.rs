@@ -9,7 +9,6 @@ use super::cleanup::Caller;
 use super::event_source::EventSource;
 use super::identity::CallerIdentity;
 use crate::admission::Charge;
-use crate::node::handle::Handle;
 use crate::node::hub::{HubStream, memory_of};
 use bytes::Bytes;
 use keel_core::mvcc::record::{self, Fields};
@@ -278,15 +277,13 @@ impl ServiceContext {
         let permit = self.admit_watch(by, &keys).await.map_err(to_unknown_error)?;
         let stream = self.hub.open_for(Some(&by.account));
         stream.create_permitted(Watch { keys: Some(keys), start, ..Watch::default() }, permit);
-        let (handle, memory) = (self.handle.clone(), by.account.charge(0));
-        Ok(KeyChanges { stream, handle, events: None, memory, revision: 0 })
+        Ok(KeyChanges { stream, events: None, memory: by.account.charge(0), revision: 0 })
     }
 }
 
 /// The events of some keys, one by one.
 pub(super) struct KeyChanges {
     stream: HubStream,
-    handle: Handle,
     /// The events that were received and not yet returned, and what they take.
     events: Option<EventSource>,
     memory: Charge,
@@ -306,7 +303,7 @@ impl KeyChanges {
                 Some(Outgoing::Stored(stored)) => {
                     self.revision = stored.revision;
                     self.events =
-                        Some(EventSource::History(stored.into_events(), self.handle.clone()));
+                        Some(EventSource::History(stored.into_events(), self.stream.states()));
                     continue;
                 }
                 // The member stops, and its watches end first.

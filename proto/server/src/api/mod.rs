@@ -31,6 +31,7 @@ mod span_attributes;
 mod splice;
 mod top;
 mod unary;
+mod version_source;
 mod watch;
 
 pub use access::{Access, OverTls};

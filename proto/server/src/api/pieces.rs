@@ -5,6 +5,7 @@ use super::ENCODING;
 use super::event_source::EventFields;
 use super::splice::Splice;
 use super::unary::PREFIX;
+use super::version_source::VersionSource;
 use crate::admission::{Account, Charge};
 use bytes::Bytes;
 use flate2::Compression;
@@ -30,8 +31,18 @@ use tonic::{Request, Status};
 /// The size of a piece, and of the largest response that is encoded at once.
 pub(crate) const PIECE_BYTES: usize = 32 * 1024;
 
+/// The size of a piece of a stream whose connection is short of memory. Each stream that is not read keeps one.
+const SMALL_PIECE_BYTES: usize = 4 * 1024;
+
 /// The pieces that are encoded in one turn.
 const PIECES_PER_TURN: usize = 4;
+
+/// The same for events in memory, which are only copied. A stream must get its whole window between two
+/// batches of writes, or it falls behind.
+const EVENT_PIECES_PER_TURN: usize = 32;
+
+/// The memory of a compression in progress.
+const ENCODER_BYTES: usize = 384 * 1024;
 
 /// The largest message, as in etcd.
 const MESSAGE_MAX: u64 = i32::MAX as u64;
@@ -72,6 +83,8 @@ enum Part {
     Records(u8, RecordList),
     /// The events of a watch response.
     Events(Box<EventFields>),
+    /// An encoded key-value.
+    Version(Box<VersionSource>),
 }
 
 /// A message with its prefix, which is being sent.
@@ -80,6 +93,7 @@ pub(super) struct Pieces {
     encoding: Encoding,
     account: Account,
     sent: usize,
+    per_turn: usize,
     compression: WhenCompressed,
     memory: Vec<Charge>,
 }
@@ -90,7 +104,7 @@ pub(super) struct Pieces {
 enum WhenCompressed {
     /// It waits for that memory.
     Reserve,
-    /// It takes the place of events that count for the connection already.
+    /// It takes the place of events that count for the connection already, if there is room to compress them.
     Replace,
     /// It is sent as it is, which gRPC allows for any message.
     Skip,
@@ -253,7 +267,7 @@ impl Pieces {
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
         let (account, compression) = (account.clone(), WhenCompressed::Reserve);
-        Ok(Pieces { encoding, account, sent: 0, compression, memory })
+        Ok(Pieces { encoding, account, sent: 0, per_turn: PIECES_PER_TURN, compression, memory })
     }
 
     /// A watch response, of which `fields` has all but the events. `memory` is what they take, if they
@@ -267,20 +281,25 @@ impl Pieces {
         let mut encoding = Encoding::of(fields);
         encoding.len += events.left() as u64;
         encoding.parts.push_back(Part::Events(Box::new(events)));
-        let compression = memory.as_ref().map_or(WhenCompressed::Skip, |_| WhenCompressed::Replace);
+        let (compression, per_turn) = match memory {
+            Some(_) => (WhenCompressed::Replace, EVENT_PIECES_PER_TURN),
+            None => (WhenCompressed::Skip, PIECES_PER_TURN),
+        };
         let pieces = Pieces::new(encoding, false, account, Vec::from_iter(memory))?;
-        Ok(Pieces { compression, ..pieces })
+        Ok(Pieces { compression, per_turn, ..pieces })
     }
 
-    /// A message whose last field is a version, for which `memory` is reserved.
+    /// A message whose last field is a version.
     pub(super) fn of_version(
         fields: &impl Message,
-        (number, version): (u8, Stored),
-        memory: Charge,
+        (number, version): (u32, VersionSource),
+        account: &Account,
     ) -> Result<Pieces, Status> {
-        let encoding = Encoding::of(fields).records(number, None, vec![version]);
-        let pieces = Pieces::new(encoding, false, &memory.account().clone(), vec![memory])?;
-        Ok(Pieces { compression: WhenCompressed::Replace, ..pieces })
+        let len = version.left() as u64;
+        let version = Encoding { parts: [Part::Version(Box::new(version))].into(), len };
+        let pieces =
+            Pieces::new(Encoding::of(fields).message(number, version), false, account, Vec::new())?;
+        Ok(Pieces { compression: WhenCompressed::Skip, ..pieces })
     }
 
     pub(super) fn into_body(self) -> Body {
@@ -291,10 +310,12 @@ impl Pieces {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.encoding.parts.is_empty() {
             self.sent += 1;
-            if self.sent.is_multiple_of(PIECES_PER_TURN) {
+            if self.sent.is_multiple_of(self.per_turn) {
                 self.account.turn().await;
             }
-            let piece = self.encoding.next_piece()?;
+            let has_room = self.account.has_room_to_keep(PIECE_BYTES);
+            let piece =
+                self.encoding.next_piece(if has_room { PIECE_BYTES } else { SMALL_PIECE_BYTES })?;
             if !piece.is_empty() {
                 return Ok(Some(piece));
             }
@@ -304,10 +325,13 @@ impl Pieces {
 
     /// The message for a call that is compressed.
     async fn compressed(mut self) -> Result<Pieces, Status> {
-        if self.compression == WhenCompressed::Skip {
-            return Ok(self);
-        }
-        let mut memory = self.account.reserve(0).await?;
+        let mut memory = match self.compression {
+            WhenCompressed::Reserve => self.account.reserve(ENCODER_BYTES).await?,
+            WhenCompressed::Replace if self.account.has_room_to_keep(ENCODER_BYTES) => {
+                self.account.charge(ENCODER_BYTES)
+            }
+            WhenCompressed::Replace | WhenCompressed::Skip => return Ok(self),
+        };
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let mut skipped = PREFIX;
         while let Some(piece) = self.next().await? {
@@ -315,11 +339,13 @@ impl Pieces {
                 self.account.turn().await;
                 encoder.write_all(part)?;
                 if self.compression == WhenCompressed::Reserve {
-                    memory.resize(encoder.get_ref().capacity()).await?;
+                    memory.resize(ENCODER_BYTES + encoder.get_ref().capacity()).await?;
                 }
             }
         }
-        let bytes = Bytes::from(encoder.finish()?);
+        let bytes = encoder.finish()?;
+        memory.set(bytes.capacity().min(memory.bytes()));
+        let bytes = Bytes::from(bytes);
         let pieces = (0..bytes.len()).step_by(PIECE_BYTES);
         let pieces =
             pieces.map(|at| Part::Piece(bytes.slice(at..bytes.len().min(at + PIECE_BYTES))));
@@ -366,8 +392,9 @@ impl Encoding {
         all
     }
 
-    /// Encodes about [`PIECE_BYTES`], or what one step of a list yields.
-    fn next_piece(&mut self) -> Result<Bytes, Status> {
+    /// Encodes about [`PIECE_BYTES`], or what one step of a list yields. Events and versions end a piece
+    /// at `stream_max` more bytes.
+    fn next_piece(&mut self, stream_max: usize) -> Result<Bytes, Status> {
         let mut out = Vec::new();
         while out.len() < PIECE_BYTES {
             match self.parts.pop_front() {
@@ -391,10 +418,18 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Events(mut events)) => {
-                    let room = PIECE_BYTES - out.len();
+                    let room = stream_max.min(PIECE_BYTES - out.len());
                     events.encode(&mut out, room)?;
                     if events.left() > 0 {
                         self.parts.push_front(Part::Events(events));
+                    }
+                    break;
+                }
+                Some(Part::Version(mut version)) => {
+                    let room = stream_max.min(PIECE_BYTES - out.len());
+                    version.encode(&mut out, room)?;
+                    if version.left() > 0 {
+                        self.parts.push_front(Part::Version(version));
                     }
                     break;
                 }
@@ -505,7 +540,7 @@ mod tests {
         assert_eq!(encoding.len, whole.len() as u64);
         let mut sent = Vec::new();
         while !encoding.parts.is_empty() {
-            sent.extend(encoding.next_piece().expect("it is in memory"));
+            sent.extend(encoding.next_piece(PIECE_BYTES).expect("it is in memory"));
         }
         assert!(sent == whole);
     }

@@ -256,18 +256,16 @@ impl WatchStream {
 fn stored_responses(
     context: ServiceContext,
     by: CallerIdentity,
-    stored: Box<StoredDelivery>,
+    stored: (Box<StoredDelivery>, hub::SharedStates),
 ) -> impl Stream<Item = Result<Pieces, Status>> {
-    stream::try_unfold((context, by, stored), async |(context, by, mut stored)| {
+    stream::try_unfold((context, by, stored), async |(context, by, (mut stored, states))| {
         let StoredResponse { events, count, bytes, prev_kv, fragment } = loop {
             if stored.is_done() {
                 return Ok(None);
             }
             by.account.turn().await;
-            match stored.cut(&context.handle.latest().kv) {
-                Ok(Some(response)) => break response,
-                Ok(None) => {}
-                Err(_) => return Err(overtaken()),
+            if let Some(response) = states.read(|it| stored.cut(it)).map_err(|_| overtaken())? {
+                break response;
             }
         };
         context.metrics.count_stored_events(count);
@@ -275,10 +273,9 @@ fn stored_responses(
         let header = context.header_now(stored.revision);
         let fields =
             pb::WatchResponse { header, watch_id: stored.id, fragment, ..Default::default() };
-        let events =
-            EventFields::new(EventSource::History(events, context.handle.clone()), prev_kv, bytes);
+        let events = EventFields::new(EventSource::History(events, states.clone()), prev_kv, bytes);
         let pieces = Pieces::of_events(&fields, events, &by.account, None)?;
-        Ok(Some((pieces, (context, by, stored))))
+        Ok(Some((pieces, (context, by, (stored, states)))))
     })
 }
 
@@ -366,6 +363,7 @@ impl Stream for WatchStream {
                 None => this.has_sent_large = true,
             },
             Poll::Ready(Some(Outgoing::Stored(stored))) => {
+                let stored = (stored, this.stream.states());
                 this.large.send(stored_responses(this.context.clone(), this.by.clone(), stored));
                 this.has_sent_large = true;
             }

@@ -27,10 +27,12 @@ use tokio::sync::mpsc;
 
 mod mailbox;
 mod routes;
+mod states;
 
 pub(crate) use mailbox::memory_of;
 use mailbox::{MailboxReceiver, MailboxSender, mailbox};
 use routes::{HubRoute, RoutedBatch};
+pub(crate) use states::SharedStates;
 
 /// Bytes of responses that may be in flight to a stream.
 const WINDOW: usize = 1024 * 1024;
@@ -223,6 +225,11 @@ impl HubStream {
         polled
     }
 
+    /// What the stored events that it has received are read from.
+    pub(crate) fn states(&self) -> SharedStates {
+        self.deliveries.states()
+    }
+
     fn send_input(&self, input: HubInput) {
         self.hub.call(HubCall::Input(input));
     }
@@ -249,6 +256,8 @@ pub struct HubRunner {
     /// It is dropped with its last stream.
     hub: Option<Hub>,
     streams: BTreeMap<StreamId, MailboxSender>,
+    /// What the streams read stored events from.
+    states: SharedStates,
     counts: Option<HubCounts>,
 }
 
@@ -256,7 +265,14 @@ impl HubRunner {
     /// A runner whose hubs begin with the newest state of the handle.
     #[must_use]
     pub fn new(config: HubConfig, handle: Handle) -> HubRunner {
-        HubRunner { config, handle, hub: None, streams: BTreeMap::new(), counts: None }
+        HubRunner {
+            config,
+            handle,
+            hub: None,
+            streams: BTreeMap::new(),
+            states: SharedStates::default(),
+            counts: None,
+        }
     }
 
     /// The same runner, with metrics of its streams and watches.
@@ -307,7 +323,8 @@ impl HubRunner {
 
     /// Delivers all responses. Returns when the next [`HubCall::Tick`] is due at the latest.
     pub fn settle(&mut self) -> Option<Instant> {
-        let events_sent = self.hub.as_mut().map_or(0, |hub| deliver(hub, &self.streams));
+        let events_sent =
+            self.hub.as_mut().map_or(0, |hub| deliver(hub, &self.streams, &self.states));
         if let Some(counts) = &mut self.counts {
             counts.update_counts(
                 self.hub.as_ref().map_or(Counts::default(), Hub::counts),
@@ -317,12 +334,20 @@ impl HubRunner {
         if self.streams.is_empty() {
             self.hub = None;
         }
+        match self.hub.as_ref().filter(|hub| hub.has_stored_events()) {
+            Some(hub) => self.states.publish(hub),
+            None => self.states.clear(),
+        }
         self.hub.as_ref().and_then(Hub::deadline)
     }
 }
 
 /// Moves all responses of a hub into the mailboxes. Returns the number of their events.
-fn deliver(hub: &mut Hub, streams: &BTreeMap<StreamId, MailboxSender>) -> usize {
+fn deliver(
+    hub: &mut Hub,
+    streams: &BTreeMap<StreamId, MailboxSender>,
+    states: &SharedStates,
+) -> usize {
     let mut events_sent = 0;
     loop {
         let mut found = None;
@@ -339,10 +364,17 @@ fn deliver(hub: &mut Hub, streams: &BTreeMap<StreamId, MailboxSender>) -> usize 
         };
         match outgoing {
             Outgoing::Stored(stored) if mailbox.needs_whole() => {
-                let loaded = stored.load(&hub.view().kv).expect("the hub's state has its events");
-                loaded.into_iter().for_each(|delivery| send(hub, Outgoing::Whole(delivery)));
+                match stored.load(hub.readable_states()) {
+                    Ok(loaded) => loaded.into_iter().for_each(|it| send(hub, Outgoing::Whole(it))),
+                    Err(_) => mailbox.end(),
+                }
             }
-            outgoing => send(hub, outgoing),
+            Outgoing::Stored(stored) => {
+                states.publish(hub);
+                mailbox.read_from(states);
+                send(hub, Outgoing::Stored(stored));
+            }
+            whole => send(hub, whole),
         }
     }
 }

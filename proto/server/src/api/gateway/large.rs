@@ -3,7 +3,7 @@
 //! The server encodes fields in the order of their numbers, so the items of a list follow each other.
 
 use super::conversion::{CUT_OFF, to_json};
-use crate::admission::Account;
+use crate::admission::{Account, Charge};
 use crate::api::pieces::PIECE_BYTES;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,6 +25,8 @@ pub(super) struct JsonConverter {
     output: Vec<u8>,
     /// The bytes that are still to come of a large key or value that has begun.
     value_left: usize,
+    /// What the input takes.
+    memory: Charge,
 }
 
 struct OpenMessage {
@@ -46,6 +48,7 @@ impl JsonConverter {
             input: first.into(),
             output: Vec::new(),
             value_left: 0,
+            memory: Charge::default(),
         };
         converter.begin(kind, len);
         converter
@@ -75,6 +78,7 @@ impl JsonConverter {
             }
             let data = rest.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
             self.input.extend_from_slice(&data.ok_or_else(|| Status::internal(CUT_OFF))?);
+            self.memory = account.charge(self.input.capacity());
         }
         Ok(None)
     }

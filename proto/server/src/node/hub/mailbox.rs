@@ -4,6 +4,7 @@
 //! tokio's channels cycle through blocks of 32 items, which makes events to so many watchers
 //! notably more expensive.
 
+use super::SharedStates;
 use crate::admission::{Account, Charge, Outcome, Resource};
 use crate::telemetry::metrics::QueuedEvents;
 use keel_core::Event;
@@ -46,6 +47,8 @@ struct MailboxState {
     is_paused: bool,
     /// Whether the stream takes only responses that are in memory.
     needs_whole: bool,
+    /// What it reads the others from, once there is one.
+    states: Option<SharedStates>,
     /// Takes the events that leave the mailbox out of the metric of pending ones.
     events: Option<QueuedEvents>,
 }
@@ -112,6 +115,18 @@ impl MailboxSender {
         self.0.lock_state().needs_whole
     }
 
+    /// Tells the stream what to read stored events from.
+    pub(super) fn read_from(&self, states: &SharedStates) {
+        self.0.lock_state().states.get_or_insert_with(|| states.clone());
+    }
+
+    /// Ends the stream after the responses that are queued already.
+    pub(super) fn end(&self) {
+        let mut inner = self.0.lock_state();
+        inner.over = true;
+        inner.wake();
+    }
+
     /// Whether the connection may keep a response in memory.
     pub(super) fn has_room_for(&self, delivery: &Delivery) -> bool {
         let bytes = memory_of(delivery);
@@ -121,6 +136,12 @@ impl MailboxSender {
     /// Queues a response. `pause` is called if the connection has no memory for more.
     pub(super) fn send(&self, outgoing: Outgoing, pause: impl FnOnce()) {
         let mut inner = self.0.lock_state();
+        if inner.over {
+            if let Some(events) = &mut inner.events {
+                events.take(&outgoing);
+            }
+            return;
+        }
         let bytes = inner.memory.bytes() + memory_while_waiting(&outgoing);
         inner.memory.set(bytes);
         let account = inner.memory.account();
@@ -140,13 +161,15 @@ impl MailboxSender {
 
 impl Drop for MailboxSender {
     fn drop(&mut self) {
-        let mut inner = self.0.lock_state();
-        inner.over = true;
-        inner.wake();
+        self.end();
     }
 }
 
 impl MailboxReceiver {
+    pub(super) fn states(&self) -> SharedStates {
+        self.0.lock_state().states.clone().unwrap_or_default()
+    }
+
     /// The next response. `resume` is called when the last one is gone after a pause.
     pub(super) fn poll(
         &self,
