@@ -74,11 +74,14 @@ impl JsonConverter {
             account.turn().await;
             while self.output.len() < 2 * PIECE_BYTES && self.convert_field()? {}
             if !self.output.is_empty() {
+                // The client may never take this piece, so the buffer of what is converted is released.
+                self.input = BytesMut::from(&self.input[..]);
+                self.memory = account.charge(self.input.len());
+                self.output.shrink_to_fit();
                 return Ok(Some(std::mem::take(&mut self.output).into()));
             }
             let data = rest.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
             self.input.extend_from_slice(&data.ok_or_else(|| Status::internal(CUT_OFF))?);
-            self.memory = account.charge(self.input.capacity());
         }
         Ok(None)
     }
