@@ -127,7 +127,7 @@ impl Proxy {
         }
         let window = reserve_window(share, path, &message).await?;
         // A list would wait for the windows of its own connection, which wait for room themselves.
-        let for_whole = if window.is_some() { &self.upstream.share } else { share };
+        let for_whole = if window.is_some() { &share.second() } else { share };
         self.respond(path, headers, message, for_whole).await?.into_http(share, window)
     }
 

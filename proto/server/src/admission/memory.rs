@@ -280,6 +280,18 @@ mod tests {
     }
 
     #[test]
+    fn the_second_account_of_a_connection_waits_neither_for_the_first_nor_for_that_of_another() {
+        let admission = budget();
+        let (one, other) = (admission.open("a:1"), admission.open("b:1"));
+        let reserve =
+            |account: Account| now(account.reserve(13 * MB)).map(|it| it.expect("it fits"));
+        let held = [reserve(one.clone()), reserve(one.second())];
+        assert!(held.iter().all(Option::is_some));
+        assert!(reserve(one.second()).is_none(), "it is the same each time");
+        assert!(reserve(other.second()).is_some());
+    }
+
+    #[test]
     fn a_reservation_waits_for_room_and_is_refused_if_none_comes() {
         let admission = budget();
         let (one, other) = (admission.open("a:1"), admission.open("b:1"));

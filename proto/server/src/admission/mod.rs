@@ -24,7 +24,7 @@ use keel_core::Instant;
 use keel_host::Host;
 use memory::{ConnectionMemory, MemoryBudget};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use turns::Turns;
 
 /// What the clients of a member share; clones share it. The default one limits nothing.
@@ -56,6 +56,8 @@ struct AccountState {
     host: Arc<str>,
     /// The user of its last call; empty if there is none.
     user: Mutex<Arc<str>>,
+    /// See [`Account::second`].
+    second: OnceLock<Account>,
 }
 
 impl Admission {
@@ -84,6 +86,7 @@ impl Admission {
                 number: member.connections.fetch_add(1, Ordering::Relaxed),
                 host: address.rsplit_once(':').map_or(address, |(host, _)| host).into(),
                 user: Mutex::default(),
+                second: OnceLock::new(),
             })
         }))
     }
@@ -124,6 +127,16 @@ impl Account {
         if **user != *name {
             *user = name.into();
         }
+    }
+
+    /// Another account of the same connection, for memory that must not wait for what this one has reserved.
+    pub(crate) fn second(&self) -> Account {
+        let Some(account) = &self.0 else { return Account::default() };
+        let (member, turns) = (Some(Arc::clone(&account.member)), account.turns.clone());
+        account
+            .second
+            .get_or_init(|| Admission { member, turns }.open(&format!("{}:", account.host)))
+            .clone()
     }
 
     /// Its name in a queue.

@@ -64,6 +64,12 @@ impl ClientShare {
         ClientShare(request.get::<Account>().cloned().unwrap_or_default())
     }
 
+    /// Another share of the same connection, for memory that must not wait for what this one has reserved.
+    #[must_use]
+    pub fn second(&self) -> ClientShare {
+        ClientShare(self.0.second())
+    }
+
     /// Counts bytes that are there already.
     #[must_use]
     pub fn hold(&self, bytes: usize) -> HeldBytes {
