@@ -39,7 +39,7 @@ use std::time::Duration;
 use table::Table;
 
 /// Large puts exceed etcd's default quota within seconds.
-const ROOM: &str = "--quota-backend-bytes=8589934592";
+const QUOTA_BYTES: usize = 8 << 30;
 
 fn main() -> ExitCode {
     let args = BenchArgs::read(std::env::args_os());
@@ -203,7 +203,8 @@ async fn one_after_the_other(
 
 /// The flags of a server. Where one is repeated, the last counts.
 fn flags(args: &BenchArgs, program: &Program) -> Vec<String> {
-    [&[String::from(ROOM)][..], &args.server_args, &program.flags].concat()
+    let quota = QUOTA_BYTES.max(args.megabytes.saturating_mul(2_000_000));
+    [&[format!("--quota-backend-bytes={quota}")][..], &args.server_args, &program.flags].concat()
 }
 
 async fn start_cluster(
