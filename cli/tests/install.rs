@@ -24,6 +24,8 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     install
         .args(["install", "keel-cli", "--debug", "--root=.", "--target-dir"])
         .arg(kept.join("target"));
+    // It compiles several times faster so.
+    install.arg("--config=profile.dev.package.keel-core.opt-level=0");
     if std::env::var_os("KEEL_UNLOCKED").is_none() {
         install.arg("--locked");
     }
