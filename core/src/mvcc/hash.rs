@@ -1,6 +1,7 @@
 //! etcd's HashKV. The result must equal etcd's, because members compare their hashes.
 
 use super::history::VersionRef;
+use super::read_ahead::ScanWindow;
 use super::sparse::Positions;
 use super::view::KvView;
 use crc::{CRC_32_ISCSI, Crc, Digest, Table};
@@ -27,27 +28,25 @@ pub struct Hash {
 /// Of the versions up to the compacted revision, only those are included that are current at the
 /// hashed revision. If no key exists at the hashed revision, etcd includes all versions that its
 /// database still has: those that are current at the compacted revision. The hash of a compaction
-/// is an exception, because etcd then keeps the newest tombstones. A first pass over the history
-/// finds the versions to include.
+/// is an exception, because etcd then keeps the newest tombstones.
+///
+/// A first pass finds the versions that are superseded. It reads only the changes since the last finished
+/// compaction, which has removed what earlier ones superseded.
 #[derive(Clone)]
 pub struct Hasher {
     view: KvView,
     revision: i64,
     compacted: i64,
-    live_versions: LiveVersions,
-    /// Whether this is the hash of a compaction.
-    compacting: bool,
-    position: u64,
+    /// The revision whose current versions are included.
+    current_at: i64,
+    /// Whether the hash starts again for the compacted revision, unless a current version is found.
+    may_repeat: bool,
+    superseded: Positions,
+    /// Whether this is the first pass.
     marking: bool,
+    position: u64,
+    window: ScanWindow,
     digest: Digest<'static, u32, Table<16>>,
-}
-
-/// The versions that are current at a revision.
-#[derive(Clone)]
-struct LiveVersions {
-    revision: i64,
-    positions: Positions,
-    count: u64,
 }
 
 impl core::fmt::Debug for Hasher {
@@ -61,28 +60,32 @@ impl Hasher {
     /// Hashes everything up to a readable revision.
     pub(super) fn new(view: KvView, revision: i64) -> Hasher {
         let compacted = view.compacted();
-        Hasher::from_view(view, compacted, revision, false)
+        let may_repeat = compacted > 0 && revision > compacted;
+        Hasher { may_repeat, ..Hasher::start(view, compacted, revision, revision) }
     }
 
     /// Hashes the records that a compaction to `revision` scans. `compacted` is the previous
     /// compacted revision.
     pub(super) fn compaction(view: KvView, compacted: i64, revision: i64) -> Hasher {
-        Hasher::from_view(view, compacted, revision, true)
+        Hasher::start(view, compacted, revision, revision)
     }
 
-    fn from_view(view: KvView, compacted: i64, revision: i64, compacting: bool) -> Hasher {
+    fn start(view: KvView, compacted: i64, revision: i64, current_at: i64) -> Hasher {
         let mut digest = CASTAGNOLI.digest();
         digest.update(b"key");
         // Before the first compaction, all versions are included and no first pass is needed.
         let marking = compacted > 0;
+        let finished = view.unfinished_compaction().map_or(compacted, |it| it.previous);
         Hasher {
+            position: if marking { view.state().history.position_of(finished) } else { 0 },
             view,
             revision,
             compacted,
-            live_versions: LiveVersions::at(revision),
-            compacting,
-            position: 0,
+            current_at,
+            may_repeat: false,
+            superseded: Positions::default(),
             marking,
+            window: ScanWindow::default(),
             digest,
         }
     }
@@ -90,33 +93,45 @@ impl Hasher {
     /// Processes up to `max` records, fewer if their values are large. Returns `true` when the hash
     /// is complete.
     pub fn step(&mut self, max: usize) -> bool {
-        let history = &self.view.state().history;
         let mut visits = 0;
         while visits < max {
+            let state = self.view.state();
+            self.window.advance(&state.history, state.read_ahead, self.position);
+            let last = if self.marking { self.current_at } else { self.revision };
             visits += 1;
-            let next = history.scan(self.position).next();
-            let Some(found) = next.filter(|found| found.link.main <= self.revision) else {
-                if !self.marking {
+            let Some(found) =
+                state.history.scan(self.position).next().filter(|it| it.link.main <= last)
+            else {
+                if self.end_pass() {
                     return true;
-                }
-                self.position = 0;
-                let is_empty =
-                    self.live_versions.count == 0 && self.live_versions.revision > self.compacted;
-                self.marking = is_empty && !self.compacting;
-                if self.marking {
-                    self.live_versions = LiveVersions::at(self.compacted);
                 }
                 continue;
             };
             self.position = found.position + 1;
             if self.marking {
-                self.live_versions.mark(&found);
-            } else if found.link.main > self.compacted
-                || self.live_versions.positions.contains(found.position)
-            {
+                if let Some(prev) = found.prev() {
+                    self.superseded.insert(prev);
+                }
+                continue;
+            }
+            let is_current = !found.link.tombstone && !self.superseded.contains(found.position);
+            self.may_repeat &= !is_current;
+            if is_current || found.link.main > self.compacted {
                 hash_version(&mut self.digest, &found);
                 visits += found.record.len() / BYTES_PER_VISIT;
             }
+        }
+        false
+    }
+
+    /// Starts the next pass. Returns `true` if there is none.
+    fn end_pass(&mut self) -> bool {
+        if self.marking {
+            (self.marking, self.position, self.window) = (false, 0, ScanWindow::default());
+        } else if self.may_repeat {
+            *self = Hasher::start(self.view.clone(), self.compacted, self.revision, self.compacted);
+        } else {
+            return true;
         }
         false
     }
@@ -126,28 +141,6 @@ impl Hasher {
     pub fn hash(&self) -> Hash {
         let hash = self.digest.clone().finalize();
         Hash { hash, revision: self.revision, compacted: self.compacted }
-    }
-}
-
-impl LiveVersions {
-    /// An empty set.
-    fn at(revision: i64) -> LiveVersions {
-        LiveVersions { revision, positions: Positions::default(), count: 0 }
-    }
-
-    /// Processes a version. Versions must be passed in the order of their positions.
-    fn mark(&mut self, found: &VersionRef<'_>) {
-        if found.link.main > self.revision {
-            return;
-        }
-        if let Some(prev) = found.prev().filter(|prev| self.positions.contains(*prev)) {
-            self.positions.remove(prev);
-            self.count -= 1;
-        }
-        if !found.link.tombstone {
-            self.positions.insert(found.position);
-            self.count += 1;
-        }
     }
 }
 

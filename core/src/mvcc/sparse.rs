@@ -205,12 +205,6 @@ impl Positions {
         *self.0.get_or_insert(at / 64, || 0) |= 1 << (at % 64);
     }
 
-    pub(super) fn remove(&mut self, at: u64) {
-        if let Some(word) = self.0.get_mut(at / 64) {
-            *word &= !(1 << (at % 64));
-        }
-    }
-
     pub(super) fn contains(&self, at: u64) -> bool {
         self.0.get(at / 64).is_some_and(|word| word & 1 << (at % 64) != 0)
     }

@@ -4,7 +4,7 @@
 use super::commands::{format_record, reopened};
 use bytes::Bytes;
 use keel_core::command::{Delete, Op, Put, Range, Txn};
-use keel_core::mvcc::{Chunk, Compaction, KvView, Store};
+use keel_core::mvcc::{Chunk, Compaction, KvView, Store, Stored};
 use keel_core::{Keys, LeaseId, Refusal};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -201,6 +201,32 @@ fn compare_events(view: &KvView, model: &Model) {
     assert_eq!(actual, expected);
 }
 
+/// Checks a hash against its definition, whichever versions a compaction has removed so far.
+fn compare_hash(view: &KvView, at: i64) {
+    let hash = view.hash(at).expect("a readable revision");
+    let records: Vec<Stored> = view.records().filter(|it| it.revision.main <= at).collect();
+    let current = |at| view.range(&Range { revision: at, ..Range::of(Keys::All) });
+    // The hash of a compaction is kept, and is of versions that are gone.
+    if hash.compacted != view.compacted() {
+        return;
+    }
+    let mut kept = current(at).expect("it is readable").records;
+    if kept.is_empty() && hash.compacted > 0 {
+        kept = current(hash.compacted).expect("it is readable").records;
+    }
+    let mut hashed = Vec::from(*b"key");
+    for Stored { revision, tombstone, record } in records {
+        if revision.main > hash.compacted || kept.contains(&record) {
+            hashed.extend(revision.main.to_be_bytes());
+            hashed.push(b'_');
+            hashed.extend(revision.sub.to_be_bytes());
+            hashed.extend(tombstone.then_some(b't'));
+            hashed.extend(record);
+        }
+    }
+    assert_eq!(hash.hash, crc::Crc::<u32>::new(&crc::CRC_32_ISCSI).checksum(&hashed), "at {at}");
+}
+
 fn adopt(store: &mut Store) {
     let chunks: Vec<Chunk> = store.view().chunks().collect();
     for chunk in chunks {
@@ -264,6 +290,8 @@ proptest! {
             compare(&view, &model, &span(9, 3), (model.revision + model.compacted.max(0)) / 2);
             compare(&view, &model, &span(7, 0), model.compacted.max(1));
             compare(&view, &model, &span(3, 1), model.compacted - 1);
+            compare_hash(&view, model.revision);
+            compare_hash(&view, (model.revision + model.compacted.max(1)) / 2);
         }
         compare_events(&store.view(), &model);
         for (view, model) in kept {
