@@ -129,6 +129,8 @@ pub struct Node {
     held_orders: Vec<(Ticket, crate::Order)>,
     /// The steps that compaction and defragmentation have waited for large writes. The next one waits as long.
     steps_owed: u64,
+    /// The inputs since the last of those steps was due.
+    inputs_since_step: u64,
     compactor: Compactor,
     checkpoints: CheckpointSchedule,
     /// The leader as of the last step, and whether this member was leading.
@@ -193,6 +195,7 @@ impl Node {
             behind: Vec::new(),
             held_orders: Vec::new(),
             steps_owed: 0,
+            inputs_since_step: 0,
             compactor: Compactor::new(config.auto_compaction, now, revision),
             checkpoints: CheckpointSchedule::new(start.applied.0),
             leader: NodeId::NONE,
@@ -221,12 +224,14 @@ impl Node {
         node
     }
 
-    /// Runs due timers, then processes one input.
+    /// Runs due timers, then processes one input. Inputs that come together should have the same time.
     pub fn step(&mut self, now: Instant, input: Input) {
         assert!(now >= self.now, "time goes back from {:?} to {now:?}", self.now);
+        let is_first = now > self.now || matches!(input, Input::Tick);
         self.now = now;
         self.raft.tick(now);
         self.run_due_timers();
+        self.run_background_step(is_first);
         self.is_apply_behind &= !matches!(input, Input::Tick);
         self.process_input(input);
         if !self.is_apply_behind {

@@ -4,10 +4,13 @@ use super::proposals::InternalProposal;
 use super::reads::RETRY;
 use super::{Node, PendingTicket};
 use crate::command::{Command, Refusal};
-use crate::limits::LEASE_REVOKE_RATE;
+use crate::limits::{COMPACT_MAX, LEASE_REVOKE_RATE};
 use crate::note::Note;
 use crate::types::{Instant, NodeId, Ticket};
 use alloc::vec::Vec;
+
+/// A compaction visits each new version three times, so with this many it stays ahead of puts.
+const INPUTS_PER_STEP: u64 = COMPACT_MAX as u64 / 4;
 
 impl Node {
     /// Runs all timers that are due.
@@ -17,19 +20,30 @@ impl Node {
         if self.leads || mutant!(OldLeaderExpires) {
             self.expire_leases();
         }
-        if self.prepared.is_none() {
-            self.run_compact_step();
-            self.run_defragment_step();
-        }
-        self.steps_owed = match self.store.compacting() || self.defragmentation.is_some() {
-            true if self.prepared.is_some() => self.steps_owed + 1,
-            true => self.steps_owed.saturating_sub(1),
-            false => 0,
-        };
         let revision = self.store.revision();
         if let Some(revision) = self.compactor.tick(self.now, revision, self.leads) {
             let command = Command::Compact { revision, physical: false };
             self.propose_internal(command, InternalProposal::AutoCompaction { revision });
+        }
+    }
+
+    /// Runs a step of compaction and of defragmentation for the first of the inputs that come together, and
+    /// then for every [`INPUTS_PER_STEP`]th. A step may wait for the disk, and the outputs of all these inputs
+    /// wait for it.
+    pub(super) fn run_background_step(&mut self, is_first: bool) {
+        if is_first || self.inputs_since_step == INPUTS_PER_STEP {
+            self.inputs_since_step = 0;
+            if self.prepared.is_some() {
+                self.steps_owed += 1;
+            } else {
+                self.run_compact_step();
+                self.run_defragment_step();
+                self.steps_owed = self.steps_owed.saturating_sub(1);
+            }
+        }
+        self.inputs_since_step += 1;
+        if !self.store.compacting() && self.defragmentation.is_none() {
+            self.steps_owed = 0;
         }
     }
 

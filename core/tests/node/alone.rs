@@ -368,6 +368,27 @@ fn a_physical_compaction_is_answered_when_it_is_done() {
     );
 }
 
+/// A step may wait for the disk, so one for each request would hold a batch of them up for seconds.
+#[test]
+fn inputs_that_come_together_share_the_steps_of_a_compaction() {
+    let mut world = World::start(config());
+    for _ in 0..4000 {
+        world.put("k", 0).expect("a put");
+    }
+    world.propose(Command::Compact { revision: 4001, physical: false });
+    world.sync();
+    // The microseconds since the batch before, its inputs, and the steps that run with them.
+    for (later, inputs, steps) in [(1, 1, 1), (1, 64, 1), (1, 65, 2), (1, 1024, 16), (0, 1, 1)] {
+        world.now = world.now.after(Duration::from_micros(later));
+        world.notes.clear();
+        for _ in 0..inputs {
+            world.renew(7);
+        }
+        let ran = world.notes.iter().filter(|it| matches!(it, Note::CompactionStep { .. }));
+        assert_eq!(ran.count(), steps, "{inputs} inputs");
+    }
+}
+
 #[test]
 fn a_physical_compaction_may_take_longer_than_the_timeout_of_requests() {
     let mut world = World::start(config());

@@ -302,12 +302,11 @@ impl<H: Host, D: Disk> Driver<H, D> {
 
     /// Passes the waiting writes to the node as far as there is room. Returns whether there were any.
     fn admit_waiting_writes(&mut self) -> bool {
-        let mut has_admitted = false;
+        let mut admitted_at = None;
         while let Some(write) = self.writes.next(self.pipeline()) {
-            self.step_call(self.now(), write);
-            has_admitted = true;
+            self.step_call(*admitted_at.get_or_insert_with(|| self.now()), write);
         }
-        has_admitted
+        admitted_at.is_some()
     }
 
     fn pipeline(&self) -> Pipeline {
