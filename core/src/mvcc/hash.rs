@@ -1,7 +1,6 @@
 //! etcd's HashKV. The result must equal etcd's, because members compare their hashes.
 
 use super::history::VersionRef;
-use super::read_ahead::ScanWindow;
 use super::sparse::Positions;
 use super::view::KvView;
 use crc::{CRC_32_ISCSI, Crc, Digest, Table};
@@ -45,7 +44,6 @@ pub struct Hasher {
     /// Whether this is the first pass.
     marking: bool,
     position: u64,
-    window: ScanWindow,
     digest: Digest<'static, u32, Table<16>>,
 }
 
@@ -85,7 +83,6 @@ impl Hasher {
             may_repeat: false,
             superseded: Positions::default(),
             marking,
-            window: ScanWindow::default(),
             digest,
         }
     }
@@ -95,12 +92,10 @@ impl Hasher {
     pub fn step(&mut self, max: usize) -> bool {
         let mut visits = 0;
         while visits < max {
-            let state = self.view.state();
-            self.window.advance(&state.history, state.read_ahead, self.position);
+            let history = &self.view.state().history;
             let last = if self.marking { self.current_at } else { self.revision };
             visits += 1;
-            let Some(found) =
-                state.history.scan(self.position).next().filter(|it| it.link.main <= last)
+            let Some(found) = history.scan(self.position).next().filter(|it| it.link.main <= last)
             else {
                 if self.end_pass() {
                     return true;
@@ -127,7 +122,7 @@ impl Hasher {
     /// Starts the next pass. Returns `true` if there is none.
     fn end_pass(&mut self) -> bool {
         if self.marking {
-            (self.marking, self.position, self.window) = (false, 0, ScanWindow::default());
+            (self.marking, self.position) = (false, 0);
         } else if self.may_repeat {
             *self = Hasher::start(self.view.clone(), self.compacted, self.revision, self.compacted);
         } else {

@@ -136,11 +136,6 @@ impl History {
         self.chunks.get(at / CHUNK_POSITIONS)?.front()
     }
 
-    /// The sealed chunks from this number on, each with its bytes if they may be in a file.
-    pub(super) fn packed_from(&self, first: u64) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
-        self.chunks.iter_from(first).map(|(number, records)| (number, records.packed_bytes()))
-    }
-
     /// The bytes of a live version. They are not read.
     pub(super) fn bytes_at(&self, at: u64) -> Option<&[u8]> {
         self.raw(at).map(|(_, raw)| raw)

@@ -289,24 +289,19 @@ fn a_range_announces_what_it_reads_and_little_more() {
 }
 
 #[test]
-fn a_compaction_reads_the_versions_that_stay_once_and_announces_them() {
+fn a_compaction_reads_the_versions_that_stay_once() {
     use keel_core::command::Put;
     use keel_core::mvcc::Compaction;
-    use std::cell::Cell;
-    thread_local!(static ANNOUNCED: Cell<usize> = Cell::default());
     let mut store = keel_core::mvcc::Store::new();
-    store.set_read_ahead(Some(|chunks| ANNOUNCED.set(ANNOUNCED.get() + chunks.count())));
     let mut compact_after = |puts: usize| {
         for nth in 0..puts {
             let key = bytes::Bytes::from(nth.to_string());
             store.put(&Put { key, ..Put::default() }, &|_| true).expect("a put");
         }
-        ANNOUNCED.set(0);
         store.compact(store.view().revision()).expect("it is new");
         (0..).find(|_| store.compact_step(64) == Compaction::Idle).expect("it ends")
     };
     compact_after(1000 * 64);
     let steps = compact_after(10);
     assert!((1000..1010).contains(&steps), "{steps}");
-    assert!((1000..1010).contains(&ANNOUNCED.get()), "{}", ANNOUNCED.get());
 }
