@@ -9,6 +9,7 @@ use super::history::History;
 use super::newest::NewestVersion;
 use super::prefix::Prefix;
 use core::cmp::Ordering;
+use core::ops::Range;
 
 /// The maximum number of keys in a leaf.
 pub(super) const LEAF_KEYS_MAX: usize = 64;
@@ -18,7 +19,7 @@ const TOMBSTONE_BIT: u64 = 1 << 63;
 /// A leaf with up to 64 keys.
 #[derive(Clone, Debug)]
 pub(super) struct Leaf {
-    /// The common prefix of all keys.
+    /// A common prefix of all keys.
     prefix: Prefix,
     len: usize,
     /// The number of keys whose newest version is not a tombstone.
@@ -147,15 +148,28 @@ impl Leaf {
         self.len -= 1;
     }
 
-    /// Moves the keys from `nth` on to a new leaf. Both leaves get the longest common prefix of
-    /// their keys.
+    /// Moves the keys from `nth` on to a new leaf.
     pub(super) fn split(&mut self, history: &History, nth: usize) -> Leaf {
-        let mut right = Leaf::empty();
-        right.rebuild(history, &self.slots[nth..self.len]);
-        let left: [u64; LEAF_KEYS_MAX] = self.slots;
-        let len = nth;
-        self.rebuild(history, &left[..len]);
+        let mut right = self.clone();
+        right.keep(history, nth..self.len);
+        self.keep(history, 0..nth);
         right
+    }
+
+    /// Drops all keys but these. Each key may have to come from the disk, so they are read only if a longer
+    /// prefix may tell equal heads apart.
+    fn keep(&mut self, history: &History, kept: Range<usize>) {
+        self.len = kept.len();
+        self.heads.copy_within(kept.clone(), 0);
+        self.slots.copy_within(kept, 0);
+        self.live = self.live_before(self.len);
+        let (heads, slots) = (&self.heads[..self.len], self.slots);
+        let first_byte = |head: &u64| head.to_be_bytes()[0];
+        if heads.windows(2).any(|pair| pair[0] == pair[1])
+            && heads.first().map(first_byte) == heads.last().map(first_byte)
+        {
+            self.rebuild(history, &slots[..self.len]);
+        }
     }
 
     /// Adds the keys of the next leaf to the right.
@@ -219,4 +233,28 @@ pub(super) fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
     let (words, others) = (one.as_chunks::<8>().0, other.as_chunks::<8>().0);
     let known = 8 * words.iter().zip(others).take_while(|(a, b)| a == b).count();
     known + one[known..].iter().zip(&other[known..]).take_while(|(a, b)| a == b).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::format;
+    use alloc::vec::Vec;
+
+    /// The history is empty, so a read would panic.
+    #[test]
+    fn a_split_reads_no_key_while_the_heads_differ() {
+        let keys: Vec<_> = (0..LEAF_KEYS_MAX).map(|nth| format!("/pods/{nth:02}")).collect();
+        let slot = |position: u64| Slot { position, tombstone: position.is_multiple_of(4) };
+        let versions: Vec<_> = keys
+            .iter()
+            .zip(0..)
+            .map(|(key, at)| NewestVersion::new(key.as_bytes(), slot(at)))
+            .collect();
+        let (history, mut left) = (History::default(), Leaf::of(&versions));
+        let right = left.split(&history, 40);
+        assert_eq!((left.len(), left.live(), left.slot(39)), (40, 30, slot(39)));
+        assert_eq!((right.len(), right.live(), right.slot(0)), (24, 18, slot(40)));
+        assert_eq!(right.search(&history, b"/pods/50a"), Err(11));
+    }
 }
