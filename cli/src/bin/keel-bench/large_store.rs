@@ -78,7 +78,8 @@ pub(crate) async fn huge(
     let mut figures = vec![cost("fill s", begun.elapsed().as_secs_f64())];
     let (mut conn, before) = (member.port.connect().await?, header(member).await?);
     let mut load = ApiServer::new(member);
-    let compact = pb::CompactionRequest { revision: before.revision, physical: true };
+    // The first compaction of the load may be for the current revision.
+    let compact = pb::CompactionRequest { revision: before.revision - 1, physical: true };
     let compaction = Method::new("/etcdserverpb.KV/Compact");
     let compacted = async {
         // A compaction of this size may outlast the server's timeout for requests.
