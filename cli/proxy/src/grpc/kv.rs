@@ -125,7 +125,7 @@ impl Kv {
         let answer = self.shown(answer, Namespace::ranged, share).await?;
         match &answer {
             _ if !anybody => {}
-            UnaryResponse::Whole(message) => {
+            UnaryResponse::Whole(message) | UnaryResponse::Reserved(message, _) => {
                 self.cache.borrow_mut().keep(began, name, read, revision, message);
             }
             UnaryResponse::Arriving(_) => self.cache.borrow_mut().forget(&name),
@@ -152,12 +152,12 @@ impl Kv {
         };
         let known = newest.get();
         for _ in 0..=ROUNDS * self.upstream.width() {
-            let answer =
-                self.upstream.call(path, headers.clone(), request).await?.whole(share).await?;
+            let (answer, held) =
+                self.upstream.call(path, headers.clone(), request).await?.reserved(share).await?;
             let revision = revision(&answer)?;
             if revision >= known {
                 newest.set(revision.max(newest.get()));
-                return Ok(UnaryResponse::Whole(answer));
+                return Ok(UnaryResponse::within(answer, held));
             }
         }
         Err(Status::unknown(
@@ -273,9 +273,10 @@ impl Kv {
         if self.namespace.is_all() {
             return Ok(answer);
         }
-        let mut answer: M = read(answer.whole(share).await?)?;
+        let (answer, held) = answer.reserved(share).await?;
+        let mut answer: M = read(answer)?;
         leave(&self.namespace, &mut answer);
-        Ok(UnaryResponse::Whole(answer.encode_to_vec().into()))
+        Ok(UnaryResponse::within(answer.encode_to_vec().into(), held))
     }
 }
 

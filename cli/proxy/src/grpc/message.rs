@@ -47,7 +47,12 @@ fn seal(mut framed: BytesMut) -> Bytes {
 
 /// A response with one message.
 pub(super) fn answered(message: &[u8]) -> Response<Body> {
-    let body = Full::new(enframed(message));
+    answered_framed(enframed(message))
+}
+
+/// The same for a message that has its frame.
+pub(super) fn answered_framed(framed: Bytes) -> Response<Body> {
+    let body = Full::new(framed);
     let end = async { Some(Ok::<_, Infallible>(end(&Status::ok("")))) };
     begun(Body::new(body.with_trailers(end)))
 }

@@ -2,7 +2,7 @@
 //! client takes it, and costs its window. Only one that the proxy has to change is held whole.
 
 use super::connection::{MemberBody, Pool, STREAM_WINDOW};
-use super::message::{FramedMessages, answered, begun, read};
+use super::message::{FramedMessages, answered, answered_framed, begun, enframed, read};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use keel_server::{ClientShare, HeldBytes};
@@ -21,6 +21,9 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(super) enum UnaryResponse {
     /// Its message.
     Whole(Bytes),
+    /// A large message with the room for it. That stays reserved until the client has taken the message, so
+    /// that its next ones wait.
+    Reserved(Bytes, HeldBytes),
     /// A large one, which is still arriving.
     Arriving(ArrivingResponse),
 }
@@ -55,17 +58,36 @@ impl UnaryResponse {
         })
     }
 
-    /// The message, when there is room for it and for a changed copy.
-    pub(super) async fn whole(self, share: &ClientShare) -> Result<Bytes, Status> {
+    /// The message, with room for it and for a changed copy if it is large.
+    pub(super) async fn reserved(
+        self,
+        share: &ClientShare,
+    ) -> Result<(Bytes, Option<HeldBytes>), Status> {
         match self {
-            UnaryResponse::Whole(message) => Ok(message),
+            UnaryResponse::Whole(message) => Ok((message, None)),
+            UnaryResponse::Reserved(message, held) => Ok((message, Some(held))),
             UnaryResponse::Arriving(arriving) => {
                 let held = share.reserve(2 * arriving.len).await;
-                let _held = held.map_err(|refusal| arriving.refused(refusal))?;
-                let message = only_message(arriving.messages).await?;
-                Ok(Bytes::from_owner(HeldMessage { message, _held }))
+                let held = held.map_err(|refusal| arriving.refused(refusal))?;
+                Ok((only_message(arriving.messages).await?, Some(held)))
             }
         }
+    }
+
+    /// The inverse of [`reserved`](UnaryResponse::reserved).
+    pub(super) fn within(message: Bytes, held: Option<HeldBytes>) -> UnaryResponse {
+        match held {
+            Some(held) => UnaryResponse::Reserved(message, held),
+            None => UnaryResponse::Whole(message),
+        }
+    }
+
+    /// The message, which counts in the budget until it is dropped.
+    pub(super) async fn whole(self, share: &ClientShare) -> Result<Bytes, Status> {
+        Ok(match self.reserved(share).await? {
+            (message, Some(_held)) => Bytes::from_owner(HeldMessage { message, _held }),
+            (message, None) => message,
+        })
     }
 
     /// The response for a client with this share, and with the window that it may have reserved.
@@ -76,6 +98,14 @@ impl UnaryResponse {
     ) -> Result<Response<Body>, Status> {
         let arriving = match self {
             UnaryResponse::Whole(message) => return Ok(answered(&message)),
+            UnaryResponse::Reserved(message, mut held) => {
+                let message = enframed(&{ message });
+                held.shrink_to(message.len());
+                return Ok(answered_framed(Bytes::from_owner(HeldMessage {
+                    message,
+                    _held: held,
+                })));
+            }
             UnaryResponse::Arriving(arriving) => arriving,
         };
         if window.is_none() {

@@ -21,7 +21,14 @@ pub struct ClientShare(Account);
 /// Bytes that count for a [`ClientShare`] until this is dropped.
 #[derive(Debug, Default)]
 pub struct HeldBytes {
-    _charge: Charge,
+    charge: Charge,
+}
+
+impl HeldBytes {
+    /// Gives back what is more than so many bytes.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        self.charge.set(bytes.min(self.charge.bytes()));
+    }
 }
 
 #[derive(Clone)]
@@ -73,7 +80,7 @@ impl ClientShare {
     /// Counts bytes that are there already.
     #[must_use]
     pub fn hold(&self, bytes: usize) -> HeldBytes {
-        HeldBytes { _charge: self.0.charge(bytes) }
+        HeldBytes { charge: self.0.charge(bytes) }
     }
 
     /// Waits until there is room for bytes that are not there yet.
@@ -82,7 +89,7 @@ impl ClientShare {
     ///
     /// etcd's "too many requests", if no room comes.
     pub async fn reserve(&self, bytes: usize) -> Result<HeldBytes, Status> {
-        Ok(HeldBytes { _charge: self.0.reserve(bytes).await? })
+        Ok(HeldBytes { charge: self.0.reserve(bytes).await? })
     }
 
     /// The same for bytes that will seldom all be needed. A connection that holds next to nothing need not
