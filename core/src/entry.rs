@@ -36,6 +36,14 @@ pub enum Payload {
 }
 
 impl Payload {
+    /// The command of a client, if it is one.
+    pub(crate) fn command(&self) -> Option<&Command> {
+        match self {
+            Payload::Command(proposal) => Some(&proposal.command),
+            Payload::Empty | Payload::Change { .. } => None,
+        }
+    }
+
     /// The entry's data as it is encoded on disk and between members.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {

@@ -255,6 +255,11 @@ fn trimming(state: &State, previous: i64, hash: Option<Hash>) -> CompactionStep 
 /// Processes up to `max` changes from `at` on. Returns `false` when the compacted revision is
 /// reached.
 fn trim_versions(state: &mut State, at: &mut u64, revision: i64, max: usize) -> bool {
+    if let Some(read_ahead) = state.read_ahead {
+        // The size of a superseded version stands at the front of its chunk, which may be anywhere.
+        let changes = state.history.scan(*at).take(max).take_while(|it| it.link.main <= revision);
+        read_ahead(&mut changes.filter_map(|found| state.history.front_at(found.prev()?)));
+    }
     for _ in 0..max {
         let next = state.history.scan(*at).next().filter(|found| found.link.main <= revision);
         let Some(position) = next.map(|found| found.position) else { return false };

@@ -92,21 +92,24 @@ impl Leaf {
         self.slots[..nth].iter().filter(|raw| **raw & TOMBSTONE_BIT == 0).count()
     }
 
-    /// The index of a key, or the index where it must be inserted.
-    pub(super) fn search(&self, history: &History, key: &[u8]) -> Result<usize, usize> {
+    /// The indexes of the keys that only the history can tell from this one. Smaller keys come before them.
+    pub(super) fn candidates(&self, key: &[u8]) -> Range<usize> {
         let shared = key.len().min(self.prefix.len());
         match key[..shared].cmp(&self.prefix[..shared]) {
-            Ordering::Less => return Err(0),
-            Ordering::Greater => return Err(self.len),
-            Ordering::Equal if key.len() < self.prefix.len() => return Err(0),
+            Ordering::Less => return 0..0,
+            Ordering::Greater => return self.len..self.len,
+            Ordering::Equal if key.len() < self.prefix.len() => return 0..0,
             Ordering::Equal => {}
         }
         let wanted = head(&key[self.prefix.len()..]);
         let heads = &self.heads[..self.len];
         let from = heads.partition_point(|head| *head < wanted);
-        let to = from + heads[from..].partition_point(|head| *head == wanted);
-        // For keys with equal heads, the complete keys are compared.
-        let (mut low, mut high) = (from, to);
+        from..from + heads[from..].partition_point(|head| *head == wanted)
+    }
+
+    /// The index of a key, or the index where it must be inserted.
+    pub(super) fn search(&self, history: &History, key: &[u8]) -> Result<usize, usize> {
+        let Range { start: mut low, end: mut high } = self.candidates(key);
         while low < high {
             let middle = usize::midpoint(low, high);
             match history.key(self.slot(middle).position).cmp(key) {

@@ -1,11 +1,13 @@
-//! Tells a runtime which versions a read is about to visit.
+//! Tells a runtime which versions a read, a batch of writes or a compaction is about to visit.
 //!
 //! The history is in the order of revisions, so a range finds its versions all over the state files. If those
-//! are not in memory, a device delivers many at once several times faster than one after the other. A hash or a
-//! compaction announces nothing: it reads in the order of the files, which the kernel follows twice as fast by itself.
+//! are not in memory, a device delivers many at once several times faster than one after the other. What is
+//! read in the order of the files is not announced: the kernel follows that twice as fast by itself.
 
 use super::history::History;
-use crate::limits::STEP_KEYS;
+use super::store::Store;
+use crate::command::{Command, Delete, Keys, Op, Put, Range};
+use crate::limits::{APPLY_MAX, STEP_KEYS};
 
 /// Gets the bytes that will be read soon. It returns nothing, so no result depends on it, and it need not
 /// take any item.
@@ -13,6 +15,9 @@ pub type ReadAhead = fn(&mut dyn Iterator<Item = &[u8]>);
 
 /// The versions that a read visits before it announces any: many reads want only the first.
 const UNANNOUNCED: usize = 2;
+
+/// What is announced of a version that is replaced. Most writes need only its key.
+const REPLACED_BYTES: usize = 16 * 1024;
 
 /// How far a read has announced its versions. The window doubles, so a read that ends early has announced at
 /// most twice as many as it has visited.
@@ -47,4 +52,41 @@ impl ReadWindow {
         }
         self.left -= 1;
     }
+}
+
+impl Store {
+    /// Announces the newest versions of the keys that commands name, as far as one step applies them.
+    pub(crate) fn announce_writes<'a>(&self, commands: impl Iterator<Item = &'a Command> + Clone) {
+        let (tree, history) = (&self.state.tree, &self.state.history);
+        let Some(read_ahead) = self.state.read_ahead else { return };
+        let keys = commands.flat_map(named_keys).take(APPLY_MAX);
+        let positions = || keys.clone().flat_map(|key| tree.candidates(key)).take(APPLY_MAX);
+        read_ahead(&mut positions().filter_map(|at| history.front_at(at)));
+        let versions = positions().filter_map(|at| history.bytes_at(at));
+        read_ahead(&mut versions.map(|bytes| &bytes[..bytes.len().min(REPLACED_BYTES)]));
+    }
+}
+
+/// The single keys of a write, except those in nested transactions.
+fn named_keys(command: &Command) -> impl Iterator<Item = &[u8]> + Clone {
+    let (key, txn) = match command {
+        Command::Put(Put { key, .. }) | Command::Delete(Delete { keys: Keys::One(key), .. }) => {
+            (Some(key), None)
+        }
+        Command::Txn(txn) => (None, Some(txn)),
+        _ => (None, None),
+    };
+    let compares = txn.into_iter().flat_map(|txn| &txn.compares);
+    let compared = compares.filter_map(|compare| match &compare.keys {
+        Keys::One(key) => Some(key),
+        _ => None,
+    });
+    let ops = txn.into_iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+    let used = ops.filter_map(|op| match op {
+        Op::Put(Put { key, .. })
+        | Op::Delete(Delete { keys: Keys::One(key), .. })
+        | Op::Range(Range { keys: Keys::One(key), .. }) => Some(key),
+        _ => None,
+    });
+    key.into_iter().chain(compared).chain(used).map(|key| &key[..])
 }

@@ -80,7 +80,7 @@ impl Store {
         self.state.compacted
     }
 
-    /// Announces the versions that ranges of this store, and of its later views, are about to read.
+    /// Announces the versions that this store, and its later views, are about to read.
     pub fn set_read_ahead(&mut self, read_ahead: Option<super::ReadAhead>) {
         self.state.read_ahead = read_ahead;
     }

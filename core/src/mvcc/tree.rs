@@ -92,13 +92,22 @@ impl Tree {
 
     /// The position of a key's newest version.
     pub(super) fn get(&self, history: &History, key: &[u8]) -> Option<Slot> {
+        let leaf = self.leaf_for(key);
+        leaf.search(history, key).ok().map(|nth| leaf.slot(nth))
+    }
+
+    /// The positions that a search for a key may read.
+    pub(super) fn candidates(&self, key: &[u8]) -> impl Iterator<Item = u64> {
+        let leaf = self.leaf_for(key);
+        leaf.candidates(key).map(|nth| leaf.slot(nth).position)
+    }
+
+    fn leaf_for(&self, key: &[u8]) -> &Leaf {
         let mut node = &self.root;
         loop {
             match node {
                 TreeNode::Inner(inner) => node = inner.child(inner.child_index(key)),
-                TreeNode::Leaf(leaf) => {
-                    return leaf.search(history, key).ok().map(|nth| leaf.slot(nth));
-                }
+                TreeNode::Leaf(leaf) => return leaf,
             }
         }
     }

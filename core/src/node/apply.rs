@@ -22,7 +22,11 @@ impl Node {
         let most = if self.prepared.is_some() { 1 } else { APPLY_MAX };
         let (first, before) = self.applied;
         let (mut work, mut visited) = (Work::default(), 0);
-        for entry in self.raft.next_committed_within(most, large_bytes) {
+        let entries = self.raft.next_committed_within(most, large_bytes);
+        if self.prepared.is_none() && !entries.is_empty() {
+            self.store.announce_writes(entries.iter().filter_map(|entry| entry.payload.command()));
+        }
+        for entry in entries {
             let (index, term) = (entry.index, entry.term);
             assert!(index == self.applied.0.next(), "entries are applied without a gap");
             let keys = if visited < APPLY_MAX as u64 { self.prepare(&entry) } else { None };

@@ -129,8 +129,8 @@ pub struct Node {
     held_orders: Vec<(Ticket, crate::Order)>,
     /// The steps that compaction and defragmentation have waited for large writes. The next one waits as long.
     steps_owed: u64,
-    /// The inputs since the last of those steps was due.
-    inputs_since_step: u64,
+    /// The operations that inputs have brought since the last of those steps was due.
+    operations_since_step: u64,
     compactor: Compactor,
     checkpoints: CheckpointSchedule,
     /// The leader as of the last step, and whether this member was leading.
@@ -195,7 +195,7 @@ impl Node {
             behind: Vec::new(),
             held_orders: Vec::new(),
             steps_owed: 0,
-            inputs_since_step: 0,
+            operations_since_step: 0,
             compactor: Compactor::new(config.auto_compaction, now, revision),
             checkpoints: CheckpointSchedule::new(start.applied.0),
             leader: NodeId::NONE,
@@ -231,7 +231,7 @@ impl Node {
         self.now = now;
         self.raft.tick(now);
         self.run_due_timers();
-        self.run_background_step(is_first);
+        self.run_background_step(&input, is_first);
         self.is_apply_behind &= !matches!(input, Input::Tick);
         self.process_input(input);
         if !self.is_apply_behind {

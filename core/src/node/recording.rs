@@ -28,7 +28,7 @@ crate::code::code!(struct Node {
     renewals,
     behind,
     steps_owed,
-    inputs_since_step,
+    operations_since_step,
     compactor,
     checkpoints,
     leader,

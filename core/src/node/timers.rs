@@ -3,14 +3,17 @@
 use super::proposals::InternalProposal;
 use super::reads::RETRY;
 use super::{Node, PendingTicket};
-use crate::command::{Command, Refusal};
+use crate::command::{Command, Op, Refusal};
+use crate::entry::Payload;
+use crate::input::Input;
 use crate::limits::{COMPACT_MAX, LEASE_REVOKE_RATE};
 use crate::note::Note;
+use crate::raft::Body;
 use crate::types::{Instant, NodeId, Ticket};
 use alloc::vec::Vec;
 
 /// A compaction visits each new version three times, so with this many it stays ahead of puts.
-const INPUTS_PER_STEP: u64 = COMPACT_MAX as u64 / 4;
+const OPERATIONS_PER_STEP: u64 = COMPACT_MAX as u64 / 4;
 
 impl Node {
     /// Runs all timers that are due.
@@ -28,11 +31,11 @@ impl Node {
     }
 
     /// Runs a step of compaction and of defragmentation for the first of the inputs that come together, and
-    /// then for every [`INPUTS_PER_STEP`]th. A step may wait for the disk, and the outputs of all these inputs
+    /// then after every [`OPERATIONS_PER_STEP`]. A step may wait for the disk, and the outputs of all these inputs
     /// wait for it.
-    pub(super) fn run_background_step(&mut self, is_first: bool) {
-        if is_first || self.inputs_since_step == INPUTS_PER_STEP {
-            self.inputs_since_step = 0;
+    pub(super) fn run_background_step(&mut self, input: &Input, is_first: bool) {
+        if is_first || self.operations_since_step >= OPERATIONS_PER_STEP {
+            self.operations_since_step = 0;
             if self.prepared.is_some() {
                 self.steps_owed += 1;
             } else {
@@ -41,8 +44,9 @@ impl Node {
                 self.steps_owed = self.steps_owed.saturating_sub(1);
             }
         }
-        self.inputs_since_step += 1;
-        if !self.store.compacting() && self.defragmentation.is_none() {
+        if self.store.compacting() || self.defragmentation.is_some() {
+            self.operations_since_step += operations(input).max(1);
+        } else {
             self.steps_owed = 0;
         }
     }
@@ -117,5 +121,30 @@ impl Node {
                 InternalProposal::LeaseCheckpoint { renewals: Vec::new() },
             );
         }
+    }
+}
+
+/// The operations that an input brings, at most.
+fn operations(input: &Input) -> u64 {
+    fn count(ops: &[Op]) -> u64 {
+        let each = |op: &Op| match op {
+            Op::Txn(txn) => count(&txn.success).max(count(&txn.failure)),
+            _ => 1,
+        };
+        ops.iter().map(each).sum()
+    }
+    let of_command = |command: &Command| match command {
+        Command::Txn(txn) => count(&txn.success).max(count(&txn.failure)),
+        _ => 1,
+    };
+    let of_payload = |payload: &Payload| payload.command().map_or(1, of_command);
+    match input {
+        Input::Propose { proposal } => of_command(&proposal.command),
+        Input::Peer { message, .. } => match &message.body {
+            Body::Append { entries, .. } => entries.iter().map(|it| of_payload(&it.payload)).sum(),
+            Body::Propose { payloads } => payloads.iter().map(of_payload).sum(),
+            _ => 0,
+        },
+        _ => 0,
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::lone_member::{ME, SECOND, World, config};
 use bytes::Bytes;
-use keel_core::command::{AlarmAction, AlarmKind, Command, Delete, Keys, Put};
+use keel_core::command::{AlarmAction, AlarmKind, Command, Delete, Keys, Op, Put, Txn};
 use keel_core::entry::EntryKind;
 use keel_core::members::Member;
 use keel_core::node::{AutoCompaction, Config};
@@ -372,11 +372,14 @@ fn a_physical_compaction_is_answered_when_it_is_done() {
 #[test]
 fn inputs_that_come_together_share_the_steps_of_a_compaction() {
     let mut world = World::start(config());
-    for _ in 0..4000 {
+    for _ in 0..5000 {
         world.put("k", 0).expect("a put");
     }
-    world.propose(Command::Compact { revision: 4001, physical: false });
+    world.propose(Command::Compact { revision: 5001, physical: false });
     world.sync();
+    let steps_run = |world: &World| {
+        world.notes.iter().filter(|it| matches!(it, Note::CompactionStep { .. })).count()
+    };
     // The microseconds since the batch before, its inputs, and the steps that run with them.
     for (later, inputs, steps) in [(1, 1, 1), (1, 64, 1), (1, 65, 2), (1, 1024, 16), (0, 1, 1)] {
         world.now = world.now.after(Duration::from_micros(later));
@@ -384,9 +387,42 @@ fn inputs_that_come_together_share_the_steps_of_a_compaction() {
         for _ in 0..inputs {
             world.renew(7);
         }
-        let ran = world.notes.iter().filter(|it| matches!(it, Note::CompactionStep { .. }));
-        assert_eq!(ran.count(), steps, "{inputs} inputs");
+        assert_eq!(steps_run(&world), steps, "{inputs} inputs");
     }
+    // Otherwise the history would grow faster than it is compacted.
+    world.now = world.now.after(SECOND / 1000);
+    world.notes.clear();
+    for _ in 0..8 {
+        let success = vec![Op::Put(Put { key: "k".into(), ..Put::default() }); 32];
+        world.propose(Command::Txn(Txn { success, ..Txn::default() }));
+    }
+    assert_eq!(steps_run(&world), 4, "each operation of a transaction counts");
+}
+
+#[test]
+fn writes_and_compactions_announce_the_old_versions_that_they_read() {
+    use std::cell::RefCell;
+    thread_local!(static ANNOUNCED: RefCell<Vec<Vec<Vec<u8>>>> = RefCell::default());
+    let mut world = World::start(config());
+    for nth in 0..640 {
+        world.put(&format!("key{nth:03}"), 0).expect("a put");
+    }
+    world.node.set_read_ahead(Some(|slices| {
+        ANNOUNCED.with_borrow_mut(|calls| calls.push(slices.map(<[u8]>::to_vec).collect()));
+    }));
+    let put = |key: &'static str| Put { key: key.into(), ..Put::default() };
+    world.propose(Command::Put(put("key007")));
+    world.propose(Command::Put(put("new")));
+    world.propose(Command::Txn(Txn { success: vec![Op::Put(put("key100"))], ..Txn::default() }));
+    world.propose(Command::Delete(Delete { keys: Keys::One("key500".into()), prev_kv: false }));
+    world.settle();
+    let [fronts, versions] = ANNOUNCED.take().try_into().expect("two calls for the whole batch");
+    assert_eq!((fronts.len(), versions.len()), (3, 3));
+    for (version, key) in versions.iter().zip([b"key007", b"key100", b"key500"]) {
+        assert!(version.windows(key.len()).any(|part| part == key), "{version:?}");
+    }
+    world.ask(Command::Compact { revision: 645, physical: true }).expect("a compaction");
+    assert_eq!(ANNOUNCED.take().concat(), fronts);
 }
 
 #[test]
