@@ -5,6 +5,7 @@
 //! read in the order of the files is not announced: the kernel follows that twice as fast by itself.
 
 use super::history::History;
+use super::state::State;
 use super::store::Store;
 use crate::command::{Command, Delete, Keys, Op, Put, Range};
 use crate::limits::{APPLY_MAX, STEP_KEYS};
@@ -16,8 +17,8 @@ pub type ReadAhead = fn(&mut dyn Iterator<Item = &[u8]>);
 /// The versions that a read visits before it announces any: many reads want only the first.
 const UNANNOUNCED: usize = 2;
 
-/// What is announced of a version that is replaced. Most writes need only its key.
-const REPLACED_BYTES: usize = 16 * 1024;
+/// What is announced of a version that a search finds. Most writes need only its key.
+const SEARCHED_BYTES: usize = 16 * 1024;
 
 /// How far a read has announced its versions. The window doubles, so a read that ends early has announced at
 /// most twice as many as it has visited.
@@ -57,13 +58,18 @@ impl ReadWindow {
 impl Store {
     /// Announces the newest versions of the keys that commands name, as far as one step applies them.
     pub(crate) fn announce_writes<'a>(&self, commands: impl Iterator<Item = &'a Command> + Clone) {
-        let (tree, history) = (&self.state.tree, &self.state.history);
-        let Some(read_ahead) = self.state.read_ahead else { return };
-        let keys = commands.flat_map(named_keys).take(APPLY_MAX);
+        self.state.announce(commands.flat_map(named_keys).take(APPLY_MAX));
+    }
+}
+
+impl State {
+    /// Announces what a search for each of these keys reads.
+    pub(super) fn announce<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
+        let State { tree, history, read_ahead: Some(read_ahead), .. } = self else { return };
         let positions = || keys.clone().flat_map(|key| tree.candidates(key)).take(APPLY_MAX);
         read_ahead(&mut positions().filter_map(|at| history.front_at(at)));
         let versions = positions().filter_map(|at| history.bytes_at(at));
-        read_ahead(&mut versions.map(|bytes| &bytes[..bytes.len().min(REPLACED_BYTES)]));
+        read_ahead(&mut versions.map(|bytes| &bytes[..bytes.len().min(SEARCHED_BYTES)]));
     }
 }
 

@@ -115,6 +115,7 @@ impl State {
 
     /// The version of one key, if it existed at the moment.
     pub(super) fn version(&self, key: &[u8], moment: Moment) -> Option<VersionRef<'_>> {
+        self.announce(core::iter::once(key));
         let slot = self.tree.get(&self.history, key)?;
         version_at(&self.history, self.history.get(slot.position)?, moment)
     }

@@ -400,7 +400,7 @@ fn inputs_that_come_together_share_the_steps_of_a_compaction() {
 }
 
 #[test]
-fn writes_and_compactions_announce_the_old_versions_that_they_read() {
+fn requests_and_compactions_announce_the_old_versions_that_they_read() {
     use std::cell::RefCell;
     thread_local!(static ANNOUNCED: RefCell<Vec<Vec<Vec<u8>>>> = RefCell::default());
     let mut world = World::start(config());
@@ -423,6 +423,9 @@ fn writes_and_compactions_announce_the_old_versions_that_they_read() {
     }
     world.ask(Command::Compact { revision: 645, physical: true }).expect("a compaction");
     assert_eq!(ANNOUNCED.take().concat(), fronts);
+    let get = keel_core::command::Range::of(Keys::One("key200".into()));
+    let found = world.node.view().kv.range(&get).expect("a range").records;
+    assert!(ANNOUNCED.take()[1][0].ends_with(&found[0]), "a read of one key does, too");
 }
 
 #[test]
