@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 /// A mapping that is registered, so that a read error names its file.
 #[derive(Debug)]
@@ -119,18 +120,23 @@ pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
     /// of what is in memory come between the others, and a window that is not announced costs as much as
     /// hundreds that need not have been.
     const QUIET_CALLS: u32 = 4096;
-    /// From then on, only one in so many calls asks the kernel: each read of a key makes two.
-    const ASKING_CALLS: u32 = 64;
+    /// From then on, the kernel is asked only after such a pause: each read of a key makes two calls.
+    const ASKING_PAUSE: Duration = Duration::from_micros(100);
     thread_local! {
         /// The blocks that the thread has read, and the calls since that number has changed.
         static READ: Cell<(libc::c_long, u32)> = const { Cell::new((0, QUIET_CALLS)) };
+        static ASKED: Cell<Option<Instant>> = const { Cell::new(None) };
     }
     let (before, quiet) = READ.get();
-    if (QUIET_CALLS..QUIET_CALLS + ASKING_CALLS).contains(&quiet) {
-        return READ.set((before, quiet + 1));
+    if quiet >= QUIET_CALLS {
+        let now = Instant::now();
+        if ASKED.get().is_some_and(|asked| now - asked < ASKING_PAUSE) {
+            return;
+        }
+        ASKED.set(Some(now));
     }
     let blocks = thread_usage().ru_inblock;
-    let quiet = if blocks == before { QUIET_CALLS.min(quiet + 1) } else { 0 };
+    let quiet = if blocks == before { quiet.saturating_add(1) } else { 0 };
     READ.set((blocks, quiet));
     if quiet >= QUIET_CALLS {
         return;
