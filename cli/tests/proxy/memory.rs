@@ -109,16 +109,17 @@ fn lists_that_lose_a_namespace_wait_for_room_and_are_refused_if_they_never_fit()
 fn unread_lists_that_lose_a_namespace_leave_room_for_those_of_others() {
     block_on(async {
         let server = filled().await;
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG, "--namespace=in/"]);
+        let flags = ["--client-memory-bytes=134217728", "--namespace=in/"];
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &flags);
         let mut conn = Conn::with_receive_window(&proxy.endpoint, 1024).await.expect("it serves");
-        for _ in 0..20 {
-            conn.call(&Method::new(RANGE), &list(2));
+        for _ in 0..5 {
+            conn.call(&Method::new(RANGE), &list(20));
         }
         conn.flush().await.expect("it is open");
-        wait_until("the lists count", || held_bytes(&proxy) >= BUDGET / 4).await;
-        for _ in 0..20 {
-            let other = once(&proxy.endpoint, &Method::new(RANGE), &list(2)).await;
-            assert!(other.expect("there is room").len() > 2 * MB);
+        wait_until("the lists count", || held_bytes(&proxy) >= 20 * MB as u64).await;
+        for _ in 0..3 {
+            let other = once(&proxy.endpoint, &Method::new(RANGE), &list(20)).await;
+            assert!(other.expect("there is room").len() > 20 * MB);
         }
     });
 }
