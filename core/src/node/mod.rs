@@ -11,6 +11,7 @@ mod admit;
 mod alarms;
 mod apply;
 mod auth;
+mod background;
 mod change_fields;
 mod checkpoints;
 mod compaction;

@@ -1,19 +1,13 @@
-//! Timed work: request timeouts, retries of reads, lease expiry, compaction.
+//! Timed work: request timeouts, retries of reads, lease expiry, automatic compaction.
 
 use super::proposals::InternalProposal;
 use super::reads::RETRY;
 use super::{Node, PendingTicket};
-use crate::command::{Command, Op, Refusal};
-use crate::entry::Payload;
-use crate::input::Input;
-use crate::limits::{COMPACT_MAX, LEASE_REVOKE_RATE};
+use crate::command::{Command, Refusal};
+use crate::limits::LEASE_REVOKE_RATE;
 use crate::note::Note;
-use crate::raft::Body;
 use crate::types::{Instant, NodeId, Ticket};
 use alloc::vec::Vec;
-
-/// A compaction visits each new version three times, so with this many it stays ahead of puts.
-const OPERATIONS_PER_STEP: u64 = COMPACT_MAX as u64 / 4;
 
 impl Node {
     /// Runs all timers that are due.
@@ -27,27 +21,6 @@ impl Node {
         if let Some(revision) = self.compactor.tick(self.now, revision, self.leads) {
             let command = Command::Compact { revision, physical: false };
             self.propose_internal(command, InternalProposal::AutoCompaction { revision });
-        }
-    }
-
-    /// Runs a step of compaction and of defragmentation for the first of the inputs that come together, and
-    /// then after every [`OPERATIONS_PER_STEP`]. A step may wait for the disk, and the outputs of all these inputs
-    /// wait for it.
-    pub(super) fn run_background_step(&mut self, input: &Input, is_first: bool) {
-        if is_first || self.operations_since_step >= OPERATIONS_PER_STEP {
-            self.operations_since_step = 0;
-            if self.prepared.is_some() {
-                self.steps_owed += 1;
-            } else {
-                self.run_compact_step();
-                self.run_defragment_step();
-                self.steps_owed = self.steps_owed.saturating_sub(1);
-            }
-        }
-        if self.store.compacting() || self.defragmentation.is_some() {
-            self.operations_since_step += operations(input).max(1);
-        } else {
-            self.steps_owed = 0;
         }
     }
 
@@ -121,30 +94,5 @@ impl Node {
                 InternalProposal::LeaseCheckpoint { renewals: Vec::new() },
             );
         }
-    }
-}
-
-/// The operations that an input brings, at most.
-fn operations(input: &Input) -> u64 {
-    fn count(ops: &[Op]) -> u64 {
-        let each = |op: &Op| match op {
-            Op::Txn(txn) => count(&txn.success).max(count(&txn.failure)),
-            _ => 1,
-        };
-        ops.iter().map(each).sum()
-    }
-    let of_command = |command: &Command| match command {
-        Command::Txn(txn) => count(&txn.success).max(count(&txn.failure)),
-        _ => 1,
-    };
-    let of_payload = |payload: &Payload| payload.command().map_or(1, of_command);
-    match input {
-        Input::Propose { proposal } => of_command(&proposal.command),
-        Input::Peer { message, .. } => match &message.body {
-            Body::Append { entries, .. } => entries.iter().map(|it| of_payload(&it.payload)).sum(),
-            Body::Propose { payloads } => payloads.iter().map(of_payload).sum(),
-            _ => 0,
-        },
-        _ => 0,
     }
 }
