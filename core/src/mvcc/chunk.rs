@@ -7,7 +7,8 @@
 //!   records          for each record, its header (see RecordLink) and the encoded KeyValue
 //! ```
 //!
-//! If the bit of a position is not set, its record was dead when the chunk was last rewritten.
+//! If the bit of a position is not set, its record was dead when the chunk was last rewritten, or the chunk
+//! ended before it.
 
 use super::checksum::PrefixChecksum;
 use super::record::{self, Fields};

@@ -1,16 +1,16 @@
 //! All versions of all keys, in revision order.
 //!
 //! ```text
-//!   chunks   by number: 64 records each; packed, or a slice of a mapped file
+//!   chunks   by number: up to 64 records each; packed, or a slice of a mapped file
 //!   live     by number: a bit for each record. Apart, so that marking one dead copies no references
 //!   tail     the newest chunk: one allocation per record
 //! ```
 //!
-//! A position is the number of a record, counted from zero without gaps. A record links to the
-//! previous version of its key and to a much older one, so an old version is found in O(log
-//! versions). A record is live as long as some readable revision needs it; compactions make records
-//! dead. A chunk without live records is gone, and costs neither memory nor time: whatever walks
-//! the history goes from one live position to the next.
+//! A position is the number of a record, counted from zero. A chunk of large values ends early, with a
+//! revision, and its other positions stay unused. A record links to the previous version of its key and
+//! to a much older one, so an old version is found in O(log versions). A record is live as long as some
+//! readable revision needs it; compactions make records dead. A chunk without live records is gone, and
+//! costs neither memory nor time: whatever walks the history goes from one live position to the next.
 
 mod recording;
 
@@ -31,6 +31,10 @@ use bytes::Bytes;
 
 /// The most chunks of any history: positions leave a bit to the index, and never overflow.
 const CHUNKS_MAX: u64 = 1 << 56;
+
+/// The size from which on the tail is sealed before it is full. It stays in the heap, and each checkpoint
+/// copies all of it.
+const TAIL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Replaces a dead record in the tail: a header without links and an empty record.
 const DEAD: &[u8] = &[0; 6];
@@ -67,11 +71,14 @@ struct HistoryTail {
     records: Arc<Vec<Bytes>>,
     checksum: PrefixChecksum,
     live: u64,
+    /// The size of the records.
+    bytes: usize,
 }
 
 impl HistoryTail {
     fn new(base: i64, records: Vec<Bytes>, live: u64) -> HistoryTail {
-        HistoryTail { base, records: Arc::new(records), checksum: PrefixChecksum::default(), live }
+        let (bytes, checksum) = (records.iter().map(Bytes::len).sum(), PrefixChecksum::default());
+        HistoryTail { base, records: Arc::new(records), checksum, live, bytes }
     }
 }
 
@@ -225,6 +232,7 @@ impl History {
         self.total_bytes += weight;
         self.live_records += 1;
         self.tail.live |= 1 << self.tail.records.len();
+        self.tail.bytes += raw.len();
         Arc::make_mut(&mut self.tail.records).push(raw);
         self.tail.checksum.appended(&self.tail.records);
         if self.tail.records.len() as u64 == CHUNK_POSITIONS {
@@ -232,11 +240,19 @@ impl History {
         }
     }
 
+    /// The last version of a revision was appended. Only here may positions be skipped:
+    /// [`position_within`](History::position_within) relies on that.
+    pub(super) fn end_revision(&mut self) {
+        if self.tail.bytes >= TAIL_BYTES_MAX {
+            self.seal();
+        }
+    }
+
     fn seal(&mut self) {
-        let HistoryTail { base, records, checksum, live } = core::mem::take(&mut self.tail);
-        let body = pack(base, u64::MAX, Arc::unwrap_or_clone(records), checksum);
-        let segment = ChunkRecords { base, present: u64::MAX, body };
-        self.push_chunk(segment, live);
+        let HistoryTail { base, records, checksum, live, .. } = core::mem::take(&mut self.tail);
+        let present = u64::MAX >> (CHUNK_POSITIONS - records.len() as u64);
+        let body = pack(base, present, Arc::unwrap_or_clone(records), checksum);
+        self.push_chunk(ChunkRecords { base, present, body }, live);
         self.rewrite_chunk_if_dead(self.sealed - 1, 2, ChunkRecords::copy_live);
     }
 
@@ -253,12 +269,13 @@ impl History {
     /// chunk when half of its bytes are dead.
     pub(super) fn mark_dead(&mut self, at: u64) {
         let Some((_, raw)) = self.raw(at) else { return };
-        let weight = raw.len() as u64;
+        let (len, weight) = (raw.len(), raw.len() as u64);
         self.live_bytes -= weight;
         self.live_records -= 1;
         let (chunk, bit) = (at / CHUNK_POSITIONS, 1_u64 << slot(at));
         if chunk == self.sealed {
             self.tail.live &= !bit;
+            self.tail.bytes -= len - DEAD.len();
             self.total_bytes -= weight - DEAD.len() as u64;
             Arc::make_mut(&mut self.tail.records)[slot(at) as usize] = Bytes::from_static(DEAD);
             self.tail.checksum = PrefixChecksum::default();

@@ -46,6 +46,9 @@ impl Store {
 
     /// Ends a write transaction. It takes a revision only if it changed something.
     pub(super) fn finish(&mut self) {
+        if self.txn_changes > 0 {
+            self.state.history.end_revision();
+        }
         self.state.revision = self.revision_in_txn();
         self.txn_changes = 0;
         self.operations.end_txn();

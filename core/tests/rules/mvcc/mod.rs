@@ -305,3 +305,16 @@ fn a_compaction_reads_the_versions_that_stay_once() {
     let steps = compact_after(10);
     assert!((1000..1010).contains(&steps), "{steps}");
 }
+
+#[test]
+fn large_values_do_not_stay_in_the_tail() {
+    use keel_core::command::Put;
+    use keel_core::mvcc::Store;
+    let mut store = Store::new();
+    let put = Put { key: "k".into(), value: vec![b'v'; 400_000].into(), ..Put::default() };
+    for _ in 0..10 {
+        store.put(&put, &|_| true).expect("it is stored");
+        assert!(store.view().tail().len() < 1 << 20);
+    }
+    assert_eq!(store.view().chunks().count(), 3);
+}

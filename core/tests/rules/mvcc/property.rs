@@ -127,14 +127,15 @@ fn span(from: u8, many: u8) -> Keys {
 
 /// Runs a transaction on both. A second change of the same key is left out, because etcd refuses
 /// it.
-fn write(store: &mut Store, model: &mut Model, changes: &[Change]) {
+fn write(store: &mut Store, model: &mut Model, changes: &[Change], value_bytes: usize) {
     let (mut ops, before) = (Vec::new(), model.clone());
     model.revision += 1;
     let (mut touched, mut changed) = (Vec::new(), false);
     for change in changes {
         match *change {
             Change::Put(number, value, lease) => {
-                let (key, value) = (key(number), format!("{value:0>80}"));
+                let (key, value) =
+                    (key(number), format!("{}{value:03}", "0".repeat(value_bytes - 3)));
                 if touched.contains(&key) {
                     continue;
                 }
@@ -221,7 +222,7 @@ fn compare_hash(view: &KvView, at: i64) {
             hashed.push(b'_');
             hashed.extend(revision.sub.to_be_bytes());
             hashed.extend(tombstone.then_some(b't'));
-            hashed.extend(record);
+            hashed.extend_from_slice(&record);
         }
     }
     assert_eq!(hash.hash, crc::Crc::<u32>::new(&crc::CRC_32_ISCSI).checksum(&hashed), "at {at}");
@@ -253,50 +254,68 @@ fn defragment(store: &mut Store) {
     assert!(usage.total - usage.in_use <= usage.total / 32 + 64 * 6, "{usage:?}");
 }
 
+fn play(steps: Vec<Step>, value_bytes: usize) {
+    let (mut store, mut model) = (Store::new(), Model::new());
+    let mut kept = Vec::new();
+    for step in steps {
+        match step {
+            Step::Write(changes) => write(&mut store, &mut model, &changes, value_bytes),
+            Step::Compact(back) => {
+                // As in etcd, a compaction at revision zero would store a hash that is also
+                // returned for zero as "current".
+                let revision = (model.revision - i64::from(back)).max(1);
+                let accepted = store.compact(revision).is_ok();
+                assert_eq!(accepted, revision > model.compacted);
+                model.compacted = model.compacted.max(revision);
+            }
+            Step::Work(max) => {
+                store.compact_step(usize::from(max));
+            }
+            Step::Defragment => defragment(&mut store),
+            Step::Adopt => adopt(&mut store),
+            Step::Reopen => {
+                let hash = store.view().hash(0);
+                // A node completes pending compactions before it writes a checkpoint.
+                compacted(&mut store);
+                store = reopened(&store);
+                assert_eq!(store.view().hash(0), hash);
+            }
+            Step::Keep => kept.push((store.view(), model.clone())),
+        }
+        let view = store.view();
+        compare(&view, &model, &Keys::All, model.revision);
+        compare(&view, &model, &span(9, 3), (model.revision + model.compacted.max(0)) / 2);
+        compare(&view, &model, &span(7, 0), model.compacted.max(1));
+        compare(&view, &model, &span(3, 1), model.compacted - 1);
+        compare_hash(&view, model.revision);
+        compare_hash(&view, (model.revision + model.compacted.max(1)) / 2);
+    }
+    compare_events(&store.view(), &model);
+    for (view, model) in kept {
+        compare(&view, &model, &Keys::All, model.revision);
+        compare(&view, &model, &Keys::All, model.compacted.max(1));
+    }
+}
+
+fn cases(cases: u32) -> ProptestConfig {
+    let rng_seed = prop::test_runner::RngSeed::Fixed(1);
+    ProptestConfig { cases, rng_seed, failure_persistence: None, ..ProptestConfig::default() }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(cases(256))]
 
     #[test]
     fn a_store_answers_as_a_map_of_versions(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut store, mut model) = (Store::new(), Model::new());
-        let mut kept = Vec::new();
-        for step in steps {
-            match step {
-                Step::Write(changes) => write(&mut store, &mut model, &changes),
-                Step::Compact(back) => {
-                    // As in etcd, a compaction at revision zero would store a hash that is also
-                    // returned for zero as "current".
-                    let revision = (model.revision - i64::from(back)).max(1);
-                    let accepted = store.compact(revision).is_ok();
-                    prop_assert_eq!(accepted, revision > model.compacted);
-                    model.compacted = model.compacted.max(revision);
-                }
-                Step::Work(max) => {
-                    store.compact_step(usize::from(max));
-                }
-                Step::Defragment => defragment(&mut store),
-                Step::Adopt => adopt(&mut store),
-                Step::Reopen => {
-                    let hash = store.view().hash(0);
-                    // A node completes pending compactions before it writes a checkpoint.
-                    compacted(&mut store);
-                    store = reopened(&store);
-                    prop_assert_eq!(store.view().hash(0), hash);
-                }
-                Step::Keep => kept.push((store.view(), model.clone())),
-            }
-            let view = store.view();
-            compare(&view, &model, &Keys::All, model.revision);
-            compare(&view, &model, &span(9, 3), (model.revision + model.compacted.max(0)) / 2);
-            compare(&view, &model, &span(7, 0), model.compacted.max(1));
-            compare(&view, &model, &span(3, 1), model.compacted - 1);
-            compare_hash(&view, model.revision);
-            compare_hash(&view, (model.revision + model.compacted.max(1)) / 2);
-        }
-        compare_events(&store.view(), &model);
-        for (view, model) in kept {
-            compare(&view, &model, &Keys::All, model.revision);
-            compare(&view, &model, &Keys::All, model.compacted.max(1));
-        }
+        play(steps, 80);
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(8))]
+
+    #[test]
+    fn chunks_that_end_early_change_no_answer(steps in prop::collection::vec(step(), 20..40)) {
+        play(steps, 150_000);
     }
 }
