@@ -33,6 +33,7 @@ pub mod mutant;
 pub mod archive;
 pub mod auth;
 pub mod autopilot;
+mod budget;
 mod code;
 pub mod command;
 pub mod disk;
@@ -58,6 +59,7 @@ pub mod wal;
 pub mod watch;
 pub mod way_back;
 
+pub use budget::Resources;
 pub use command::{Command, Event, Keys, Record, Refusal, Reply};
 pub use entry::{Entry, HardState, Payload, Proposal, RawEntry, Write};
 pub use input::{Input, Order};

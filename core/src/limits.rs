@@ -32,18 +32,26 @@ pub const COMPACT_MAX: usize = 256;
 /// Chunks of the history visited by one step of a defragmentation.
 pub const DEFRAGMENT_MAX: u64 = 128;
 
-/// Bytes of log entries after which a checkpoint is due, however few the entries are. This limits
-/// the replay at a restart and the size of the log on disk.
+/// Bytes of log entries, or of their changes, after which a checkpoint is due, however few the entries are.
+/// This limits the replay at a restart and the size of the log on disk. A small
+/// [budget of memory](crate::Resources) lowers this limit and the next two.
 pub const CHECKPOINT_LOG_BYTES: usize = 64 * 1024 * 1024;
-/// Bytes of applied entries kept in memory for slow followers. A follower that is further behind
-/// gets a snapshot.
+/// Bytes of applied entries kept in memory for followers that do not respond. One that is further behind
+/// when it comes back gets a snapshot.
 pub const CATCH_UP_BYTES: usize = 32 * 1024 * 1024;
-/// [`CATCH_UP_BYTES`] while a follower receives a snapshot: about a minute of small puts at full
-/// speed. The limit keeps a follower with a stalled disk from filling the leader's memory.
+/// [`CATCH_UP_BYTES`] for a follower that responds, or receives a snapshot. The limit keeps one with a
+/// stalled disk from filling the leader's memory.
 pub const FOLLOW_UP_BYTES: usize = 512 * 1024 * 1024;
 /// [`CATCH_UP_BYTES`] in a cluster of one member: nobody would ask for the entries, since a member that
 /// joins gets a snapshot. This bounds a lone member's memory.
 pub const LONE_LOG_BYTES: usize = 64 * 1024;
+
+/// The memory of an entry besides its payload: its place in the log, and its parsed command.
+pub const ENTRY_OVERHEAD_BYTES: usize = 256;
+
+/// For how long a leader holds back large writes for a follower that is about to need a snapshot. It is well
+/// below the time for which a write may wait.
+pub const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Compacted entries removed from memory in one step while the member is idle: about a millisecond
 /// of work if they are not in the CPU's cache.
@@ -64,9 +72,9 @@ pub const ENTRY_BYTES_MAX: usize = 63 * 1024 * 1024;
 pub const LEASE_BYTES: i64 = 64;
 
 /// Bytes of proposals that the clients of a member may have in the log's pipeline; further ones wait. A small
-/// write waits for no more than these.
+/// write waits for no more than these. A small [budget of memory](crate::Resources) lowers this.
 pub const PROPOSED_BYTES: usize = 4 * 1024 * 1024;
-/// [`PROPOSED_BYTES`] while checkpoints or the application of entries lag behind the log.
+/// [`PROPOSED_BYTES`] while checkpoints, the application of entries or a follower lag behind the log.
 pub const PROPOSED_BYTES_LAGGING: usize = 64 * 1024;
 
 /// The maximum number of operations in one list of a transaction; etcd's `--max-txn-ops` default.
@@ -100,8 +108,8 @@ pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The maximum number of proposals that a follower forwards in one message.
 pub const FORWARDED_MAX: usize = 64;
-/// The maximum number of such messages that a leader queues during a leadership transfer, which
-/// takes an election timeout at most.
+/// The maximum number of such messages, if they are full, that a leader queues during a leadership transfer
+/// or while it lags.
 pub const HELD_PROPOSALS_MAX: usize = 4096;
 
 /// The maximum number of leases in one lease checkpoint entry, as in etcd.

@@ -124,6 +124,7 @@ mutants! {
     AppliesUncommitted: "Durable entries are applied before they are committed.",
     RefusalsIgnored: "A leader ignores rejected appends and does not probe further back.",
     LogKept: "Compacted entries stay in memory.",
+    OutrunsCheckpoints: "Entries are applied however many changes wait for a checkpoint.",
     ProbesOnce: "A lost probe is not sent again.",
     StateSentOnce: "A lost snapshot is not sent again.",
     ForwardsTwice: "A follower forwards each proposal twice.",

@@ -47,6 +47,16 @@ pub(crate) fn url(at: usize, port: u16) -> String {
     format!("http://{}:{port}", name(at))
 }
 
+/// The budget of memory of a member's `boot`-th start: the plan's, or another one with other flags.
+pub(crate) fn memory_of_start(at: usize, boot: u64, knobs: &Knobs) -> usize {
+    let mut random = Random::stream(knobs.seed, &format!("memory {at} {boot}"));
+    let factor = if random.happens(knobs.flags) { *random.pick(&[0, 1, 8]) } else { 1 };
+    match knobs.memory * factor {
+        0 => usize::MAX,
+        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+    }
+}
+
 /// The pauses of compactions, if there are any.
 pub(crate) fn compaction_pace(knobs: &Knobs) -> Option<CompactionPace> {
     let pause = knobs.compact_pause;

@@ -11,6 +11,7 @@ mod impossible;
 mod leases;
 mod life;
 mod membership;
+mod memory;
 mod net;
 mod partition;
 mod repair;

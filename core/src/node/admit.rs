@@ -10,6 +10,7 @@ use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
 use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX};
+use crate::raft::{Body, Message};
 use crate::types::{Index, LeaseId, Ticket};
 use alloc::vec::Vec;
 
@@ -39,8 +40,8 @@ impl Node {
     pub(super) fn process_input(&mut self, input: Input) {
         match input {
             Input::Tick => self.raft.rest(),
-            Input::Peer { from, message } if self.has_to_queue(&message) => {
-                self.queue_forwarded(from, message)
+            Input::Peer { from, message: Message { term, body: Body::Propose { payloads } } } => {
+                self.admit_forwarded(from, term, payloads)
             }
             Input::Peer { from, message } => self.raft.step(self.now, from, message),
             Input::LinkUp { peer, version } => self.link_up(peer, version),

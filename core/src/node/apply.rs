@@ -19,6 +19,9 @@ impl Node {
     /// due at once.
     pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
         self.backlog.complete(self.raft.cluster_commit());
+        if self.is_heap_full() {
+            return;
+        }
         let most = if self.prepared.is_some() { 1 } else { APPLY_MAX };
         let (first, before) = self.applied;
         let (mut work, mut visited) = (Work::default(), 0);
@@ -29,7 +32,8 @@ impl Node {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
             assert!(index == self.applied.0.next(), "entries are applied without a gap");
-            let keys = if visited < APPLY_MAX as u64 { self.prepare(&entry) } else { None };
+            let has_room = visited < APPLY_MAX as u64 && !self.is_heap_full();
+            let keys = if has_room { self.prepare(&entry) } else { None };
             let Some(keys) = keys else {
                 self.raft.put_back(index);
                 self.is_apply_behind = true;
@@ -53,6 +57,7 @@ impl Node {
     }
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {
+        let (entry_bytes, earlier_events) = (entry.payload.bytes().len(), self.events.len());
         match entry.payload {
             Payload::Empty if entry.term > self.applied.1 || mutant!(PromotesAgain) => {
                 self.on_term_begun(entry.term)
@@ -65,6 +70,9 @@ impl Node {
             }
             Payload::Change { bytes, change } => self.apply_change(&bytes, &change),
         }
+        // A small entry can delete many keys, or copy a large value.
+        let changes = self.events[earlier_events..].iter().map(|event| event.record.len());
+        self.checkpoints.count_applied(entry_bytes.max(changes.sum()));
     }
 
     /// Applies the first entry of a leader's term. All entries of earlier terms are applied, so the

@@ -2,8 +2,6 @@
 
 use super::Node;
 use crate::command::Reply;
-use crate::entry::Write;
-use crate::limits::{CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES};
 use crate::mvcc::Chunk;
 use crate::note::Note;
 use crate::output::Output;
@@ -17,8 +15,10 @@ use alloc::vec::Vec;
 pub(super) struct CheckpointSchedule {
     /// The applied index of the newest durable checkpoint.
     durable: Index,
-    /// Bytes of log entries since the newest checkpoint was started.
-    logged: usize,
+    /// Bytes of applied entries, or of their changes, since the newest checkpoint was started.
+    applied_bytes: usize,
+    /// See [`Resources::is_disk_full`](crate::Resources::is_disk_full).
+    is_disk_full: bool,
     next: u64,
     under_way: Option<(Mark, Index)>,
     /// Requests that wait for a checkpoint, which is then written however little has changed: the
@@ -28,13 +28,22 @@ pub(super) struct CheckpointSchedule {
     required: Index,
 }
 
-crate::code::code!(struct CheckpointSchedule { durable, logged, next, under_way, forced, required });
+crate::code::code!(struct CheckpointSchedule {
+    durable,
+    applied_bytes,
+    is_disk_full,
+    next,
+    under_way,
+    forced,
+    required,
+});
 
 impl CheckpointSchedule {
-    pub(super) fn new(durable: Index) -> CheckpointSchedule {
+    pub(super) fn new(durable: Index, is_disk_full: bool) -> CheckpointSchedule {
         CheckpointSchedule {
             durable,
-            logged: 0,
+            applied_bytes: 0,
+            is_disk_full,
             next: 1,
             under_way: None,
             forced: Vec::new(),
@@ -47,19 +56,26 @@ impl CheckpointSchedule {
         self.required = index;
     }
 
-    /// The bytes of log entries that wait for the next checkpoint while the last one is still written.
+    /// The bytes of changes that wait for the next checkpoint while the last one is still written.
     pub(super) fn backlog_bytes(&self) -> usize {
-        if self.under_way.is_some() { self.logged } else { 0 }
+        if self.under_way.is_some() && !self.is_disk_full { self.applied_bytes } else { 0 }
     }
 
-    /// Counts the bytes of a log write.
-    pub(super) fn count_logged(&mut self, write: &Write) {
-        let bytes: usize = write.entries.iter().map(|entry| entry.payload.bytes().len()).sum();
-        self.logged = self.logged.saturating_add(bytes);
+    /// Counts the bytes of an applied entry.
+    pub(super) fn count_applied(&mut self, bytes: usize) {
+        self.applied_bytes = self.applied_bytes.saturating_add(bytes);
     }
 }
 
 impl Node {
+    /// Whether entries must wait for a checkpoint before they are applied. One is under way or due then.
+    pub(super) fn is_heap_full(&self) -> bool {
+        let CheckpointSchedule { applied_bytes, is_disk_full, .. } = self.checkpoints;
+        applied_bytes > self.raft.budget().changes()
+            && !is_disk_full
+            && !mutant!(OutrunsCheckpoints)
+    }
+
     /// The applied state, for a checkpoint or a snapshot.
     #[must_use]
     pub fn checkpoint(&self) -> Arc<Checkpoint> {
@@ -95,7 +111,7 @@ impl Node {
         }
         let durable = checkpoints.durable;
         let behind = self.applied.0.0 - durable.0;
-        let large = checkpoints.logged > CHECKPOINT_LOG_BYTES;
+        let large = checkpoints.applied_bytes > self.raft.budget().checkpoint();
         let covered = |(_, index): &mut (Ticket, Index)| *index <= durable;
         let done: Vec<_> = checkpoints.forced.extract_if(.., covered).collect();
         let forced = !checkpoints.forced.is_empty() || checkpoints.required > durable;
@@ -110,7 +126,7 @@ impl Node {
     /// Starts a checkpoint. It replaces one whose writing has not started.
     pub(super) fn checkpoint_now(&mut self) -> Mark {
         let checkpoints = &mut self.checkpoints;
-        checkpoints.logged = 0;
+        checkpoints.applied_bytes = 0;
         let mark = Mark(checkpoints.next);
         checkpoints.next += 1;
         let index = self.applied.0;
@@ -137,12 +153,13 @@ impl Node {
         let done = self.checkpoints.under_way.take_if(|(under_way, _)| *under_way <= mark);
         let Some((_, index)) = done else { return };
         self.checkpoints.durable = index;
+        self.checkpoints.is_disk_full = false;
         self.note(Note::CheckpointFinished { index });
         if self.raft.feeds_state() {
             // A follower that receives a snapshot needs the log entries after it.
             return self.checkpoint_if_due();
         }
-        self.raft.compact(index, self.config.catch_up_entries, CATCH_UP_BYTES);
+        self.raft.compact(index, self.config.catch_up_entries, self.raft.budget().catch_up());
         self.checkpoint_if_due();
     }
 }

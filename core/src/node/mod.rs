@@ -19,6 +19,7 @@ mod compactor;
 mod config;
 mod defragment;
 mod digest;
+mod forwarded;
 mod internal;
 mod large_write;
 mod leadership;
@@ -43,13 +44,12 @@ pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
 
 use crate::auth::Auth;
+use crate::budget::{Budget, Resources};
 use crate::command::{Event, Refusal, Reply};
 use crate::entry::Proposal;
 use crate::input::Input;
 use crate::lease::Lessor;
-use crate::limits::{
-    APPLY_LARGE_BYTES, CHECKPOINT_LOG_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
-};
+use crate::limits::APPLY_LARGE_BYTES;
 use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::note::Note;
@@ -69,6 +69,7 @@ use compaction::CompactionPace;
 use compactor::Compactor;
 use defragment::Defragmentation;
 use digest::DecisionDigest;
+use forwarded::HeldProposals;
 use large_write::PreparedWrite;
 use members::PeerLinks;
 use proposals::InternalProposal;
@@ -116,6 +117,7 @@ pub struct Node {
     own: BTreeMap<Ticket, InternalProposal>,
     reads: PendingReads,
     retry: Retry,
+    held: HeldProposals,
     /// Proposals that wait until a leader is known.
     parked: VecDeque<Proposal>,
     /// Requests that wait for the end of a physical compaction, and their replies.
@@ -155,7 +157,19 @@ impl Node {
     /// Creates a member that continues from the state in `boot`. All its randomness comes from
     /// `seed`.
     #[must_use]
-    pub fn new(config: Config, mut boot: Boot, seed: u64, now: Instant) -> Node {
+    pub fn new(config: Config, boot: Boot, seed: u64, now: Instant) -> Node {
+        Node::with_resources(config, boot, seed, now, Resources::default())
+    }
+
+    /// The same for a member that keeps its entries and changes within a budget of memory.
+    #[must_use]
+    pub fn with_resources(
+        config: Config,
+        mut boot: Boot,
+        seed: u64,
+        now: Instant,
+        resources: Resources,
+    ) -> Node {
         let mut rng = Rng::new(seed);
         let mut outputs = VecDeque::new();
         if let Some(write) = boot.unwritten.take() {
@@ -164,7 +178,8 @@ impl Node {
             outputs.push_back(Output::Persist { mark: Mark(0), write });
         }
         let start = start::initial_state(&config, boot);
-        let raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now);
+        let raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now)
+            .with_budget(Budget(resources.memory_bytes));
         let revision = start.store.revision();
         let mut node = Node {
             now,
@@ -188,6 +203,7 @@ impl Node {
             own: BTreeMap::new(),
             reads: PendingReads::default(),
             retry: Retry::default(),
+            held: HeldProposals::default(),
             parked: VecDeque::new(),
             compacting: Vec::new(),
             compaction_pace: CompactionPace::default(),
@@ -198,7 +214,7 @@ impl Node {
             steps_owed: 0,
             operations_since_step: 0,
             compactor: Compactor::new(config.auto_compaction, now, revision),
-            checkpoints: CheckpointSchedule::new(start.applied.0),
+            checkpoints: CheckpointSchedule::new(start.applied.0, resources.is_disk_full),
             leader: NodeId::NONE,
             leads: false,
             led_since: now,
@@ -238,12 +254,13 @@ impl Node {
         if !self.is_apply_behind {
             self.apply_committed_within(APPLY_LARGE_BYTES);
         }
+        self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes());
         self.review_shortage();
         if core::mem::take(&mut self.versions_moved) {
             self.update_cluster_version();
         }
         self.answer_linearizable_requests();
-        self.resume_after_transfer();
+        self.resume_proposals();
         self.update_leadership();
     }
 
@@ -261,7 +278,8 @@ impl Node {
     /// The deadline of the next timer: the driver must call `step` with [`Input::Tick`] by then.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.raft.has_committed() || self.defragmentation.is_some() {
+        let can_apply = self.raft.has_committed() && !self.is_heap_full();
+        if can_apply || self.can_release_held() || self.defragmentation.is_some() {
             return Some(self.now);
         }
         [
@@ -315,17 +333,13 @@ impl Node {
         (self.raft.term_at(last).unwrap_or(self.applied.1), last)
     }
 
-    /// How many bytes of proposals this member's clients may have in flight. It falls while the disk or the
-    /// store cannot follow the log, since the memory and the files of what waits for them would grow without
-    /// a bound.
+    /// How many bytes of proposals this member's clients may have in flight. It falls while the disk, the
+    /// store or a follower cannot keep up with the log, since the memory and the files of what waits for them
+    /// would grow without a bound: to [`PROPOSED_BYTES_LAGGING`](crate::limits::PROPOSED_BYTES_LAGGING), and
+    /// then to zero.
     #[must_use]
     pub fn proposal_allowance(&self) -> usize {
-        let waiting = self.checkpoints.backlog_bytes().max(self.raft.surplus_bytes());
-        match waiting / CHECKPOINT_LOG_BYTES {
-            0 => PROPOSED_BYTES,
-            1 => PROPOSED_BYTES_LAGGING,
-            _ => 0,
-        }
+        self.raft.proposal_allowance()
     }
 
     /// How many versions the store and its views have read and written since it was restored. Only builds
@@ -356,7 +370,6 @@ impl Node {
                         _ => self.outputs.push_back(Output::Send { to, message }),
                     },
                     Ready::Persist { mark, write } => {
-                        self.checkpoints.count_logged(&write);
                         if let Some(cut) = write.cut_from {
                             self.backlog.truncate(cut.prev());
                         }

@@ -39,6 +39,7 @@ crate::code::code!(struct Node {
     changed,
     before,
     retry,
+    held,
     compaction_pace,
 } with nothing in
     arrived,

@@ -39,9 +39,7 @@
 use super::Node;
 use crate::command::Refusal;
 use crate::entry::Payload;
-use crate::limits::HELD_PROPOSALS_MAX;
 use crate::note::Note;
-use crate::raft::Message;
 use crate::types::{NodeId, Term, Ticket};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -52,11 +50,9 @@ pub(super) struct Retry {
     /// Peers that append forwarded proposals only in the term that they name.
     checking: BTreeSet<NodeId>,
     in_flight: BTreeMap<Ticket, Attempt>,
-    /// Proposals forwarded by peers while this leader transfers its leadership.
-    held: Vec<(NodeId, Message)>,
 }
 
-crate::code::code!(struct Retry { checking, in_flight, held });
+crate::code::code!(struct Retry { checking, in_flight });
 
 /// A proposal that raft accepted.
 #[derive(Debug)]
@@ -136,34 +132,6 @@ impl Node {
                 Payload::Change { bytes, change } => self.propose_change(ticket, bytes, change),
                 Payload::Empty => unreachable!("only raft appends empty entries"),
             }
-        }
-    }
-
-    /// Whether a forwarded proposal must be queued. A leader accepts none during a leadership
-    /// transfer, and continues in the same term if the transfer fails. The senders would then not
-    /// retry.
-    pub(super) fn has_to_queue(&self, message: &Message) -> bool {
-        self.raft.hands_over()
-            && message.is_for_one_term()
-            && self.retry.held.len() < HELD_PROPOSALS_MAX
-    }
-
-    /// Queues a forwarded proposal.
-    pub(super) fn queue_forwarded(&mut self, from: NodeId, message: Message) {
-        self.retry.held.push((from, message));
-    }
-
-    /// Processes the queued proposals after a leadership transfer. If it succeeded, raft drops the
-    /// forwarded ones, which were for the previous term.
-    pub(super) fn resume_after_transfer(&mut self) {
-        if self.raft.hands_over() {
-            return;
-        }
-        for (from, message) in core::mem::take(&mut self.retry.held) {
-            self.raft.step(self.now, from, message);
-        }
-        if self.raft.leads() && !self.parked.is_empty() {
-            self.propose_parked();
         }
     }
 }

@@ -82,7 +82,9 @@ impl Raft {
             Body::Append { prev, prev_term, entries, commit } => {
                 self.on_leader_contact(from);
                 self.announced = self.announced.max(Some(commit));
-                self.on_append(from, prev, prev_term, entries, commit);
+                if !self.ignores_appends() {
+                    self.on_append(from, prev, prev_term, entries, commit);
+                }
             }
             Body::Heartbeat { commit, context } => {
                 self.on_leader_contact(from);
@@ -120,7 +122,7 @@ impl Raft {
         self.reset_election_timer();
     }
 
-    pub(super) fn on_append(
+    fn on_append(
         &mut self,
         from: NodeId,
         prev: Index,

@@ -79,7 +79,7 @@ impl Raft {
     pub(super) fn become_leader(&mut self) {
         assert!(!self.unsettled, "a member whose snapshot is not durable does not lead");
         let next = self.log.last().next();
-        let window = self.options.window;
+        let window = self.window();
         let mut peers: BTreeMap<NodeId, Progress> = self
             .config
             .everybody()
@@ -107,6 +107,7 @@ impl Raft {
             asks: false,
         });
         self.leader = self.options.id;
+        self.restart_lag_timer();
         self.note(Note::BecameLeader { term: self.term });
         if !mutant!(NoFirstEntry) {
             self.append(Payload::Empty);
@@ -197,14 +198,23 @@ impl Raft {
                 return;
             }
             let sent = entries.last().map(|entry| entry.index);
+            let bytes = self.log.memory_between(prev, sent.unwrap_or(prev));
             self.send(peer, Body::Append { prev, prev_term, entries, commit });
             if let Some(progress) = self.leader_mut().peers.get_mut(&peer) {
-                progress.sent(sent);
+                progress.sent(sent, bytes);
             }
             if feed != Feed::Stream || sent.is_none_or(|sent| sent == last) {
                 return;
             }
         }
+    }
+
+    /// Sends an append without entries to a peer whose window is full. The response shows whether those in
+    /// flight were lost.
+    fn send_empty_append(&mut self, peer: NodeId, prev: Index) {
+        let Some(prev_term) = self.log.term(prev) else { return self.send_snapshot(peer) };
+        let commit = self.log.commit;
+        self.send(peer, Body::Append { prev, prev_term, entries: Vec::new(), commit });
     }
 
     fn send_snapshot(&mut self, peer: NodeId) {
@@ -244,7 +254,7 @@ impl Raft {
     /// disk. Acknowledgements may be late, duplicated and out of order, so only a higher index has
     /// an effect.
     fn on_append_ack(&mut self, from: NodeId, index: Index, reject: Option<Hint>) {
-        let last = self.log.last();
+        let (now, last) = (self.now, self.log.last());
         let me = self.options.id;
         let hint = reject.map(|hint| {
             // The leader's own log may exclude more entries than the follower could.
@@ -252,7 +262,7 @@ impl Raft {
             if hint.term.0 > 0 { agreed } else { hint.index }
         });
         let Some(progress) = self.leader_mut().peers.get_mut(&from) else { return };
-        progress.active = true;
+        (progress.active, progress.heard_at) = (true, Some(now));
         if let Some(hint) = hint {
             if progress.refused(index, hint) {
                 if progress.feed == Feed::Stream {
@@ -367,11 +377,14 @@ impl Raft {
     /// Processes the response to a heartbeat. It confirms the leadership for the read that the
     /// heartbeat named and for all earlier ones.
     fn on_heartbeat_ack(&mut self, from: NodeId, context: &[u8]) {
-        let last = self.log.last();
+        let (now, last) = (self.now, self.log.last());
         let Some(progress) = self.leader_mut().peers.get_mut(&from) else { return };
-        progress.active = true;
+        (progress.active, progress.heard_at) = (true, Some(now));
         progress.unpause();
-        if progress.matched < last || progress.feed == Feed::Probe {
+        if progress.is_throttled() {
+            let prev = progress.next.prev();
+            self.send_empty_append(from, prev);
+        } else if progress.matched < last || progress.feed == Feed::Probe {
             self.send_entries(from, true);
         }
         let Some((sent, read)) = context.split_first_chunk() else { return };
@@ -486,11 +499,12 @@ impl Raft {
         }
     }
 
-    /// Whether a write takes longer than the election timeout. A leader with such a disk delays all
-    /// clients; as a follower it delays none.
+    /// Whether a write takes longer than the election timeout, or a checkpoint stalls. A leader
+    /// with such a disk delays all clients; as a follower it delays none.
     fn is_disk_stalled(&self) -> bool {
         let oldest = self.writing.front();
         oldest.is_some_and(|(.., since)| self.now.since(*since) >= self.options.election)
+            || self.is_checkpoint_stalled()
     }
 
     /// The best target for a leadership transfer: the active voter with the longest log.
@@ -560,7 +574,7 @@ impl Raft {
     pub(super) fn on_config_changed(&mut self) {
         let everybody = self.config.everybody();
         self.notify_removed(&everybody);
-        let (next, window) = (self.log.last().next(), self.options.window);
+        let (next, window) = (self.log.last().next(), self.window());
         let votes = |id| self.config.votes(id);
         let RaftRole::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|id, _| everybody.contains(id));

@@ -3,7 +3,7 @@
 use super::Change;
 use super::Ready;
 use crate::entry::{Entry, Payload};
-use crate::limits::LARGE_ENTRY_BYTES;
+use crate::limits::{ENTRY_OVERHEAD_BYTES, LARGE_ENTRY_BYTES};
 use crate::types::{Index, Term};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -25,10 +25,12 @@ pub(super) struct RaftLog {
     cut_from: Option<Index>,
     /// Entries up to here were compacted and can be freed.
     spare: Index,
-    /// The bytes of all payloads.
-    weight: usize,
-    /// The limit for `weight`: above it, applied entries are freed even if they were not compacted.
-    pub(super) weight_max: usize,
+    /// For `base` and each entry, the memory of all entries up to it, also of those that were freed.
+    sums: VecDeque<u64>,
+    /// The memory above which applied entries are freed even if they were not compacted.
+    pub(super) memory_max: usize,
+    /// A follower lacks the entries after this one. They stay until the log takes this much memory.
+    pub(super) needed: Option<(Index, usize)>,
 }
 
 crate::code::code!(struct RaftLog {
@@ -40,8 +42,9 @@ crate::code::code!(struct RaftLog {
     written,
     cut_from,
     spare,
-    weight,
-    weight_max,
+    sums,
+    memory_max,
+    needed,
 });
 
 impl RaftLog {
@@ -57,7 +60,11 @@ impl RaftLog {
             expected = expected.next();
         }
         let last = expected.prev();
-        let weight = entries.iter().map(weight).sum();
+        let sums = entries.iter().scan(0, |sum, entry| {
+            *sum += memory(entry) as u64;
+            Some(*sum)
+        });
+        let sums = core::iter::once(0).chain(sums).collect();
         RaftLog {
             base,
             entries: entries.into(),
@@ -67,8 +74,9 @@ impl RaftLog {
             written: last,
             cut_from: None,
             spare: base.0,
-            weight,
-            weight_max: usize::MAX,
+            sums,
+            memory_max: usize::MAX,
+            needed: None,
         }
     }
 
@@ -116,13 +124,19 @@ impl RaftLog {
         (term, last) >= (self.last_term(), self.last())
     }
 
-    /// Appends an entry. Each call frees up to two compacted ones, so the log shrinks while there
-    /// are any.
+    /// Appends an entry. Each call frees compacted ones with twice its memory, so the log shrinks while
+    /// there are any.
     pub(super) fn push(&mut self, entry: Entry) {
         assert!(entry.index == self.last().next(), "an entry is appended at the end");
-        self.weight += weight(&entry);
+        let added = memory(&entry);
+        self.sums.push_back(self.sums[self.entries.len()] + added as u64);
         self.entries.push_back(entry);
-        self.free_compacted(2);
+        let mut freed = 0;
+        while freed < 2 * added
+            && let Some(entry) = self.free_first()
+        {
+            freed += memory(&entry);
+        }
     }
 
     /// Appends an entry that is committed and durable, and frees those that were applied.
@@ -156,7 +170,8 @@ impl RaftLog {
     fn truncate_from(&mut self, from: Index) {
         assert!(from > self.commit, "committed entries are never truncated: {from:?}");
         let kept = usize::try_from(from.0 - self.base.0.0 - 1).expect("the entry is in memory");
-        self.weight -= self.entries.drain(kept..).map(|entry| weight(&entry)).sum::<usize>();
+        self.entries.truncate(kept);
+        self.sums.truncate(kept + 1);
         self.durable = self.durable.min(from.prev());
         if from <= self.written {
             self.written = from.prev();
@@ -220,9 +235,24 @@ impl RaftLog {
         entries
     }
 
-    pub(super) fn surplus_bytes(&self) -> usize {
-        let is_waiting = self.handed.min(self.durable) < self.last();
-        if is_waiting { self.weight.saturating_sub(self.weight_max) } else { 0 }
+    /// The memory of the entries behind one index, up to another one, as far as the log holds them.
+    pub(super) fn memory_between(&self, after: Index, last: Index) -> usize {
+        let sum = |at: Index| {
+            let nth = usize::try_from(at.0.saturating_sub(self.base.0.0)).unwrap_or(usize::MAX);
+            self.sums[nth.min(self.entries.len())]
+        };
+        usize::try_from(sum(last).saturating_sub(sum(after))).unwrap_or(usize::MAX)
+    }
+
+    /// The memory of the entries that are not durable or not applied yet.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.memory_between(self.handed.min(self.durable), self.last())
+    }
+
+    /// The same without those that wait only for a quorum.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.memory_between(self.handed, self.commit.min(self.durable))
+            + self.memory_between(self.durable, self.last())
     }
 
     pub(super) fn has_committed(&self) -> bool {
@@ -272,16 +302,21 @@ impl RaftLog {
         }
     }
 
-    /// Frees up to `max` entries that were compacted, or that exceed the limit of bytes.
+    /// Frees up to `max` entries that were compacted, or that exceed the limit of memory.
     pub(super) fn free_compacted(&mut self, max: usize) {
-        let applied = self.handed.min(self.durable);
-        for _ in 0..max {
-            let spare = self.spare > self.base.0;
-            let heavy = self.weight > self.weight_max && applied > self.base.0;
-            let Some(entry) = self.entries.pop_front_if(|_| spare || heavy) else { break };
-            self.weight -= weight(&entry);
-            self.base = (entry.index, entry.term);
-        }
+        core::iter::from_fn(|| self.free_first()).take(max).for_each(drop);
+    }
+
+    /// Removes the first entry if it is one of those.
+    fn free_first(&mut self) -> Option<Entry> {
+        let (base, memory) = (self.base.0, self.memory_between(self.base.0, self.last()));
+        let is_needed = self.needed.is_some_and(|(after, max)| after <= base && memory <= max);
+        let is_excess = memory > self.memory_max && self.handed.min(self.durable) > base;
+        let entry =
+            self.entries.pop_front_if(|_| (self.spare > base || is_excess) && !is_needed)?;
+        self.sums.pop_front();
+        self.base = (entry.index, entry.term);
+        Some(entry)
     }
 
     /// Restarts the log after a snapshot.
@@ -307,6 +342,10 @@ impl RaftLog {
 
 fn weight(entry: &Entry) -> usize {
     entry.payload.bytes().len()
+}
+
+fn memory(entry: &Entry) -> usize {
+    weight(entry) + ENTRY_OVERHEAD_BYTES
 }
 
 /// Outputs that were not polled yet.
@@ -352,12 +391,33 @@ mod tests {
             let payload = Payload::Change { bytes: bytes.clone(), change: Arc::default() };
             log.push(Entry { term: Term(1), index: Index(index), payload });
         }
-        log.weight_max = 500;
+        log.memory_max = 5 * (100 + ENTRY_OVERHEAD_BYTES);
         log.free_compacted(512);
         assert_eq!(log.first(), Index(11), "what is not applied stays");
         log.commit_to(Index(20));
         (log.durable, log.handed) = (Index(20), Index(20));
         log.free_compacted(512);
         assert_eq!(log.first(), Index(16));
+    }
+
+    #[test]
+    fn a_large_entry_displaces_many_small_ones() {
+        let mut log = applied(1000);
+        log.compact(Index(1000));
+        let bytes = Bytes::from(alloc::vec![0; 99 * ENTRY_OVERHEAD_BYTES]);
+        let payload = Payload::Change { bytes, change: Arc::default() };
+        log.push(Entry { term: Term(1), index: Index(1001), payload });
+        assert_eq!(log.first(), Index(201));
+    }
+
+    #[test]
+    fn what_a_follower_needs_stays_up_to_a_limit() {
+        for (entries_max, first) in [(100, 41), (60, 41), (30, 71)] {
+            let mut log = applied(100);
+            log.needed = Some((Index(40), entries_max * ENTRY_OVERHEAD_BYTES));
+            log.compact(Index(90));
+            log.free_compacted(512);
+            assert_eq!(log.first(), Index(first), "with room for {entries_max}");
+        }
     }
 }

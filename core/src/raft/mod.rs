@@ -11,6 +11,7 @@
 
 mod candidate;
 mod change;
+mod flow;
 mod follower;
 mod leader;
 mod log;
@@ -25,9 +26,10 @@ pub use members::Configuration;
 pub use message::{Body, Hint, Message};
 pub use progress::{Feed, Progress};
 
+use crate::budget::Budget;
 use crate::command::Refusal;
 use crate::entry::{Entry, HardState, Payload, Write};
-use crate::limits::{CATCH_UP_BYTES, FOLLOW_UP_BYTES, LOG_FORGET_MAX, LONE_LOG_BYTES};
+use crate::limits::LOG_FORGET_MAX;
 use crate::note::Note;
 use crate::rng::Rng;
 use crate::types::{Index, Instant, Mark, NodeId, Term};
@@ -36,6 +38,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use candidate::Candidate;
 use core::time::Duration;
+use flow::Flow;
 use follower::{Follower, election_deadline};
 use leader::Leader;
 use log::{RaftLog, ReadyQueue};
@@ -161,6 +164,7 @@ pub struct Raft {
     leader: NodeId,
     config: Configuration,
     log: RaftLog,
+    flow: Flow,
     applied: Index,
     /// The highest commit index in a leader's append since the start; `None` before the first one.
     announced: Option<Index>,
@@ -193,6 +197,7 @@ crate::code::code!(struct Raft {
     leader,
     config,
     log,
+    flow,
     applied,
     announced,
     role,
@@ -227,6 +232,7 @@ impl Raft {
             leader: NodeId::NONE,
             config,
             log,
+            flow: Flow::new(Budget::UNLIMITED),
             applied,
             announced: None,
             role,
@@ -425,12 +431,6 @@ impl Raft {
     pub fn applied(&mut self, index: Index) {
         assert!(index >= self.applied, "applying does not go back");
         self.applied = index;
-        self.log.weight_max = match &self.role {
-            RaftRole::Leader(leader) if leader.peers.len() == 1 => LONE_LOG_BYTES,
-            // A follower that receives a snapshot needs the log entries after it.
-            _ if self.feeds_state() => FOLLOW_UP_BYTES,
-            _ => CATCH_UP_BYTES,
-        };
         self.leave_joint_if_auto();
     }
 
@@ -456,12 +456,6 @@ impl Raft {
     pub(crate) fn put_back(&mut self, index: Index) {
         assert!(self.applied < index && index <= self.log.handed, "only unapplied entries go back");
         self.log.handed = index.prev();
-    }
-
-    /// The bytes of entries that are only in memory because they are not applied or not durable yet, as
-    /// far as they exceed what the log keeps anyway.
-    pub(crate) fn surplus_bytes(&self) -> usize {
-        self.log.surplus_bytes()
     }
 
     /// Whether there are committed entries to apply.
@@ -497,9 +491,11 @@ impl Raft {
     pub fn link_down(&mut self, peer: NodeId) {
         if let RaftRole::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(&peer)
-            && progress.feed == Feed::Stream
         {
-            progress.become_probe();
+            progress.heard_at = None;
+            if progress.feed == Feed::Stream {
+                progress.become_probe();
+            }
         }
     }
 

@@ -24,6 +24,8 @@ impl Raft {
     /// The next output. All entries since the last call are combined into one write.
     pub fn poll(&mut self) -> Option<Ready> {
         if self.out.is_empty() {
+            self.review_followers();
+            self.resume_appends();
             self.replicate();
             self.emit_write();
             self.assert_invariants();

@@ -1,6 +1,7 @@
 //! The replication progress of one peer, as its leader tracks it.
 
-use crate::types::Index;
+use super::flow::Pace;
+use crate::types::{Index, Instant};
 use alloc::collections::VecDeque;
 
 /// How the log is sent to a peer.
@@ -34,9 +35,13 @@ pub struct Progress {
     pub active: bool,
     /// Whether a probe or a full window waits for a response.
     paused: bool,
-    /// The last indexes of appends that were not acknowledged.
-    flying: VecDeque<Index>,
-    window: usize,
+    /// The last indexes of appends that were not acknowledged, and the memory of their entries.
+    flying: VecDeque<(Index, usize)>,
+    flying_bytes: usize,
+    window: Window,
+    /// When the peer last responded, unless its link went down since.
+    pub(super) heard_at: Option<Instant>,
+    pub(super) pace: Pace,
 }
 
 crate::code::code!(struct Progress {
@@ -48,11 +53,23 @@ crate::code::code!(struct Progress {
     active,
     paused,
     flying,
-    window
+    flying_bytes,
+    window,
+    heard_at,
+    pace,
 });
 
+/// How much may be in flight to one peer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Window {
+    pub(super) appends: usize,
+    pub(super) bytes: usize,
+}
+
+crate::code::code!(struct Window { appends, bytes });
+
 impl Progress {
-    pub(super) fn new(next: Index, window: usize) -> Progress {
+    pub(super) fn new(next: Index, window: Window) -> Progress {
         Progress {
             matched: Index::default(),
             next,
@@ -62,7 +79,10 @@ impl Progress {
             active: false,
             paused: false,
             flying: VecDeque::new(),
+            flying_bytes: 0,
             window,
+            heard_at: None,
+            pace: Pace::LeftBehind,
         }
     }
 
@@ -70,9 +90,16 @@ impl Progress {
     pub(super) fn is_paused(&self) -> bool {
         match self.feed {
             Feed::Probe => self.paused,
-            Feed::Stream => self.paused || self.flying.len() >= self.window,
+            Feed::Stream => {
+                self.paused || self.flying.len() >= self.window.appends || self.is_throttled()
+            }
             Feed::Snapshot(_) => true,
         }
+    }
+
+    /// Whether the entries in flight take all the memory that they may.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.flying_bytes > self.window.bytes
     }
 
     /// Whether the peer is receiving a snapshot or catching up after it. The log after the snapshot
@@ -97,17 +124,24 @@ impl Progress {
     /// A heartbeat response shows that the peer is reachable: allow one more append.
     pub(super) fn unpause(&mut self) {
         self.paused &= mutant!(ProbesOnce);
-        if self.feed == Feed::Stream && self.flying.len() >= self.window {
-            self.flying.pop_front();
+        if self.flying.len() >= self.window.appends
+            && let Some((_, bytes)) = self.flying.pop_front()
+        {
+            // Its entries may still be in a queue, so they count until the next append is acknowledged.
+            match self.flying.front_mut() {
+                Some((_, next)) => *next += bytes,
+                None => self.flying_bytes = 0,
+            }
         }
     }
 
-    /// An append with entries up to `last` was sent, or a probe without entries.
-    pub(super) fn sent(&mut self, last: Option<Index>) {
+    /// An append with entries up to `last` was sent, which take `bytes` of memory, or a probe without entries.
+    pub(super) fn sent(&mut self, last: Option<Index>, bytes: usize) {
         match (self.feed, last) {
             (Feed::Stream, Some(last)) => {
                 self.next = last.next();
-                self.flying.push_back(last);
+                self.flying.push_back((last, bytes));
+                self.flying_bytes += bytes;
             }
             (Feed::Probe, _) => self.paused = true,
             _ => {}
@@ -122,8 +156,8 @@ impl Progress {
             self.paused = false;
         }
         self.next = self.next.max(index.next());
-        while self.flying.front().is_some_and(|flying| *flying <= index) {
-            self.flying.pop_front();
+        while let Some((_, bytes)) = self.flying.pop_front_if(|(last, _)| *last <= index) {
+            self.flying_bytes -= bytes;
         }
         news
     }
@@ -180,5 +214,6 @@ impl Progress {
         self.feed = feed;
         self.paused = false;
         self.flying.clear();
+        self.flying_bytes = 0;
     }
 }

@@ -1,5 +1,6 @@
 //! Records the inputs of a node.
 
+use crate::budget::Resources;
 use crate::code::{Code, Reader, Writer};
 use crate::input::Input;
 use crate::node::{Boot, Config, Node};
@@ -103,11 +104,24 @@ impl RecordingWriter {
 
     /// Records the arguments of a new node.
     pub fn birth(config: &Config, boot: &Boot, seed: u64, now: Instant, out: &mut Writer) {
+        RecordingWriter::birth_with(config, boot, seed, now, Resources::default(), out);
+    }
+
+    /// Records the arguments of [`Node::with_resources`].
+    pub fn birth_with(
+        config: &Config,
+        boot: &Boot,
+        seed: u64,
+        now: Instant,
+        resources: Resources,
+        out: &mut Writer,
+    ) {
         out.u8(BIRTH);
         config.encode(out);
         boot.encode(out);
         out.fixed(seed);
         now.encode(out);
+        resources.encode(out);
     }
 
     /// Records the state of a node at rest. All polls must have been recorded before.
@@ -125,7 +139,8 @@ pub(super) fn restore_node(from: &mut Reader) -> Option<Node> {
         BIRTH => {
             let (config, boot) = (Config::decode(from)?, Boot::decode(from)?);
             let (seed, now) = (from.fixed()?, Instant::decode(from)?);
-            from.is_empty().then(|| Node::new(config, boot, seed, now))
+            let resources = Resources::decode(from)?;
+            from.is_empty().then(|| Node::with_resources(config, boot, seed, now, resources))
         }
         LIFE => Node::decode(from).filter(|_| from.is_empty()),
         _ => None,

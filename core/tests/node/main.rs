@@ -2,6 +2,7 @@
 
 mod alone;
 mod among_peers;
+mod budget;
 mod handover;
 mod large;
 mod lone_member;

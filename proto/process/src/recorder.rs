@@ -18,7 +18,7 @@ mod queue;
 mod ring;
 
 use keel_core::recording::RecordingWriter;
-use keel_core::{Boot, Input, Instant, Node};
+use keel_core::{Boot, Input, Instant, Node, Resources};
 use keel_host::{Failure, Logger};
 use keel_server::config::RecorderConfig;
 use keel_server::{Config, InputRecorder};
@@ -83,7 +83,20 @@ impl Recorder {
 
 impl InputRecorder for Recorder {
     fn record_boot(&mut self, config: &keel_core::Config, boot: &Boot, seed: u64, now: Instant) {
-        self.queue.push_state(0, |out| RecordingWriter::birth(config, boot, seed, now, out));
+        self.record_boot_with(config, boot, seed, now, Resources::default());
+    }
+
+    fn record_boot_with(
+        &mut self,
+        config: &keel_core::Config,
+        boot: &Boot,
+        seed: u64,
+        now: Instant,
+        resources: Resources,
+    ) {
+        self.queue.push_state(0, |out| {
+            RecordingWriter::birth_with(config, boot, seed, now, resources, out)
+        });
         self.writer = RecordingWriter::new(now);
     }
 

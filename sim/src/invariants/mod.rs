@@ -13,6 +13,7 @@ pub mod event_rate;
 pub mod lease;
 pub mod linear;
 pub mod logs;
+pub mod memory;
 pub mod once;
 pub mod permits;
 pub mod quorum;

@@ -104,6 +104,8 @@ pub struct Knobs {
     pub way_back: u64,
     /// The quota in bytes; zero means none.
     pub quota: u64,
+    /// A member's budget of memory in bytes; zero means none.
+    pub memory: u64,
     /// The history that periodic auto-compaction keeps; zero means that there is none.
     pub retention: Duration,
     /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
@@ -165,6 +167,7 @@ impl Default for Knobs {
             proxy: 0,
             way_back: 0,
             quota: 0,
+            memory: 0,
             retention: Duration::ZERO,
             lease_ttl: Duration::from_secs(3),
             flags: 0,
@@ -184,7 +187,7 @@ pub enum KnobRef<'a> {
 
 impl Knobs {
     /// The names of all knobs.
-    pub const NAMES: [&'static str; 51] = [
+    pub const NAMES: [&'static str; 52] = [
         "seed",
         "network",
         "members",
@@ -231,6 +234,7 @@ impl Knobs {
         "proxy",
         "way-back",
         "quota",
+        "memory",
         "retention",
         "lease-ttl",
         "flags",
@@ -287,6 +291,7 @@ impl Knobs {
             "way-back" => KnobRef::Count(&mut self.way_back),
             "large" => KnobRef::Count(&mut self.large),
             "quota" => KnobRef::Count(&mut self.quota),
+            "memory" => KnobRef::Count(&mut self.memory),
             "retention" => KnobRef::Span(&mut self.retention),
             "lease-ttl" => KnobRef::Span(&mut self.lease_ttl),
             "flags" => KnobRef::Count(&mut self.flags),

@@ -17,7 +17,7 @@ pub enum Level {
 
 /// Knobs that whole servers do not support: they affect single raft messages, or need another
 /// release, or a part of the server that the world leaves out.
-const CORE_ONLY: [&str; 16] = [
+const CORE_ONLY: [&str; 17] = [
     "drop",
     "duplicate",
     "in-order",
@@ -33,6 +33,7 @@ const CORE_ONLY: [&str; 16] = [
     "variety",
     "large",
     "quota",
+    "memory",
     "work",
 ];
 

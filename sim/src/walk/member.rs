@@ -13,6 +13,7 @@ use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::device::{Device, Fault};
 use crate::invariants::durability::Promises;
+use crate::invariants::memory::UnwrittenChanges;
 use crate::invariants::quorum::Durable;
 use crate::invariants::space::SpaceBudget;
 use crate::invariants::tickets::OpenTickets;
@@ -26,7 +27,8 @@ use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
 use keel_core::{
-    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Term, Ticket, View,
+    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Resources, Term, Ticket,
+    View,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -84,6 +86,7 @@ pub(super) struct Process {
     pub(super) canceled: BTreeSet<Ticket>,
     pub(super) tokens: Tokens,
     pub(super) space: SpaceBudget,
+    unwritten: UnwrittenChanges,
     /// Whether it has proposed its NOSPACE alarm in this turn.
     pub(super) has_raised_alarm: bool,
     /// The term that it leads, as of its last note.
@@ -127,7 +130,12 @@ pub(super) struct PlanInFlight {
 }
 
 impl Process {
-    pub(super) fn new(node: RecordedNode, planner: Planner, space: SpaceBudget) -> Process {
+    pub(super) fn new(
+        node: RecordedNode,
+        planner: Planner,
+        space: SpaceBudget,
+        resources: Resources,
+    ) -> Process {
         let view = node.view();
         // The second member's steps are so small that transactions are too large for them.
         let step_limit = if node.status().id == NodeId(2) { 3 } else { WATCH_STEP_MAX };
@@ -141,6 +149,7 @@ impl Process {
             canceled: BTreeSet::new(),
             tokens: Tokens::new(TOKEN_TTL),
             space,
+            unwritten: UnwrittenChanges::new(resources),
             has_raised_alarm: false,
             led: None,
             last_contact: Instant(0),
@@ -367,6 +376,7 @@ impl Walk {
             Output::Store { mark, checkpoint } => {
                 self.reference.check_checkpoint(&Walk::name(at), &checkpoint)?;
                 self.members[at].durable.begin_checkpoint(mark, checkpoint.index);
+                life.unwritten.begin_checkpoint(checkpoint.index, checkpoint.kv.revision());
                 life.planner.store(mark, checkpoint);
                 life.planner_has_input = true;
             }
@@ -377,6 +387,7 @@ impl Walk {
                 self.quorum.applied(batch.view.index)?;
                 self.advance_reference(at, batch.view.index)?;
                 self.committed_history.record_batch(Walk::id(at), &batch, self.now)?;
+                life.unwritten.check_applied(&Walk::name(at), &batch.events)?;
                 life.published = batch.view.clone();
                 life.hub.step(clock, HubInput::Applied(batch));
                 self.deliver(at, life)?;
@@ -387,6 +398,8 @@ impl Walk {
                 match note {
                     Note::BecameLeader { term } => life.led = Some(term),
                     Note::BecameFollower { .. } => life.led = None,
+                    Note::CheckpointFinished { index } => life.unwritten.end_checkpoint(index),
+                    Note::StateInstalled { .. } => life.unwritten.replace_state(),
                     _ => {}
                 }
                 self.note(at, &note)?;

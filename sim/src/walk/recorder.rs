@@ -5,7 +5,7 @@ use crate::invariants::steps::TurnWork;
 use crate::recording::parse;
 use keel_core::node::{Boot, Config};
 use keel_core::recording::{Reader, RecordedEvent, RecordingWriter, Replay, Writer};
-use keel_core::{Input, Instant, Node, Output, Reply};
+use keel_core::{Input, Instant, Node, Output, Reply, Resources};
 use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -44,15 +44,18 @@ impl RecordedNode {
         boot: Boot,
         seed: u64,
         now: Instant,
+        resources: Resources,
         finished: Option<&FinishedRecordings>,
     ) -> RecordedNode {
         let recording = finished.map(|finished| {
             let mut recording = ProcessRecording::default();
-            recording.begin(0, |state| RecordingWriter::birth(&config, &boot, seed, now, state));
+            recording.begin(0, |state| {
+                RecordingWriter::birth_with(&config, &boot, seed, now, resources, state)
+            });
             (RecordingWriter::new(now), recording, Rc::clone(finished))
         });
-        let (node, work) = (Node::new(config, boot, seed, now), TurnWork::default());
-        RecordedNode { node, work, recording }
+        let node = Node::with_resources(config, boot, seed, now, resources);
+        RecordedNode { node, work: TurnWork::default(), recording }
     }
 
     pub(super) fn step(&mut self, now: Instant, input: Input) {

@@ -8,12 +8,12 @@ use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::quorum::Durable;
 use crate::invariants::space::SpaceBudget;
-use crate::member::{CLUSTER, compaction_pace, config_of_start};
+use crate::member::{CLUSTER, compaction_pace, config_of_start, memory_of_start};
 use crate::random::Random;
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
 use keel_core::planner::{FileOptions, Recovered, Recovery};
-use keel_core::{Boot, Input, NodeId, Planner};
+use keel_core::{Boot, Input, NodeId, Planner, Resources};
 use keel_server::config::CompactionPace;
 use keel_wire::messages::bootstrap;
 use keel_wire::messages::convert::decode_entry;
@@ -76,12 +76,14 @@ impl Walk {
         let config = config_of_start(at, member.boot, knobs);
         let (since, version) = (self.reference.index(), config.version.clone());
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
-        let mut node = RecordedNode::new(config, boot, seed.number(), now, finished);
+        let memory = memory_of_start(at, member.boot, knobs);
+        let resources = Resources::new(memory, planner.is_disk_full());
+        let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });
         }
         let member = &mut self.members[at];
-        member.running_process = Some(Box::new(Process::new(node, *planner, space)));
+        member.running_process = Some(Box::new(Process::new(node, *planner, space, resources)));
         member.boot += 1;
         member.old = old;
         member.version = version;

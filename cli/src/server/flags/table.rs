@@ -512,7 +512,7 @@ const OWN: &[Flag] = &[
     count(
         "client-memory-bytes",
         "0",
-        "Memory for the requests, responses and watches of all clients; 0 is a quarter of the process's limit.",
+        "Memory for the requests, responses and watches of all clients, and again for unwritten changes; 0 is a quarter of the process's limit.",
     ),
     text("recorder-dir", "", "Directory in which the flight recorder keeps this member's inputs."),
     count("recorder-size", "1073741824", "Most bytes that the recording takes."),

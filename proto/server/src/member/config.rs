@@ -391,7 +391,7 @@ pub struct Limits {
     /// The most requests that wait for the driver; more are refused as in etcd.
     pub inbox: usize,
     /// The memory that the requests, responses and watches of all clients may take, in bytes
-    /// (`--client-memory-bytes`).
+    /// (`--client-memory-bytes`). Log entries and unwritten changes may take as much again.
     pub memory_bytes: usize,
     /// The durations from which on requests are logged as slow.
     pub slow: SlowThresholds,

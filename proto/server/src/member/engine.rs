@@ -24,7 +24,7 @@ use crate::{Handle, HubHandle, MemberInfo, Metrics, PendingRequests, PublishedSt
 use keel_core::auth::Tokens;
 use keel_core::mvcc::Usage;
 use keel_core::wal::GroupCommit;
-use keel_core::{Input, NodeId, Ticket};
+use keel_core::{Input, NodeId, Resources, Ticket};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use std::pin::Pin;
@@ -87,7 +87,9 @@ impl Engine {
         let first = first_id(unix, mine.id);
         let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
-        let mut node = RecordedNode::new(mine.clone(), boot, seed, now, recorder);
+        let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full());
+        let mut node =
+            RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
         node.reply_with_views();
         node.set_read_ahead(disk.read_ahead());
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {

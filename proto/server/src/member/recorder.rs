@@ -1,6 +1,6 @@
 //! The node, and an optional recorder of its inputs.
 
-use keel_core::{Boot, Config, Input, Instant, Node, Output};
+use keel_core::{Boot, Config, Input, Instant, Node, Output, Resources};
 use keel_host::Failure;
 use std::fmt;
 use std::ops::Deref;
@@ -10,6 +10,18 @@ use std::time::Duration;
 pub trait InputRecorder {
     /// A node is about to be created.
     fn record_boot(&mut self, config: &Config, boot: &Boot, seed: u64, now: Instant);
+
+    /// The same for a node whose resources are limited. Its replay needs them, too.
+    fn record_boot_with(
+        &mut self,
+        config: &Config,
+        boot: &Boot,
+        seed: u64,
+        now: Instant,
+        _resources: Resources,
+    ) {
+        self.record_boot(config, boot, seed, now);
+    }
 
     /// It is about to process an input, which may be its last.
     fn step(&mut self, node: &Node, now: Instant, input: &Input);
@@ -40,12 +52,25 @@ impl RecordedNode {
         boot: Boot,
         seed: u64,
         now: Instant,
+        recorder: Option<Box<dyn InputRecorder>>,
+    ) -> RecordedNode {
+        RecordedNode::with_resources(config, boot, seed, now, Resources::default(), recorder)
+    }
+
+    /// The same with [`Node::with_resources`].
+    #[must_use]
+    pub fn with_resources(
+        config: Config,
+        boot: Boot,
+        seed: u64,
+        now: Instant,
+        resources: Resources,
         mut recorder: Option<Box<dyn InputRecorder>>,
     ) -> RecordedNode {
         if let Some(recorder) = &mut recorder {
-            recorder.record_boot(&config, &boot, seed, now);
+            recorder.record_boot_with(&config, &boot, seed, now, resources);
         }
-        RecordedNode { node: Node::new(config, boot, seed, now), recorder }
+        RecordedNode { node: Node::with_resources(config, boot, seed, now, resources), recorder }
     }
 
     /// [`Node::reply_with_views`], which decides nothing and so is not recorded.

@@ -3,7 +3,7 @@
 
 use crate::admission::{FairQueue, Outcome, Place, Resource};
 use crate::node::{ClientWrite, DriverCall};
-use keel_core::limits::{PROPOSED_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE};
+use keel_core::limits::{PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE};
 use keel_core::{Command, Instant, Refusal, Ticket};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +19,9 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Whether the disk or the store lags. Large writes then wait, and small ones pass them.
+    /// Whether the disk, the store or a follower lags. Large writes then wait, and small ones pass them.
     fn is_lagging(self) -> bool {
-        self.allowance < PROPOSED_BYTES
+        self.allowance <= PROPOSED_BYTES_LAGGING
     }
 
     fn has_room(self, write: &ClientWrite) -> bool {
@@ -114,6 +114,7 @@ mod tests {
     use crate::Metrics;
     use crate::admission::Admission;
     use keel_core::command::Put;
+    use keel_core::limits::PROPOSED_BYTES;
     use keel_core::{Proposal, Reply};
     use std::sync::Arc;
     use tokio::sync::oneshot;

@@ -1,0 +1,98 @@
+//! What a member's memory allows it to hold of log entries, and of changes that wait for a checkpoint.
+//!
+//! ```text
+//!   clients ─► proposed ─► log ─► applied: changes in the heap ─► checkpoint: mapped files
+//!                           └───► in flight to followers, and kept for slow ones
+//! ```
+//!
+//! Each stage gets a part of the budget. One that is full holds back the stage before it, and so at last the
+//! clients. Changes take half of the budget, in the checkpoint that is being written and behind it, and the log
+//! takes the other half.
+
+use crate::limits::{
+    CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES, FOLLOW_UP_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
+};
+
+/// What the machine of a member has at its start. The default has no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Resources {
+    /// The budget of memory, in bytes.
+    pub memory_bytes: usize,
+    /// See [`Planner::is_disk_full`](crate::Planner::is_disk_full). Nothing waits for a checkpoint then, until
+    /// one was written: the member has to replay its log and serve reads, and that log cannot grow.
+    pub is_disk_full: bool,
+}
+
+crate::code::code!(struct Resources { memory_bytes, is_disk_full });
+
+impl Resources {
+    /// The resources of a member with this budget of memory.
+    #[must_use]
+    pub fn new(memory_bytes: usize, is_disk_full: bool) -> Resources {
+        Resources { memory_bytes, is_disk_full }
+    }
+
+    /// The bytes of changes after which a checkpoint is due.
+    #[must_use]
+    pub fn checkpoint_bytes(self) -> usize {
+        Budget(self.memory_bytes).checkpoint()
+    }
+}
+
+impl Default for Resources {
+    fn default() -> Resources {
+        Resources::new(Budget::UNLIMITED.0, false)
+    }
+}
+
+/// The parts of a budget, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget(pub(crate) usize);
+
+crate::code::code!(newtype Budget);
+
+impl Budget {
+    pub(crate) const UNLIMITED: Budget = Budget(usize::MAX);
+
+    pub(crate) fn is_limited(self) -> bool {
+        self.0 < Budget::UNLIMITED.0
+    }
+
+    /// The proposals that the member's clients may have in flight while nothing lags.
+    pub(crate) fn proposed(self) -> usize {
+        (self.0 / 16).clamp(2 * PROPOSED_BYTES_LAGGING, PROPOSED_BYTES)
+    }
+
+    /// The changes after which a checkpoint is due. A backlog of this size holds back large writes, and one of
+    /// twice this size all.
+    pub(crate) fn checkpoint(self) -> usize {
+        CHECKPOINT_LOG_BYTES.min(self.0 / 8)
+    }
+
+    /// The backlog from which on a follower takes no entries.
+    pub(crate) fn follower_backlog(self) -> usize {
+        self.0 / 4
+    }
+
+    /// The changes behind a checkpoint from which on no entry is applied. Only entries that are much smaller
+    /// than their changes get that far, such as puts that keep a large value.
+    pub(crate) fn changes(self) -> usize {
+        self.0 / 2
+    }
+
+    /// The entries in flight to one follower.
+    pub(crate) fn window(self) -> usize {
+        self.0 / 8
+    }
+
+    /// The log that is kept for a follower that may come back.
+    pub(crate) fn catch_up(self) -> usize {
+        CATCH_UP_BYTES.min(self.0 / 8)
+    }
+
+    /// The log that is kept for a follower that responds, or receives a snapshot.
+    pub(crate) fn follow_up(self) -> usize {
+        FOLLOW_UP_BYTES.min(self.0 / 2)
+    }
+}

@@ -1,0 +1,180 @@
+//! Flow control: keeps the entries and changes in each member's memory within its [`Budget`].
+//!
+//! - A member with a backlog holds back new writes: first the large ones, then all.
+//! - A follower with a backlog ignores appends. To its leader they are lost, so this works with etcd's, too.
+//! - A leader keeps the log for followers that respond, and holds back large writes for a while when one is
+//!   about to need a snapshot. It does not wait for one that is much slower than the others.
+
+use super::progress::Window;
+use super::{Body, Raft, RaftRole};
+use crate::budget::Budget;
+use crate::limits::{
+    FOLLOWER_WAIT_MAX, LONE_LOG_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE,
+};
+use crate::types::{Index, Instant, NodeId};
+use bytes::Bytes;
+
+/// The state of flow control.
+#[derive(Debug)]
+pub(super) struct Flow {
+    budget: Budget,
+    /// The bytes of changes that wait behind a checkpoint that is still written.
+    checkpoint_backlog: usize,
+    /// Since when they hold back writes.
+    lagging_since: Option<Instant>,
+    /// Whether this follower ignores appends.
+    is_full: bool,
+    /// Whether this leader waits for a follower.
+    awaits_follower: bool,
+}
+
+crate::code::code!(struct Flow {
+    budget,
+    checkpoint_backlog,
+    lagging_since,
+    is_full,
+    awaits_follower,
+});
+
+impl Flow {
+    pub(super) fn new(budget: Budget) -> Flow {
+        Flow {
+            budget,
+            checkpoint_backlog: 0,
+            lagging_since: None,
+            is_full: false,
+            awaits_follower: false,
+        }
+    }
+}
+
+/// How a follower keeps up with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// It lacks less than half of the log that the leader can keep for it.
+    Near,
+    /// It lacks more. Large writes wait until that is a quarter, but no longer than this.
+    Awaited(Instant),
+    /// Nothing waits for it until it gets that near by itself.
+    LeftBehind,
+}
+
+crate::code::code!(enum Pace { 1 Near, 2 Awaited(until), 3 LeftBehind });
+
+impl Pace {
+    /// The pace of a follower that lacks these bytes of committed entries; `None` if it does not respond, or if
+    /// the log no longer holds them.
+    fn next(self, now: Instant, lacks: Option<usize>, kept: usize) -> Pace {
+        match (self, lacks) {
+            (_, None) => Pace::LeftBehind,
+            (_, Some(bytes)) if bytes <= kept / 4 => Pace::Near,
+            (Pace::Near, Some(bytes)) if bytes >= kept / 2 => {
+                Pace::Awaited(now.after(FOLLOWER_WAIT_MAX))
+            }
+            (Pace::Awaited(until), _) if until <= now => Pace::LeftBehind,
+            _ => self,
+        }
+    }
+}
+
+impl Raft {
+    pub(crate) fn with_budget(self, budget: Budget) -> Raft {
+        Raft { flow: Flow::new(budget), ..self }
+    }
+
+    pub(crate) fn budget(&self) -> Budget {
+        self.flow.budget
+    }
+
+    /// Reports the bytes of changes that wait behind a checkpoint that is still written.
+    pub(crate) fn set_checkpoint_backlog(&mut self, bytes: usize) {
+        let flow = &mut self.flow;
+        flow.checkpoint_backlog = bytes;
+        let is_lagging = bytes > flow.budget.checkpoint();
+        flow.lagging_since = is_lagging.then(|| flow.lagging_since.unwrap_or(self.now));
+    }
+
+    /// See [`Node::proposal_allowance`](crate::Node::proposal_allowance).
+    pub(crate) fn proposal_allowance(&self) -> usize {
+        let Flow { budget, checkpoint_backlog, awaits_follower, is_full, .. } = self.flow;
+        let in_flight = self.member_count() * budget.proposed();
+        let backlog = checkpoint_backlog + self.log.pending_bytes().saturating_sub(in_flight);
+        if backlog > 2 * budget.checkpoint() || is_full {
+            0
+        } else if backlog > budget.checkpoint() || awaits_follower {
+            PROPOSED_BYTES_LAGGING
+        } else {
+            budget.proposed()
+        }
+    }
+
+    /// The number of members whose clients may have writes in flight.
+    pub(crate) fn member_count(&self) -> usize {
+        self.config.voters.len().max(1)
+    }
+
+    /// Whether this follower has no room for the entries of an append. Those without entries are ignored, too:
+    /// a rejection would only make the leader send the others again. Entries that wait for a quorum do not
+    /// count, since their commit may need this append.
+    pub(super) fn ignores_appends(&mut self) -> bool {
+        self.flow.is_full |= self.backlog_bytes() > self.flow.budget.follower_backlog();
+        self.flow.is_full
+    }
+
+    /// Tells the leader when there is room again. It sends an append for the response to a heartbeat.
+    pub(super) fn resume_appends(&mut self) {
+        if self.flow.is_full && self.backlog_bytes() <= self.flow.budget.follower_backlog() / 2 {
+            self.flow.is_full = false;
+            if self.is_follower() && self.leader != NodeId::NONE {
+                self.send(self.leader, Body::HeartbeatAck { context: Bytes::new() });
+            }
+        }
+    }
+
+    fn backlog_bytes(&self) -> usize {
+        self.flow.checkpoint_backlog + self.log.backlog_bytes()
+    }
+
+    pub(super) fn window(&self) -> Window {
+        Window { appends: self.options.window, bytes: self.flow.budget.window() }
+    }
+
+    /// Gives a new leader the whole time to write its checkpoint.
+    pub(super) fn restart_lag_timer(&mut self) {
+        self.flow.lagging_since = self.flow.lagging_since.and(Some(self.now));
+    }
+
+    /// Whether writes have waited for a checkpoint for so long that they are refused.
+    pub(super) fn is_checkpoint_stalled(&self) -> bool {
+        self.flow.lagging_since.is_some_and(|at| self.now.since(at) >= REQUEST_TIMEOUT_BASE)
+    }
+
+    /// Decides which entries stay in memory for followers, and whether large writes wait for one.
+    pub(super) fn review_followers(&mut self) {
+        let (now, budget) = (self.now, self.flow.budget);
+        let mut needed_after = None;
+        self.flow.awaits_follower = false;
+        self.log.memory_max = budget.catch_up();
+        if let RaftRole::Leader(leader) = &mut self.role {
+            if leader.peers.len() == 1 {
+                self.log.memory_max = LONE_LOG_BYTES.min(budget.catch_up());
+            }
+            for (_, peer) in leader.peers.iter_mut().filter(|(id, _)| **id != self.options.id) {
+                let responds =
+                    peer.heard_at.is_some_and(|at| now.since(at) < self.options.election);
+                let matched =
+                    Some(peer.matched).filter(|at| responds && at.next() >= self.log.first());
+                let lacks = matched.map(|at| self.log.memory_between(at, self.log.commit));
+                peer.pace = peer.pace.next(now, lacks, budget.follow_up());
+                self.flow.awaits_follower |= matches!(peer.pace, Pace::Awaited(_));
+                needed_after = needed_after.into_iter().chain(matched).min();
+                if peer.is_restoring() {
+                    self.log.memory_max = budget.follow_up();
+                }
+            }
+        }
+        // Without budgets no follower ignores appends, and so none needs them again.
+        let needed_after = needed_after.filter(|_| budget.is_limited());
+        self.log.needed = needed_after.map(|after: Index| (after, budget.follow_up()));
+    }
+}

@@ -1,0 +1,329 @@
+//! Three nodes with a budget of memory, whose clients write faster than some of their disks.
+
+use crate::{ELECTION, boot, config};
+use bytes::Bytes;
+use keel_core::command::{Command, Put};
+use keel_core::entry::{Entry, Payload, Proposal};
+use keel_core::limits::PROPOSED_BYTES_LAGGING;
+use keel_core::node::{Config, Node};
+use keel_core::raft::{Body, Message};
+use keel_core::{Index, Input, Instant, Mark, NodeId, Order, Output, Resources, Term, Ticket};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+const BUDGET: usize = 4 << 20;
+const VALUE: usize = 100_000;
+static ZEROS: [u8; VALUE] = [0; VALUE];
+
+/// The time that a message takes.
+const TURN: Duration = Duration::from_millis(10);
+const RUN: Duration = Duration::from_secs(10);
+
+/// The speeds of disks, in values a second. The clients alone would write 200.
+const FAST: usize = 1000;
+const SLOW: usize = 30;
+const CRAWLS: usize = 1;
+
+/// One lane of a disk, which writes one thing after the other.
+struct Lane {
+    speed: usize,
+    /// The marks, the bytes, and how many of them are not written yet.
+    queue: VecDeque<(Mark, usize, usize)>,
+}
+
+impl Lane {
+    fn bytes(&self) -> usize {
+        self.queue.iter().map(|(_, bytes, _)| bytes).sum()
+    }
+
+    /// Writes for one turn, and returns the last mark that is complete.
+    fn write(&mut self) -> Option<Mark> {
+        let (mut time_for, mut done) = (self.speed * VALUE / 100, None);
+        while let Some((mark, _, left)) = self.queue.front_mut() {
+            if *left > time_for {
+                *left -= time_for;
+                break;
+            }
+            (time_for, done) = (time_for - *left, Some(*mark));
+            self.queue.pop_front();
+        }
+        done
+    }
+}
+
+struct Member {
+    node: Node,
+    log: Lane,
+    checkpoints: Lane,
+    /// The bytes of changes since the last checkpoint began.
+    changes: usize,
+    in_flight: BTreeSet<Ticket>,
+    answered: usize,
+    failed: usize,
+    needs_snapshot: bool,
+}
+
+impl Member {
+    fn new(id: NodeId, resources: Resources) -> Member {
+        let lane = || Lane { speed: FAST, queue: VecDeque::new() };
+        let config = Config { id, ..config() };
+        Member {
+            node: Node::with_resources(config, boot(3), id.0, Instant(0), resources),
+            log: lane(),
+            checkpoints: lane(),
+            changes: 0,
+            in_flight: BTreeSet::new(),
+            answered: 0,
+            failed: 0,
+            needs_snapshot: false,
+        }
+    }
+
+    /// The bytes that wait for its disk.
+    fn unwritten(&self) -> usize {
+        self.log.bytes() + self.checkpoints.bytes() + self.changes
+    }
+}
+
+/// The first member leads.
+struct Cluster {
+    members: Vec<Member>,
+    now: Instant,
+    network: Vec<(NodeId, NodeId, Message)>,
+    tickets: u64,
+    /// The values that were sent to followers.
+    sent: usize,
+    /// The third member's process is suspended, and this many values wait in the queue for it.
+    queued: Option<usize>,
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let members = (1..=3).map(|id| Member::new(NodeId(id), Resources::new(BUDGET, false)));
+        let (members, now, network) = (members.collect(), Instant(0), Vec::new());
+        let mut cluster = Cluster { members, now, network, tickets: 0, sent: 0, queued: None };
+        cluster.run(ELECTION * 3, &[]);
+        let leader = cluster.leader();
+        let input = Input::Admin { ticket: Ticket(0), order: Order::MoveLeader { to: NodeId(1) } };
+        cluster.members[leader].node.step(cluster.now, input);
+        cluster.run(ELECTION, &[]);
+        assert_eq!(cluster.leader(), 0);
+        cluster
+    }
+
+    fn leader(&self) -> usize {
+        position(self.members[1].node.status().leader)
+    }
+
+    /// Lets time pass while the clients of some members write as much as they are allowed.
+    fn run(&mut self, span: Duration, writers: &[usize]) {
+        let until = self.now.after(span);
+        while self.now < until {
+            self.now = self.now.after(TURN);
+            for (from, to, message) in std::mem::take(&mut self.network) {
+                self.members[position(to)].node.step(self.now, Input::Peer { from, message });
+            }
+            for at in 0..if self.queued.is_some() { 2 } else { 3 } {
+                self.turn(at, writers.contains(&at));
+            }
+        }
+    }
+
+    fn turn(&mut self, at: usize, writes: bool) {
+        let (now, member) = (self.now, &mut self.members[at]);
+        member.node.step(now, Input::Tick);
+        if let Some(mark) = member.log.write() {
+            member.node.step(now, Input::Persisted { mark });
+        }
+        if let Some(mark) = member.checkpoints.write() {
+            member.node.step(now, Input::Stored { mark, chunks: Vec::new() });
+        }
+        self.drain(at);
+        let member = &mut self.members[at];
+        while writes && (member.in_flight.len() + 1) * VALUE <= member.node.proposal_allowance() {
+            self.tickets += 1;
+            member.in_flight.insert(Ticket(self.tickets));
+            member.node.step(now, Input::Propose { proposal: put(self.tickets, VALUE) });
+        }
+        self.drain(at);
+        while self.members[at].node.deadline().is_some_and(|due| due <= now) {
+            self.members[at].node.step(now, Input::Tick);
+            self.drain(at);
+        }
+        let member = &self.members[at];
+        assert!(member.unwritten() <= BUDGET, "{at} has {} to write", member.unwritten());
+        let entries = usize::try_from(member.node.log_entries()).expect("they are in memory");
+        assert!(entries <= BUDGET / 2 / VALUE + 10, "{at} keeps {entries} entries");
+    }
+
+    fn drain(&mut self, at: usize) {
+        while let Some(output) = self.members[at].node.poll() {
+            let member = &mut self.members[at];
+            match output {
+                Output::Persist { mark, write } => {
+                    let bytes = write.entries.iter().map(|it| it.payload.bytes().len()).sum();
+                    member.log.queue.push_back((mark, bytes, bytes));
+                }
+                Output::Store { mark, .. } => {
+                    let bytes = std::mem::take(&mut member.changes);
+                    member.checkpoints.queue.push_back((mark, bytes, bytes));
+                }
+                Output::Applied(batch) => {
+                    member.changes += batch.events.iter().map(|it| it.record.len()).sum::<usize>();
+                }
+                Output::Reply { ticket, reply } if member.in_flight.remove(&ticket) => {
+                    *if reply.is_ok() { &mut member.answered } else { &mut member.failed } += 1;
+                }
+                Output::SendState { to, .. } => self.members[position(to)].needs_snapshot = true,
+                Output::Send { to, message } => self.send(at, to, message),
+                _ => {}
+            }
+        }
+    }
+
+    fn send(&mut self, at: usize, to: NodeId, message: Message) {
+        let values =
+            if let Body::Append { entries, .. } = &message.body { entries.len() } else { 0 };
+        self.sent += values;
+        match &mut self.queued {
+            Some(queued) if to == NodeId(3) => *queued += values,
+            _ => self.network.push((self.members[at].node.status().id, to, message)),
+        }
+    }
+
+    fn answered(&self) -> usize {
+        self.members.iter().map(|member| member.answered).sum()
+    }
+}
+
+fn position(id: NodeId) -> usize {
+    usize::try_from(id.0 - 1).expect("there are three")
+}
+
+fn put(ticket: u64, bytes: usize) -> Proposal {
+    let value = Bytes::from_static(&ZEROS[..bytes]);
+    let put = Put { key: "key".into(), value: value.clone(), ..Put::default() };
+    Proposal {
+        bytes: value,
+        ticket: Ticket(ticket),
+        command: Arc::new(Command::Put(put)),
+        by: None,
+    }
+}
+
+/// Each turn checks the memory.
+#[test]
+fn the_slowest_disk_sets_the_pace_and_nobody_needs_a_snapshot() {
+    // The speeds of each member's log and checkpoints, and whose clients write.
+    let table: [([usize; 3], [usize; 3], &[usize]); 7] = [
+        ([FAST; 3], [SLOW; 3], &[0]),
+        ([FAST; 3], [SLOW; 3], &[0, 1, 2]),
+        ([FAST; 3], [FAST, FAST, SLOW], &[0]),
+        ([FAST; 3], [FAST, SLOW, SLOW], &[0]),
+        ([FAST; 3], [SLOW, FAST, FAST], &[1, 2]),
+        ([FAST, FAST, SLOW], [FAST; 3], &[0, 1]),
+        ([SLOW, FAST, FAST], [FAST; 3], &[1, 2]),
+    ];
+    for (nth, (logs, checkpoints, writers)) in table.into_iter().enumerate() {
+        let mut cluster = Cluster::new();
+        for (at, member) in cluster.members.iter_mut().enumerate() {
+            (member.log.speed, member.checkpoints.speed) = (logs[at], checkpoints[at]);
+        }
+        cluster.run(RUN, writers);
+        let answered = cluster.answered();
+        assert!((8 * SLOW..12 * SLOW).contains(&answered), "row {nth}: {answered} writes");
+        assert!(cluster.sent < 3 * answered, "row {nth}: {} were sent", cluster.sent);
+        assert_eq!(cluster.leader(), 0, "row {nth}");
+        for (at, member) in cluster.members.iter().enumerate() {
+            assert!(!member.needs_snapshot && member.failed == 0, "row {nth}, member {at}");
+            let is_starved = writers.contains(&at) && member.answered < answered / 6;
+            assert!(!is_starved, "row {nth}: member {at} has {} of {answered}", member.answered);
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_crawls_is_left_behind() {
+    for (log, checkpoints) in [(CRAWLS, FAST), (FAST, CRAWLS)] {
+        let mut cluster = Cluster::new();
+        let slow = &mut cluster.members[2];
+        (slow.log.speed, slow.checkpoints.speed) = (log, checkpoints);
+        cluster.run(RUN / 2, &[0]);
+        assert!(cluster.answered() > 5 * SLOW, "{} writes", cluster.answered());
+        assert_eq!(cluster.members[0].failed, 0);
+    }
+}
+
+#[test]
+fn a_follower_that_reads_nothing_costs_its_window() {
+    let mut cluster = Cluster::new();
+    cluster.queued = Some(0);
+    cluster.run(RUN / 2, &[0]);
+    assert!(cluster.answered() > 5 * SLOW, "{} writes", cluster.answered());
+    assert!(cluster.queued <= Some(BUDGET / 4 / VALUE), "{:?} values wait", cluster.queued);
+}
+
+#[test]
+fn small_writes_pass_while_the_leader_waits_for_a_follower() {
+    let mut cluster = Cluster::new();
+    cluster.members[2].log.speed = CRAWLS;
+    cluster.run(ELECTION, &[0, 1]);
+    assert_eq!(cluster.members[0].node.proposal_allowance(), PROPOSED_BYTES_LAGGING);
+    let (before, member) = (cluster.answered(), &mut cluster.members[1]);
+    member.in_flight.insert(Ticket(0));
+    member.node.step(cluster.now, Input::Propose { proposal: put(0, 100) });
+    cluster.run(10 * TURN, &[0, 1]);
+    assert_eq!(cluster.answered(), before + 1);
+}
+
+#[test]
+fn a_leader_whose_checkpoint_stalls_hands_over() {
+    let mut cluster = Cluster::new();
+    cluster.members[0].checkpoints.speed = 0;
+    cluster.run(RUN, &[1]);
+    assert_ne!(cluster.leader(), 0);
+    assert!(cluster.answered() > 2 * SLOW, "{} writes", cluster.answered());
+}
+
+/// Puts that keep a value are small entries with large changes.
+#[test]
+fn a_replay_waits_for_checkpoints_unless_the_disk_is_full() {
+    const PUTS: u64 = 100;
+    for (is_disk_full, is_complete) in [(false, false), (true, true)] {
+        let keep = Put { key: "key".into(), ignore_value: true, ..Put::default() };
+        let keep = Proposal { command: Arc::new(Command::Put(keep)), ..put(0, 10) };
+        let mut boot = boot(3);
+        for (nth, proposal) in
+            (1..=PUTS).zip(std::iter::once(put(0, VALUE)).chain(std::iter::repeat(keep)))
+        {
+            let (term, index, payload) = (Term(1), Index(3 + nth), Payload::Command(proposal));
+            boot.entries.push(Entry { term, index, payload });
+        }
+        boot.hard.commit = Index(3 + PUTS);
+        let resources = Resources::new(BUDGET, is_disk_full);
+        let mut node = Node::with_resources(config(), boot, 1, Instant(0), resources);
+        let settle = |node: &mut Node| {
+            let mut marks = Vec::new();
+            loop {
+                let outputs = std::iter::from_fn(|| node.poll());
+                marks.extend(outputs.filter_map(|output| match output {
+                    Output::Store { mark, .. } => Some(mark),
+                    _ => None,
+                }));
+                if node.deadline() != Some(Instant(0)) {
+                    return marks.pop();
+                }
+                node.step(Instant(0), Input::Tick);
+            }
+        };
+        let mut under_way = settle(&mut node);
+        assert_eq!(node.status().applied == Index(3 + PUTS), is_complete);
+        assert_eq!(node.proposal_allowance() > 0, is_disk_full);
+        while let Some(mark) = under_way {
+            node.step(Instant(0), Input::Stored { mark, chunks: Vec::new() });
+            under_way = settle(&mut node);
+        }
+        assert_eq!(node.status().applied, Index(3 + PUTS));
+    }
+}
