@@ -210,3 +210,24 @@ fn a_deadline_counts_from_the_headers() {
         assert_eq!(pb::RangeResponse::decode(found).map(|found| found.count), Ok(0));
     });
 }
+
+#[test]
+fn responses_that_nobody_reads_do_not_keep_the_changes_of_their_time() {
+    with_flags(&FLAGS, async |server| {
+        fill(server, 100).await;
+        let before = server.usage().expect("it lives").anonymous;
+        let mut conns = Vec::new();
+        for round in 0..60 {
+            for nth in 0..14 {
+                call(server, PUT, &put(format!("/other/{round}/{nth}"), 250_000)).await;
+            }
+            let mut conn =
+                Conn::with_receive_window(&server.addr, 1024).await.expect("a connection");
+            let method = Method::new([RANGE, "/etcdserverpb.KV/RangeStream"][round % 2]);
+            conn.call(&method, &list().encode_to_vec());
+            conn.flush().await.expect("it is open");
+            conns.push(conn);
+        }
+        assert_others_are_served(server, before).await;
+    });
+}

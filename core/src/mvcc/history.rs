@@ -63,6 +63,8 @@ pub(super) struct History {
     /// The number of live records.
     pub(super) live_records: u64,
     pub(super) meter: VisitMeter,
+    /// Shared by all histories that stem from the same one, and so agree on positions.
+    pub(super) origin: Arc<()>,
 }
 
 #[derive(Clone, Debug, Default)]

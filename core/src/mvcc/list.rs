@@ -34,6 +34,15 @@ enum Stock {
     Shared(vec::IntoIter<Record>),
 }
 
+/// Records that keep no view in memory. They are read from the one that had them, or from a later one of
+/// [its generation](KvView::is_in_generation_of).
+#[derive(Debug)]
+pub struct DetachedList {
+    selection: Box<Selection>,
+    /// The revision of the view that had them.
+    revision: i64,
+}
+
 /// Versions of some state.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
@@ -125,6 +134,24 @@ impl Selection {
         }
     }
 
+    fn encode(
+        &mut self,
+        state: &State,
+        number: u8,
+        out: &mut Vec<u8>,
+        enough: usize,
+    ) -> Option<Record> {
+        let mut piece = Piece { number, out, enough, large: None };
+        self.read(state, |range, found| match range.keys_only {
+            true => {
+                let record = state.response_record(range, found);
+                piece.append(&record, || record.clone())
+            }
+            false => piece.append(found.record, || state.history.share(found)),
+        });
+        piece.large
+    }
+
     /// All records at once.
     pub(super) fn into_records(mut self, state: &State) -> Vec<Record> {
         let mut records = Vec::with_capacity(self.len);
@@ -187,30 +214,28 @@ impl RecordList {
     /// Appends the next records as a repeated field with this number, which is below 16. It stops when `out`
     /// has `enough` bytes, or after one step. A large record is not copied but returned: it follows `out`.
     pub fn encode(&mut self, number: u8, out: &mut Vec<u8>, enough: usize) -> Option<Record> {
-        let mut large = None;
-        let mut append = |record: &[u8], share: &dyn Fn() -> Record| {
-            out.push(number << 3 | 2);
-            varint::put(out, record.len() as u64);
-            match record.len() < LARGE_ENTRY_BYTES {
-                true => out.extend_from_slice(record),
-                false => large = Some(share()),
-            }
-            large.is_none() && out.len() < enough
-        };
         match &mut self.0 {
-            Stock::Shared(records) => _ = records.all(|record| append(&record, &|| record.clone())),
-            Stock::Selected(view, selection) => {
-                let state = view.state();
-                selection.read(state, |range, found| match range.keys_only {
-                    true => {
-                        let record = state.response_record(range, found);
-                        append(&record, &|| record.clone())
-                    }
-                    false => append(found.record, &|| state.history.share(found)),
-                });
+            Stock::Shared(records) => {
+                let mut piece = Piece { number, out, enough, large: None };
+                _ = records.all(|record| piece.append(&record, || record.clone()));
+                piece.large
             }
+            Stock::Selected(view, selection) => selection.encode(view.state(), number, out, enough),
         }
-        large
+    }
+
+    /// Separates the list from its view.
+    ///
+    /// # Errors
+    ///
+    /// Returns a list that has no view.
+    pub fn detach(self) -> Result<(DetachedList, KvView), RecordList> {
+        match self.0 {
+            Stock::Selected(view, selection) => {
+                Ok((DetachedList { selection, revision: view.revision() }, view))
+            }
+            Stock::Shared(_) => Err(self),
+        }
     }
 
     /// All records that are left, at once.
@@ -220,6 +245,58 @@ impl RecordList {
             Stock::Selected(view, selection) => selection.into_records(view.state()),
             Stock::Shared(records) => records.collect(),
         }
+    }
+}
+
+impl DetachedList {
+    /// Whether all records were read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.selection.len == 0
+    }
+
+    /// See [`RecordList::encoded_len`].
+    #[must_use]
+    pub fn encoded_len(&self) -> u64 {
+        self.selection.bytes
+    }
+
+    /// [`RecordList::encode`] from a view, which is not older than that of the call before.
+    pub fn encode(
+        &mut self,
+        view: &KvView,
+        number: u8,
+        out: &mut Vec<u8>,
+        enough: usize,
+    ) -> Option<Record> {
+        assert!(view.revision() >= self.revision, "an earlier view lacks versions");
+        if let Source::Index { moment: moment @ Moment::Now, .. } = &mut self.selection.source
+            && view.revision() > self.revision
+        {
+            *moment = Moment::after(self.revision);
+        }
+        self.selection.encode(view.state(), number, out, enough)
+    }
+}
+
+/// The arguments and the result of [`RecordList::encode`].
+struct Piece<'a> {
+    number: u8,
+    out: &'a mut Vec<u8>,
+    enough: usize,
+    large: Option<Record>,
+}
+
+impl Piece<'_> {
+    /// Returns whether there is room for another record.
+    fn append(&mut self, record: &[u8], share: impl FnOnce() -> Record) -> bool {
+        self.out.push(self.number << 3 | 2);
+        varint::put(self.out, record.len() as u64);
+        match record.len() < LARGE_ENTRY_BYTES {
+            true => self.out.extend_from_slice(record),
+            false => self.large = Some(share()),
+        }
+        self.large.is_none() && self.out.len() < self.enough
     }
 }
 

@@ -50,7 +50,7 @@ pub use events::Events;
 pub use hash::{Hash, Hasher};
 pub use import::Import;
 pub(crate) use large::LargeWrite;
-pub use list::{Outline, RecordList};
+pub use list::{DetachedList, Outline, RecordList};
 pub use operations::Operations;
 pub use outline::TxnOutline;
 pub use range::Page;

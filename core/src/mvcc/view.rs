@@ -53,6 +53,14 @@ impl KvView {
         self.0.compacted
     }
 
+    /// Whether both are views of one store between the same two compactions. The later one then has all
+    /// versions of the earlier one, at the same positions.
+    #[must_use]
+    pub fn is_in_generation_of(&self, other: &KvView) -> bool {
+        Arc::ptr_eq(&self.0.history.origin, &other.0.history.origin)
+            && self.compacted() == other.compacted()
+    }
+
     /// The oldest compaction that has not removed all dead versions yet.
     #[must_use]
     pub fn unfinished_compaction(&self) -> Option<UnfinishedCompaction> {

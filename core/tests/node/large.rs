@@ -117,6 +117,29 @@ proptest! {
         prop_assert_eq!(announced, sent.len() as u64);
         prop_assert_eq!(sent, fields.collect::<Vec<u8>>());
     }
+
+    #[test]
+    fn a_detached_list_has_the_same_records_in_later_views(range in range(), later in prop::collection::vec(txn(), 1..4)) {
+        let mut store = Store::new();
+        for keys in [KEYS, KEYS / 2] {
+            store.txn(&put_all(keys, 0), &|_| false).expect("plain puts");
+        }
+        store.delete(&Delete { keys: Keys::Span { from: key(100), to: key(150) }, prev_kv: false });
+        store.compact(2).expect("the revision exists");
+        let records = store.view().range(&range).expect("it is readable").records;
+        let list = store.view().outline_range(range).finish().expect("it is readable").lists.remove(0);
+        let ((mut list, first), mut sent) = (list.detach().expect("it has a view"), Vec::new());
+        let mut later = later.iter();
+        while !list.is_empty() {
+            prop_assert!(store.view().is_in_generation_of(&first));
+            let enough = sent.len() + 300;
+            list.encode(&store.view(), 2, &mut sent, enough);
+            let _ = later.next().map(|txn| store.txn(txn, &|_| false));
+            store.compact_step(100);
+        }
+        let fields = records.iter().flat_map(|record| [&[0x12, record.len() as u8], &record[..]].concat());
+        prop_assert_eq!(sent, fields.collect::<Vec<u8>>());
+    }
 }
 
 #[test]

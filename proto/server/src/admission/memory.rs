@@ -13,7 +13,7 @@
 use super::waiters::Waiters;
 use super::{Account, AccountState, Outcome, Resource};
 use keel_core::limits::REQUEST_TIMEOUT_BASE;
-use keel_core::{Instant, Refusal};
+use keel_core::{Instant, Refusal, Resources};
 use keel_wire::messages::refusal;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
@@ -114,6 +114,14 @@ impl Account {
     /// Waits until there is room for bytes that are not there yet.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<Charge, Overloaded> {
         self.reserve_beside(bytes, 0).await
+    }
+
+    /// Waits until there is room for a view that cannot be [shared](Account::keep). It keeps about the changes of
+    /// one checkpoint in the heap.
+    pub(crate) async fn reserve_view(&self, store_bytes: usize) -> Result<Charge, Overloaded> {
+        let limit = self.0.as_ref().map_or(0, |account| account.member.memory.limit);
+        let bytes = Resources::new(limit, false).checkpoint_bytes().min(store_bytes);
+        self.second().reserve(bytes).await
     }
 
     async fn reserve_beside(&self, bytes: usize, held: usize) -> Result<Charge, Overloaded> {

@@ -12,20 +12,24 @@ mod held_back;
 mod memory;
 mod queue;
 mod turns;
+mod views;
 mod waiters;
 
 pub(crate) use held_back::{HeldBack, Outcome, Resource};
 pub(crate) use memory::{Charge, IDLE_RESERVATION, Overloaded};
 pub(crate) use queue::{FairQueue, Flow, Place};
+pub(crate) use views::KeptView;
 
 use crate::telemetry::metrics::Metrics;
 use held_back::HeldBackClients;
 use keel_core::Instant;
+use keel_core::mvcc::KvView;
 use keel_host::Host;
 use memory::{ConnectionMemory, MemoryBudget};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use turns::Turns;
+use views::KeptViews;
 
 /// What the clients of a member share; clones share it. The default one limits nothing.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +42,7 @@ pub struct Admission {
 #[derive(Debug)]
 struct MemberShares {
     memory: MemoryBudget,
+    views: KeptViews,
     held_back: HeldBackClients,
     connections: AtomicU64,
 }
@@ -65,6 +70,7 @@ impl Admission {
     pub(crate) fn new(memory_bytes: usize, metrics: &Metrics) -> Admission {
         let member = MemberShares {
             memory: MemoryBudget::new(memory_bytes),
+            views: KeptViews::default(),
             held_back: HeldBackClients::new(metrics.clone()),
             connections: AtomicU64::new(1),
         };
@@ -137,6 +143,14 @@ impl Account {
             .second
             .get_or_init(|| Admission { member, turns }.open(&format!("{}:", account.host)))
             .clone()
+    }
+
+    /// Keeps a view for as long as the client needs to read a response from it.
+    pub(crate) fn keep(&self, view: KvView) -> KeptView {
+        match &self.0 {
+            Some(account) => account.member.views.keep(view),
+            None => KeptView::alone(view),
+        }
     }
 
     /// Its name in a queue.

@@ -145,7 +145,10 @@ impl pb::MaintenanceService for ServiceContext {
     ) -> Result<Response<SnapshotStream>, Status> {
         self.admit_root(&request).await?;
         let begun = self.info.timing.now();
-        let reading = self.metrics.long_read();
+        let account = self.extract_caller(&request).account;
+        let store_bytes =
+            usize::try_from(self.handle.latest().kv.usage().total).unwrap_or(usize::MAX);
+        let reading = (account.reserve_view(store_bytes).await?, self.metrics.long_read());
         let state = self.export().await?;
         check_names(&state.auth).map_err(Status::failed_precondition)?;
         let mut survey: Survey = survey(Contents::of(&state));

@@ -6,7 +6,7 @@ use super::event_source::EventFields;
 use super::splice::Splice;
 use super::unary::PREFIX;
 use super::version_source::VersionSource;
-use crate::admission::{Account, Charge};
+use crate::admission::{Account, Charge, KeptView};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -14,7 +14,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use http::{HeaderMap, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
-use keel_core::mvcc::{Outline, RecordList};
+use keel_core::mvcc::{DetachedList, Outline, RecordList};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as OpResponse;
 use prost::Message;
@@ -81,6 +81,8 @@ enum Part {
     Piece(Bytes),
     /// The records of a field with this number.
     Records(u8, RecordList),
+    /// The same, from a view that other responses share.
+    Detached(u8, DetachedList, KeptView),
     /// The events of a watch response.
     Events(Box<EventFields>),
     /// An encoded key-value.
@@ -266,6 +268,7 @@ impl Pieces {
         }
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
+        encoding.parts = encoding.parts.into_iter().map(|part| part.detach(account)).collect();
         let (account, compression) = (account.clone(), WhenCompressed::Reserve);
         Ok(Pieces { encoding, account, sent: 0, per_turn: PIECES_PER_TURN, compression, memory })
     }
@@ -358,6 +361,16 @@ impl Pieces {
     }
 }
 
+impl Part {
+    fn detach(self, account: &Account) -> Part {
+        let Part::Records(number, list) = self else { return self };
+        match list.detach() {
+            Ok((list, view)) => Part::Detached(number, list, account.keep(view)),
+            Err(list) => Part::Records(number, list),
+        }
+    }
+}
+
 impl Encoding {
     fn of(fields: &impl Message) -> Encoding {
         Encoding::default().fields(fields.encode_to_vec())
@@ -406,15 +419,21 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Records(number, mut list)) => {
-                    let left = usize::try_from(list.encoded_len()).unwrap_or(usize::MAX);
-                    out.reserve(left.min(PIECE_BYTES * 3 / 2));
+                    reserve_piece(&mut out, list.encoded_len());
                     let large = list.encode(number, &mut out, PIECE_BYTES);
                     if !list.is_empty() {
                         self.parts.push_front(Part::Records(number, list));
                     }
-                    if let Some(large) = large {
-                        self.parts.push_front(Part::Piece(large));
+                    self.put_first(large);
+                    break;
+                }
+                Some(Part::Detached(number, mut list, view)) => {
+                    reserve_piece(&mut out, list.encoded_len());
+                    let large = list.encode(&view.get()?, number, &mut out, PIECE_BYTES);
+                    if !list.is_empty() {
+                        self.parts.push_front(Part::Detached(number, list, view));
                     }
+                    self.put_first(large);
                     break;
                 }
                 Some(Part::Events(mut events)) => {
@@ -437,6 +456,17 @@ impl Encoding {
         }
         Ok(out.into())
     }
+
+    fn put_first(&mut self, piece: Option<Bytes>) {
+        if let Some(piece) = piece {
+            self.parts.push_front(Part::Piece(piece));
+        }
+    }
+}
+
+/// Makes room for the next piece of a list with so many bytes.
+fn reserve_piece(out: &mut Vec<u8>, list_bytes: u64) {
+    out.reserve(usize::try_from(list_bytes).unwrap_or(usize::MAX).min(PIECE_BYTES * 3 / 2));
 }
 
 impl WithRecords for pb::RangeResponse {

@@ -2,7 +2,7 @@
 
 use super::ServiceContext;
 use super::pieces::{Outlined, Pieces};
-use crate::admission::Account;
+use crate::admission::{Account, KeptView};
 use crate::telemetry::metrics::InProgress;
 use futures_util::stream::{self, Stream};
 use keel_core::command::{Range, SortTarget};
@@ -19,7 +19,9 @@ const FIRST_KEYS: i64 = 10;
 pub(super) struct RangeStream {
     context: ServiceContext,
     account: Account,
-    view: View,
+    view: KeptView,
+    header: Option<pb::ResponseHeader>,
+    /// It names its revision, since the view may be a later one.
     range: Range,
     /// The keys that are left; `None` after the last response.
     rest: Option<Keys>,
@@ -38,7 +40,26 @@ impl RangeStream {
         range: Range,
     ) -> RangeStream {
         let (rest, _reading) = (Some(range.keys.clone()), context.metrics.long_read());
-        RangeStream { context, account, view, range, rest, keys: FIRST_KEYS, sent: 0, _reading }
+        let current = view.kv.revision();
+        let revision = match range.revision {
+            ..=0 => current,
+            // It stays in the future.
+            revision if revision > current => i64::MAX,
+            revision => revision,
+        };
+        let (header, range) = (context.header_at(&view, current), Range { revision, ..range });
+        let view = account.keep(view.kv);
+        RangeStream {
+            context,
+            account,
+            view,
+            header,
+            range,
+            rest,
+            keys: FIRST_KEYS,
+            sent: 0,
+            _reading,
+        }
     }
 
     pub(super) fn into_messages(self) -> impl Stream<Item = Result<Pieces, Status>> {
@@ -58,11 +79,12 @@ impl RangeStream {
     async fn read(&mut self, rest: Keys) -> Result<Outlined<pb::RangeResponse>, Status> {
         // Sorting needs all keys at once.
         if self.range.count_only || self.range.target != SortTarget::Key {
-            return self.context.read_range_at(&self.account, &self.view, &self.range).await;
+            return self.read_whole(&self.range).await;
         }
         let left = if self.range.limit > 0 { self.range.limit - self.sent } else { i64::MAX };
         let page = Range { keys: rest, limit: self.keys.min(left), ..self.range.clone() };
-        let (found, memory) = self.account.run(self.view.kv.outline_page(page.clone())).await?;
+        let steps = self.view.get()?.outline_page(page.clone());
+        let (found, memory) = self.account.run(steps).await?;
         let (list, more) = found.map_err(refusal::status)?;
         self.adapt(list.encoded_len());
         self.sent += i64::try_from(list.len()).unwrap_or(i64::MAX);
@@ -70,7 +92,7 @@ impl RangeStream {
         match list.last_key() {
             Some(last) if page.limit < left => self.rest = Some(keys_after(page.keys, last)),
             _ => {
-                response.header = self.context.header_at(&self.view, self.view.kv.revision());
+                response.header = self.header;
                 response.more = more;
                 response.count = if more { self.count().await? } else { self.sent };
             }
@@ -82,7 +104,13 @@ impl RangeStream {
 
     async fn count(&self) -> Result<i64, Status> {
         let range = Range { count_only: true, ..self.range.clone() };
-        Ok(self.context.read_range_at(&self.account, &self.view, &range).await?.message.count)
+        Ok(self.read_whole(&range).await?.message.count)
+    }
+
+    async fn read_whole(&self, range: &Range) -> Result<Outlined<pb::RangeResponse>, Status> {
+        let view = View { kv: self.view.get()?, ..self.context.handle.latest() };
+        let response = self.context.read_range_at(&self.account, &view, range).await?;
+        Ok(response.map(|response| pb::RangeResponse { header: self.header, ..response }))
     }
 
     /// Doubles the number of keys after a small response, and halves it after a large one.
