@@ -11,6 +11,7 @@
 //! Nothing here waits: if a queue is full the message is lost and reported as such, which raft
 //! expects.
 
+mod forwarded;
 mod grpc;
 mod keep_alives;
 mod leader_requests;
@@ -158,6 +159,7 @@ impl<H: Host> PeerLinks<H> {
             messages: None,
             checks_term: false,
             post,
+            proposals: forwarded::QueuedProposals::default(),
             has_lost_post,
             state: None,
             tasks: vec![self.host.spawn_guarded(pipeline)],
@@ -271,6 +273,7 @@ struct PeerLink {
     /// Whether the reader of the streams accepts proposals that name a term.
     checks_term: bool,
     post: mpsc::Sender<Message>,
+    proposals: forwarded::QueuedProposals,
     /// Whether a post has failed since the last message.
     has_lost_post: Rc<Cell<bool>>,
     /// The snapshot that is being sent.
@@ -286,6 +289,10 @@ impl PeerLink {
             return false;
         }
         let append = matches!(message.body, Body::Append { .. });
+        let queued = self.messages.as_ref().map_or(0, length) + length(&self.post);
+        if !append && !self.proposals.admit(&message, queued) {
+            return false;
+        }
         let appends = if append { &mut self.appends } else { &mut None };
         let mut out = StreamMessage::Message(message);
         for queue in [appends, &mut self.messages] {
@@ -304,6 +311,10 @@ impl PeerLink {
         };
         self.post.try_send(message).is_ok()
     }
+}
+
+fn length<T>(queue: &mpsc::Sender<T>) -> usize {
+    queue.max_capacity() - queue.capacity()
 }
 
 /// Sends a keep-alive into a queue at each interval, for as long as the queue is in use.
