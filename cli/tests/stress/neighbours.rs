@@ -217,17 +217,41 @@ fn responses_that_nobody_reads_do_not_keep_the_changes_of_their_time() {
         fill(server, 100).await;
         let before = server.usage().expect("it lives").anonymous;
         let mut conns = Vec::new();
-        for round in 0..60 {
+        for round in 0..75 {
             for nth in 0..14 {
                 call(server, PUT, &put(format!("/other/{round}/{nth}"), 250_000)).await;
             }
             let mut conn =
                 Conn::with_receive_window(&server.addr, 1024).await.expect("a connection");
-            let method = Method::new([RANGE, "/etcdserverpb.KV/RangeStream"][round % 2]);
-            conn.call(&method, &list().encode_to_vec());
+            let (key, range_end) =
+                (format!("/other/{round}/").into(), format!("/other/{round}0").into());
+            let few = pb::RangeRequest { key, range_end, ..Default::default() };
+            let (path, request) =
+                &[(RANGE, list()), ("/etcdserverpb.KV/RangeStream", list()), (RANGE, few)]
+                    [round % 3];
+            conn.call(&Method::new(path), &request.encode_to_vec());
             conn.flush().await.expect("it is open");
             conns.push(conn);
         }
+        assert_others_are_served(server, before).await;
+    });
+}
+
+#[test]
+fn snapshots_that_nobody_reads_leave_memory_for_others() {
+    with_flags(&FLAGS, async |server| {
+        fill(server, 2000).await;
+        let before = server.usage().expect("it lives").anonymous;
+        let mut conns = Vec::new();
+        for _ in 0..16 {
+            let mut conn =
+                Conn::with_receive_window(&server.addr, 1024).await.expect("a connection");
+            conn.call(&Method::new("/etcdserverpb.Maintenance/Snapshot"), &[]);
+            conn.flush().await.expect("it is open");
+            conns.push(conn);
+        }
+        until_held_back(server, &mut conns[0], r#"resource="memory""#).await;
+        call(server, PUT, &put("/large".into(), 1_400_000)).await;
         assert_others_are_served(server, before).await;
     });
 }

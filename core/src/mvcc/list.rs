@@ -224,6 +224,21 @@ impl RecordList {
         }
     }
 
+    /// Turns records that were read already into a selection of a view, so that the list no longer keeps their
+    /// memory. It stays as it is if a compaction may take one of them. This visits each record's key.
+    #[must_use]
+    pub fn located_in(self, view: &KvView) -> RecordList {
+        let Stock::Shared(records) = &self.0 else { return self };
+        let (mut selection, mut positions) = (Selection::default(), Vec::new());
+        for record in records.as_slice().iter().rev() {
+            let Some(found) = locate(view, record) else { return self };
+            selection.add(&found);
+            positions.push(found.position);
+        }
+        selection.source = Source::Positions(positions);
+        RecordList::selected(view, selection)
+    }
+
     /// Separates the list from its view.
     ///
     /// # Errors
@@ -298,6 +313,16 @@ impl Piece<'_> {
         }
         self.large.is_none() && self.out.len() < self.enough
     }
+}
+
+/// The version with this record, if some readable revision has it. A record without its value is none.
+fn locate<'a>(view: &'a KvView, record: &[u8]) -> Option<VersionRef<'a>> {
+    let fields = record::decode(record)?;
+    let moment = Moment::after(fields.modified.max(view.compacted()));
+    let is_same = |found: &VersionRef<'_>| {
+        found.link.main == fields.modified && found.record.len() == record.len()
+    };
+    view.state().version(fields.key, moment).filter(is_same)
 }
 
 /// The size of a record as a field with a number below 16.

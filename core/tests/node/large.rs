@@ -6,7 +6,7 @@ use keel_core::command::{
     Command, Compare, Delete, Keys, Op, Operand, Put, Range, Relation, SortOrder, SortTarget, Txn,
 };
 use keel_core::limits::STEP_KEYS;
-use keel_core::mvcc::Store;
+use keel_core::mvcc::{Compaction, RecordList, Store};
 use keel_core::node::Config;
 use keel_core::{Input, LeaseId, Order, Refusal, Reply};
 use proptest::prelude::*;
@@ -116,6 +116,29 @@ proptest! {
         let fields = records.iter().flat_map(|record| [&[0x12, record.len() as u8], &record[..]].concat());
         prop_assert_eq!(announced, sent.len() as u64);
         prop_assert_eq!(sent, fields.collect::<Vec<u8>>());
+    }
+
+    #[test]
+    fn records_are_located_unless_a_compaction_may_take_them(range in range(), compacted in 1..=4_i64) {
+        let mut store = Store::new();
+        for keys in [KEYS, KEYS / 2] {
+            store.txn(&put_all(keys, 0), &|_| false).expect("plain puts");
+        }
+        let records = store.view().range(&range).expect("it is readable").records;
+        store.delete(&Delete { keys: Keys::Span { from: key(100), to: key(150) }, prev_kv: false });
+        store.compact(compacted).expect("the revision exists");
+        let mut sent = Vec::new();
+        match RecordList::of(records.clone()).located_in(&store.view()).detach() {
+            Ok((mut list, _)) => {
+                while !matches!(store.compact_step(1000), Compaction::Idle) {}
+                while !list.is_empty() {
+                    list.encode(&store.view(), 2, &mut sent, usize::MAX);
+                }
+                let fields = records.iter().flat_map(|record| [&[0x12, record.len() as u8], &record[..]].concat());
+                prop_assert_eq!(sent, fields.collect::<Vec<u8>>());
+            }
+            Err(list) => prop_assert!((range.keys_only || compacted > 2) && list.into_records() == records),
+        }
     }
 
     #[test]

@@ -116,12 +116,12 @@ impl Account {
         self.reserve_beside(bytes, 0).await
     }
 
-    /// Waits until there is room for a view that cannot be [shared](Account::keep). It keeps about the changes of
-    /// one checkpoint in the heap.
+    /// Waits until there is room for a view that cannot be [shared](Account::keep). On average it keeps half of a
+    /// checkpoint's changes in the heap. All such views together get the share of one connection.
     pub(crate) async fn reserve_view(&self, store_bytes: usize) -> Result<Charge, Overloaded> {
         let limit = self.0.as_ref().map_or(0, |account| account.member.memory.limit);
-        let bytes = Resources::new(limit, false).checkpoint_bytes().min(store_bytes);
-        self.second().reserve(bytes).await
+        let bytes = store_bytes.min(Resources::new(limit, false).checkpoint_bytes() / 2);
+        self.for_snapshots().reserve(bytes).await
     }
 
     async fn reserve_beside(&self, bytes: usize, held: usize) -> Result<Charge, Overloaded> {

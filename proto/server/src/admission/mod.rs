@@ -27,7 +27,7 @@ use keel_core::mvcc::KvView;
 use keel_host::Host;
 use memory::{ConnectionMemory, MemoryBudget};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use turns::Turns;
 use views::KeptViews;
 
@@ -43,6 +43,8 @@ pub struct Admission {
 struct MemberShares {
     memory: MemoryBudget,
     views: KeptViews,
+    /// See [`Account::for_snapshots`].
+    snapshots: Mutex<Weak<AccountState>>,
     held_back: HeldBackClients,
     connections: AtomicU64,
 }
@@ -71,6 +73,7 @@ impl Admission {
         let member = MemberShares {
             memory: MemoryBudget::new(memory_bytes),
             views: KeptViews::default(),
+            snapshots: Mutex::default(),
             held_back: HeldBackClients::new(metrics.clone()),
             connections: AtomicU64::new(1),
         };
@@ -143,6 +146,18 @@ impl Account {
             .second
             .get_or_init(|| Admission { member, turns }.open(&format!("{}:", account.host)))
             .clone()
+    }
+
+    /// The account that the snapshots of all connections share.
+    fn for_snapshots(&self) -> Account {
+        let Some(account) = &self.0 else { return Account::default() };
+        let mut shared = lock(&account.member.snapshots);
+        let open = || {
+            Admission { member: Some(Arc::clone(&account.member)), turns: None }.open("snapshots").0
+        };
+        let state = shared.upgrade().or_else(open);
+        *shared = state.as_ref().map(Arc::downgrade).unwrap_or_default();
+        Account(state)
     }
 
     /// Keeps a view for as long as the client needs to read a response from it.

@@ -60,10 +60,9 @@ impl KeptView {
 
     /// The view for the next piece of a response.
     pub(crate) fn get(&self) -> Result<KvView, Status> {
-        let gone = || {
-            Status::unavailable("etcdserver: the unread rest of the response has been compacted")
-        };
-        lock(&self.0).clone().ok_or_else(gone)
+        // Not `Unavailable`: clients would send the request again, and it may be a write.
+        let why = "the request was executed, but the unread rest of its response is compacted";
+        lock(&self.0).clone().ok_or_else(|| Status::resource_exhausted(why))
     }
 }
 
@@ -103,7 +102,8 @@ mod tests {
         let mut others: Vec<_> = (1..GENERATIONS_MAX).map(|_| next_generation()).collect();
         assert_eq!(revision(&oldest), Some(2));
         others.push(next_generation());
-        assert_eq!(revision(&oldest), None);
+        let ended = oldest.get().expect_err("it is gone");
+        assert_eq!(ended.code(), tonic::Code::ResourceExhausted, "no client may repeat a write");
         assert!(others.iter().all(|kept| kept.get().is_ok()));
     }
 }

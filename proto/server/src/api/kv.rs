@@ -98,7 +98,10 @@ impl ServiceContext {
     ) -> Result<Response<R>, Status> {
         let (by, large) = (self.extract_caller(&request), LargeResponse::of(&request));
         let account = by.account.clone();
-        serve(by, request.into_inner()).await?.for_tonic(large, &account).map(Response::new)
+        serve(by, request.into_inner())
+            .await?
+            .for_tonic(large, &account, &self.handle)
+            .map(Response::new)
     }
 
     pub(super) async fn serve_range(

@@ -7,6 +7,7 @@ use super::splice::Splice;
 use super::unary::PREFIX;
 use super::version_source::VersionSource;
 use crate::admission::{Account, Charge, KeptView};
+use crate::node::handle::Handle;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -14,7 +15,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use http::{HeaderMap, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
-use keel_core::mvcc::{DetachedList, Outline, RecordList};
+use keel_core::mvcc::{DetachedList, KvView, Outline, RecordList};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as OpResponse;
 use prost::Message;
@@ -158,8 +159,17 @@ impl<T: WithRecords> Outlined<T> {
         self.lists.is_empty().then(|| self.message.encoded_len()).filter(|len| *len <= PIECE_BYTES)
     }
 
-    pub(super) fn into_pieces(self, account: &Account) -> Result<Pieces, Status> {
-        let encoding = self.message.encoding(&mut self.lists.into_iter());
+    /// `latest` is a view that is not older than the response.
+    pub(super) fn into_pieces(
+        mut self,
+        account: &Account,
+        latest: &KvView,
+    ) -> Result<Pieces, Status> {
+        let mut encoding = self.message.encoding(&mut self.lists.into_iter());
+        let mut kept = 0;
+        let parts = encoding.parts.into_iter().map(|part| part.detach(account, latest, &mut kept));
+        encoding.parts = parts.collect();
+        self.memory.push(account.charge(usize::try_from(kept).unwrap_or(usize::MAX)));
         Pieces::new(encoding, false, account, self.memory)
     }
 
@@ -169,9 +179,10 @@ impl<T: WithRecords> Outlined<T> {
         mut self,
         large: Option<LargeResponse>,
         account: &Account,
+        handle: &Handle,
     ) -> Result<T, Status> {
         if let Some(large) = large.filter(|_| self.small_len().is_none()) {
-            large.send(stream::iter([Ok(self.into_pieces(account)?)]));
+            large.send(stream::iter([Ok(self.into_pieces(account, &handle.latest().kv)?)]));
             return Ok(T::default());
         }
         let mut lists = self.lists.into_iter();
@@ -268,7 +279,6 @@ impl Pieces {
         }
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
-        encoding.parts = encoding.parts.into_iter().map(|part| part.detach(account)).collect();
         let (account, compression) = (account.clone(), WhenCompressed::Reserve);
         Ok(Pieces { encoding, account, sent: 0, per_turn: PIECES_PER_TURN, compression, memory })
     }
@@ -362,11 +372,15 @@ impl Pieces {
 }
 
 impl Part {
-    fn detach(self, account: &Account) -> Part {
+    /// Makes records keep no memory while the client does not read, and adds up the bytes of those that do.
+    fn detach(self, account: &Account, latest: &KvView, kept: &mut u64) -> Part {
         let Part::Records(number, list) = self else { return self };
-        match list.detach() {
+        match list.located_in(latest).detach() {
             Ok((list, view)) => Part::Detached(number, list, account.keep(view)),
-            Err(list) => Part::Records(number, list),
+            Err(list) => {
+                *kept += list.encoded_len();
+                Part::Records(number, list)
+            }
         }
     }
 }
@@ -579,7 +593,9 @@ mod tests {
     fn a_message_beyond_2_gib_is_refused_as_by_etcd() {
         let kvs = vec![Stored(vec![0; 1 << 20].into()); 4096];
         let answer = Outlined::whole(pb::RangeResponse { kvs, ..Default::default() });
-        let refused = answer.into_pieces(&Account::default()).expect_err("it has 4 GiB");
+        let refused = answer
+            .into_pieces(&Account::default(), &keel_core::mvcc::Store::new().view())
+            .expect_err("it has 4 GiB");
         assert_eq!(
             refused.message(),
             "trying to send message larger than max (4294983680 vs. 2147483647)"

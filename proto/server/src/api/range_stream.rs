@@ -70,8 +70,9 @@ impl RangeStream {
             // As in etcd, each response counts as a range.
             stream.context.metrics.range(response.is_ok(), stream.context.info.timing.since(begun));
             let wrap = |response| pb::RangeStreamResponse { range_response: Some(response) };
-            let pieces =
-                response.and_then(|response| response.map(wrap).into_pieces(&stream.account));
+            let pieces = response.and_then(|response| {
+                response.map(wrap).into_pieces(&stream.account, &stream.context.handle.latest().kv)
+            });
             Some((pieces, stream))
         })
     }

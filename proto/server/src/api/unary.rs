@@ -4,6 +4,7 @@
 //! tonic answers every other call, also of these methods: those with compressed messages, and with
 //! invalid ones.
 
+use super::ServiceContext;
 use super::identity::CallerIdentity;
 use super::pieces::{Outlined, WithRecords};
 use super::{GRPC_OVERHEAD, Services};
@@ -138,7 +139,8 @@ impl Services {
         macro_rules! call {
             ($response:path, $served:expr) => {
                 Box::pin(async move {
-                    let result = $served.and_then(|answer| output(answer, $response, &account));
+                    let result =
+                        $served.and_then(|answer| output(answer, $response, &account, &context));
                     match &result {
                         Ok(_) => done.end_unary(Code::Ok, ""),
                         Err(status) => done.end_unary(status.code(), status.message()),
@@ -168,10 +170,13 @@ fn output<T: WithRecords>(
     answer: Outlined<T>,
     small: fn(T) -> KvResponse,
     account: &Account,
+    context: &ServiceContext,
 ) -> Result<KvOutput, Status> {
     Ok(match answer.small_len() {
         Some(len) => KvOutput::Small(small(answer.message), PREFIX + len),
-        None => KvOutput::Large(answer.into_pieces(account)?.into_body()),
+        None => {
+            KvOutput::Large(answer.into_pieces(account, &context.handle.latest().kv)?.into_body())
+        }
     })
 }
 
