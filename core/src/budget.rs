@@ -11,6 +11,7 @@
 
 use crate::limits::{
     CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES, FOLLOW_UP_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
+    REQUEST_BYTES_MAX,
 };
 
 /// What the machine of a member has at its start. The default has no limit.
@@ -75,10 +76,15 @@ impl Budget {
         self.0 / 4
     }
 
-    /// The changes behind a checkpoint from which on no entry is applied. Only entries that are much smaller
-    /// than their changes get that far, such as puts that keep a large value.
+    /// The changes that no durable checkpoint holds, from which on no entry is applied. Only entries that are
+    /// much smaller than their changes get that far, such as puts that keep a large value.
     pub(crate) fn changes(self) -> usize {
-        self.0 / 2
+        self.0
+    }
+
+    /// The values that one transaction may copy.
+    pub(crate) fn copies(self) -> usize {
+        self.0.max(8 * REQUEST_BYTES_MAX)
     }
 
     /// The entries in flight to one follower.

@@ -49,7 +49,7 @@ pub const LONE_LOG_BYTES: usize = 64 * 1024;
 /// The memory of an entry besides its payload: its place in the log, and its parsed command.
 pub const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// For how long a leader holds back large writes for a follower that is about to need a snapshot. It is well
+/// For how long at a time a leader holds back large writes for a follower that is about to need a snapshot. It is well
 /// below the time for which a write may wait.
 pub const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
 

@@ -117,6 +117,19 @@ impl Store {
         })
     }
 
+    /// The bytes that the puts of a transaction copy from current versions, at most.
+    pub(crate) fn copied_bytes(&self, txn: &Txn) -> usize {
+        let of_op = |op: &Op| match op {
+            Op::Put(put) if put.ignore_value => {
+                self.state.version(&put.key, Moment::Now).map_or(0, |found| found.record.len())
+            }
+            Op::Txn(inner) => self.copied_bytes(inner),
+            Op::Put(_) | Op::Range(_) | Op::Delete(_) => 0,
+        };
+        let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<usize>();
+        of_branch(&txn.success).max(of_branch(&txn.failure))
+    }
+
     /// Begins a deletion or a transaction. `leases` has those of its leases that exist.
     pub(crate) fn begin_large_write(
         &mut self,

@@ -94,7 +94,7 @@ impl Node {
     fn admit_proposal(&mut self, proposal: Proposal) {
         let ticket = proposal.ticket;
         self.tickets.open(self.now, ticket);
-        if !is_storable(&proposal.command) || proposal.bytes.len() > ENTRY_BYTES_MAX {
+        if !is_storable(&proposal.command) || self.is_too_large(&proposal) {
             self.send_reply(ticket, Err(Refusal::TooLarge));
             return;
         }
@@ -107,6 +107,15 @@ impl Node {
             return;
         }
         self.propose(proposal);
+    }
+
+    /// Whether an entry, or the values that it copies, would not fit into memory.
+    fn is_too_large(&self, proposal: &Proposal) -> bool {
+        let copied = match &*proposal.command {
+            Command::Txn(txn) => self.store.copied_bytes(txn),
+            _ => 0,
+        };
+        proposal.bytes.len() > ENTRY_BYTES_MAX || copied > self.raft.budget().copies()
     }
 
     /// Passes a proposal to raft, or queues it until a leader is known.

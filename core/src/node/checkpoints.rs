@@ -17,6 +17,8 @@ pub(super) struct CheckpointSchedule {
     durable: Index,
     /// Bytes of applied entries, or of their changes, since the newest checkpoint was started.
     applied_bytes: usize,
+    /// The same for the checkpoint under way.
+    written_bytes: usize,
     /// See [`Resources::is_disk_full`](crate::Resources::is_disk_full).
     is_disk_full: bool,
     next: u64,
@@ -31,6 +33,7 @@ pub(super) struct CheckpointSchedule {
 crate::code::code!(struct CheckpointSchedule {
     durable,
     applied_bytes,
+    written_bytes,
     is_disk_full,
     next,
     under_way,
@@ -43,6 +46,7 @@ impl CheckpointSchedule {
         CheckpointSchedule {
             durable,
             applied_bytes: 0,
+            written_bytes: 0,
             is_disk_full,
             next: 1,
             under_way: None,
@@ -70,8 +74,9 @@ impl CheckpointSchedule {
 impl Node {
     /// Whether entries must wait for a checkpoint before they are applied. One is under way or due then.
     pub(super) fn is_heap_full(&self) -> bool {
-        let CheckpointSchedule { applied_bytes, is_disk_full, .. } = self.checkpoints;
-        applied_bytes > self.raft.budget().changes()
+        let CheckpointSchedule { applied_bytes, written_bytes, is_disk_full, .. } =
+            self.checkpoints;
+        applied_bytes + written_bytes > self.raft.budget().changes()
             && !is_disk_full
             && !mutant!(OutrunsCheckpoints)
     }
@@ -126,7 +131,7 @@ impl Node {
     /// Starts a checkpoint. It replaces one whose writing has not started.
     pub(super) fn checkpoint_now(&mut self) -> Mark {
         let checkpoints = &mut self.checkpoints;
-        checkpoints.applied_bytes = 0;
+        checkpoints.written_bytes = core::mem::take(&mut checkpoints.applied_bytes);
         let mark = Mark(checkpoints.next);
         checkpoints.next += 1;
         let index = self.applied.0;
@@ -153,6 +158,7 @@ impl Node {
         let done = self.checkpoints.under_way.take_if(|(under_way, _)| *under_way <= mark);
         let Some((_, index)) = done else { return };
         self.checkpoints.durable = index;
+        self.checkpoints.written_bytes = 0;
         self.checkpoints.is_disk_full = false;
         self.note(Note::CheckpointFinished { index });
         if self.raft.feeds_state() {

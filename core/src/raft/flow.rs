@@ -3,7 +3,7 @@
 //! - A member with a backlog holds back new writes: first the large ones, then all.
 //! - A follower with a backlog ignores appends. To its leader they are lost, so this works with etcd's, too.
 //! - A leader keeps the log for followers that respond, and holds back large writes for a while when one is
-//!   about to need a snapshot. It does not wait for one that is much slower than the others.
+//!   about to need a snapshot. It does not wait for a learner, or for one that is less than half as fast.
 
 use super::progress::Window;
 use super::{Body, Raft, RaftRole};
@@ -13,6 +13,7 @@ use crate::limits::{
 };
 use crate::types::{Index, Instant, NodeId};
 use bytes::Bytes;
+use core::time::Duration;
 
 /// The state of flow control.
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(super) struct Flow {
     is_full: bool,
     /// Whether this leader waits for a follower.
     awaits_follower: bool,
+    reviewed_at: Instant,
 }
 
 crate::code::code!(struct Flow {
@@ -34,6 +36,7 @@ crate::code::code!(struct Flow {
     lagging_since,
     is_full,
     awaits_follower,
+    reviewed_at,
 });
 
 impl Flow {
@@ -44,36 +47,51 @@ impl Flow {
             lagging_since: None,
             is_full: false,
             awaits_follower: false,
+            reviewed_at: Instant::default(),
         }
     }
 }
 
 /// How a follower keeps up with its leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    lag: Lag,
+    /// For how long the leader may still wait for it. It grows again while the leader does not, so a follower
+    /// takes at most half of the time.
+    patience: Duration,
+}
+
+crate::code::code!(struct Pace { lag, patience });
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+enum Lag {
     /// It lacks less than half of the log that the leader can keep for it.
     Near,
-    /// It lacks more. Large writes wait until that is a quarter, but no longer than this.
-    Awaited(Instant),
+    /// It lacks more. Large writes wait until that is a quarter.
+    Awaited,
     /// Nothing waits for it until it gets that near by itself.
     LeftBehind,
 }
 
-crate::code::code!(enum Pace { 1 Near, 2 Awaited(until), 3 LeftBehind });
+crate::code::code!(enum Lag { 1 Near, 2 Awaited, 3 LeftBehind });
 
 impl Pace {
-    /// The pace of a follower that lacks these bytes of committed entries; `None` if it does not respond, or if
-    /// the log no longer holds them.
-    fn next(self, now: Instant, lacks: Option<usize>, kept: usize) -> Pace {
-        match (self, lacks) {
-            (_, None) => Pace::LeftBehind,
-            (_, Some(bytes)) if bytes <= kept / 4 => Pace::Near,
-            (Pace::Near, Some(bytes)) if bytes >= kept / 2 => {
-                Pace::Awaited(now.after(FOLLOWER_WAIT_MAX))
-            }
-            (Pace::Awaited(until), _) if until <= now => Pace::LeftBehind,
-            _ => self,
-        }
+    pub(super) const NEW: Pace = Pace { lag: Lag::LeftBehind, patience: FOLLOWER_WAIT_MAX };
+
+    /// Takes the time since the last call, and the bytes of committed entries that the follower lacks; `None` if
+    /// waiting for it is of no use.
+    fn review(&mut self, passed: Duration, lacks: Option<usize>, kept: usize) {
+        self.patience = match self.lag {
+            Lag::Awaited => self.patience.saturating_sub(passed),
+            Lag::Near | Lag::LeftBehind => FOLLOWER_WAIT_MAX.min(self.patience + passed),
+        };
+        self.lag = match (self.lag, lacks) {
+            (_, None) => Lag::LeftBehind,
+            (Lag::Awaited, _) if self.patience.is_zero() => Lag::LeftBehind,
+            (_, Some(bytes)) if bytes <= kept / 4 => Lag::Near,
+            (Lag::Near, Some(bytes)) if bytes >= kept / 2 => Lag::Awaited,
+            (lag, _) => lag,
+        };
     }
 }
 
@@ -152,6 +170,7 @@ impl Raft {
     /// Decides which entries stay in memory for followers, and whether large writes wait for one.
     pub(super) fn review_followers(&mut self) {
         let (now, budget) = (self.now, self.flow.budget);
+        let passed = now.since(core::mem::replace(&mut self.flow.reviewed_at, now));
         let mut needed_after = None;
         self.flow.awaits_follower = false;
         self.log.memory_max = budget.catch_up();
@@ -159,14 +178,18 @@ impl Raft {
             if leader.peers.len() == 1 {
                 self.log.memory_max = LONE_LOG_BYTES.min(budget.catch_up());
             }
-            for (_, peer) in leader.peers.iter_mut().filter(|(id, _)| **id != self.options.id) {
+            for (id, peer) in leader.peers.iter_mut().filter(|(id, _)| **id != self.options.id) {
                 let responds =
                     peer.heard_at.is_some_and(|at| now.since(at) < self.options.election);
                 let matched =
                     Some(peer.matched).filter(|at| responds && at.next() >= self.log.first());
                 let lacks = matched.map(|at| self.log.memory_between(at, self.log.commit));
-                peer.pace = peer.pace.next(now, lacks, budget.follow_up());
-                self.flow.awaits_follower |= matches!(peer.pace, Pace::Awaited(_));
+                peer.pace.review(
+                    passed,
+                    lacks.filter(|_| self.config.votes(*id)),
+                    budget.follow_up(),
+                );
+                self.flow.awaits_follower |= peer.pace.lag == Lag::Awaited;
                 needed_after = needed_after.into_iter().chain(matched).min();
                 if peer.is_restoring() {
                     self.log.memory_max = budget.follow_up();

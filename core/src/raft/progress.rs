@@ -82,7 +82,7 @@ impl Progress {
             flying_bytes: 0,
             window,
             heard_at: None,
-            pace: Pace::LeftBehind,
+            pace: Pace::NEW,
         }
     }
 

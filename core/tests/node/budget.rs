@@ -2,12 +2,14 @@
 
 use crate::{ELECTION, boot, config};
 use bytes::Bytes;
-use keel_core::command::{Command, Put};
+use keel_core::command::{Command, Op, Put, Txn};
 use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::limits::PROPOSED_BYTES_LAGGING;
 use keel_core::node::{Config, Node};
 use keel_core::raft::{Body, Message};
-use keel_core::{Index, Input, Instant, Mark, NodeId, Order, Output, Resources, Term, Ticket};
+use keel_core::{
+    Index, Input, Instant, Mark, NodeId, Order, Output, Refusal, Resources, Term, Ticket,
+};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +22,10 @@ static ZEROS: [u8; VALUE] = [0; VALUE];
 const TURN: Duration = Duration::from_millis(10);
 const RUN: Duration = Duration::from_secs(10);
 
-/// The speeds of disks, in values a second. The clients alone would write 200.
+/// The speeds of disks, in values a second. The clients of one member alone would write 70 to 100.
 const FAST: usize = 1000;
-const SLOW: usize = 30;
-const CRAWLS: usize = 1;
+const SLOW: usize = 55;
+const CRAWLS: usize = 15;
 
 /// One lane of a disk, which writes one thing after the other.
 struct Lane {
@@ -222,7 +224,7 @@ fn the_slowest_disk_sets_the_pace_and_nobody_needs_a_snapshot() {
         ([FAST; 3], [FAST, FAST, SLOW], &[0]),
         ([FAST; 3], [FAST, SLOW, SLOW], &[0]),
         ([FAST; 3], [SLOW, FAST, FAST], &[1, 2]),
-        ([FAST, FAST, SLOW], [FAST; 3], &[0, 1]),
+        ([FAST, FAST, SLOW], [FAST; 3], &[0]),
         ([SLOW, FAST, FAST], [FAST; 3], &[1, 2]),
     ];
     for (nth, (logs, checkpoints, writers)) in table.into_iter().enumerate() {
@@ -249,8 +251,8 @@ fn a_follower_that_crawls_is_left_behind() {
         let mut cluster = Cluster::new();
         let slow = &mut cluster.members[2];
         (slow.log.speed, slow.checkpoints.speed) = (log, checkpoints);
-        cluster.run(RUN / 2, &[0]);
-        assert!(cluster.answered() > 5 * SLOW, "{} writes", cluster.answered());
+        cluster.run(RUN, &[0]);
+        assert!(cluster.answered() > 8 * SLOW, "{} writes", cluster.answered());
         assert_eq!(cluster.members[0].failed, 0);
     }
 }
@@ -260,14 +262,14 @@ fn a_follower_that_reads_nothing_costs_its_window() {
     let mut cluster = Cluster::new();
     cluster.queued = Some(0);
     cluster.run(RUN / 2, &[0]);
-    assert!(cluster.answered() > 5 * SLOW, "{} writes", cluster.answered());
+    assert!(cluster.answered() > 4 * SLOW, "{} writes", cluster.answered());
     assert!(cluster.queued <= Some(BUDGET / 4 / VALUE), "{:?} values wait", cluster.queued);
 }
 
 #[test]
 fn small_writes_pass_while_the_leader_waits_for_a_follower() {
     let mut cluster = Cluster::new();
-    cluster.members[2].log.speed = CRAWLS;
+    cluster.members[2].log.speed = 0;
     cluster.run(ELECTION, &[0, 1]);
     assert_eq!(cluster.members[0].node.proposal_allowance(), PROPOSED_BYTES_LAGGING);
     let (before, member) = (cluster.answered(), &mut cluster.members[1]);
@@ -281,9 +283,9 @@ fn small_writes_pass_while_the_leader_waits_for_a_follower() {
 fn a_leader_whose_checkpoint_stalls_hands_over() {
     let mut cluster = Cluster::new();
     cluster.members[0].checkpoints.speed = 0;
-    cluster.run(RUN, &[1]);
+    cluster.run(RUN * 3 / 2, &[1]);
     assert_ne!(cluster.leader(), 0);
-    assert!(cluster.answered() > 2 * SLOW, "{} writes", cluster.answered());
+    assert!(cluster.answered() > 4 * SLOW, "{} writes", cluster.answered());
 }
 
 /// Puts that keep a value are small entries with large changes.
@@ -319,11 +321,32 @@ fn a_replay_waits_for_checkpoints_unless_the_disk_is_full() {
         };
         let mut under_way = settle(&mut node);
         assert_eq!(node.status().applied == Index(3 + PUTS), is_complete);
-        assert_eq!(node.proposal_allowance() > 0, is_disk_full);
+        assert!(node.proposal_allowance() > 0 || !is_disk_full, "deletions can make room");
         while let Some(mark) = under_way {
             node.step(Instant(0), Input::Stored { mark, chunks: Vec::new() });
             under_way = settle(&mut node);
         }
         assert_eq!(node.status().applied, Index(3 + PUTS));
+    }
+}
+
+#[test]
+fn a_transaction_that_would_copy_more_than_the_budget_is_refused() {
+    let mut cluster = Cluster::new();
+    cluster.run(10 * TURN, &[0]);
+    cluster.run(10 * TURN, &[]);
+    for (puts, is_refused) in [(120, false), (130, true)] {
+        let keep = Op::Put(Put { key: "key".into(), ignore_value: true, ..Put::default() });
+        let inner = Txn { failure: vec![keep; puts], ..Txn::default() };
+        let command = Command::Txn(Txn { success: vec![Op::Txn(inner)], ..Txn::default() });
+        let proposal = Proposal { command: Arc::new(command), ..put(1000 + puts as u64, 10) };
+        let node = &mut cluster.members[0].node;
+        node.step(cluster.now, Input::Propose { proposal });
+        let is_refusal =
+            |it: &Output| matches!(it, Output::Reply { reply: Err(Refusal::TooLarge), .. });
+        assert_eq!(
+            std::iter::from_fn(|| node.poll()).filter(is_refusal).count(),
+            usize::from(is_refused)
+        );
     }
 }

@@ -24,8 +24,7 @@ impl UnwrittenChanges {
         UnwrittenChanges { resources, revisions, bytes: 0, largest_revision: 0, checkpoints }
     }
 
-    /// Adds the changes of a batch. The checkpoint that is written and what follows it may each exceed their part
-    /// of the budget by one revision.
+    /// Adds the changes of a batch. They may exceed the budget by one revision.
     ///
     /// # Errors
     ///
@@ -45,7 +44,7 @@ impl UnwrittenChanges {
     }
 
     fn check(&self, name: &str) -> Result<(), Violation> {
-        let most = self.resources.memory_bytes.saturating_add(2 * self.largest_revision);
+        let most = self.resources.memory_bytes.saturating_add(self.largest_revision);
         if self.bytes <= most || self.resources.is_disk_full {
             return Ok(());
         }
@@ -80,10 +79,10 @@ mod tests {
     #[test]
     fn changes_that_outrun_their_checkpoint_are_seen() {
         let mut changes = UnwrittenChanges::new(Resources::new(100, false));
-        (1..=12).for_each(|revision| changes.add(revision, 10));
-        changes.check("n1").expect("two revisions more are allowed");
+        (1..=11).for_each(|revision| changes.add(revision, 10));
+        changes.check("n1").expect("one revision more is allowed");
         changes.begin_checkpoint(Index(7), 1);
-        changes.add(13, 10);
+        changes.add(12, 10);
         assert!(changes.check("n1").is_err());
         changes.end_checkpoint(Index(7));
         changes.check("n1").expect("one revision is written");

@@ -140,10 +140,13 @@ impl ReceptionTask {
         let mut piece = Some(first);
         while let Some(bytes) = piece {
             batch.extend(decoder.feed(bytes)?);
-            if batch.iter().map(ReceivedChunk::bytes).sum::<usize>() >= BATCH_BYTES {
+            let batch_bytes: usize = batch.iter().map(ReceivedChunk::bytes).sum();
+            if batch_bytes >= BATCH_BYTES {
                 writing.push_back(self.store(std::mem::take(&mut batch)));
             }
-            if writing.len() > BATCHES_MAX {
+            // A chunk that was imported may have 64 large values.
+            let batches_max = if batch_bytes > 4 * BATCH_BYTES { 0 } else { BATCHES_MAX };
+            while writing.len() > batches_max {
                 let oldest = writing.pop_front().expect("there are some");
                 stored.extend(oldest.await.unwrap_or(Err(REPLACED))?);
             }
