@@ -154,7 +154,7 @@ impl Raft {
     fn replace_disallowed_change(&mut self, payload: Payload) -> Payload {
         let Payload::Change { change, .. } = &payload else { return payload };
         let (joint, leaves) = (self.config.is_joint(), change.leaves_joint());
-        let applied = self.applied;
+        let applied = self.log.applied;
         if self.leader_mut().pending_change > applied || joint != leaves {
             return Payload::Empty;
         }
@@ -218,7 +218,7 @@ impl Raft {
     }
 
     fn send_snapshot(&mut self, peer: NodeId) {
-        let index = self.applied;
+        let index = self.log.applied;
         let Some(term) = self.log.term(index) else { return };
         let config = Box::new(self.config.clone());
         let Some(progress) = self.leader_mut().peers.get_mut(&peer) else { return };
@@ -614,7 +614,7 @@ impl Raft {
         if !self.config.auto_leave || !self.config.is_joint() || !self.leads() {
             return;
         }
-        let applied = self.applied;
+        let applied = self.log.applied;
         if self.leader_mut().pending_change > applied {
             return;
         }

@@ -19,6 +19,8 @@ pub(super) struct RaftLog {
     pub(super) durable: Index,
     /// The last entry that was handed out to be applied.
     pub(super) handed: Index,
+    /// The last applied entry. Those behind it may be taken back and handed out again.
+    pub(super) applied: Index,
     /// The last entry that was handed out to be written.
     written: Index,
     /// Truncate the log on disk from this index on.
@@ -39,6 +41,7 @@ crate::code::code!(struct RaftLog {
     commit,
     durable,
     handed,
+    applied,
     written,
     cut_from,
     spare,
@@ -71,6 +74,7 @@ impl RaftLog {
             commit: commit.clamp(base.0, last),
             durable: last,
             handed: applied.max(base.0),
+            applied: applied.max(base.0),
             written: last,
             cut_from: None,
             spare: base.0,
@@ -311,7 +315,7 @@ impl RaftLog {
     fn free_first(&mut self) -> Option<Entry> {
         let (base, memory) = (self.base.0, self.memory_between(self.base.0, self.last()));
         let is_needed = self.needed.is_some_and(|(after, max)| after <= base && memory <= max);
-        let is_excess = memory > self.memory_max && self.handed.min(self.durable) > base;
+        let is_excess = memory > self.memory_max && self.applied.min(self.durable) > base;
         let entry =
             self.entries.pop_front_if(|_| (self.spare > base || is_excess) && !is_needed)?;
         self.sums.pop_front();
@@ -396,6 +400,9 @@ mod tests {
         assert_eq!(log.first(), Index(11), "what is not applied stays");
         log.commit_to(Index(20));
         (log.durable, log.handed) = (Index(20), Index(20));
+        log.free_compacted(512);
+        assert_eq!(log.first(), Index(11), "what was only handed out may be taken back");
+        log.applied = Index(20);
         log.free_compacted(512);
         assert_eq!(log.first(), Index(16));
     }

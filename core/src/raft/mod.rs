@@ -165,7 +165,6 @@ pub struct Raft {
     config: Configuration,
     log: RaftLog,
     flow: Flow,
-    applied: Index,
     /// The highest commit index in a leader's append since the start; `None` before the first one.
     announced: Option<Index>,
     role: RaftRole,
@@ -198,7 +197,6 @@ crate::code::code!(struct Raft {
     config,
     log,
     flow,
-    applied,
     announced,
     role,
     fast_campaigns,
@@ -233,7 +231,6 @@ impl Raft {
             config,
             log,
             flow: Flow::new(Budget::UNLIMITED),
-            applied,
             announced: None,
             role,
             fast_campaigns: None,
@@ -429,8 +426,8 @@ impl Raft {
 
     /// Reports that all entries up to this index are applied.
     pub fn applied(&mut self, index: Index) {
-        assert!(index >= self.applied, "applying does not go back");
-        self.applied = index;
+        assert!(index >= self.log.applied, "applying does not go back");
+        self.log.applied = index;
         self.leave_joint_if_auto();
     }
 
@@ -454,7 +451,10 @@ impl Raft {
 
     /// Takes back the entries from `index` on that were just handed out, and are not applied yet.
     pub(crate) fn put_back(&mut self, index: Index) {
-        assert!(self.applied < index && index <= self.log.handed, "only unapplied entries go back");
+        assert!(
+            self.log.applied < index && index <= self.log.handed,
+            "only unapplied entries go back"
+        );
         self.log.handed = index.prev();
     }
 
@@ -467,7 +467,7 @@ impl Raft {
     /// Compacts the log up to an index that a durable checkpoint covers. For slow followers it
     /// keeps up to `entries` entries before that index, with at most `bytes` bytes.
     pub fn compact(&mut self, index: Index, entries: u64, bytes: usize) {
-        let index = index.min(self.applied);
+        let index = index.min(self.log.applied);
         self.log.compact(self.log.kept_from(index, entries, bytes).prev());
     }
 
@@ -515,12 +515,11 @@ impl Raft {
     /// A snapshot has replaced the log. Until it is durable ([`acknowledge`](Raft::acknowledge)),
     /// this member neither acknowledges entries nor campaigns, since a crash would undo it.
     pub fn restored(&mut self, index: Index, term: Term, config: Configuration) {
-        assert!(index > self.applied, "a snapshot is ahead of the applied entries");
+        assert!(index > self.log.applied, "a snapshot is ahead of the applied entries");
         self.log.restore(index, term);
         self.pending_commit = None;
         self.on_entries_dropped(Index::default());
         self.config = config;
-        self.applied = index;
         self.unsettled = true;
         self.writing.clear();
     }
@@ -550,7 +549,10 @@ impl Raft {
     /// What holds whenever all outputs are handed out.
     fn assert_invariants(&self) {
         self.log.assert_invariants();
-        assert!(self.applied <= self.log.handed, "only entries that were handed out are applied");
+        assert!(
+            self.log.applied <= self.log.handed,
+            "only entries that were handed out are applied"
+        );
         assert!(
             self.held.back().is_none_or(|(mark, ..)| mark.0 < self.next_mark),
             "a message waits only for a write that was handed out"
@@ -646,7 +648,7 @@ impl Raft {
             self.log.last().0,
             self.log.last_term().0,
             self.log.durable.0,
-            self.applied.0,
+            self.log.applied.0,
             self.next_mark,
             u64::from(self.leads()),
             self.deadline().map_or(0, |(due, _)| due.0),
