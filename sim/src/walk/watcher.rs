@@ -123,9 +123,12 @@ impl Walk {
             prev_kv: wish.prev_kv,
             fragment: wish.fragment,
         };
-        self.step_hub(at, HubInput::Open { stream })?;
-        self.step_hub(at, HubInput::Credit { stream, bytes: CREDIT })?;
-        self.with_hub(at, |hub, clock| hub.create_permitted(clock, stream, watch, permit))
+        // In one turn: after it the member may be busy, and take no input.
+        self.with_hub(at, |hub, clock| {
+            hub.step(clock, HubInput::Open { stream });
+            hub.step(clock, HubInput::Credit { stream, bytes: CREDIT });
+            hub.create_permitted(clock, stream, watch, permit);
+        })
     }
 
     /// A watcher's stream, if the process it was opened at still runs.
