@@ -54,14 +54,14 @@ impl Flow {
 
 /// How a follower keeps up with its leader.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct FollowerPace {
     lag: Lag,
     /// For how long the leader may still wait for it. It grows again while the leader does not, so a follower
     /// takes at most half of the time.
     patience: Duration,
 }
 
-crate::code::code!(struct Pace { lag, patience });
+crate::code::code!(struct FollowerPace { lag, patience });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lag {
@@ -75,8 +75,9 @@ enum Lag {
 
 crate::code::code!(enum Lag { 1 Near, 2 Awaited, 3 LeftBehind });
 
-impl Pace {
-    pub(super) const NEW: Pace = Pace { lag: Lag::LeftBehind, patience: FOLLOWER_WAIT_MAX };
+impl FollowerPace {
+    pub(super) const NEW: FollowerPace =
+        FollowerPace { lag: Lag::LeftBehind, patience: FOLLOWER_WAIT_MAX };
 
     /// Takes the time since the last call, and the bytes of committed entries that the follower lacks; `None` if
     /// waiting for it is of no use.

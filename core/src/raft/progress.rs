@@ -1,6 +1,6 @@
 //! The replication progress of one peer, as its leader tracks it.
 
-use super::flow::Pace;
+use super::flow::FollowerPace;
 use crate::types::{Index, Instant};
 use alloc::collections::VecDeque;
 
@@ -41,7 +41,7 @@ pub struct Progress {
     window: Window,
     /// When the peer last responded, unless its link went down since.
     pub(super) heard_at: Option<Instant>,
-    pub(super) pace: Pace,
+    pub(super) pace: FollowerPace,
 }
 
 crate::code::code!(struct Progress {
@@ -82,7 +82,7 @@ impl Progress {
             flying_bytes: 0,
             window,
             heard_at: None,
-            pace: Pace::NEW,
+            pace: FollowerPace::NEW,
         }
     }
 
