@@ -12,10 +12,10 @@ fn free_space_is_released_at_the_start_if_it_is_more_than_a_flag_says() {
         let mut server = Server::launch(launch).expect("it can be started");
         server.ready().await.expect("it is healthy");
         let mut newest = 0;
-        let value = "x".repeat(60_000);
-        // The first 64 versions are in one chunk.
-        for n in 0..84 {
-            let put = put_request(&(n % 64).to_string(), &value);
+        let value = "x".repeat(15_000);
+        // A third of each of four chunks dies, too little for a compaction to rewrite them.
+        for n in (0..256).chain((0..256).step_by(3)) {
+            let put = put_request(&n.to_string(), &value);
             let put: pb::PutResponse = retry(&server.addr, "/etcdserverpb.KV/Put", &put).await;
             newest = put.header.expect("a header").revision;
         }
