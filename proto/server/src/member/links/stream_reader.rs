@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use keel_core::NodeId;
 use keel_host::http1::{Connection, ConnectionTask, read_response_body};
 use keel_host::tls::handshake_error_text;
-use keel_host::{Host, Time};
+use keel_host::{Host, Time, yield_now};
 use keel_wire::messages::DecodeError;
 use serde_json::Value;
 use std::io;
@@ -22,6 +22,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 const REDIAL_DELAY: Duration = Duration::from_millis(10);
 /// The largest text of a refusal, in bytes.
 const REASON_MAX: usize = 1024;
+/// The bytes after which the driver gets a turn to take the messages from its queue. A leader of etcd sends
+/// hundreds of megabytes at once to a follower that lags.
+const BYTES_PER_YIELD: usize = 1024 * 1024;
 
 /// Reads one channel of a peer until the link is dropped.
 pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
@@ -165,12 +168,17 @@ async fn read<H: Host>(
     mut life: ConnectionTask,
 ) {
     let received = way.metrics.received_from(way.peer);
-    let mut reader = StreamReader::new(channel);
+    let (mut reader, mut since_yield) = (StreamReader::new(channel), 0);
     while let Ok(Some(Ok(frame))) =
         way.time().within(SILENCE_TIMEOUT, life.until(body.frame())).await
     {
         let Ok(bytes) = frame.into_data() else { continue };
         received.inc_by(bytes.len() as u64);
+        since_yield += bytes.len();
+        if since_yield >= BYTES_PER_YIELD {
+            since_yield = 0;
+            yield_now().await;
+        }
         reader.feed(&bytes);
         loop {
             match reader.take() {
