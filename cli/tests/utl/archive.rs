@@ -322,6 +322,19 @@ async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, S
         tool.env_clear().envs(variables.iter().cloned());
         tokio::task::spawn_blocking(move || tool.output().expect("our own tool can be run"))
     };
+    let wait_for = async |revision: i64| {
+        let (begun, revision) = (Instant::now(), format!("--revision={revision}"));
+        loop {
+            let probed = restore(&["--data-dir=probe", &revision]).await.expect("it ends");
+            if probed.status.success() {
+                return fs::remove_dir_all(dir.join("probe")).expect("it was just made");
+            }
+            assert!(begun.elapsed() < TIMEOUT, "{}", String::from_utf8_lossy(&probed.stderr));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    // No moment before the first checkpoint can be restored, so the load must not come before it.
+    wait_for(1).await;
     let addrs = cluster.addrs();
     let write = async |addr: &str| {
         for key in 0.. {
@@ -330,11 +343,7 @@ async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, S
     };
     let load = async { tokio::join!(write(&addrs[0]), write(&addrs[1]), write(&addrs[2])) };
     let death = async {
-        let (begun, probe) = (Instant::now(), ["--data-dir=probe", "--revision=300"]);
-        while !restore(&probe).await.expect("it ends").status.success() {
-            assert!(begun.elapsed() < TIMEOUT, "the archive does not follow the load");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        wait_for(300).await;
         cluster.members.iter_mut().for_each(|member| member.kill().expect("it runs"));
     };
     tokio::select! {
