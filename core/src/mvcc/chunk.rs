@@ -416,22 +416,25 @@ impl ChunkBuilder {
         self.bytes.get(start..*end)
     }
 
-    /// The chunk, which must be full. Begins the next one.
+    /// The chunk, which must have a record. Begins the next one.
     pub(super) fn seal(&mut self) -> ChunkRecords {
-        assert!(self.len() == CHUNK_POSITIONS, "only a full chunk is sealed");
-        let (base, present) = (self.base(), u64::MAX);
+        assert!(!self.records.is_empty(), "an empty chunk is not sealed");
+        let (base, present) = (self.base(), u64::MAX >> (CHUNK_POSITIONS - self.len()));
         // The next chunk is probably as large.
         let mut next = Vec::with_capacity(self.bytes.len() + self.bytes.len() / 8);
         next.resize(FULL_FRONT, 0);
         let mut bytes = core::mem::replace(&mut self.bytes, next);
-        bytes[..8].copy_from_slice(&base.to_le_bytes());
-        bytes[8..HEADER].copy_from_slice(&present.to_le_bytes());
-        let (ends, _) = bytes[HEADER..FULL_FRONT].as_chunks_mut::<4>();
+        // The front ends where the records begin, also if it is shorter than that of a full chunk.
+        let start = FULL_FRONT - HEADER - 4 * self.records.len();
+        let front = &mut bytes[start..FULL_FRONT];
+        front[..8].copy_from_slice(&base.to_le_bytes());
+        front[8..HEADER].copy_from_slice(&present.to_le_bytes());
+        let (ends, _) = front[HEADER..].as_chunks_mut::<4>();
         for (to, (_, end)) in ends.iter_mut().zip(self.records.drain(..)) {
             let end = u32::try_from(end - FULL_FRONT).expect("a record is far below 4 GiB");
             *to = end.to_le_bytes();
         }
-        ChunkRecords { base, present, body: ChunkBody::Packed(Bytes::from(bytes)) }
+        ChunkRecords { base, present, body: ChunkBody::Packed(Bytes::from(bytes).slice(start..)) }
     }
 }
 
@@ -472,9 +475,9 @@ mod tests {
     #[test]
     fn a_chunk_built_record_by_record_has_the_same_bytes() {
         let mut builder = ChunkBuilder::new();
-        for round in 0..3 {
+        for (round, len) in (0..).zip([CHUNK_POSITIONS, 1, 63, CHUNK_POSITIONS]) {
             let mut records = Vec::new();
-            for nth in 0..CHUNK_POSITIONS {
+            for nth in 0..len {
                 let key = [b'k'; 70];
                 let fields = Fields { key: &key[..nth as usize], value: b"v", ..Fields::default() };
                 let main = 5 + (round * 1_000 + nth).cast_signed();
@@ -487,7 +490,7 @@ mod tests {
                 records.push(Bytes::from(raw));
             }
             let chunk = builder.seal();
-            assert_eq!(chunk.to_bytes(), packed(chunk.base, u64::MAX, &records));
+            assert_eq!(chunk.to_bytes(), packed(chunk.base, u64::MAX >> (64 - len), &records));
         }
     }
 }

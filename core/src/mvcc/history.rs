@@ -34,7 +34,7 @@ const CHUNKS_MAX: u64 = 1 << 56;
 
 /// The size from which on the tail is sealed before it is full. It stays in the heap, and each checkpoint
 /// copies all of it.
-const TAIL_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const TAIL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Replaces a dead record in the tail: a header without links and an empty record.
 const DEAD: &[u8] = &[0; 6];
@@ -211,15 +211,15 @@ impl History {
         at
     }
 
-    /// Appends a full chunk. There must be no open tail.
-    pub(super) fn push_full(&mut self, chunk: ChunkRecords) {
-        assert!(self.tail.records.is_empty(), "a chunk follows after full ones");
+    /// Appends a sealed chunk. There must be no open tail.
+    pub(super) fn push_sealed(&mut self, chunk: ChunkRecords) {
+        assert!(self.tail.records.is_empty(), "a chunk follows after sealed ones");
         self.count(&chunk);
         let live = chunk.present;
         self.push_chunk(chunk, live);
     }
 
-    /// Appends the records of a chunk that is not full.
+    /// Appends the records of a chunk that is not sealed.
     pub(super) fn push_tail(&mut self, chunk: &ChunkBuilder) {
         self.tail.base = chunk.base();
         for raw in (0..).map_while(|nth| chunk.get(nth)) {
@@ -524,7 +524,7 @@ impl History {
                     return Err("chunks of the history are out of order");
                 }
                 history.skip_to(*number, most)?;
-                history.push_full(ChunkRecords::from_front(bytes.clone()).ok_or(DAMAGED_CHUNK)?);
+                history.push_sealed(ChunkRecords::from_front(bytes.clone()).ok_or(DAMAGED_CHUNK)?);
             }
         }
         let (number, rest) =

@@ -1,7 +1,7 @@
 //! Builds a store from the records of a database.
 
 use super::chunk::{CHUNK_POSITIONS, Chunk, ChunkBuilder, RecordLink};
-use super::history::History;
+use super::history::{History, TAIL_BYTES_MAX};
 use super::leaf::Slot;
 use super::newest::{NewestVersion, keep_newest, sort};
 use super::record;
@@ -43,15 +43,13 @@ impl Import {
     /// the same ones must be [added](Import::push). The keys are sorted once, which takes much less time
     /// than to look up each of them.
     #[must_use]
-    pub fn prepared<'a>(records: impl Iterator<Item = (bool, &'a [u8])>) -> Import {
-        let mut keys = Vec::new();
-        let mut count = 0;
-        for (tombstone, bytes) in records {
+    pub fn prepared_for<'a>(records: impl Iterator<Item = (Revision, bool, &'a [u8])>) -> Import {
+        let (mut keys, mut layout) = (Vec::new(), ImportLayout::default());
+        for (revision, tombstone, bytes) in records {
             // A damaged record is refused when it is added.
             let fields = record::decode(bytes).filter(|_| !bytes.is_empty());
-            let slot = Slot { position: count, tombstone };
+            let slot = Slot { position: layout.place(revision.main, bytes.len()), tombstone };
             keys.extend(fields.map(|fields| NewestVersion::new(fields.key, slot)));
-            count += 1;
         }
         let repeated = sort(&mut keys);
         let versions = repeated.iter().flat_map(|run| keys[run.clone()].windows(2));
@@ -61,9 +59,20 @@ impl Import {
         keep_newest(&mut keys, repeated);
         let mut import = Import::new();
         import.store.state.tree = Tree::of(&keys);
-        let (open, prev) = (ChunkBuilder::new(), prev.into_iter().peekable());
-        import.prepared = Some(PreparedRecords { count, prev, open });
+        import.prepared = Some(PreparedRecords {
+            end: layout.end,
+            early_ends: layout.early_ends.into_iter().peekable(),
+            prev: prev.into_iter().peekable(),
+            open: ChunkBuilder::new(),
+        });
         import
+    }
+
+    /// The same without the revisions, so that chunks of large values cannot end early.
+    #[deprecated(note = "use `prepared_for`")]
+    #[must_use]
+    pub fn prepared<'a>(records: impl Iterator<Item = (bool, &'a [u8])>) -> Import {
+        Import::prepared_for(records.map(|(dead, bytes)| (Revision::default(), dead, bytes)))
     }
 
     /// Adds the next record, in revision order.
@@ -80,12 +89,15 @@ impl Import {
         if at <= self.last {
             return Err("records are out of the order of revisions");
         }
-        self.last = at;
+        let before = core::mem::replace(&mut self.last, at);
         let fields = record::decode(bytes).ok_or("a record is damaged")?;
         let state = &mut self.store.state;
         if let Some(prepared) = &mut self.prepared {
             self.untaken_bytes += bytes.len();
             return prepared.push(&mut state.history, at, tombstone, &fields);
+        }
+        if at.main != before.main {
+            state.history.end_revision();
         }
         if bytes.is_empty() {
             // Such a record comes from a restore that raised the revision. Hashes include it, but
@@ -120,7 +132,7 @@ impl Import {
     /// Replaces the bytes of a chunk by equal ones.
     pub fn adopt(&mut self, chunk: &Chunk) {
         let known = self.store.adopt(chunk);
-        assert!(known, "a chunk of an import changes no more once it is full");
+        assert!(known, "a chunk of an import changes no more once it is sealed");
     }
 
     /// The finished store, at revision `revision` or higher and compacted to `compacted`.
@@ -128,13 +140,14 @@ impl Import {
     pub fn finish(self, revision: i64, compacted: i64) -> Store {
         let Import { mut store, last, prepared, .. } = self;
         let state = &mut store.state;
-        if let Some(PreparedRecords { count, open, .. }) = prepared {
+        if let Some(PreparedRecords { end, open, .. }) = prepared {
             state.history.push_tail(&open);
             assert!(
-                state.history.end() >= count,
+                state.history.end() >= end,
                 "the index has keys of records that were not added"
             );
         }
+        state.history.end_revision();
         state.revision = revision.max(last.main).max(compacted).max(1);
         state.compacted = compacted;
         store.next_event = state.history.end();
@@ -143,14 +156,41 @@ impl Import {
     }
 }
 
+/// The positions of the records of a prepared import, which its index needs before they are added.
+#[derive(Debug, Default)]
+struct ImportLayout {
+    /// The position after the last record.
+    end: u64,
+    /// The first unused position of each chunk that ends early.
+    early_ends: Vec<u64>,
+    /// The main revision of the last record, and the size of the records in its chunk.
+    main: i64,
+    bytes: usize,
+}
+
+impl ImportLayout {
+    /// The position of the next record.
+    fn place(&mut self, main: i64, len: usize) -> u64 {
+        if self.bytes >= TAIL_BYTES_MAX && main != self.main {
+            self.early_ends.push(self.end);
+            (self.end, self.bytes) = (self.end.next_multiple_of(CHUNK_POSITIONS), 0);
+        }
+        let position = self.end;
+        (self.end, self.main) = (position + 1, main);
+        self.bytes = if self.end.is_multiple_of(CHUNK_POSITIONS) { 0 } else { self.bytes + len };
+        position
+    }
+}
+
 /// The links between records that are about to be added.
 #[derive(Debug)]
 struct PreparedRecords {
-    /// The number of records.
-    count: u64,
+    /// What is left of the [layout](ImportLayout).
+    end: u64,
+    early_ends: Peekable<vec::IntoIter<u64>>,
     /// The positions of versions whose key has a version before, and of that, in ascending order.
     prev: Peekable<vec::IntoIter<(u64, u64)>>,
-    /// The newest chunk. The history has only full ones.
+    /// The newest chunk. The history has only sealed ones.
     open: ChunkBuilder,
 }
 
@@ -164,7 +204,7 @@ impl PreparedRecords {
     ) -> Result<(), &'static str> {
         let sealed = history.end();
         let at = sealed + self.open.len();
-        if at >= self.count && !fields.key.is_empty() {
+        if at >= self.end && !fields.key.is_empty() {
             return Err("there are more records than before");
         }
         let link_at = |at: u64| match at.checked_sub(sealed) {
@@ -175,8 +215,9 @@ impl PreparedRecords {
         let prev = prev.and_then(|(_, prev)| Some((prev, link_at(prev)?)));
         let link = RecordLink::of(revision, tombstone, at, prev, link_at);
         self.open.push(link, fields);
-        if self.open.len() == CHUNK_POSITIONS {
-            history.push_full(self.open.seal());
+        let ends_early = self.early_ends.next_if_eq(&(at + 1)).is_some();
+        if ends_early || self.open.len() == CHUNK_POSITIONS {
+            history.push_sealed(self.open.seal());
         }
         Ok(())
     }
@@ -201,7 +242,7 @@ impl Store {
 mod tests {
     use super::*;
     use crate::command::{Delete, Keys, Put};
-    use std::format;
+    use std::{format, vec};
 
     #[test]
     fn a_prepared_import_ends_in_the_same_store() {
@@ -227,13 +268,51 @@ mod tests {
                 import.finish(1, compacted).view()
             };
             let one = import(Import::new());
-            let known = records.iter().map(|stored| (stored.tombstone, &*stored.record));
-            let other = import(Import::prepared(known));
+            let known = records.iter().map(|it| (it.revision, it.tombstone, &*it.record));
+            let other = import(Import::prepared_for(known));
             assert!(one.chunks().eq(other.chunks()), "links and records are the same");
             assert_eq!((one.tail(), one.dead()), (other.tail(), other.dead()));
             assert_eq!(one.usage(), other.usage());
             for nth in 0..5_000 {
                 assert_eq!(one.get(&key(nth)), other.get(&key(nth)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_chunk_of_large_values_ends_with_a_revision() {
+        // The sizes of the values of each revision in kB, and the number of records in each chunk.
+        let cases: [(&[&[usize]], &[u32]); 5] = [
+            (&[&[400], &[400], &[400], &[400]], &[3]),
+            (&[&[1400], &[1400]], &[1, 1]),
+            (&[&[400], &[400, 400, 400, 1], &[1], &[1400]], &[5, 2]),
+            (&[&[1; 63], &[1400], &[1], &[1400]], &[64, 2]),
+            (&[&[1; 62], &[1400, 1, 1400], &[1]], &[64, 1]),
+        ];
+        for (revisions, expected) in cases {
+            let mut records = Vec::new();
+            for (main, sizes) in (2..).zip(revisions) {
+                for (sub, size) in (0..).zip(*sizes) {
+                    let (key, value, mut bytes) = ([sub], vec![b'v'; size * 1000], Vec::new());
+                    let fields = record::Fields { key: &key, value: &value, ..Default::default() };
+                    record::encode(&fields, &mut bytes);
+                    records.push((Revision { main, sub: sub.into() }, bytes));
+                }
+            }
+            let known = records.iter().map(|(at, bytes)| (*at, false, bytes.as_slice()));
+            for mut import in [Import::new(), Import::prepared_for(known.clone())] {
+                for (at, tombstone, bytes) in known.clone() {
+                    import.push(at, tombstone, bytes).expect("they are in order");
+                }
+                let view = import.finish(1, -1).view();
+                let sizes: Vec<_> = view.chunks().map(|it| it.version.count_ones()).collect();
+                assert_eq!(sizes, expected, "{revisions:?}");
+                for (at, bytes) in &records {
+                    assert_eq!(view.changes(*at).next().map(|it| it.revision()), Some(*at));
+                    let key = record::key_of(bytes);
+                    let newest = records.iter().rfind(|(_, it)| record::key_of(it) == key);
+                    assert!(view.get(key).as_deref() == newest.map(|(_, it)| it.as_slice()));
+                }
             }
         }
     }

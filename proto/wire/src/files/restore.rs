@@ -86,8 +86,7 @@ pub async fn restore_database(
 ) -> Result<Restored, FileError> {
     let backend = Backend::open(database)?;
     // What is damaged ends the second pass.
-    let records = backend.records()?.map_while(Result::ok);
-    let import = Import::prepared(records.map(|(_, tombstone, record)| (tombstone, record)));
+    let import = Import::prepared_for(backend.records()?.map_while(Result::ok));
     restore(cluster_id, &backend, raise, spill, (import, ALONE)).await
 }
 
