@@ -71,7 +71,7 @@ impl Budget {
         CHECKPOINT_LOG_BYTES.min(self.0 / 8)
     }
 
-    /// The backlog from which on a follower takes no entries.
+    /// The backlog from which on a follower takes no entries. Those that wait for a quorum may take as much again.
     pub(crate) fn follower_backlog(self) -> usize {
         self.0 / 4
     }

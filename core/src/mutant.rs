@@ -251,4 +251,6 @@ mutants! {
     SweepDeletesStrangers: "The archive's writer deletes old lines of another cluster with the same id.",
     HoleBetweenLines: "No member archives the entries that a new leader lacks.",
     SurvivorArchivesNothing: "Without a leader, no member archives what is committed.",
+    FullFollowerIsSilent: "A follower that ignores appends does not repeat a lost acknowledgement.",
+    OldTermFillsFollower: "A follower that is full of an older term's uncommitted entries ignores the entry that would commit them.",
 }

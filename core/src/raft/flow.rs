@@ -1,7 +1,8 @@
 //! Flow control: keeps the entries and changes in each member's memory within its [`Budget`].
 //!
 //! - A member with a backlog holds back new writes: first the large ones, then all.
-//! - A follower with a backlog ignores appends. To its leader they are lost, so this works with etcd's, too.
+//! - A follower with a backlog, or with many entries that wait for a quorum, ignores appends. To its leader they
+//!   are lost, so this works with etcd's, too.
 //! - A leader keeps the log for followers that respond, and holds back large writes for a while when one is
 //!   about to need a snapshot. It does not wait for a learner, or for one that is less than half as fast.
 
@@ -133,16 +134,30 @@ impl Raft {
     }
 
     /// Whether this follower has no room for the entries of an append. Those without entries are ignored, too:
-    /// a rejection would only make the leader send the others again. Entries that wait for a quorum do not
-    /// count, since their commit may need this append.
+    /// a rejection would only make the leader send the others again.
     pub(super) fn ignores_appends(&mut self) -> bool {
-        self.flow.is_full |= self.backlog_bytes() > self.flow.budget.follower_backlog();
+        self.flow.is_full |= self.fullness() > self.flow.budget.follower_backlog();
         self.flow.is_full
+    }
+
+    /// Takes the commit index of an append that is ignored.
+    pub(super) fn commit_while_full(&mut self, commit: Index) {
+        if self.ends_in_this_term() {
+            self.commit_to(commit.min(self.log.last()));
+        }
+    }
+
+    /// Repeats the last acknowledgement. If it was lost, the entries that fill this follower may never be
+    /// committed, and no append is answered until they are.
+    pub(super) fn acknowledge_while_full(&mut self) {
+        if self.flow.is_full && self.uncommitted_bytes() > 0 && !mutant!(FullFollowerIsSilent) {
+            self.acknowledge_log(self.leader, self.log.last());
+        }
     }
 
     /// Tells the leader when there is room again. It sends an append for the response to a heartbeat.
     pub(super) fn resume_appends(&mut self) {
-        if self.flow.is_full && self.backlog_bytes() <= self.flow.budget.follower_backlog() / 2 {
+        if self.flow.is_full && self.fullness() <= self.flow.budget.follower_backlog() / 2 {
             self.flow.is_full = false;
             if self.is_follower() && self.leader != NodeId::NONE {
                 self.send(self.leader, Body::HeartbeatAck { context: Bytes::new() });
@@ -150,8 +165,24 @@ impl Raft {
         }
     }
 
-    fn backlog_bytes(&self) -> usize {
-        self.flow.checkpoint_backlog + self.log.backlog_bytes()
+    /// The backlog, or the entries that wait for a quorum, whichever is more. Leaders of ours keep the latter
+    /// small, while one of etcd sends whatever its clients write.
+    fn fullness(&self) -> usize {
+        (self.flow.checkpoint_backlog + self.log.backlog_bytes()).max(self.uncommitted_bytes())
+    }
+
+    /// The entries that wait for a quorum, if they can get it without another append. Those of an older term
+    /// cannot: they are committed with the first one of this term.
+    fn uncommitted_bytes(&self) -> usize {
+        match self.ends_in_this_term() || mutant!(OldTermFillsFollower) {
+            true => self.log.memory_between(self.log.commit, self.log.last()),
+            false => 0,
+        }
+    }
+
+    /// Whether the last entry is of this term. Then the whole log agrees with the leader's.
+    fn ends_in_this_term(&self) -> bool {
+        self.log.last_term() == self.term
     }
 
     pub(super) fn window(&self) -> Window {

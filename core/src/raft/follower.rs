@@ -82,8 +82,9 @@ impl Raft {
             Body::Append { prev, prev_term, entries, commit } => {
                 self.on_leader_contact(from);
                 self.announced = self.announced.max(Some(commit));
-                if !self.ignores_appends() {
-                    self.on_append(from, prev, prev_term, entries, commit);
+                match self.ignores_appends() {
+                    true => self.commit_while_full(commit),
+                    false => self.on_append(from, prev, prev_term, entries, commit),
                 }
             }
             Body::Heartbeat { commit, context } => {
@@ -94,6 +95,7 @@ impl Raft {
                     self.note(Note::LogLost { leader: from, committed: commit, last });
                 }
                 self.commit_to(commit.min(last));
+                self.acknowledge_while_full();
                 self.send(from, Body::HeartbeatAck { context });
             }
             Body::Snapshot { index, term, config } => {

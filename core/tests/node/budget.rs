@@ -56,6 +56,7 @@ impl Lane {
 
 struct Member {
     node: Node,
+    has_budget: bool,
     log: Lane,
     checkpoints: Lane,
     /// The bytes of changes since the last checkpoint began.
@@ -72,6 +73,7 @@ impl Member {
         let config = Config { id, ..config() };
         Member {
             node: Node::with_resources(config, boot(3), id.0, Instant(0), resources),
+            has_budget: resources != Resources::default(),
             log: lane(),
             checkpoints: lane(),
             changes: 0,
@@ -98,13 +100,30 @@ struct Cluster {
     sent: usize,
     /// The third member's process is suspended, and this many values wait in the queue for it.
     queued: Option<usize>,
+    /// Whether the acknowledgements of appends are lost.
+    loses_acks: bool,
+    /// Whether all messages from and to the first member are lost.
+    is_first_cut_off: bool,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        let members = (1..=3).map(|id| Member::new(NodeId(id), Resources::new(BUDGET, false)));
-        let (members, now, network) = (members.collect(), Instant(0), Vec::new());
-        let mut cluster = Cluster { members, now, network, tickets: 0, sent: 0, queued: None };
+        Cluster::led_with(Resources::new(BUDGET, false))
+    }
+
+    fn led_with(leader: Resources) -> Cluster {
+        let resources = [leader, Resources::new(BUDGET, false), Resources::new(BUDGET, false)];
+        let members = (1..).zip(resources).map(|(id, it)| Member::new(NodeId(id), it)).collect();
+        let mut cluster = Cluster {
+            members,
+            now: Instant(0),
+            network: Vec::new(),
+            tickets: 0,
+            sent: 0,
+            queued: None,
+            loses_acks: false,
+            is_first_cut_off: false,
+        };
         cluster.run(ELECTION * 3, &[]);
         let leader = cluster.leader();
         let input = Input::Admin { ticket: Ticket(0), order: Order::MoveLeader { to: NodeId(1) } };
@@ -132,6 +151,16 @@ impl Cluster {
         }
     }
 
+    /// Proposes a value at the first member in each turn, whatever its allowance. None of them is committed.
+    fn flood_without_acks(&mut self, writes: u64) {
+        self.loses_acks = true;
+        for ticket in 1..=writes {
+            self.members[0].node.step(self.now, Input::Propose { proposal: put(ticket, VALUE) });
+            self.run(TURN, &[]);
+        }
+        self.loses_acks = false;
+    }
+
     fn turn(&mut self, at: usize, writes: bool) {
         let (now, member) = (self.now, &mut self.members[at]);
         member.node.step(now, Input::Tick);
@@ -154,6 +183,9 @@ impl Cluster {
             self.drain(at);
         }
         let member = &self.members[at];
+        if !member.has_budget {
+            return;
+        }
         assert!(member.unwritten() <= BUDGET, "{at} has {} to write", member.unwritten());
         let entries = usize::try_from(member.node.log_entries()).expect("they are in memory");
         assert!(entries <= BUDGET / 2 / VALUE + 10, "{at} keeps {entries} entries");
@@ -188,6 +220,10 @@ impl Cluster {
         let values =
             if let Body::Append { entries, .. } = &message.body { entries.len() } else { 0 };
         self.sent += values;
+        let is_ack = matches!(message.body, Body::AppendAck { .. });
+        if self.loses_acks && is_ack || self.is_first_cut_off && (at == 0 || to == NodeId(1)) {
+            return;
+        }
         match &mut self.queued {
             Some(queued) if to == NodeId(3) => *queued += values,
             _ => self.network.push((self.members[at].node.status().id, to, message)),
@@ -264,6 +300,33 @@ fn a_follower_that_reads_nothing_costs_its_window() {
     cluster.run(RUN / 2, &[0]);
     assert!(cluster.answered() > 4 * SLOW, "{} writes", cluster.answered());
     assert!(cluster.queued <= Some(BUDGET / 4 / VALUE), "{:?} values wait", cluster.queued);
+}
+
+/// A leader of etcd sends whatever its clients write. Each turn checks the memory of the followers.
+#[test]
+fn a_follower_takes_few_entries_that_wait_for_a_quorum() {
+    const WRITES: u64 = 100;
+    let mut cluster = Cluster::led_with(Resources::default());
+    let before = cluster.members[0].node.status().applied;
+    cluster.flood_without_acks(WRITES);
+    // The followers have to repeat their acknowledgements, although they ignore appends.
+    cluster.run(RUN / 2, &[]);
+    for member in &cluster.members {
+        assert_eq!(member.node.status().applied, Index(before.0 + WRITES));
+    }
+}
+
+/// Only an entry of the new term commits those of the old one.
+#[test]
+fn a_follower_that_is_full_of_an_old_terms_entries_takes_those_of_a_new_leader() {
+    let mut cluster = Cluster::led_with(Resources::default());
+    let before = cluster.members[0].node.status().applied;
+    cluster.flood_without_acks(100);
+    cluster.is_first_cut_off = true;
+    cluster.run(RUN, &[]);
+    for member in &cluster.members[1..] {
+        assert!(member.node.status().applied.0 > before.0 + (BUDGET / 4 / VALUE) as u64);
+    }
 }
 
 #[test]
