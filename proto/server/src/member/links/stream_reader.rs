@@ -8,11 +8,12 @@ use hyper::body::Incoming;
 use keel_core::NodeId;
 use keel_host::http1::{Connection, ConnectionTask, read_response_body};
 use keel_host::tls::handshake_error_text;
-use keel_host::{Host, Time, yield_now};
+use keel_host::{Host, Time};
 use keel_wire::messages::DecodeError;
 use serde_json::Value;
 use std::io;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tonic::body::Body;
 
 /// The pause between two attempts, as in etcd.
@@ -22,9 +23,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 const REDIAL_DELAY: Duration = Duration::from_millis(10);
 /// The largest text of a refusal, in bytes.
 const REASON_MAX: usize = 1024;
-/// The bytes after which the driver gets a turn to take the messages from its queue. A leader of etcd sends
-/// hundreds of megabytes at once to a follower that lags.
-const BYTES_PER_YIELD: usize = 1024 * 1024;
+/// The bytes of one stream that may wait for the driver, besides a message. A leader of etcd sends hundreds of
+/// megabytes at once to a follower that lags.
+const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Reads one channel of a peer until the link is dropped.
 pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
@@ -168,17 +169,13 @@ async fn read<H: Host>(
     mut life: ConnectionTask,
 ) {
     let received = way.metrics.received_from(way.peer);
-    let (mut reader, mut since_yield) = (StreamReader::new(channel), 0);
+    let (mut reader, mut queued) = (StreamReader::new(channel), QueuedBytes::default());
     while let Ok(Some(Ok(frame))) =
         way.time().within(SILENCE_TIMEOUT, life.until(body.frame())).await
     {
         let Ok(bytes) = frame.into_data() else { continue };
         received.inc_by(bytes.len() as u64);
-        since_yield += bytes.len();
-        if since_yield >= BYTES_PER_YIELD {
-            since_yield = 0;
-            yield_now().await;
-        }
+        queued.admit(bytes.len(), &way.inputs).await;
         reader.feed(&bytes);
         loop {
             match reader.take() {
@@ -200,6 +197,22 @@ async fn read<H: Host>(
     }
 }
 
+/// The bytes that were read since the driver's queue was last seen empty. The queue itself counts only messages.
+#[derive(Default)]
+struct QueuedBytes(usize);
+
+impl QueuedBytes {
+    /// Waits until there is room for more.
+    async fn admit(&mut self, bytes: usize, queue: &mpsc::Sender<PeerInput>) {
+        if self.0 + bytes > QUEUED_BYTES_MAX {
+            // All places are free only in an empty queue. If the receiver is gone, the server is about to end.
+            drop(queue.reserve_many(queue.max_capacity()).await);
+            self.0 = 0;
+        }
+        self.0 += bytes;
+    }
+}
+
 fn refused(peer: NodeId, why: DecodeError) -> PeerInput {
     match why {
         DecodeError::Stream(why) | DecodeError::Message(why) => PeerInput::BadMessage { peer, why },
@@ -211,6 +224,26 @@ fn refused(peer: NodeId, why: DecodeError) -> PeerInput {
 mod tests {
     use super::*;
     use io::ErrorKind::{ConnectionRefused, ConnectionReset, TimedOut};
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn a_reader_waits_for_the_driver_after_a_mebibyte() {
+        let ((queue, mut driver), mut queued) = (mpsc::channel(100), QueuedBytes::default());
+        let mut cx = Context::from_waker(Waker::noop());
+        for _ in 0..2 {
+            let half = pin!(queued.admit(QUEUED_BYTES_MAX / 2, &queue));
+            assert!(half.poll(&mut cx).is_ready());
+            queue.try_send(PeerInput::RemovedFromCluster).expect("there is room");
+        }
+        let mut more = pin!(queued.admit(1, &queue));
+        for _ in 0..2 {
+            assert!(more.as_mut().poll(&mut cx).is_pending());
+            driver.try_recv().expect("it was sent");
+        }
+        assert!(more.poll(&mut cx).is_ready());
+        assert_eq!(queue.capacity(), 100);
+    }
 
     #[test]
     fn a_peer_is_gone_once_all_its_urls_refuse_after_it_was_heard() {
