@@ -93,7 +93,9 @@ fn the_top_level_is_the_one_that_was_drawn() {
         "cli",
         "deploy",
         "docs",
+        // What the README's commands leave.
         "target",
+        "default.etcd",
     ];
     for entry in fs::read_dir(root()).expect("a readable root") {
         let name = entry.expect("a directory entry").file_name();
