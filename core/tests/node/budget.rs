@@ -329,6 +329,27 @@ fn a_follower_that_is_full_of_an_old_terms_entries_takes_those_of_a_new_leader()
     }
 }
 
+/// The leader of a later term may have other entries at those indexes.
+#[test]
+fn a_full_follower_takes_the_commit_index_only_from_the_leader_of_its_entries() {
+    const LAST: Index = Index(3 + (BUDGET / 3 / VALUE) as u64);
+    let append = |term, (prev, prev_term): (Index, Term), last: Index, commit| {
+        let entry =
+            |nth| Entry { term, index: Index(nth), payload: Payload::Command(put(nth, VALUE)) };
+        let entries = (prev.0 + 1..=last.0).map(entry).collect();
+        let message = Message { term, body: Body::Append { prev, prev_term, entries, commit } };
+        Input::Peer { from: NodeId(2), message }
+    };
+    for (term, committed) in [(Term(2), LAST), (Term(3), Index(3))] {
+        // Its disk writes nothing, so it stays full.
+        let mut node = Member::new(NodeId(1), Resources::new(BUDGET, false)).node;
+        node.step(Instant(0), append(Term(2), (Index(3), Term(1)), LAST, Index(3)));
+        node.step(Instant(0), append(term, (LAST, term), LAST.next(), LAST.next()));
+        while node.poll().is_some() {}
+        assert_eq!(node.status().commit, committed, "{term:?}");
+    }
+}
+
 #[test]
 fn small_writes_pass_while_the_leader_waits_for_a_follower() {
     let mut cluster = Cluster::new();
