@@ -38,7 +38,12 @@ impl ScenarioFile {
         }
         // Comments may be in any encoding.
         let file = ScenarioFile::parse(&String::from_utf8_lossy(&bytes), platform);
-        file.map_err(|error| format!("{name}: {error}"))
+        let file = file.map_err(|error| format!("{name}: {error}"))?;
+        // A failed `shrink >FILE` leaves such a file, which must not pass.
+        if file.script.is_empty() {
+            return Err(format!("{name}: it is empty: `keel-sim reference` lists what to write"));
+        }
+        Ok(file)
     }
 
     pub(crate) fn parse(
@@ -53,7 +58,9 @@ impl ScenarioFile {
             None => (text.trim_end(), None),
         };
         let scenario = Scenario::parse_script(script, platform)?;
-        let is_statement = |line: &str| line.starts_with("at ") || line.starts_with("expect ");
+        let is_statement = |line: &str| {
+            line.starts_with("at ") || line.starts_with("expect ") || Scenario::is_statement(line)
+        };
         if let Some(nth) = events.iter().flat_map(|events| events.lines()).position(is_statement) {
             let why = String::from("only events follow `---`: move this line above it");
             return Err(ScenarioError { line: script.split('\n').count() + 2 + nth, why });

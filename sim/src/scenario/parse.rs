@@ -69,6 +69,12 @@ impl Scenario {
         Ok(scenario)
     }
 
+    /// Whether a line is a valid part of a scenario, and neither blank nor a comment.
+    pub(super) fn is_statement(line: &str) -> bool {
+        line.trim_start().starts_with(char::is_alphabetic)
+            && Scenario::without_actions(Knobs::default()).add_line(line).is_ok()
+    }
+
     fn add_line(&mut self, line: &str) -> Result<Statement, String> {
         if let Some(comment) = line.trim().strip_prefix('#') {
             self.why.push(comment.trim().to_owned());
@@ -120,6 +126,9 @@ impl Scenario {
 
     fn check(&self, statement: &Statement, platform: Platform) -> Result<(), String> {
         match statement {
+            Statement::Knob(knob) if knob.names[0] == "think" && self.stops_time(platform) => Err(
+                String::from("no time would pass between calls: set `think` or `delay` above 0s"),
+            ),
             Statement::Knob(knob) if !knob.is_default(&self.knobs) => {
                 platform.check(knob.names[0], knob.platforms)
             }
@@ -142,6 +151,16 @@ impl Scenario {
             }
             Statement::Knob(_) | Statement::Objective(_) | Statement::Other => Ok(()),
         }
+    }
+
+    /// Whether clients could make any number of calls at one instant.
+    fn stops_time(&self, platform: Platform) -> bool {
+        let Knobs { clients, think, delay, sync, reads, .. } = self.knobs;
+        let are_calls_instant = delay.is_zero() && (sync.is_zero() || reads >= 1000);
+        platform == Platform::Simulator(Level::Core)
+            && clients > 0
+            && think.is_zero()
+            && are_calls_instant
     }
 
     fn check_action(&self, at: Duration, action: &Action) -> Result<(), String> {

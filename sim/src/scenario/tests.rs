@@ -49,6 +49,8 @@ fn an_error_names_its_line_and_the_alternatives() {
         ("reach nowhere", 1, "not a coverage point"),
         ("guards nothing", 1, "unknown mutant"),
         ("level world; ---; at 1s heal", 3, "move this line"),
+        ("level world; ---;  Members 5", 3, "move this line"),
+        ("delay 0s; think 0s; sync 0s", 2, "no time would pass"),
         ("level sky", 1, "core, world or autopilot"),
         ("drop 5; level world", 1, "`drop` is not supported on the level world, only on: core"),
         ("level world; at 1s recover", 2, "only on: autopilot"),
@@ -60,6 +62,12 @@ fn an_error_names_its_line_and_the_alternatives() {
     }
     let error = Scenario::parse_for("at 1s tear-write n1", Platform::Real).expect_err("it cannot");
     assert!(error.why.contains("`tear-write n1` is not supported on real processes"), "{error}");
+}
+
+#[test]
+fn an_empty_file_is_refused() {
+    let error = ScenarioFile::read("/dev/null".as_ref(), None).expect_err("it tests nothing");
+    assert!(error.contains("it is empty"), "{error}");
 }
 
 #[test]
