@@ -57,6 +57,10 @@ async fn append(channel: Channel, name: &'static str, fencing: Fencing) {
     loop {
         let token = lock(&channel).await;
         let list = read_list(&channel).await;
+        // A write may have been applied although its response was lost.
+        if list.contains(name) {
+            return;
+        }
         // The work that the lock protects.
         sleep(Duration::from_secs(1)).await;
         let write = pb::TxnRequest {

@@ -223,6 +223,17 @@ fn an_application_may_write_anything_and_outlast_the_run() {
 }
 
 #[test]
+#[should_panic(expected = "the application spins")]
+fn a_busy_loop_of_an_application_fails_its_test() {
+    light("members 1").run_application(async |_| {
+        let timer = tokio::spawn(tokio::time::sleep(Duration::from_secs(1)));
+        while !timer.is_finished() {
+            tokio::task::yield_now().await;
+        }
+    });
+}
+
+#[test]
 #[should_panic(expected = "seed 1: assertion: a bug")]
 fn a_panic_in_any_task_of_an_application_fails_its_test() {
     light("members 1")

@@ -13,7 +13,9 @@ use crate::report::Report;
 use crate::scenario::{Level, Scenario};
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -28,6 +30,8 @@ const OVERTIME: Duration = Duration::from_secs(300);
 /// The timeout for connecting to one member, and the interval and the timeout of pings.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 const PIPE_BYTES: usize = 64 << 10;
+/// More polls of an application at one instant are taken for a busy loop.
+const POLLS_MAX: u32 = 100_000;
 
 impl Scenario {
     /// Runs it in the simulator, with your code as one more client. Returns that code's result.
@@ -35,11 +39,12 @@ impl Scenario {
     /// The application starts at `0s`, before the first election. It runs on tokio with simulated time,
     /// and may spawn tasks. The same scenario gives the same run as long as the application is
     /// deterministic: no threads, real I/O or system clock, no iteration over a `HashMap`, and `biased;`
-    /// in each `select!`.
+    /// in each `select!`. Time passes only while all tasks wait, so a loop that polls must sleep.
     ///
     /// The scenario's `clients` measure the availability beside it, on keys such as `k0` and `leased 1 0`;
     /// with `clients 0` the store is yours alone. Its `watchers` and the checks of the clients' history
-    /// are off, since they would have to know every write.
+    /// are off, since they would have to know every write. An application that enables
+    /// authentication needs `clients 0`.
     ///
     /// # Panics
     ///
@@ -156,7 +161,7 @@ impl World {
         self.scheduler.spawn_client(async move {
             let tasks = LocalSet::new();
             tasks.spawn_local(serve_dials(net, requests));
-            tasks.run_until(application(cluster)).await;
+            fail_if_spinning(tasks.run_until(application(cluster))).await;
             drop(running);
             // The relays stand still from here on, so tasks that are left over cannot keep the cluster busy.
             std::future::pending().await
@@ -175,6 +180,20 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// A busy loop stops simulated time, and with it every limit of the run. Tasks of `tokio::spawn` are
+/// polled elsewhere, and escape this.
+async fn fail_if_spinning(application: impl Future<Output = ()>) {
+    let mut application = pin!(application);
+    let (mut last, mut polls) = (tokio::time::Instant::now(), 0);
+    let counted = poll_fn(|cx| {
+        let now = tokio::time::Instant::now();
+        (last, polls) = (now, if now == last { polls + 1 } else { 0 });
+        assert!(polls < POLLS_MAX, "the application spins, so no time passes: sleep in its loop");
+        application.as_mut().poll(cx)
+    });
+    counted.await;
 }
 
 async fn serve_dials(net: WorldNet, mut requests: mpsc::UnboundedReceiver<DialRequest>) {
