@@ -83,6 +83,7 @@ pub(crate) struct MemberFaults {
     /// A sync that began under an earlier, longer delay may last until then.
     pub(crate) slow_sync_until: Instant,
     pub(crate) is_disk_hung: bool,
+    pub(crate) is_disk_frozen: bool,
     pub(crate) is_disk_full: bool,
     /// Whether its disk may end it, or keep it from starting, at any later time.
     pub(crate) is_disk_damaged: bool,
@@ -186,8 +187,9 @@ impl Faults {
             | Action::Corrupt(_)
             | Action::WipeDisk(_) => members(&|it| it.is_disk_damaged = true),
             Action::HangDisk(_) => members(&|it| it.is_disk_hung = true),
+            Action::FreezeDisk(_) => members(&|it| it.is_disk_frozen = true),
             Action::FixDisk(_) => members(&|it| {
-                it.is_disk_hung = false;
+                (it.is_disk_hung, it.is_disk_frozen) = (false, false);
                 it.set_sync_delay(now, Duration::ZERO);
             }),
             Action::LimitDisk(_, Size(bytes)) => members(&|it| {

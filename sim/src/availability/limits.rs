@@ -58,6 +58,7 @@ impl HealthLimits<'_> {
             (member.is_isolated, "isolate-forever"),
             (member.paused_until > now, "pause"),
             (member.is_disk_hung, "hang-disk"),
+            (member.is_disk_frozen, "freeze-disk"),
             (
                 member.throttle.is_some_and(|it| it.period - it.runs > self.latency_max()),
                 "throttle-cpu",

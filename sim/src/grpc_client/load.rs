@@ -119,6 +119,8 @@ impl<T: Testbed> LoadClient<T> {
             if let Some(connection) = self.connection().await {
                 self.testbed.on_send(operation, self.member);
                 match send_call(connection, call, self.testbed.knobs().timeout).await {
+                    // A balancer has made its own retries.
+                    response if self.testbed.is_balanced() => return response,
                     Err(status) if is_read && status.code() == Code::Unavailable => {}
                     response => return response,
                 }

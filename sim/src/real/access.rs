@@ -25,6 +25,14 @@ pub(super) enum Route {
     Direct,
     /// Through Go's client at this address, which chooses the member.
     Go(String),
+    /// Through a Go client for each stream. At the n-th address it begins with the n-th member.
+    GoSessions(Rc<[String]>),
+}
+
+/// The routes of a scenario's load.
+pub(super) struct LoadRoutes {
+    pub(super) clients: Route,
+    pub(super) sessions: Route,
 }
 
 #[derive(Clone)]
@@ -67,6 +75,7 @@ impl Testbed for ClusterAccess {
             Route::Relay => &port.advertised,
             Route::Direct => &port.direct,
             Route::Go(address) => address,
+            Route::GoSessions(addresses) => &addresses[member],
         };
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true).map(|()| stream)

@@ -39,7 +39,7 @@ fn perform(cluster: &Rc<RealCluster>, action: &Action) -> io::Result<()> {
     let member = |at: usize| cluster.members[at].borrow_mut();
     let request = |at| cluster.spawn(operator::carry_out(Rc::clone(cluster), action.clone(), at));
     match action {
-        Action::Kill(_) => these.for_each(|at| member(at).kill()),
+        Action::Kill(_) => these.try_for_each(|at| member(at).kill())?,
         Action::Start(_) => these.try_for_each(|at| cluster.start(at))?,
         Action::FailDisk(_) => these.for_each(|at| member(at).set_disk_failed(true)),
         Action::WipeDisk(_) => these.try_for_each(|at| member(at).wipe_disk())?,

@@ -1,7 +1,7 @@
 //! The state that the tasks of a run share, and the task that supervises members and other tasks.
 
 use super::access::{ClusterAccess, Route};
-use super::host::scratch::ScratchDir;
+use super::host::scratch::{ScratchDir, check_space};
 use super::member::{RealMember, Seat};
 use super::{RealRun, actions, relay};
 use crate::Violation;
@@ -131,6 +131,7 @@ impl RealCluster {
 
     /// Catches up with the members' elections and exits.
     pub(super) fn observe(&self) -> io::Result<()> {
+        check_space(self.scratch.path())?;
         for (at, member) in self.members.iter().enumerate() {
             let member = &mut *member.borrow_mut();
             let exit = member.reap()?;

@@ -1,7 +1,7 @@
 //! etcd's Go client as the load. A small program takes the clients' calls and makes them through that
 //! library, so the calls and their checks stay the same, and Go chooses members and retries.
 
-use super::access::Route;
+use super::access::{LoadRoutes, Route};
 use super::cluster::RealCluster;
 use super::host::process::OwnedProcess;
 use super::host::scratch::ScratchDir;
@@ -12,8 +12,9 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-const SOURCE: &str = include_str!("go/main.go");
-const MODULE: &str = "module client\n\ngo 1.26\n\nrequire go.etcd.io/etcd/client/v3 v3.7.5\n";
+const SOURCES: [(&str, &str); 2] =
+    [("main.go", include_str!("go/main.go")), ("sessions.go", include_str!("go/sessions.go"))];
+const MODULE: &str = "module client\n\ngo 1.26\n\nrequire go.etcd.io/etcd/client/v3";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The built program. It is removed when this is dropped.
@@ -21,15 +22,15 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct GoClient(ScratchDir);
 
 impl GoClient {
-    /// Builds it with the user's `go`, which fetches and caches the library.
+    /// Builds it with the user's `go`, which fetches and caches this release of the library.
     ///
     /// # Errors
     ///
     /// If Go or the library is not available.
-    pub async fn build() -> io::Result<GoClient> {
+    pub async fn build(release: &str) -> io::Result<GoClient> {
         let dir = ScratchDir::new()?;
-        fs::write(dir.path().join("main.go"), SOURCE)?;
-        fs::write(dir.path().join("go.mod"), MODULE)?;
+        SOURCES.iter().try_for_each(|(name, text)| fs::write(dir.path().join(name), text))?;
+        fs::write(dir.path().join("go.mod"), format!("{MODULE} {release}\n"))?;
         let (log, work) = (dir.path().join("build.log"), dir.path().join("work"));
         fs::create_dir(&work)?;
         let mut go = Command::new("go");
@@ -50,10 +51,12 @@ impl GoClient {
     }
 
     /// Starts it with the endpoints of all members, for the rest of the run.
-    pub(super) async fn start(&self, cluster: &Rc<RealCluster>) -> io::Result<Route> {
+    pub(super) async fn start(&self, cluster: &Rc<RealCluster>) -> io::Result<LoadRoutes> {
         let (address, endpoints) = (free_addr()?, cluster.client_urls(0..cluster.members.len()));
+        let sessions =
+            cluster.members.iter().map(|_| free_addr()).collect::<io::Result<Rc<[_]>>>()?;
         let mut command = Command::new(self.0.path().join("client"));
-        command.args([&address, &endpoints]).stdin(Stdio::null());
+        command.args([&endpoints, &address]).args(&*sessions).stdin(Stdio::null());
         let mut process = OwnedProcess::spawn(command)?;
         cluster.spawn(async move {
             Err(io::Error::other(format!("Go's client has ended ({})", process.wait().await?)))
@@ -61,6 +64,6 @@ impl GoClient {
         let access = cluster.access(Route::Go(address));
         let served = tokio::time::timeout(START_TIMEOUT, access.until_served(0)).await;
         served.map_err(|_| io::Error::other("Go's client does not reach the cluster"))?;
-        Ok(access.route)
+        Ok(LoadRoutes { clients: access.route, sessions: Route::GoSessions(sessions) })
     }
 }

@@ -1,6 +1,6 @@
 //! A run under the scenario's own load: clients, sessions and watchers.
 
-use super::access::Route;
+use super::access::{LoadRoutes, Route};
 use super::checks::Evidence;
 use super::cluster::RealCluster;
 use super::witness::{self, Witness};
@@ -24,12 +24,12 @@ pub(super) async fn measure(
     cluster: &Rc<RealCluster>,
     client: Option<&GoClient>,
 ) -> io::Result<RealReport> {
-    let route = match client {
+    let routes = match client {
         Some(client) => client.start(cluster).await?,
-        None => Route::Relay,
+        None => LoadRoutes { clients: Route::Relay, sessions: Route::Relay },
     };
     cluster.start_clock();
-    let load = RealLoad::start(cluster, &route);
+    let load = RealLoad::start(cluster, &routes);
     actions::play(Rc::clone(cluster)).await?;
     let stores = recovery::wait(cluster, &load).await;
     let violation = load.check(cluster, stores).err();
@@ -45,16 +45,16 @@ pub(super) async fn measure(
 }
 
 impl RealLoad {
-    fn start(cluster: &Rc<RealCluster>, route: &Route) -> RealLoad {
+    fn start(cluster: &Rc<RealCluster>, routes: &LoadRoutes) -> RealLoad {
         let (knobs, witness) = (cluster.knobs(), Rc::default());
         for at in 0..cluster.members.len() {
             spawn(cluster, witness::follow(cluster.access(Route::Direct), at, Rc::clone(&witness)));
         }
         for number in 0..knobs.sessions as usize {
-            spawn(cluster, run_session(cluster.access(Route::Relay), number));
+            spawn(cluster, run_session(cluster.access(routes.sessions.clone()), number));
         }
         let client = |number| {
-            let client = LoadClient::new(cluster.access(route.clone()), number);
+            let client = LoadClient::new(cluster.access(routes.clients.clone()), number);
             let successes = client.successes();
             spawn(cluster, client.run());
             successes

@@ -1,6 +1,7 @@
 //! One member: its process, its disk and its log.
 
 use super::RealRun;
+use super::host::freezer::{DiskLayer, FreezableDisk};
 use super::host::process::OwnedProcess;
 use super::host::scratch::ScratchDir;
 use super::host::syncs::{self, SyncFault};
@@ -71,12 +72,16 @@ pub(super) struct RealMember {
     dir: PathBuf,
     volume: Option<TmpfsVolume>,
     volume_size: Option<u64>,
+    freezable: Option<FreezableDisk>,
     log: ServerLog,
     random: Random,
 }
 
 impl RealMember {
     pub(super) fn new(at: usize, run: &RealRun, dir: &Path, logs: &Path) -> io::Result<Self> {
+        let freezable =
+            run.need_at(Mechanism::Freezer, at).map(|_| FreezableDisk::mount()).transpose()?;
+        let dir = freezable.as_ref().map_or_else(|| dir.to_owned(), FreezableDisk::path);
         let (dir, knobs) = (dir.join(name(at)), &run.scenario.knobs);
         fs::create_dir(&dir)?;
         let volume = run.need_at(Mechanism::Volumes, at).map(|_| TmpfsVolume::mount(&dir));
@@ -91,6 +96,7 @@ impl RealMember {
             dir,
             volume: volume.transpose()?,
             volume_size: None,
+            freezable,
             log: ServerLog::create(&logs.join(name(at)).with_extension("log"))?,
             random: Random::stream(knobs.seed, &format!("rollback {at}")),
         })
@@ -169,8 +175,15 @@ impl RealMember {
         }
     }
 
-    pub(super) fn kill(&mut self) {
+    /// A process cannot die while it waits for a frozen disk, so this thaws the disk until the next
+    /// [`RealMember::apply_disk_faults`].
+    pub(super) fn kill(&mut self) -> io::Result<()> {
+        if let Some(running) = &mut self.running {
+            running.process.signal(Signal::KILL);
+        }
+        self.freezable.as_mut().map_or(Ok(()), FreezableDisk::thaw)?;
         (self.running, self.exited) = (None, None);
+        Ok(())
     }
 
     pub(super) fn set_stopped(&mut self, is_stopped: bool) {
@@ -198,11 +211,16 @@ impl RealMember {
             volume.resize(size)?;
             (self.volume_size, self.may_exit) = (size, true);
         }
-        Ok(())
+        match &mut self.freezable {
+            Some(disk) if faults.is_disk_frozen => disk.freeze(DiskLayer::FileSystem),
+            Some(disk) if faults.is_disk_hung => disk.freeze(DiskLayer::Device),
+            Some(disk) => disk.thaw(),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn wipe_disk(&mut self) -> io::Result<()> {
-        self.kill();
+        self.kill()?;
         self.may_exit = true;
         fs::read_dir(self.files())?.try_for_each(|entry| fs::remove_dir_all(entry?.path()))
     }
@@ -240,12 +258,22 @@ impl RealMember {
         self.pid().and_then(|pid| Usage::of(pid).ok()).map_or(0, |usage| usage.anonymous)
     }
 
+    /// Zero while it is frozen: a writer that waits may hold the lock of a directory.
     pub(super) fn disk_bytes(&self) -> u64 {
-        allocated_bytes(&self.files())
+        let is_frozen = self.freezable.as_ref().is_some_and(FreezableDisk::is_frozen);
+        if is_frozen { 0 } else { allocated_bytes(&self.files()) }
     }
 
     fn files(&self) -> PathBuf {
         self.volume.as_ref().map_or_else(|| self.dir.clone(), TmpfsVolume::path_from_outside)
+    }
+}
+
+impl Drop for RealMember {
+    fn drop(&mut self) {
+        if let Err(error) = self.kill() {
+            eprintln!("keel-sim: cannot thaw {}: {error}; use `fsfreeze -u`", self.dir.display());
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   actions ─► Faults ─┬─► relay: every connection of a peer or a client passes it
-//!      │               └─► host: signals, intercepted syncs, small file systems
+//!      │               └─► host: signals, intercepted syncs, small or frozen file systems
 //!      └─► operator                     │
 //!   load, watcher ─► relay ─► cluster of members ─► witness ─► checks ─► RealReport
 //! ```
@@ -27,6 +27,8 @@ mod watcher;
 mod witness;
 
 pub use go_client::GoClient;
+pub use host::freezer::{DiskLayer, FreezableDisk};
+pub use host::volumes::TmpfsVolume;
 pub use server::{ExtraFlags, ServerSpec};
 
 use crate::{Availability, Scenario, Violation};

@@ -95,7 +95,7 @@ impl Relay {
 
     /// Who has opened a connection; `None` if a member has closed it again.
     fn identify(&self, party: Party, (from, to): (u16, u16)) -> io::Result<Option<Party>> {
-        if party == Party::Client || self.cluster.run.needs(Mechanism::Links).next().is_none() {
+        if party == Party::Client || self.cluster.run.need(Mechanism::Links).is_none() {
             return Ok(Some(party));
         }
         let Some(socket) = SocketName::find(from, to)? else { return Ok(None) };

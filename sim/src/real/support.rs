@@ -1,7 +1,8 @@
 //! Which mechanisms a scenario needs, and whether this machine and these servers have them.
 
 use super::RealRun;
-use super::host::{sockets, syncs, volumes};
+use super::host::scratch::ScratchDir;
+use super::host::{freezer, sockets, syncs, volumes};
 use super::server::ServerKind;
 use crate::scenario::{Action, Knobs, Target};
 use std::io;
@@ -13,11 +14,14 @@ pub(super) enum Mechanism {
     Links,
     Syncs,
     Volumes,
+    Freezer,
 }
 
 impl Mechanism {
-    fn of(action: &Action) -> Option<Mechanism> {
+    fn of(action: &Action, server: ServerKind) -> Option<Mechanism> {
         match action {
+            Action::HangDisk(_) if server == ServerKind::Glommio => Some(Self::Freezer),
+            Action::FreezeDisk(_) => Some(Self::Freezer),
             Action::SlowDisk(..) | Action::HangDisk(_) | Action::FailDisk(_) => Some(Self::Syncs),
             Action::LimitDisk(..) | Action::FillDisk(_) => Some(Self::Volumes),
             Action::IsolateForever(_) => Some(Self::Links),
@@ -30,6 +34,7 @@ impl Mechanism {
             Self::Links => (sockets::probe(), "the kernel's tcp_diag and /proc"),
             Self::Syncs => (syncs::probe(), "the seccomp notifications of Linux 5.19"),
             Self::Volumes => (volumes::probe(), "user namespaces, unshare, nsenter and mount"),
+            Self::Freezer => (freezer::probe(), "root, loop devices, mkfs.ext4 and fsfreeze"),
         };
         result.map_err(|error| (requirement, error))
     }
@@ -41,16 +46,13 @@ impl RealRun {
         if given > machines {
             return Err(format!("--server lists {given} members, and the scenario has {machines}"));
         }
-        let mut on_glommio =
-            (0..machines).filter(|at| self.servers.of(*at).kind == ServerKind::Glommio);
-        if let Some(action) = on_glommio.find_map(|at| self.need_at(Mechanism::Syncs, at)) {
-            return Err(format!(
-                "`{action}` is not supported on glommio, whose syncs are no system calls: \
-                 use --server keel, or name a member that runs something else"
-            ));
-        }
-        for mechanism in [Mechanism::Links, Mechanism::Syncs, Mechanism::Volumes] {
-            let Some(action) = self.needs(mechanism).next() else { continue };
+        (0..machines).try_for_each(|at| self.check_member(at))?;
+        // Otherwise a probe would blame the machine.
+        ScratchDir::new().map_err(|error| error.to_string())?;
+        for mechanism in
+            [Mechanism::Links, Mechanism::Syncs, Mechanism::Volumes, Mechanism::Freezer]
+        {
+            let Some(action) = self.need(mechanism) else { continue };
             mechanism.probe().map_err(|(requirement, error)| {
                 format!(
                     "`{action}` is not supported on this machine: it needs {requirement} ({error})"
@@ -58,6 +60,24 @@ impl RealRun {
             })?;
         }
         Ok(())
+    }
+
+    fn check_member(&self, at: usize) -> Result<(), String> {
+        let need = |mechanism| self.need_at(mechanism, at);
+        if self.servers.of(at).kind == ServerKind::Glommio
+            && let Some(action) = need(Mechanism::Syncs)
+        {
+            return Err(format!(
+                "`{action}` is not supported on glommio, whose syncs are no system calls: \
+                 use --server keel, or name a member that runs something else"
+            ));
+        }
+        match need(Mechanism::Volumes).zip(need(Mechanism::Freezer)) {
+            Some((one, other)) => Err(format!(
+                "`{one}` and `{other}` need different file systems: name different members, such as n1 and n2"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The scenario's settings of keel, if some members run etcd and so go without them.
@@ -69,15 +89,17 @@ impl RealRun {
         knobs.into_iter().filter(|(_, is_set)| has_etcd && *is_set).map(|(name, _)| name).collect()
     }
 
-    /// The actions that need a mechanism.
-    pub(super) fn needs(&self, mechanism: Mechanism) -> impl Iterator<Item = &Action> {
-        let actions = self.scenario.actions.iter().map(|(_, action)| action);
-        actions.filter(move |action| Mechanism::of(action) == Some(mechanism))
+    /// An action that needs a mechanism.
+    pub(super) fn need(&self, mechanism: Mechanism) -> Option<&Action> {
+        (0..self.scenario.knobs.machines()).find_map(|at| self.need_at(mechanism, at))
     }
 
-    /// The first of them that may mean this member.
+    /// The first action that may need a mechanism at this member.
     pub(super) fn need_at(&self, mechanism: Mechanism, member: usize) -> Option<&Action> {
         let may_mean = |target| !matches!(target, Target::Member(number) if number != member + 1);
-        self.needs(mechanism).find(|action| action.targets().any(may_mean))
+        let server = self.servers.of(member).kind;
+        let mut actions = self.scenario.actions.iter().map(|(_, action)| action);
+        actions
+            .find(|it| Mechanism::of(it, server) == Some(mechanism) && it.targets().any(may_mean))
     }
 }

@@ -119,7 +119,9 @@ actions! {
     SlowDisk(these: Target, time: Duration) = "slow-disk _ _" | "slow _ _", on EVERYWHERE;
     /// Let no sync end until `fix-disk`.
     HangDisk(these: Target) = "hang-disk _", on EVERYWHERE;
-    /// End `hang-disk` and `slow-disk`. A slow sync in progress may still take its time.
+    /// Freeze the file system until `fix-disk`, as a backup does: every write waits.
+    FreezeDisk(these: Target) = "freeze-disk _", on REAL;
+    /// End `hang-disk`, `freeze-disk` and `slow-disk`. A slow sync in progress may still take its time.
     FixDisk(these: Target) = "fix-disk _", on EVERYWHERE;
     /// Give the disk this size.
     LimitDisk(these: Target, size: Size) = "limit-disk _ _", on CORE | WORLD | REAL;

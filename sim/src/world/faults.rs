@@ -104,6 +104,7 @@ impl World {
             | Action::ChangeAddress(_)
             | Action::BreakDns(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
+            Action::FreezeDisk(_) => unreachable!("only real processes have this"),
             Action::CorruptNow(these) => self.each(these, |_, machine| {
                 machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
             }),

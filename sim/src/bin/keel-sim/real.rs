@@ -21,7 +21,7 @@ pub(crate) struct RealOptions {
     /// glommio:PATH. With commas, one for each member in turn. Repeat it to compare servers.
     #[arg(long = "server", value_name = "SPEC", default_value = "keel")]
     servers: Vec<String>,
-    /// How the scenario's clients make their calls.
+    /// How the scenario's clients and sessions make their calls.
     #[arg(long, value_enum, default_value_t = ClientLibrary::Builtin)]
     client: ClientLibrary,
     #[command(flatten)]
@@ -38,8 +38,28 @@ pub(crate) struct RealOptions {
 enum ClientLibrary {
     /// Each call goes to a random member.
     Builtin,
-    /// Through etcd's Go client with all endpoints; needs Go.
-    Go,
+    /// Through etcd's Go client 3.7 with all endpoints; needs Go. Also: go.
+    #[value(name = "go:3.7", alias = "go")]
+    Go37,
+    /// The same with client 3.6.
+    #[value(name = "go:3.6")]
+    Go36,
+    /// The same with client 3.5.
+    #[value(name = "go:3.5")]
+    Go35,
+}
+
+impl ClientLibrary {
+    async fn build(self) -> Result<Option<GoClient>, String> {
+        let release = match self {
+            ClientLibrary::Builtin => return Ok(None),
+            ClientLibrary::Go37 => "v3.7.5",
+            ClientLibrary::Go36 => "v3.6.17",
+            ClientLibrary::Go35 => "v3.5.36",
+        };
+        let client = GoClient::build(release).await.map(Some);
+        client.map_err(|it| format!("--client go needs Go 1.26 and access to its modules: {it}"))
+    }
 }
 
 #[derive(clap::Args)]
@@ -74,12 +94,7 @@ pub(crate) fn compare(options: &RealOptions) -> Result<ExitCode, String> {
     let comparisons = files.map(|(path, name)| Comparison::prepare(path, &name, &servers, options));
     let comparisons = comparisons.collect::<Result<Vec<_>, _>>()?;
     until_signal(async {
-        let client = match options.client {
-            ClientLibrary::Builtin => None,
-            ClientLibrary::Go => Some(GoClient::build().await.map_err(|error| {
-                format!("--client go needs Go 1.26 and access to its modules: {error}")
-            })?),
-        };
+        let client = options.client.build().await?;
         let mut all_pass = true;
         for comparison in comparisons {
             all_pass &= comparison.run(client.as_ref()).await?;

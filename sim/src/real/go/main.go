@@ -1,6 +1,6 @@
 // Takes the calls of keel-sim's clients, and makes them through etcd's client with its default settings.
 //
-//	client LISTEN-ADDRESS ENDPOINT,...
+//	client ENDPOINT,... LISTEN-ADDRESS SESSION-ADDRESS...
 package main
 
 import (
@@ -16,9 +16,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 )
 
-// The client's own methods pass this option to the stubs that are used here.
+// The client's own methods call the retrying stubs that are used here, with this option. The context
+// of an incoming call has that call's deadline.
 var waitForReady = grpc.WaitForReady(true)
 
 type forwarder struct {
@@ -28,19 +30,30 @@ type forwarder struct {
 }
 
 func main() {
-	endpoints := strings.Split(os.Args[2], ",")
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
+	endpoints := strings.Split(os.Args[1], ",")
+	calls := &forwarder{client: newClient(endpoints...)}
+	for member, address := range os.Args[3:] {
+		service := &sessions{forwarder: calls, first: endpoints[member], endpoints: endpoints}
+		server, listener := grpc.NewServer(), must(net.Listen("tcp", address))
+		pb.RegisterLeaseServer(server, service)
+		pb.RegisterWatchServer(server, service)
+		go func() { log.Fatal(server.Serve(listener)) }()
+	}
+	server := grpc.NewServer()
+	pb.RegisterKVServer(server, calls)
+	pb.RegisterLeaseServer(server, calls)
+	log.Fatal(server.Serve(must(net.Listen("tcp", os.Args[2]))))
+}
+
+func newClient(endpoints ...string) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}))
+}
+
+func must[T any](value T, err error) T {
 	if err != nil {
 		log.Fatal(err)
 	}
-	listener, err := net.Listen("tcp", os.Args[1])
-	if err != nil {
-		log.Fatal(err)
-	}
-	server, service := grpc.NewServer(), &forwarder{client: client}
-	pb.RegisterKVServer(server, service)
-	pb.RegisterLeaseServer(server, service)
-	log.Fatal(server.Serve(listener))
+	return value
 }
 
 func (f *forwarder) Range(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -74,7 +87,15 @@ func (f *forwarder) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	if err == nil {
 		response.TTL = renewed.TTL
 	} else if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return err
+		return withCode(err)
 	}
 	return stream.Send(response)
+}
+
+// withCode restores the gRPC status that the client has turned into an error of its own.
+func withCode(err error) error {
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		return status.Error(known.Code(), known.Error())
+	}
+	return err
 }

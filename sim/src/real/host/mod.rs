@@ -1,5 +1,6 @@
-//! What Linux lets a user without privileges do to their own processes. Nothing here knows scenarios.
+//! What Linux lets a user do to their own processes. Nothing here knows scenarios.
 
+pub(super) mod freezer;
 pub(super) mod process;
 pub(super) mod scratch;
 pub(super) mod sockets;

@@ -13,6 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A process that is killed when this is dropped, or when the thread that has started it ends.
+#[derive(Debug)]
 pub(crate) struct OwnedProcess {
     child: Child,
     leads_group: bool,

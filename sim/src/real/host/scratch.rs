@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 const CLEANUP: &str = r#"trap '' HUP INT TERM; while read -r _; do :; done; exec rm -rf -- "$1""#;
+/// etcd allocates almost this much at once.
+const FREE_MEBIBYTES_MIN: u64 = 64;
 
 /// It must be dropped after the processes that use it.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ impl ScratchDir {
     pub(crate) fn new() -> io::Result<ScratchDir> {
         let dir = tempfile::TempDir::with_prefix("keel-sim-");
         let dir = dir.map_err(|error| io::Error::other(format!("{error}: set TMPDIR")))?;
+        check_space(dir.path())?;
         let (closed, in_use) = io::pipe()?;
         let mut sh = Command::new("/bin/sh");
         sh.args(["-c", CLEANUP, "keel-sim"]).arg(dir.path());
@@ -47,4 +50,18 @@ impl Drop for ScratchDir {
         // It prints its own errors.
         let _ = self.cleaner.wait();
     }
+}
+
+/// Fails if a temporary directory is almost full: no verdict may blame a server for that.
+pub(crate) fn check_space(dir: &Path) -> io::Result<()> {
+    let stat = rustix::fs::statvfs(dir)?;
+    // A file system without a limit reports no blocks.
+    if stat.f_blocks == 0 || stat.f_bavail.saturating_mul(stat.f_frsize) >= FREE_MEBIBYTES_MIN << 20
+    {
+        return Ok(());
+    }
+    let dir = dir.display();
+    let why =
+        format!("{dir} has less than {FREE_MEBIBYTES_MIN} MiB left: free space, or set TMPDIR");
+    Err(io::Error::new(io::ErrorKind::StorageFull, why))
 }

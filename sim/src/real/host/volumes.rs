@@ -12,14 +12,17 @@ const MOUNT: &str = r#"mount -t tmpfs -o mode=700 keel-sim "$1" && echo && exec 
 const RESIZE_ATTEMPTS: u64 = 8;
 const PAGE_BYTES: u64 = 4096;
 
-pub(crate) struct TmpfsVolume {
+/// A mounted tmpfs. It does not outlive the thread that has mounted it.
+#[derive(Debug)]
+pub struct TmpfsVolume {
     /// Keeps the namespaces while the member is down.
     holder: OwnedProcess,
     path: PathBuf,
 }
 
 impl TmpfsVolume {
-    pub(crate) fn mount(path: &Path) -> io::Result<TmpfsVolume> {
+    /// Mounts it on a directory.
+    pub fn mount(path: &Path) -> io::Result<TmpfsVolume> {
         let (output, writer) = io::pipe()?;
         let mut unshare = Command::new("unshare");
         unshare.args(["--map-root-user", "--mount", "sh", "-c", MOUNT, "keel-sim"]).arg(path);
@@ -32,21 +35,23 @@ impl TmpfsVolume {
     }
 
     /// The words before a command that is to see the volume.
-    pub(crate) fn enter(&self) -> Vec<String> {
+    #[must_use]
+    pub fn enter(&self) -> Vec<String> {
         let target = format!("--target={}", self.holder.id());
         let words = ["nsenter", &target, "--user", "--mount", "--preserve-credentials", "--wd"];
         words.map(String::from).to_vec()
     }
 
     /// Where this process finds the files.
-    pub(crate) fn path_from_outside(&self) -> PathBuf {
+    #[must_use]
+    pub fn path_from_outside(&self) -> PathBuf {
         let mut path = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         path.as_mut_os_string().push(&self.path);
         path
     }
 
     /// Sets the size, to no less than the contents. Without a size it may take half of the memory.
-    pub(crate) fn resize(&self, bytes: Option<u64>) -> io::Result<()> {
+    pub fn resize(&self, bytes: Option<u64>) -> io::Result<()> {
         let Some(bytes) = bytes else { return self.remount("50%") };
         let attempt = |nth: u64| {
             let stat = rustix::fs::statvfs(self.path_from_outside())?;
