@@ -2,9 +2,9 @@
 //! and recovers once the cause is gone.
 
 use keel_load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_load::process::Server as Process;
+use keel_load::process::{Launch, Server as Process};
 use keel_testing::collector::Collector;
-use keel_testing::disks::{ChecksummedDisk, SmallDisk};
+use keel_testing::disks::{ChecksummedDisk, small_disk};
 use keel_testing::server::{Server, free_addr, http_get};
 use keel_testing::{block_on, commit_methods, ours, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -90,19 +90,20 @@ fn a_full_disk_ends_the_server_and_costs_no_acknowledged_write() {
 }
 
 fn fill_the_disk(flag: &str) {
-    let Some(small) = SmallDisk::mount("data", "200m") else { return };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let Some(small) = small_disk(&dir.path().join("data"), 200 << 20) else { return };
     block_on(async {
-        let binary = Path::new(env!("CARGO_BIN_EXE_etcd"));
-        let mut server = Process::start("keel", binary, small.path(), None, &[flag.into()])
-            .await
-            .expect("the server starts");
+        let launch = Launch::alone(&ours(), dir.path(), &[flag.into()]).expect("there are ports");
+        let mut server =
+            Process::launch(Launch { under: small.enter(), ..launch }).expect("it can be run");
+        server.ready().await.expect("the server starts");
         let acknowledged = put_until_it_dies(&server.addr).await;
         assert!(acknowledged > 0, "the disk had room for some");
         server.stop().expect("its end can be waited for");
-        let stderr = std::fs::read_to_string(small.path().join("stderr")).expect("its words");
+        let stderr = std::fs::read_to_string(dir.path().join("stderr")).expect("its words");
         let line = stderr.lines().last().unwrap_or_default();
         assert!(line.contains("No space left") && line.contains("free space"), "{stderr}");
-        small.grow("1g");
+        small.resize(Some(1 << 30)).expect("it can grow");
         server.revive().await.expect("it starts again where there is room");
         let all = pb::RangeRequest {
             key: "full/".into(),

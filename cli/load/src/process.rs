@@ -34,6 +34,24 @@ pub struct Launch {
 }
 
 impl Launch {
+    /// The only member of a new cluster, on free ports.
+    #[doc(hidden)]
+    pub fn alone(binary: &Path, dir: &Path, extra: &[String]) -> io::Result<Launch> {
+        let (client, peer) = (free_addr()?, free_addr()?);
+        Ok(Launch {
+            name: String::from("bench"),
+            binary: binary.to_path_buf(),
+            dir: dir.to_path_buf(),
+            cpus: None,
+            client,
+            cluster: format!("bench=http://{peer}"),
+            peer,
+            state: "new",
+            extra: extra.to_vec(),
+            under: Vec::new(),
+        })
+    }
+
     /// Its peer URL, with TLS if it has a certificate for peers.
     #[must_use]
     pub fn peer_url(&self) -> String {
@@ -132,19 +150,7 @@ impl Server {
         cpus: Option<&str>,
         extra: &[String],
     ) -> io::Result<Server> {
-        let (client, peer) = (free_addr()?, free_addr()?);
-        let launch = Launch {
-            name: String::from("bench"),
-            binary: binary.to_path_buf(),
-            dir: dir.to_path_buf(),
-            cpus: cpus.map(str::to_owned),
-            client,
-            cluster: format!("bench=http://{peer}"),
-            peer,
-            state: "new",
-            extra: extra.to_vec(),
-            under: Vec::new(),
-        };
+        let launch = Launch { cpus: cpus.map(str::to_owned), ..Launch::alone(binary, dir, extra)? };
         let mut server = Server::launch(launch)?;
         name.clone_into(&mut server.name);
         server.ready().await?;

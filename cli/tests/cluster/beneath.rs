@@ -2,7 +2,7 @@
 
 use keel_load::process::Server;
 use keel_testing::calls::{put_request, retry};
-use keel_testing::disks::FreezableDisk;
+use keel_testing::disks::{FreezableDisk, freezable_disk};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
@@ -18,7 +18,7 @@ const HEAD: &[u8] = b"lkb1";
 /// relied on it at its start would acknowledge it.
 #[test]
 fn what_only_the_page_cache_holds_is_no_part_of_the_log() {
-    let Some(disk) = FreezableDisk::mount() else { return };
+    let Some(disk) = freezable_disk() else { return };
     block_on(async {
         let dir = disk.path();
         let mut server = Server::start("keel", &ours(), &dir, None, &[]).await.expect("it starts");

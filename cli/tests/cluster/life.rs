@@ -5,7 +5,7 @@ use keel_load::cluster::{Cluster, leader};
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::process::{Launch, free_addr};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
-use keel_testing::disks::SmallDisk;
+use keel_testing::disks::small_disk;
 use keel_testing::history::History;
 use keel_testing::{block_on, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -275,22 +275,23 @@ fn members_are_restarted_one_by_one_while_clients_write() {
 
 #[test]
 fn a_member_whose_disk_is_full_leaves_the_others_alone() {
-    let Some(small) = SmallDisk::mount("m3/data", "200m") else { return };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let Some(small) = small_disk(&dir.path().join("m3/data"), 200 << 20) else { return };
     block_on(async {
         let launch = |nth: usize| Launch {
             name: format!("m{nth}"),
             binary: ours(),
-            dir: small.path().join(format!("m{nth}")),
+            dir: dir.path().join(format!("m{nth}")),
             cpus: None,
             client: free_addr().expect("there are ports"),
             peer: free_addr().expect("there are ports"),
             cluster: String::new(),
             state: "new",
             extra: Vec::new(),
-            under: Vec::new(),
+            under: if nth == 3 { small.enter() } else { Vec::new() },
         };
         let launches = (1..=3).map(launch).collect();
-        let cluster = Cluster::launch(small.path(), launches).await;
+        let cluster = Cluster::launch(dir.path(), launches).await;
         let mut cluster = cluster.expect("the cluster starts");
         let mut others = cluster.addrs();
         others.truncate(2);
@@ -310,7 +311,7 @@ fn a_member_whose_disk_is_full_leaves_the_others_alone() {
         let log = cluster.members[2].last_words();
         assert!(log.contains("No space left"), "{log}");
         history.wait_for_more(100).await;
-        small.grow("2g");
+        small.resize(Some(2 << 30)).expect("it can grow");
         cluster.members[2].revive().await.expect("it starts again where there is room");
         history.wait_for_more(50).await;
         history.check(&others[0]).await;

@@ -1,5 +1,6 @@
 //! A network for a test: each member has a network namespace with a single device, and the test
-//! holds the other side of the device.
+//! holds the other side of the device. The relay of `keel-sim real` cannot give members their own
+//! addresses, or drop packets beneath the kernel's TCP.
 //!
 //! ```text
 //!   [member 1] eth0 ─┐

@@ -3,7 +3,7 @@
 use crate::life::move_leader;
 use keel_load::cluster::{Cluster, leader};
 use keel_testing::calls::{call, retry, wait_until_equal};
-use keel_testing::disks::FreezableDisk;
+use keel_testing::disks::{DiskLayer, FreezableDisk, freezable_disk};
 use keel_testing::history::History;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -14,15 +14,15 @@ const CLIENTS: usize = 8;
 const SLOW: usize = 0;
 
 /// Runs a test against three members, one of them on a disk that can be frozen.
-fn with_slow_member(test: impl AsyncFnOnce(&Cluster, &FreezableDisk)) {
-    let Some(disk) = FreezableDisk::mount() else { return };
+fn with_slow_member(test: impl AsyncFnOnce(&Cluster, FreezableDisk)) {
+    let Some(disk) = freezable_disk() else { return };
     block_on(async {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut launches =
             Cluster::plan(dir.path(), &vec![ours(); 3], None, &[]).expect("there are ports");
         launches[SLOW].dir = disk.path();
         let cluster = Cluster::launch(dir.path(), launches).await;
-        test(&cluster.expect("the cluster starts"), &disk).await;
+        test(&cluster.expect("the cluster starts"), disk).await;
     });
 }
 
@@ -32,13 +32,13 @@ async fn status(addr: &str) -> pb::StatusResponse {
 
 #[test]
 fn a_follower_whose_disk_stands_still_costs_the_others_nothing() {
-    with_slow_member(async |cluster, disk| {
+    with_slow_member(async |cluster, mut disk| {
         let addrs = cluster.addrs();
         if leader(cluster).await.expect("somebody leads") == SLOW {
             move_leader(cluster, 1).await;
         }
         let before = status(&addrs[1]).await;
-        disk.freeze();
+        disk.freeze(DiskLayer::Device).expect("it is mounted");
         let history = History::begin(addrs[1..].to_vec(), CLIENTS);
         history.wait_for_more(500).await;
         // More than can be in flight to one follower.
@@ -54,7 +54,7 @@ fn a_follower_whose_disk_stands_still_costs_the_others_nothing() {
         }
         let after = status(&addrs[1]).await;
         assert_eq!((after.leader, after.raft_term), (before.leader, before.raft_term));
-        disk.thaw();
+        disk.thaw().expect("it is frozen");
         history.wait_for_more(100).await;
         history.check(&addrs[SLOW]).await;
         wait_until_equal(cluster).await;

@@ -4,7 +4,7 @@ use crate::flags;
 use keel_load::http2::{Method, once};
 use keel_load::process::Server;
 use keel_testing::calls::put_request;
-use keel_testing::disks::FreezableDisk;
+use keel_testing::disks::{DiskLayer, freezable_disk};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -15,7 +15,7 @@ const READS: usize = 200;
 #[test]
 fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
     let Some(flags) = flags() else { return };
-    let Some(disk) = FreezableDisk::mount() else { return };
+    let Some(disk) = freezable_disk() else { return };
     block_on(async {
         let flags: Vec<String> = flags.iter().map(|flag| String::from(*flag)).collect();
         let binary = ours();
@@ -28,7 +28,9 @@ fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
             once(&server.addr, &put, &request).await.expect("it is written")
         };
         write("before").await;
-        disk.freeze();
+        // After a panic it must be dropped first: a server cannot die while it waits for the disk.
+        let mut disk = disk;
+        disk.freeze(DiskLayer::Device).expect("it is mounted");
         let mut write = Box::pin(write("after"));
         let request = pb::RangeRequest {
             key: b"key".as_slice().into(),
@@ -47,7 +49,7 @@ fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
                 }
             }
         }
-        disk.thaw();
+        disk.thaw().expect("it is frozen");
         write.await;
     });
 }

@@ -37,12 +37,25 @@ fn the_exit_code_is_the_programs() {
 
 #[test]
 fn nothing_is_left_after_a_signal() {
+    let faults = "at 0s limit-disk all 1GiB\nat 0s hang-disk n1\nat 0s pause n2 2m";
+    interrupt(faults, Sandbox::unprivileged);
+}
+
+#[test]
+fn a_frozen_disk_is_thawed_after_a_signal() {
+    // A start writes, so the second kill and the signal each meet a process that waits for the disk.
+    let restart = |at| format!("at {at} kill n1\nat {at} start n1\n");
+    interrupt(
+        &format!("at 0s freeze-disk n1\n{}{}", restart("0s"), restart("500ms")),
+        Sandbox::command,
+    );
+}
+
+fn interrupt(faults: &str, command: fn(&Sandbox, &str) -> Command) {
     let cases = [(Signal::INT, Some(130)), (Signal::TERM, Some(143)), (Signal::KILL, None)];
     in_parallel(&cases, |(signal, code)| {
-        let sandbox = Sandbox::new(
-            "members 2\nrun 2m\nat 0s limit-disk all 1GiB\nat 0s hang-disk n1\nat 0s pause n2 2m\nat 1s heal",
-        );
-        let mut exec = sandbox.unprivileged("exec");
+        let sandbox = Sandbox::new(&format!("members 2\nrun 2m\n{faults}\nat 1s heal"));
+        let mut exec = command(&sandbox, "exec");
         exec.args(["--", "sleep", "120"]).process_group(0).stderr(Stdio::piped());
         let mut child = exec.spawn().expect("it can be started");
         let events = BufReader::new(child.stderr.take().expect("it is piped"));

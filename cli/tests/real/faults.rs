@@ -2,6 +2,8 @@
 
 use crate::in_parallel;
 use crate::sandbox::Sandbox;
+use crate::servers::glommio_if_available;
+use keel_testing::disks::small_disk;
 
 /// Two members need each other, so no write may succeed under the action. A slow machine only widens the gap.
 fn outage(action: &str) -> Sandbox {
@@ -33,6 +35,15 @@ fn faults_of_a_member_stop_writes_until_they_end() {
 }
 
 #[test]
+fn a_stalled_disk_stops_writes_until_it_is_thawed() {
+    let cases = [("hang-disk", glommio_if_available()), ("freeze-disk", "keel")];
+    in_parallel(&cases, |(action, server)| {
+        let sandbox = outage(&format!("{action} n1"));
+        sandbox.run(sandbox.command("real").args(["--server", server]), 0)
+    });
+}
+
+#[test]
 fn faults_reach_etcd() {
     in_parallel(&["cut n1 from n2", "hang-disk all"], |action| {
         if let Some(sandbox) = outage(action).with_etcd() {
@@ -51,6 +62,18 @@ fn a_full_disk_refuses_writes() {
     let mut exec = sandbox.command("exec");
     exec.args(["--logs=logs", "--", "sh", "-c", fill]).arg(keel_testing::program("etcdctl"));
     sandbox.run(&mut exec, 7);
+}
+
+#[test]
+fn a_full_temporary_directory_is_not_blamed_on_the_server() {
+    let sandbox = Sandbox::new("members 1\nvalue-size 100KiB\nrun 1m");
+    // Too small to begin with, and too small later.
+    for bytes in [4096, 70 << 20] {
+        let Some(volume) = small_disk(&sandbox.path("tmp"), bytes) else { return };
+        let mut real = sandbox.command("real");
+        let output = sandbox.run(real.env("TMPDIR", volume.path_from_outside()), 2);
+        assert!(output.as_ref().is_some_and(|it| it.contains("or set TMPDIR")), "{output:?}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use keel_testing::runtimes;
 
 const RESTARTS: &str = include_str!("scenarios/restarts.txt");
 
-fn glommio_if_available() -> &'static str {
+pub(crate) fn glommio_if_available() -> &'static str {
     runtimes().pop().and_then(|flag| flag.strip_prefix("--runtime=")).expect("there is a runtime")
 }
 
@@ -66,6 +66,15 @@ fn servers_are_compared_under_the_go_client() {
 }
 
 #[test]
+fn go_sessions_leave_a_dead_member() {
+    let sandbox = Sandbox::new(
+        "sessions 3\nlease-ttl 10s\nthink 200ms\nrun 14s\nat 2s kill follower
+         expect leases-lost <= 0\nexpect silent-watches <= 0",
+    );
+    sandbox.run(sandbox.command("real").arg("--client=go:3.7"), 0);
+}
+
+#[test]
 fn a_mixed_cluster_restarts_and_replaces_members() {
     let mix = format!("keel,./upstream,{}", glommio_if_available());
     let cases = [
@@ -81,9 +90,9 @@ fn a_mixed_cluster_restarts_and_replaces_members() {
 
 #[test]
 fn what_a_server_cannot_do_is_refused() {
-    let sandbox = Sandbox::new("at 1s hang-disk leader");
+    let sandbox = Sandbox::new("at 1s fail-disk leader");
     for (option, error) in [
-        ("--server=keel,glommio", "`hang-disk leader` is not supported on glommio"),
+        ("--server=keel,glommio", "`fail-disk leader` is not supported on glommio"),
         ("--server=keel,keel,keel,keel", "lists 4 members, and the scenario has 3"),
         ("--keel-flag=--no-such-flag", "no-such-flag"),
     ] {

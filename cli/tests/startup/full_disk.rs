@@ -1,19 +1,21 @@
 //! A start on a disk that other files have filled.
 
 use crate::{etcdctl, has_the_key, launch, with_a_key};
-use keel_load::process::Server;
-use keel_testing::disks::SmallDisk;
+use keel_load::process::{Launch, Server};
+use keel_testing::disks::small_disk;
 use keel_testing::{block_on, commit_methods};
 use std::{fs, io};
 
 #[test]
 fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_space() {
     for runtime in commit_methods() {
-        let Some(disk) = SmallDisk::mount("data", "48m") else { return };
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let Some(disk) = small_disk(&dir.path().join("data"), 48 << 20) else { return };
         block_on(async {
-            let mut server = with_a_key(launch(disk.path(), runtime)).await;
+            let mut server =
+                with_a_key(Launch { under: disk.enter(), ..launch(dir.path(), runtime) }).await;
             server.stop().expect("it stops");
-            let other = disk.path().join("data/other");
+            let other = disk.path_from_outside().join("other");
             let filled = io::copy(&mut io::repeat(0), &mut fs::File::create(&other).expect("room"));
             assert_eq!(filled.map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));
             for end in [Server::kill, Server::stop] {
