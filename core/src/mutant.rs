@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   if mutant!(VotesTwice) || self.vote == NodeId::NONE { .. }      a mutation site
-//!   keel-sim mutants ─► arm(VotesTwice) ─► seeds, until an invariant or an assertion fails
+//!   keel-sim mutants ─► activate(VotesTwice) ─► seeds, until an invariant or an assertion fails
 //! ```
 //!
 //! Release builds contain no mutants: without `cfg(debug_assertions)`, `mutant!` expands to
@@ -19,7 +19,7 @@ use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 #[cfg(debug_assertions)]
 macro_rules! mutant {
     ($name:ident) => {
-        $crate::mutant::is_armed($crate::mutant::Mutant::$name)
+        $crate::mutant::is_active($crate::mutant::Mutation::$name)
     };
 }
 
@@ -32,14 +32,14 @@ macro_rules! mutant {
 
 /// The active mutant's discriminant plus one; zero if none is active.
 #[cfg(debug_assertions)]
-static ARMED: AtomicU8 = AtomicU8::new(0);
+static ACTIVE: AtomicU8 = AtomicU8::new(0);
 
 /// Whether a mutant is active. It is public because `proto` and the simulator's driver have
 /// mutants, too.
 #[must_use]
-pub fn is_armed(mutant: Mutant) -> bool {
+pub fn is_active(mutant: Mutation) -> bool {
     #[cfg(debug_assertions)]
-    return ARMED.load(Relaxed) == mutant as u8 + 1;
+    return ACTIVE.load(Relaxed) == mutant as u8 + 1;
     #[cfg(not(debug_assertions))]
     {
         let _ = mutant;
@@ -48,37 +48,75 @@ pub fn is_armed(mutant: Mutant) -> bool {
 }
 
 /// Activates a mutant in the whole process, or none. Returns whether this build contains mutants.
-pub fn arm(mutant: Option<Mutant>) -> bool {
+pub fn activate(mutant: Option<Mutation>) -> bool {
     #[cfg(debug_assertions)]
-    ARMED.store(mutant.map_or(0, |mutant| mutant as u8 + 1), Relaxed);
+    ACTIVE.store(mutant.map_or(0, |mutant| mutant as u8 + 1), Relaxed);
     #[cfg(not(debug_assertions))]
     let _ = mutant;
     cfg!(debug_assertions)
 }
 
-macro_rules! mutants {
-    ($($name:ident: $what:literal,)*) => {
-        /// A mutant, named after the bug.
+macro_rules! mutant_enum {
+    ($(#[$meta:meta])* $type:ident { $($name:ident: $what:literal,)* }) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u8)]
-        pub enum Mutant {
+        pub enum $type {
             $(#[doc = $what] $name,)*
         }
 
-        impl Mutant {
+        impl $type {
             /// All mutants.
-            pub const ALL: &'static [Mutant] = &[$(Mutant::$name),*];
+            pub const ALL: &'static [$type] = &[$($type::$name),*];
 
             /// A sentence that describes the bug.
             #[must_use]
             pub fn what(self) -> &'static str {
                 match self {
-                    $(Mutant::$name => $what,)*
+                    $($type::$name => $what,)*
                 }
             }
         }
     };
 }
+
+macro_rules! mutants {
+    ($($released:ident: $was:literal,)* ; $($name:ident: $what:literal,)*) => {
+        mutant_enum! {
+            /// A mutant, named after the bug.
+            #[non_exhaustive]
+            Mutation { $($released: $was,)* $($name: $what,)* }
+        }
+
+        mod compat {
+            use super::Mutation;
+
+            mutant_enum! {
+                /// A mutant of version 0.2.0. Its successor is [`Mutation`].
+                Mutant { $($released: $was,)* }
+            }
+
+            impl From<Mutant> for Mutation {
+                fn from(mutant: Mutant) -> Mutation {
+                    Mutation::ALL[mutant as usize]
+                }
+            }
+
+            /// See [`is_active`](super::is_active).
+            #[must_use]
+            pub fn is_armed(mutant: Mutant) -> bool {
+                super::is_active(mutant.into())
+            }
+
+            /// See [`activate`](super::activate).
+            pub fn arm(mutant: Option<Mutant>) -> bool {
+                super::activate(mutant.map(Mutation::from))
+            }
+        }
+    };
+}
+
+pub use compat::{Mutant, arm, is_armed};
 
 mutants! {
     Canary: "Every response is sent twice. If the first seed misses that, the checks do not run.",
@@ -253,4 +291,21 @@ mutants! {
     SurvivorArchivesNothing: "Without a leader, no member archives what is committed.",
     FullFollowerIsSilent: "A follower that ignores appends does not repeat a lost acknowledgement.",
     OldTermFillsFollower: "A follower that is full of an older term's uncommitted entries ignores the entry that would commit them.",
+
+    ; // `Mutant` ends here.
+
+    // Sick members.
+    StalledDiskIsHealthy: "A write that never ends does not show in the member's health.",
+    SlowLeaderStays: "A leader stays although a peer is shown to be better.",
+    HandsOverToAnyone: "A slow leader hands over to a peer that is just as slow.",
+    NeverRelays: "A member that its leader does not serve asks no peer to relay.",
+    RelaysUncommitted: "A relay passes on entries that are not committed.",
+    RelayAnswersReads: "A relay answers reads from its own commit index.",
+    NeverRedirects: "A member that is cut off keeps its clients.",
+    RedirectsWithoutQuorum: "A member redirects its clients although no other can serve them.",
+    PauseExpiresLeases: "The time for which the leader was suspended counts against leases.",
+    HandoverEndsLeases: "A handover leaves leases no time.",
+    HandoverRenewsLeases: "A handover gives each lease its whole time to live again.",
+    NoSpaceStays: "NOSPACE stays although every member has room again.",
+    DisarmsManualAlarm: "The leader disarms a NOSPACE alarm that an operator has raised.",
 }

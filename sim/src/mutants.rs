@@ -6,20 +6,23 @@
 use crate::explore::explore;
 use crate::scenario::{Level, Scenario, ScenarioFile};
 use crate::shrink::violation;
-use keel_core::mutant::arm;
+use keel_core::mutant::activate;
 use std::path::Path;
 use std::{fmt, fs};
 
-pub use crate::compat::{check_scenario, guarding_scenarios};
-pub use keel_core::mutant::Mutant;
+pub use crate::compat::mutants::{
+    Hunt, check_scenario, choose, equivalent, guarding_scenarios, hunt, named,
+};
+pub use keel_core::mutant::{Mutant, Mutation};
 // The walk itself contains the bugs that a runtime could have.
-pub(crate) use keel_core::mutant::is_armed;
+pub(crate) use keel_core::mutant::is_active;
 
 /// The result of the search for a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hunt {
+#[non_exhaustive]
+pub struct Detection {
     /// The mutant.
-    pub mutant: Mutant,
+    pub mutant: Mutation,
     /// The number of seeds that were tried; zero if a scenario guards against it.
     pub tried: u64,
     /// Where it was found, and the violation; `None` if it was not found.
@@ -35,71 +38,74 @@ pub enum Trail {
     Story(String),
 }
 
-impl Hunt {
+impl Detection {
     /// The invariant that was violated, or `assertion` for one of the core's.
     #[must_use]
     pub fn violated_invariant(&self) -> Option<&str> {
-        let (_, why) = self.caught.as_ref()?;
-        let (oracle, _) = why.split_once(": ")?;
-        Some(if oracle == "panic" { "assertion" } else { oracle })
+        invariant_of(&self.caught.as_ref()?.1)
     }
+}
+
+pub(crate) fn invariant_of(violation: &str) -> Option<&str> {
+    let (invariant, _) = violation.split_once(": ")?;
+    Some(if invariant == "panic" { "assertion" } else { invariant })
 }
 
 /// Runs one seed after the other with a mutant, until one fails that passes without it. Mutants are
 /// active in the whole process, so only one search may run at a time.
-pub fn hunt(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Hunt {
+pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detection {
     // Only whole servers found a cluster, send states as they are, and keep etcd's files.
     let level = match mutant {
-        Mutant::FoundsWithoutAnswers
-        | Mutant::ReceivedUnsynced
-        | Mutant::EtcdLogTooShort
-        | Mutant::EtcdLogUnsynced => Level::World,
-        Mutant::SilenceMeansNew | Mutant::OverruledSizeCounts | Mutant::DeclarationNeverLapses => {
-            Level::Autopilot
-        }
+        Mutation::FoundsWithoutAnswers
+        | Mutation::ReceivedUnsynced
+        | Mutation::EtcdLogTooShort
+        | Mutation::EtcdLogUnsynced => Level::World,
+        Mutation::SilenceMeansNew
+        | Mutation::OverruledSizeCounts
+        | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,
     };
     let mut tried = 0;
     for seed in seeds {
         tried += 1;
-        arm(Some(mutant));
+        activate(Some(mutant));
         let armed = explore(level, seed);
-        arm(None);
+        activate(None);
         if let Some(why) = armed.failed
             && explore(level, seed).failed.is_none()
         {
-            return Hunt { mutant, tried, caught: Some((Trail::Seed(seed), why)) };
+            return Detection { mutant, tried, caught: Some((Trail::Seed(seed), why)) };
         }
     }
-    Hunt { mutant, tried, caught: None }
+    Detection { mutant, tried, caught: None }
 }
 
 /// Why a mutant is harmless: its effect cannot be observed from outside.
 #[must_use]
-pub fn equivalent(mutant: Mutant) -> Option<&'static str> {
+pub fn why_harmless(mutant: Mutation) -> Option<&'static str> {
     match mutant {
-        Mutant::RestoreLosesRevision => Some(
+        Mutation::RestoreLosesRevision => Some(
             "The newest record is never removed, because a compaction only removes tombstones \
              below its own revision. So the record has the store's revision.",
         ),
-        Mutant::LastBatchUnsynced => Some(
+        Mutation::LastBatchUnsynced => Some(
             "Raft never writes a commit index alone, so every batch is synced anyway, also the \
              last one of a segment.",
         ),
-        Mutant::AcksWholeLog | Mutant::CommitsAheadOfAppend => Some(
+        Mutation::AcksWholeLog | Mutation::CommitsAheadOfAppend => Some(
             "Our leaders probe from their last entry back, and never beyond the first conflict. So \
              the first accepted append contains that conflict, and nothing remains after it. Other \
              leaders may send less: core/tests/node/among_peers.rs tests that.",
         ),
-        Mutant::TransfersBlindly => Some(
+        Mutation::TransfersBlindly => Some(
             "A member that campaigns too early lacks entries and loses the election. That costs \
              time, but violates no invariant.",
         ),
-        Mutant::NewHalfDecides => Some(
+        Mutation::NewHalfDecides => Some(
             "Joint configurations need several changes at once, but etcd's API changes one member \
              at a time. core/src/raft/members.rs tests the rule.",
         ),
-        Mutant::ForeignPastStays => Some(
+        Mutation::ForeignPastStays => Some(
             "These entries only remain if a member crashes between a snapshot and the first entry \
              after it. They count for no majority, and the next entry replaces them.",
         ),
@@ -112,9 +118,9 @@ pub fn equivalent(mutant: Mutant) -> Option<&'static str> {
 /// # Errors
 ///
 /// If there is none.
-pub fn named(name: &str) -> Result<Mutant, String> {
-    let named = |mutant: &&Mutant| format!("{mutant:?}").eq_ignore_ascii_case(name);
-    let mutant = Mutant::ALL.iter().find(named).copied();
+pub fn by_name(name: &str) -> Result<Mutation, String> {
+    let named = |mutant: &&Mutation| format!("{mutant:?}").eq_ignore_ascii_case(name);
+    let mutant = Mutation::ALL.iter().find(named).copied();
     mutant.ok_or_else(|| format!("unknown mutant {name:?}"))
 }
 
@@ -122,7 +128,7 @@ pub fn named(name: &str) -> Result<Mutant, String> {
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Guard {
-    pub mutant: Mutant,
+    pub mutant: Mutation,
     pub name: String,
     pub scenario: Scenario,
 }
@@ -155,15 +161,15 @@ impl Guard {
     /// Checks whether the scenario has a different result with the mutant. Mutants are active in the
     /// whole process, so only one check may run at a time.
     #[must_use]
-    pub fn check(&self) -> Hunt {
-        arm(Some(self.mutant));
+    pub fn check(&self) -> Detection {
+        activate(Some(self.mutant));
         let armed = ending(&self.scenario);
-        arm(None);
+        activate(None);
         let differs = armed != ending(&self.scenario);
         let why =
             || armed.unwrap_or_else(|| String::from("none")) + ": the scenario ends differently";
         let caught = differs.then(|| (Trail::Story(self.name.clone()), why()));
-        Hunt { mutant: self.mutant, tried: 0, caught }
+        Detection { mutant: self.mutant, tried: 0, caught }
     }
 }
 
@@ -181,12 +187,16 @@ fn ending(story: &Scenario) -> Option<String> {
 /// # Errors
 ///
 /// If a name is unknown, or if this build contains no mutants.
-pub fn choose(only: &[String], fast: bool) -> Result<Vec<Mutant>, String> {
-    if !arm(None) {
+pub fn select(only: &[String], fast: bool) -> Result<Vec<Mutation>, String> {
+    if !activate(None) {
         return Err(String::from("this build contains no mutants: use `cargo sim mutants`"));
     }
-    let only = only.iter().map(|name| named(name)).collect::<Result<Vec<Mutant>, String>>()?;
-    let mut chosen = if fast { FAST.to_vec() } else { Mutant::ALL.to_vec() };
+    let only = only.iter().map(|name| by_name(name)).collect::<Result<Vec<Mutation>, String>>()?;
+    let mut chosen = if fast {
+        FAST.iter().map(|it| Mutation::from(*it)).collect()
+    } else {
+        Mutation::ALL.to_vec()
+    };
     chosen.retain(|mutant| only.is_empty() || only.contains(mutant));
     Ok(chosen)
 }
@@ -226,9 +236,9 @@ pub const FAST: &[Mutant] = &[
     Mutant::CheckpointsSharePage,
 ];
 
-impl fmt::Display for Hunt {
+impl fmt::Display for Detection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Hunt { mutant, tried, .. } = self;
+        let Detection { mutant, tried, .. } = self;
         let name = format!("{mutant:?}");
         match (self.violated_invariant(), &self.caught) {
             (Some(oracle), Some((Trail::Story(story), _))) => {

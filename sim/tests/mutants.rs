@@ -2,8 +2,8 @@
 //! mutants` tests all of them.
 #![cfg(debug_assertions)]
 
-use keel_core::mutant::Mutant;
-use keel_sim::mutants::{FAST, equivalent, guards, hunt};
+use keel_core::mutant::Mutation;
+use keel_sim::mutants::{FAST, detect, guards, why_harmless};
 use std::fs;
 use std::process::{Command, Output};
 
@@ -15,13 +15,13 @@ const SEEDS: std::ops::Range<u64> = 1..100;
 fn what_a_few_seeds_find_is_found() {
     let hidden: Vec<_> = FAST
         .iter()
-        .map(|mutant| hunt(*mutant, SEEDS))
+        .map(|mutant| detect((*mutant).into(), SEEDS))
         .filter(|hunt| hunt.caught.is_none())
         .collect();
     assert!(hidden.is_empty(), "{hidden:?}");
     // Afterwards no mutant is active, and a harmless one is not found.
-    let sound = Mutant::ALL.iter().find(|mutant| equivalent(**mutant).is_some());
-    let hunt = hunt(*sound.expect("one of them is sound"), 1..4);
+    let sound = Mutation::ALL.iter().find(|mutant| why_harmless(**mutant).is_some());
+    let hunt = detect(*sound.expect("one of them is sound"), 1..4);
     assert_eq!((hunt.caught, hunt.tried), (None, 3));
     stories_still_guard();
 }
@@ -102,8 +102,8 @@ fn what_fails_is_saved_and_replayed_and_made_small() {
 
 #[test]
 fn there_are_enough_and_few_are_sound() {
-    let sound = Mutant::ALL.iter().filter(|mutant| equivalent(**mutant).is_some()).count();
-    let hunted = Mutant::ALL.len() - sound;
+    let sound = Mutation::ALL.iter().filter(|mutant| why_harmless(**mutant).is_some()).count();
+    let hunted = Mutation::ALL.len() - sound;
     assert!(hunted >= 45 && sound <= 7, "{hunted} are hunted, and {sound} are sound");
-    assert!(FAST.iter().all(|mutant| equivalent(*mutant).is_none()));
+    assert!(FAST.iter().all(|mutant| why_harmless((*mutant).into()).is_none()));
 }

@@ -3,6 +3,7 @@
 
 mod action;
 mod knobs;
+pub(crate) mod mutants;
 mod plan;
 
 pub use action::Action;
@@ -12,7 +13,6 @@ pub use plan::{Plan, PlanError};
 use crate::coverage::Coverage;
 use crate::explore::SeedOutcome;
 use crate::invariants::{Violation, bounds};
-use crate::mutants::{self, Hunt, Mutant};
 use crate::report::Report;
 use crate::scenario::{Level, Scenario, ScenarioFile};
 use crate::walk::{ProcessRecording, Timeline};
@@ -153,22 +153,6 @@ pub fn failure(plan: &Plan) -> Option<String> {
 /// If the plan does not fail.
 pub fn shrink(plan: &Plan, mut tried: impl FnMut(&Plan)) -> Result<Plan, &'static str> {
     Scenario::from(plan).shrink(|candidate| tried(&Plan::of(candidate.clone()))).map(Plan::of)
-}
-
-/// The plans that guard against a mutant, with their names.
-///
-/// # Errors
-///
-/// If the scenarios of this checkout cannot be read.
-pub fn guarding_scenarios() -> Result<Vec<(String, Plan)>, String> {
-    let guards = mutants::guards()?.into_iter();
-    Ok(guards.filter_map(|it| Some((it.name, Plan::exactly(&it.scenario)?))).collect())
-}
-
-/// Checks whether a plan has a different result with the mutant that it guards against.
-#[must_use]
-pub fn check_scenario(mutant: Mutant, name: &str, story: &Plan) -> Hunt {
-    mutants::Guard { mutant, name: name.to_owned(), scenario: story.into() }.check()
 }
 
 /// [`page`](crate::picture::page) for a plan.

@@ -69,6 +69,7 @@ impl Plan {
         let Scenario { why, level, knobs, actions, reach, guards, expect, .. } = scenario;
         let actions =
             actions.into_iter().filter_map(|(at, it)| Some((at, Action::of(it)?))).collect();
+        let guards = guards.and_then(super::mutants::released);
         Plan { why, level, knobs: Knobs::of(&knobs), actions, reach, guards, expect }
     }
 }
@@ -78,7 +79,7 @@ impl From<&Plan> for Scenario {
         let Plan { why, level, knobs, actions, reach, guards, expect } = plan.clone();
         let actions = actions.into_iter().map(|(at, action)| (at, action.into())).collect();
         let empty = Scenario::without_actions(scenario::Knobs::from(&knobs));
-        Scenario { why, level, actions, reach, guards, expect, ..empty }
+        Scenario { why, level, actions, reach, guards: guards.map(Into::into), expect, ..empty }
     }
 }
 

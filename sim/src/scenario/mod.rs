@@ -38,7 +38,7 @@ pub use reference::reference;
 pub use value::{Rights, Share, Size, Span, Target};
 
 use crate::coverage::CoveragePoint;
-use crate::mutants::Mutant;
+use crate::mutants::Mutation;
 use crate::report::Report;
 use crate::walk::Timeline;
 use crate::{nemesis, walk, world};
@@ -60,7 +60,7 @@ pub struct Scenario {
     /// Coverage points that the run must reach. Otherwise it does not test what it was written for.
     pub reach: Vec<CoveragePoint>,
     /// The mutant that changes the run's result. It keeps a scenario for an old bug effective.
-    pub(crate) guards: Option<Mutant>,
+    pub(crate) guards: Option<Mutation>,
     /// Bounds on what clients see. A run that misses one has a violation of that name.
     pub objectives: Vec<Objective>,
     /// The expected result.

@@ -89,7 +89,7 @@ impl Scenario {
             }
             ["level", name] => self.level = Level::named(name)?,
             ["reach", name] => self.reach.push(coverage_point(name)?),
-            ["guards", name] => self.guards = Some(mutants::named(name)?),
+            ["guards", name] => self.guards = Some(mutants::by_name(name)?),
             ["expect", "ok"] => self.expect = Expect::Ok,
             ["expect", "broken", invariant] => self.expect = Expect::Broken(invariant.to_owned()),
             ["expect", ref words @ ..] => {

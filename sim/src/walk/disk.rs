@@ -5,7 +5,7 @@ use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::device::Fault;
 use crate::invariants::Violation;
-use crate::mutants::{Mutant, is_armed};
+use crate::mutants::{Mutation, is_active};
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::limits::PAGE;
 use keel_core::mvcc::Chunk;
@@ -77,7 +77,7 @@ impl Walk {
                 return false;
             }
             if let Err(fault) = member.device.execute_op(op)
-                && !is_armed(Mutant::ShortWriteForgotten)
+                && !is_active(Mutation::ShortWriteForgotten)
             {
                 life.end = Some(ProcessEnd::Disk(fault));
                 return false;
@@ -167,7 +167,7 @@ impl Walk {
         let flight = life.flight(lane).as_mut().expect("the disk is at a plan");
         let op = flight.ops.pop_front().expect("it was begun");
         match member.device.execute_op(&op) {
-            Err(Fault::Broken) if is_armed(Mutant::FailedSyncForgotten) => {}
+            Err(Fault::Broken) if is_active(Mutation::FailedSyncForgotten) => {}
             Err(fault) => {
                 self.disk_fails(at, fault);
                 return Ok(());

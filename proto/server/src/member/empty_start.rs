@@ -6,7 +6,7 @@ use super::config::{Config, InitialMembership};
 use super::join::{ClusterAnswer, InitialFlags};
 use super::peer_reports::{AskedPeer, LogState, PeerReport, ask_all};
 use keel_core::members::Member;
-use keel_core::mutant::{Mutant, is_armed};
+use keel_core::mutant::{Mutation, is_active};
 use keel_core::{Index, Term};
 use keel_host::{Host, Logger, Time};
 
@@ -64,7 +64,7 @@ fn decide(flags: InitialFlags<'_>, peers: &[AskedPeer]) -> Result<EmptyStart, St
     };
     let voters: Vec<_> = peers.iter().filter(votes).collect();
     let missing: Vec<String> = voters.iter().filter_map(|peer| lacks(flags, peer)).collect();
-    if !missing.is_empty() && !is_armed(Mutant::FoundsWithoutAnswers) {
+    if !missing.is_empty() && !is_active(Mutation::FoundsWithoutAnswers) {
         return Err(missing.join(", "));
     }
     // Where the others are no majority, they cannot give their state. Then one of them is in every

@@ -1,21 +1,20 @@
 //! `keel-sim mutants`, and the option `--mutant`.
 
-use keel_core::mutant::arm;
 use keel_sim::mutants;
 use std::time::Instant;
 
 pub(crate) fn activate(mutant: &str) -> Result<(), String> {
-    let chosen = mutants::choose(&[mutant.to_owned()], false)?;
-    arm(chosen.first().copied());
+    let chosen = mutants::select(&[mutant.to_owned()], false)?;
+    keel_core::mutant::activate(chosen.first().copied());
     Ok(())
 }
 
 pub(crate) fn hunt_all(only: &[String], seeds: u64, fast: bool) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
-    let (chosen, guards) = (mutants::choose(only, fast)?, mutants::guards()?);
+    let (chosen, guards) = (mutants::select(only, fast)?, mutants::guards()?);
     let (mut caught, mut sound) = (0, 0);
     for mutant in &chosen {
-        if let Some(why) = mutants::equivalent(*mutant) {
+        if let Some(why) = mutants::why_harmless(*mutant) {
             outln!("{:22} is harmless: {why}", format!("{mutant:?}"));
             sound += 1;
             continue;
@@ -23,7 +22,7 @@ pub(crate) fn hunt_all(only: &[String], seeds: u64, fast: bool) -> Result<bool, 
         let begun = Instant::now();
         let hunt = match guards.iter().find(|guard| guard.mutant == *mutant) {
             Some(guard) => guard.check(),
-            None => mutants::hunt(*mutant, 1..=seeds),
+            None => mutants::detect(*mutant, 1..=seeds),
         };
         caught += usize::from(hunt.caught.is_some());
         outln!("{hunt} {:7.1} s", begun.elapsed().as_secs_f64());

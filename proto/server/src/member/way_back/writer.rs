@@ -1,6 +1,6 @@
 //! Carries out operations on etcd's files. It blocks.
 
-use keel_core::mutant::{Mutant, is_armed};
+use keel_core::mutant::{Mutation, is_active};
 use keel_core::state::Checkpoint;
 use keel_core::way_back::{EtcdFile, EtcdOp};
 use keel_core::{Index, NodeId};
@@ -39,7 +39,7 @@ impl EtcdWriter {
                 let mut tail = tail();
                 let (file, end) = tail.as_mut().expect("a log begins with a file");
                 files.write(*file, end.offset, &end.append(records))?;
-                if is_armed(Mutant::EtcdLogUnsynced) { Ok(()) } else { files.sync(*file) }
+                if is_active(Mutation::EtcdLogUnsynced) { Ok(()) } else { files.sync(*file) }
             }
             EtcdOp::WriteDatabase(state) => write_database(files, &state),
             EtcdOp::UseDatabase(index) => files.use_as_database(EtcdFile::NewDatabase(index)),

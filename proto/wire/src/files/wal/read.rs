@@ -6,7 +6,7 @@ use crate::messages::convert::decode_change;
 use bytes::Bytes;
 use keel_core::entry::EntryKind;
 use keel_core::members::{Cluster, minor};
-use keel_core::mutant::{Mutant, is_armed};
+use keel_core::mutant::{Mutation, is_active};
 use keel_core::raft::{Change, ChangeStep, Configuration};
 use keel_core::{HardState, Index, NodeId, RawEntry};
 use prost::Message;
@@ -215,7 +215,7 @@ impl Wal {
         cluster: &Cluster,
     ) -> Result<Option<Configuration>, WalDamage> {
         self.replay_changes(index, |config, change| {
-            was_applied(change, config, cluster) || is_armed(Mutant::ImportsRefusedChanges)
+            was_applied(change, config, cluster) || is_active(Mutation::ImportsRefusedChanges)
         })
     }
 
