@@ -23,15 +23,24 @@ pub struct Resources {
     /// See [`Planner::is_disk_full`](crate::Planner::is_disk_full). Nothing waits for a checkpoint then, until
     /// one was written: the member has to replay its log and serve reads, and that log cannot grow.
     pub is_disk_full: bool,
+    /// See [`monitored`](Resources::monitored).
+    pub is_monitored: bool,
 }
 
-crate::code::code!(struct Resources { memory_bytes, is_disk_full });
+crate::code::code!(struct Resources { memory_bytes, is_disk_full, is_monitored });
 
 impl Resources {
     /// The resources of a member with this budget of memory.
     #[must_use]
     pub fn new(memory_bytes: usize, is_disk_full: bool) -> Resources {
-        Resources { memory_bytes, is_disk_full }
+        Resources { memory_bytes, is_disk_full, is_monitored: false }
+    }
+
+    /// The same for a member that monitors its [health](crate::Node::health). Its driver must keep the node's
+    /// deadlines: a late step means that the process did not run.
+    #[must_use]
+    pub fn monitored(self) -> Resources {
+        Resources { is_monitored: true, ..self }
     }
 
     /// The bytes of changes after which a checkpoint is due.

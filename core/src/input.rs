@@ -144,6 +144,16 @@ pub enum Input {
         /// The length of a pause.
         pause: Duration,
     },
+    /// Whether a peer takes [extensions](Message::is_extension). A peer reports this when it starts to listen.
+    /// From here on, they reach the process that reported it, or none.
+    PeerTakesExtensions {
+        /// The peer's id.
+        peer: NodeId,
+        /// False for etcd members and for keel up to 0.2.0.
+        takes: bool,
+    },
+    /// A disk that was [full](crate::Resources::is_disk_full) has room again.
+    DiskFreed,
 }
 
 crate::code::code!(enum Input {
@@ -167,6 +177,8 @@ crate::code::code!(enum Input {
     18 Defragment { ticket },
     19 PeerChecksTerm { peer, checks },
     20 CompactionPace { versions, pause },
+    21 PeerTakesExtensions { peer, takes },
+    22 DiskFreed,
 });
 
 /// Requests to the node itself.

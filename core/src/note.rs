@@ -52,6 +52,11 @@ pub enum Note {
         /// The new leader.
         heir: NodeId,
     },
+    /// This leader's links or CPU are too slow, and a peer's are not: the leadership is transferred.
+    ReplicationSlow {
+        /// The new leader.
+        heir: NodeId,
+    },
     /// No confirmation of a linearizable read arrived in time: the leader is asked again.
     ReadAskedAgain {
         /// The context of the request that was not answered.

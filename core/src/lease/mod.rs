@@ -48,11 +48,13 @@ struct Lease {
     is_checkpoint_pending: bool,
     /// When the lease expires; `None` if this lessor is not the primary one.
     expiry: Option<Instant>,
+    /// Whether the expiry is from the promotion, with no renewal since.
+    is_inherited: bool,
     /// The attached keys. They are copies, because a slice would keep a whole record in memory.
     keys: BTreeSet<Bytes>,
 }
 
-crate::code::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, keys });
+crate::code::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, is_inherited, keys });
 
 impl Lease {
     /// The time to live in seconds when a new primary starts its timers.
@@ -112,6 +114,7 @@ impl Lessor {
             remaining: record.remaining,
             is_checkpoint_pending: false,
             expiry: None,
+            is_inherited: false,
             keys: BTreeSet::new(),
         }
     }
@@ -137,6 +140,7 @@ impl Lessor {
             remaining: 0,
             is_checkpoint_pending: false,
             expiry: None,
+            is_inherited: false,
             keys: BTreeSet::new(),
         };
         if let Some(clock) = &mut self.clock {

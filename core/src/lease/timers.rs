@@ -191,6 +191,7 @@ impl Lessor {
         for lease in self.leases.values_mut() {
             let own = if mutant!(PromotionGivesNoTime) { 0 } else { lease.effective_ttl() };
             lease.expiry = Some(now.after(extend).after(ttl_duration(own)));
+            lease.is_inherited = true;
         }
         if self.leases.len() >= LEASE_REVOKE_RATE {
             self.spread(now);
@@ -239,6 +240,37 @@ impl Lessor {
         }
     }
 
+    /// The time that each lease has left, if this lessor is the primary one.
+    pub(crate) fn remaining(&self, now: Instant) -> impl Iterator<Item = (LeaseId, Duration)> {
+        self.leases.iter().filter_map(move |(id, lease)| Some((*id, lease.expiry?.since(now))))
+    }
+
+    /// Shortens the leases that were not renewed since the promotion to these times, counted from `start`.
+    pub(crate) fn inherit(&mut self, start: Instant, remaining: &[(LeaseId, Duration)]) {
+        let Some(clock) = &mut self.clock else { return };
+        for (id, left) in remaining {
+            let expiry = if mutant!(HandoverEndsLeases) { start } else { start.after(*left) };
+            if let Some(lease) = self.leases.get_mut(id)
+                && lease.is_inherited
+                && Some(expiry) < lease.expiry
+            {
+                lease.expiry = Some(expiry);
+                clock.expiries.set(*id, expiry);
+            }
+        }
+    }
+
+    /// Extends the leases that were alive at `since`. The revocation of the others may be under way.
+    pub(crate) fn postpone(&mut self, since: Instant, by: Duration) {
+        let Some(clock) = &mut self.clock else { return };
+        for (id, lease) in &mut self.leases {
+            if let Some(expiry) = lease.expiry.as_mut().filter(|expiry| **expiry > since) {
+                *expiry = expiry.after(by);
+                clock.expiries.set(*id, *expiry);
+            }
+        }
+    }
+
     /// Ends the primary role: the leases do not expire until a lessor is promoted.
     pub fn demote(&mut self) {
         self.clock = None;
@@ -272,6 +304,7 @@ impl Lessor {
             }
             return Renewal::Clear;
         }
+        lease.is_inherited = false;
         if !mutant!(RenewsInName) {
             lease.expiry = Some(clock.start(now, id, lease.ttl));
         }

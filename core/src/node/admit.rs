@@ -43,9 +43,16 @@ impl Node {
             Input::Peer { from, message: Message { term, body: Body::Propose { payloads } } } => {
                 self.admit_forwarded(from, term, payloads)
             }
+            Input::Peer { from, message } if message.is_extension() => {
+                self.on_extension(from, message)
+            }
             Input::Peer { from, message } => self.raft.step(self.now, from, message),
             Input::LinkUp { peer, version } => self.link_up(peer, version),
             Input::PeerChecksTerm { peer, checks } => self.retry.peer_checks_term(peer, checks),
+            Input::PeerTakesExtensions { peer, takes } => {
+                self.raft.peer_takes_extensions(peer, takes)
+            }
+            Input::DiskFreed => self.raft.set_disk_full(false),
             Input::LinkDown { peer } => self.link_down(peer),
             Input::CompactionPace { versions, pause } => {
                 self.compaction_pace = CompactionPace::new(versions, pause);
@@ -98,7 +105,9 @@ impl Node {
             self.send_reply(ticket, Err(Refusal::TooLarge));
             return;
         }
-        if self.lacks_space(quota::cost(&proposal.command)) {
+        if self.lacks_space(quota::cost(&proposal.command))
+            && !self.uses_headroom(&proposal.command)
+        {
             self.raise_no_space(Some(ticket));
             return;
         }
@@ -106,6 +115,7 @@ impl Node {
             self.send_reply(ticket, Err(Refusal::TooManyRequests));
             return;
         }
+        self.disarm_for(&proposal.command);
         self.propose(proposal);
     }
 

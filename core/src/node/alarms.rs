@@ -2,9 +2,10 @@
 
 use super::Node;
 use super::proposals::InternalProposal;
+use super::quota_recovery::{QuotaRecovery, Raiser};
 use crate::command::{AlarmAction, AlarmKind, Command};
 use crate::note::Note;
-use crate::types::NodeId;
+use crate::types::{NodeId, Ticket};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -12,9 +13,11 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Alarms {
     raised: Arc<Vec<(NodeId, AlarmKind)>>,
+    /// Not replicated: what this process knows about NOSPACE.
+    pub(super) recovery: QuotaRecovery,
 }
 
-crate::code::code!(struct Alarms { raised });
+crate::code::code!(struct Alarms { raised, recovery });
 
 impl Alarms {
     /// The alarms of a restored state. etcd's database has them in the order of their encodings,
@@ -24,7 +27,7 @@ impl Alarms {
             raised.sort_unstable();
             raised.dedup();
         }
-        Alarms { raised: Arc::new(raised) }
+        Alarms { raised: Arc::new(raised), recovery: QuotaRecovery::default() }
     }
 
     pub(super) fn all(&self) -> &Arc<Vec<(NodeId, AlarmKind)>> {
@@ -70,6 +73,7 @@ impl Node {
     /// Applies an alarm command and returns the alarms that it listed or changed.
     pub(super) fn apply_alarm(
         &mut self,
+        ticket: Ticket,
         action: AlarmAction,
         member: NodeId,
         kind: Option<AlarmKind>,
@@ -82,10 +86,26 @@ impl Node {
                 AlarmAction::Deactivate => self.note(Note::AlarmDisarmed { member, kind }),
             }
         }
+        if (member, kind) == (self.config.id, Some(AlarmKind::NoSpace)) {
+            self.record_raiser(ticket, action);
+        }
         if action == AlarmAction::Activate && self.cluster.removed.contains(&member) {
             self.disarm_orphans();
         }
         changed
+    }
+
+    fn record_raiser(&mut self, ticket: Ticket, action: AlarmAction) {
+        let recovery = &mut self.alarms.recovery;
+        match action {
+            AlarmAction::Activate if self.own.contains_key(&ticket) => {
+                recovery.raiser = recovery.raiser.max(Raiser::Member);
+            }
+            // An entry from before this process was published may be its predecessor's.
+            AlarmAction::Activate if self.published => recovery.raiser = Raiser::Operator,
+            AlarmAction::Deactivate => *recovery = QuotaRecovery::default(),
+            AlarmAction::Activate | AlarmAction::Get => {}
+        }
     }
 
     /// On the leader, proposes to disarm the alarms of members that were removed, or that belonged
@@ -96,12 +116,18 @@ impl Node {
             return;
         }
         for &(member, kind) in Arc::clone(self.alarms.all()).iter() {
-            let why = InternalProposal::Disarm { member, kind };
-            let is_orphan = member != NodeId::NONE && !self.cluster.members.contains_key(&member);
-            if is_orphan && !self.own.values().any(|own| *own == why) {
-                let action = AlarmAction::Deactivate;
-                self.propose_internal(Command::Alarm { action, member, kind: Some(kind) }, why);
+            if member != NodeId::NONE && !self.cluster.members.contains_key(&member) {
+                self.disarm(member, kind);
             }
+        }
+    }
+
+    /// Proposes to disarm an alarm, unless that is under way.
+    pub(super) fn disarm(&mut self, member: NodeId, kind: AlarmKind) {
+        let why = InternalProposal::Disarm { member, kind };
+        if !self.own.values().any(|own| *own == why) {
+            let action = AlarmAction::Deactivate;
+            self.propose_internal(Command::Alarm { action, member, kind: Some(kind) }, why);
         }
     }
 }

@@ -83,9 +83,8 @@ impl Node {
         }
         assert!(!self.lessor.is_primary(), "a lease that has expired is not revived");
         self.lessor.promote(self.now, self.config.election);
-        if let Some(context) = self.reads.retry_round(self.now, self.rng.next_u64()) {
-            self.raft.read_index(self.now, context);
-        }
+        self.inherit_lease_times();
+        self.retry_read_round();
         self.update_cluster_version();
         self.disarm_orphans();
     }
@@ -130,7 +129,11 @@ impl Node {
             None => self.execute(ticket, command),
         };
         self.collect_events();
-        if reply.is_ok() && lacked_space && self.tickets.is_open(ticket) {
+        if reply.is_ok()
+            && lacked_space
+            && self.tickets.is_open(ticket)
+            && !self.uses_headroom(command)
+        {
             // Every member applies the change, whatever its own space usage. Only the client of the
             // member whose quota is exhausted gets an error.
             self.raise_no_space(Some(ticket));
@@ -189,7 +192,7 @@ impl Node {
                 Ok(Reply::Done)
             }
             Command::Alarm { action, member, kind } => {
-                Ok(Reply::Alarms(self.apply_alarm(*action, *member, *kind)))
+                Ok(Reply::Alarms(self.apply_alarm(ticket, *action, *member, *kind)))
             }
             Command::Publish { member, name, client_urls } => {
                 self.on_published(*member, name, client_urls);

@@ -52,6 +52,7 @@ impl Node {
             self.hold(Forwarded { from, term, payload });
         }
         if !payloads.is_empty() {
+            payloads.iter().filter_map(Payload::command).for_each(|it| self.disarm_for(it));
             self.raft.step(self.now, from, Message { term, body: Body::Propose { payloads } });
         }
     }

@@ -11,6 +11,7 @@ impl Node {
     pub(super) fn update_leadership(&mut self) {
         let (leader, leads) = (self.raft.leader(), self.raft.leads());
         if self.leads && !leads {
+            self.hand_over_leases();
             if !mutant!(OldLeaderExpires) {
                 self.lessor.demote();
             }
@@ -26,6 +27,7 @@ impl Node {
             return;
         }
         self.leader = leader;
+        self.raft.update_health();
         if leader == NodeId::NONE {
             return;
         }
@@ -34,15 +36,20 @@ impl Node {
         for asker in self.reads.leader_changed() {
             self.send_reply(asker.ticket, Err(Refusal::LeaderChanged));
         }
-        if let Some(context) = self.reads.retry_round(self.now, self.rng.next_u64()) {
-            self.raft.read_index(self.now, context);
-        }
+        self.retry_read_round();
         self.propose_parked();
         if mutant!(RetriesTooEarly) {
             self.retry_before(self.raft.term());
         }
         if !self.published && !self.own.values().any(|own| *own == InternalProposal::Publish) {
             self.publish_self();
+        }
+    }
+
+    /// Asks for the read index again, since the last request may never be answered.
+    pub(super) fn retry_read_round(&mut self) {
+        if let Some(context) = self.reads.retry_round(self.now, self.rng.next_u64()) {
+            self.raft.read_index(self.now, context);
         }
     }
 

@@ -140,9 +140,9 @@ impl Node {
                 if !first_joiner && started < majority(voters + 1) {
                     return Err(Refusal::NotEnoughStarted);
                 }
-                self.check_quorum_with_one_more()
+                self.check_quorum_with(1)
             }
-            ChangeStep::AddLearner(_) => self.check_quorum_with_one_more(),
+            ChangeStep::AddLearner(_) => self.check_quorum_with(0),
             ChangeStep::Remove(id) => self.check_removal(id),
             ChangeStep::Update(_) => Ok(()),
         }
@@ -200,10 +200,10 @@ impl Node {
         id == self.config.id || self.links.connected(self.now, id)
     }
 
-    /// Checks that a quorum would still be connected with one more voter.
-    fn check_quorum_with_one_more(&self) -> Result<(), Refusal> {
+    /// Checks that a quorum would still be connected with so many more voters.
+    fn check_quorum_with(&self, added: usize) -> Result<(), Refusal> {
         let voters = self.cluster.voters().count();
-        let healthy = voters == 1 || self.connected_voters() >= majority(voters + 1);
+        let healthy = voters == 1 || self.connected_voters() >= majority(voters + added);
         if healthy { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
@@ -374,8 +374,10 @@ impl Node {
             Order::MoveLeader { to } => to,
             // The voter whose link has been up for the longest time is most likely up to date.
             _ => {
-                let voters = self.cluster.voters().map(|(id, _)| id).filter(|id| *id != me);
-                match self.links.longest_connected(voters) {
+                let voters = || self.cluster.voters().map(|(id, _)| id).filter(|id| *id != me);
+                let fit =
+                    self.links.longest_connected(voters().filter(|id| !self.raft.is_unfit(*id)));
+                match fit.or_else(|| self.links.longest_connected(voters())) {
                     Some(to) => to,
                     None => return self.send_reply(ticket, Ok(Reply::Done)),
                 }

@@ -20,13 +20,16 @@ mod config;
 mod defragment;
 mod digest;
 mod forwarded;
+mod health;
 mod internal;
 mod large_write;
 mod leadership;
+mod lease_times;
 mod members;
 mod offline;
 mod proposals;
 mod quota;
+mod quota_recovery;
 mod reads;
 mod recording;
 mod renewals;
@@ -54,7 +57,7 @@ use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::note::Note;
 use crate::output::{Batch, Output};
-use crate::raft::{Body, Raft, Ready};
+use crate::raft::{Body, LeaseTimes, Raft, Ready};
 use crate::rng::Rng;
 use crate::types::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
 use crate::view::View;
@@ -90,6 +93,8 @@ pub struct Node {
     raft: Raft,
     store: Store,
     lessor: Lessor,
+    /// What the previous leader has handed over, until this member's timers run.
+    lease_times: Option<LeaseTimes>,
     alarms: Alarms,
     cluster: Arc<Cluster>,
     auth: Arc<Auth>,
@@ -178,8 +183,12 @@ impl Node {
             outputs.push_back(Output::Persist { mark: Mark(0), write });
         }
         let start = start::initial_state(&config, boot);
-        let raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now)
+        let mut raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now)
             .with_budget(Budget(resources.memory_bytes));
+        if resources.is_monitored {
+            raft.start_monitor();
+        }
+        raft.set_disk_full(resources.is_disk_full);
         let revision = start.store.revision();
         let mut node = Node {
             now,
@@ -188,6 +197,7 @@ impl Node {
             shortage: None,
             raft,
             lessor: start.lessor,
+            lease_times: None,
             alarms: start.alarms,
             cluster: Arc::new(start.cluster),
             auth: Arc::new(start.auth),
@@ -245,8 +255,10 @@ impl Node {
     pub fn step(&mut self, now: Instant, input: Input) {
         assert!(now >= self.now, "time goes back from {:?} to {now:?}", self.now);
         let is_first = now > self.now || matches!(input, Input::Tick);
+        self.discount_pause(now);
         self.now = now;
         self.raft.tick(now);
+        self.review_if_due();
         self.run_due_timers();
         self.run_background_step(&input, is_first);
         self.is_apply_behind &= !matches!(input, Input::Tick);
@@ -285,6 +297,7 @@ impl Node {
         [
             self.compaction_deadline(),
             self.raft.deadline().map(|(due, _)| due),
+            self.raft.review_deadline(),
             self.lessor.deadline(),
             self.tickets.deadline(),
             self.reads.deadline(),

@@ -21,7 +21,7 @@ pub(super) enum InternalProposal {
     Publish,
     /// Set the cluster version, or end a downgrade.
     Version,
-    /// Disarm the alarm of a member that does not exist.
+    /// Disarm an alarm whose cause is gone.
     Disarm { member: NodeId, kind: AlarmKind },
 }
 

@@ -60,7 +60,12 @@ crate::code::code!(struct Shortage { index, compacted });
 impl Node {
     /// Whether `cost` more bytes would exceed the quota, and no pending work changes that.
     pub(super) fn lacks_space(&mut self, cost: i64) -> bool {
-        self.is_over_quota(cost) && self.has_shortage_lasted()
+        let lacks_space = self.is_over_quota(cost) && self.has_shortage_lasted();
+        if lacks_space {
+            let refused = &mut self.alarms.recovery.refused_bytes;
+            *refused = cost.max(*refused);
+        }
+        lacks_space
     }
 
     /// Whether `cost` more bytes would exceed the quota at the moment. If so, a shortage begins.

@@ -12,6 +12,7 @@ crate::code::code!(struct Node {
     raft,
     store,
     lessor,
+    lease_times,
     alarms,
     cluster,
     auth,

@@ -8,7 +8,7 @@
 //!
 //! - It is appended in the term in which it was made, or never. A leader appends its own clients'
 //!   proposals at once. A forwarded proposal names the term, and only the leader of that term
-//!   appends it. It is sent once, and no member forwards it again. So its entry, if there is one,
+//!   appends it. It is sent once, and a relay passes it on once. So its entry, if there is one,
 //!   has that term.
 //! - Terms never decrease along a log (Raft §5.3), and committed entries are the same in every log
 //!   (Raft §5.4.3). Once an entry of a later term is committed, no entry of an earlier term can be

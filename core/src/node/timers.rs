@@ -14,7 +14,7 @@ impl Node {
     pub(super) fn run_due_timers(&mut self) {
         self.expire_tickets();
         self.retry_reads();
-        if self.leads || mutant!(OldLeaderExpires) {
+        if self.raft.leads() || mutant!(OldLeaderExpires) {
             self.expire_leases();
         }
         let revision = self.store.revision();

@@ -56,6 +56,9 @@ impl Raft {
             RaftRole::Candidate(candidate) => candidate.due = due,
             RaftRole::Leader(_) => unreachable!("a leader waits for no election"),
         }
+        if self.has_relayed_leader() {
+            return;
+        }
         if !self.is_writing_vote() {
             self.begin_campaign(self.options.pre_vote, false);
         } else if self.leader != NodeId::NONE {

@@ -196,7 +196,17 @@ impl Raft {
 
     /// Whether writes have waited for a checkpoint for so long that they are refused.
     pub(super) fn is_checkpoint_stalled(&self) -> bool {
-        self.flow.lagging_since.is_some_and(|at| self.now.since(at) >= REQUEST_TIMEOUT_BASE)
+        self.checkpoint_wait() >= REQUEST_TIMEOUT_BASE
+    }
+
+    /// For how long a checkpoint has throttled writes.
+    pub(super) fn checkpoint_wait(&self) -> Duration {
+        self.flow.lagging_since.map_or(Duration::ZERO, |at| self.now.since(at))
+    }
+
+    /// Whether this follower has no room for entries.
+    pub(super) fn is_full(&self) -> bool {
+        self.flow.is_full
     }
 
     /// Decides which entries stay in memory for followers, and whether large writes wait for one.
@@ -230,6 +240,8 @@ impl Raft {
         }
         // Without budgets no follower ignores appends, and so none needs them again.
         let needed_after = needed_after.filter(|_| budget.is_limited());
-        self.log.needed = needed_after.map(|after: Index| (after, budget.follow_up()));
+        let most = if needed_after.is_some() { budget.follow_up() } else { budget.catch_up() };
+        let needed_after = needed_after.into_iter().chain(self.monitor.relay.needed_after).min();
+        self.log.needed = needed_after.map(|after| (after, most));
     }
 }

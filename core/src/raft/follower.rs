@@ -42,12 +42,26 @@ impl Raft {
     /// the election timeout.
     pub fn peer_gone(&mut self, now: Instant, peer: NodeId) {
         self.now = self.now.max(now);
-        let harmless = self.options.pre_vote && self.options.check_quorum;
-        if peer == self.leader && self.is_follower() && harmless {
-            self.note(Note::LeaderGone { leader: peer });
-            self.fast_campaigns = Some(0);
-            self.become_follower(self.term, NodeId::NONE);
+        if let Some(link) = self.monitor.links.get_mut(&peer) {
+            link.is_gone = true;
         }
+        if self.may_replace_at_once(peer) {
+            self.note(Note::LeaderGone { leader: peer });
+            self.replace_leader();
+        }
+    }
+
+    pub(super) fn may_replace_at_once(&self, peer: NodeId) -> bool {
+        peer == self.leader
+            && self.is_follower()
+            && self.options.pre_vote
+            && self.options.check_quorum
+    }
+
+    /// Campaigns without waiting for the election timeout.
+    pub(super) fn replace_leader(&mut self) {
+        self.fast_campaigns = Some(0);
+        self.become_follower(self.term, NodeId::NONE);
     }
 
     /// When this member campaigns if it does not hear from a leader before.
@@ -102,9 +116,10 @@ impl Raft {
                 self.on_leader_contact(from);
                 self.on_snapshot(from, index, term, config);
             }
+            Body::ReadIndex { context } if self.relays_for(from) => self.relay_read(from, &context),
             Body::Propose { .. } | Body::ReadIndex { .. } | Body::Transfer { .. } => {
                 if self.leader != NodeId::NONE {
-                    self.forward(body);
+                    self.forward(self.leader, body);
                 }
             }
             Body::ReadReply { index, context } => self.on_read_reply(index, &context),
@@ -117,6 +132,7 @@ impl Raft {
     }
 
     fn on_leader_contact(&mut self, leader: NodeId) {
+        self.acknowledge_relayed(leader);
         if self.leader != leader {
             self.leader = leader;
             self.note(Note::BecameFollower { term: self.term, leader });
@@ -182,8 +198,9 @@ impl Raft {
     }
 
     pub(super) fn on_read_reply(&mut self, index: Index, context: &[u8]) {
-        if let Ok(context) = context.try_into().map(u64::from_be_bytes) {
-            self.out.push_back(Ready::Read { context, index });
+        match context.try_into().map(u64::from_be_bytes) {
+            Ok(context) => self.out.push_back(Ready::Read { context, index }),
+            Err(_) => self.relay_read_reply(index, context),
         }
     }
 

@@ -12,10 +12,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// How many times faster than the leader's disk a peer's must be to take over. Equal disks differ by
-/// a factor of two, since a write may have to wait for the sync before it.
-const BETTER_DISK_FACTOR: u32 = 4;
-
 /// The state of a leader.
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -478,11 +474,12 @@ impl Raft {
         let leader = self.leader_mut();
         leader.quorum_due = next;
         let failed = leader.transfer.take_if(|(_, until)| *until <= now);
+        self.monitor.handover.successor.take_if(|_| failed.is_some());
         if !self.options.check_quorum {
             return;
         }
         let quorum_active = self.hears_quorum();
-        let heir = self.better_leader();
+        let heir = self.heir_without_reports();
         let leader = self.leader_mut();
         for (id, peer) in &mut leader.peers {
             if !peer.active {
@@ -503,26 +500,6 @@ impl Raft {
             }
             None => {}
         }
-    }
-
-    /// The voter that should take over because this member's disk stalls: a write takes longer than
-    /// the election timeout and the voter has shown a much faster disk, or a checkpoint blocks all
-    /// writes. Among equally slow disks an election would only add to the delay.
-    fn better_leader(&self) -> Option<NodeId> {
-        let RaftRole::Leader(leader) = &self.role else { return None };
-        let has_better_disk = |peer: &Progress| {
-            self.writing.front().zip(peer.write_time).is_some_and(|((_, last, since), time)| {
-                let stalled = (time * BETTER_DISK_FACTOR).max(self.options.election);
-                peer.matched >= *last && self.now.since(*since) >= stalled
-            })
-        };
-        leader
-            .peers
-            .iter()
-            .filter(|(id, peer)| peer.active && **id != self.options.id && self.config.votes(**id))
-            .filter(|(_, peer)| has_better_disk(peer) || self.is_checkpoint_stalled())
-            .max_by_key(|(_, peer)| peer.matched)
-            .map(|(id, _)| *id)
     }
 
     /// When the write of an entry was handed out, unless it is durable.
@@ -552,11 +529,11 @@ impl Raft {
         if self.leads() {
             self.on_transfer(to);
         } else if self.leader != NodeId::NONE {
-            self.forward(Body::Transfer { to });
+            self.forward(self.leader, Body::Transfer { to });
         }
     }
 
-    fn on_transfer(&mut self, to: NodeId) {
+    pub(super) fn on_transfer(&mut self, to: NodeId) {
         let me = self.options.id;
         if to == me || !self.config.votes(to) {
             return;
@@ -580,6 +557,7 @@ impl Raft {
         let wanted = leader.transfer.is_some_and(|(to, _)| to == peer);
         let holds = |peer: &Progress| peer.matched == last || mutant!(TransfersBlindly);
         if wanted && leader.peers.get(&peer).is_some_and(holds) {
+            self.monitor.handover.successor = Some((peer, self.term));
             self.send(peer, Body::TimeoutNow);
         }
     }

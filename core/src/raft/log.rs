@@ -333,11 +333,15 @@ impl RaftLog {
         self.changes(applied, self.commit).next().is_some()
     }
 
+    /// The entries behind one index, up to another one.
+    pub(super) fn between(&self, after: Index, last: Index) -> impl Iterator<Item = &Entry> {
+        let offset = |at: Index| usize::try_from(at.0.saturating_sub(self.base.0.0)).unwrap_or(0);
+        self.entries.range(offset(after.min(last))..offset(last))
+    }
+
     /// The membership changes behind one index, up to another one.
     pub(super) fn changes(&self, after: Index, last: Index) -> impl Iterator<Item = &Change> {
-        let offset = |at: Index| usize::try_from(at.0.saturating_sub(self.base.0.0)).unwrap_or(0);
-        let entries = self.entries.range(offset(after.min(last))..offset(last));
-        entries.filter_map(|entry| match &entry.payload {
+        self.between(after, last).filter_map(|entry| match &entry.payload {
             Payload::Change { change, .. } => Some(&**change),
             Payload::Empty | Payload::Command(_) => None,
         })

@@ -11,23 +11,31 @@
 
 mod candidate;
 mod change;
+mod diagnosis;
+mod extension;
 mod flow;
 mod follower;
+mod handover;
 mod leader;
+mod link;
 mod log;
 mod members;
 mod message;
+mod monitor;
 mod outputs;
 mod progress;
+mod relay;
+mod samples;
 mod voter;
 
 pub use change::{Change, ChangeStep};
+pub(crate) use extension::{Extension, LeaseTimes, QuotaReport};
 pub use members::Configuration;
 pub use message::{Body, Hint, Message};
 pub use progress::{Feed, Progress};
 
 use crate::budget::Budget;
-use crate::command::Refusal;
+use crate::command::{Command, Refusal};
 use crate::entry::{Entry, HardState, Payload, Write};
 use crate::limits::LOG_FORGET_MAX;
 use crate::note::Note;
@@ -42,6 +50,7 @@ use flow::Flow;
 use follower::{Follower, election_deadline};
 use leader::Leader;
 use log::{RaftLog, ReadyQueue};
+use monitor::HealthMonitor;
 
 #[deprecated(note = "renamed to `Configuration`")]
 #[doc(hidden)]
@@ -165,6 +174,7 @@ pub struct Raft {
     config: Configuration,
     log: RaftLog,
     flow: Flow,
+    monitor: HealthMonitor,
     /// The highest commit index in a leader's append since the start; `None` before the first one.
     announced: Option<Index>,
     role: RaftRole,
@@ -199,6 +209,7 @@ crate::code::code!(struct Raft {
     config,
     log,
     flow,
+    monitor,
     announced,
     role,
     fast_campaigns,
@@ -234,6 +245,7 @@ impl Raft {
             config,
             log,
             flow: Flow::new(Budget::UNLIMITED),
+            monitor: HealthMonitor::default(),
             announced: None,
             role,
             fast_campaigns: None,
@@ -300,11 +312,13 @@ impl Raft {
         }
     }
 
-    /// Proposals that were forwarded in a term are only for the leader of that term. They are never
-    /// forwarded again, and their term does not affect the receiver's.
+    /// Proposals that were forwarded in a term are only for the leader of that term. Only a relay
+    /// passes them on, and their term does not affect the receiver's.
     fn on_proposals_of_term(&mut self, from: NodeId, message: Message) {
         if self.leads() && (message.term == self.term || mutant!(AppendsInAnyTerm)) {
             self.leader_step(from, message.body);
+        } else if message.term == self.term && self.relays_for(from) {
+            self.out.push_back(Ready::Send { to: self.leader, message });
         } else {
             self.note(Note::ProposalDropped);
         }
@@ -421,7 +435,7 @@ impl Raft {
         match self.role {
             RaftRole::Leader(_) => self.on_read_index(self.options.id, context),
             RaftRole::Follower(_) if self.leader != NodeId::NONE => {
-                self.forward(Body::ReadIndex { context });
+                self.forward(self.upstream(), Body::ReadIndex { context });
             }
             // The request is repeated when a leader is known.
             RaftRole::Follower(_) | RaftRole::Candidate(_) => {}
@@ -460,6 +474,13 @@ impl Raft {
             "only unapplied entries go back"
         );
         self.log.handed = index.prev();
+    }
+
+    /// The commands in the log that are not applied yet.
+    pub(crate) fn unapplied_commands(&self) -> impl Iterator<Item = &Command> {
+        self.log
+            .between(self.log.applied, self.log.last())
+            .filter_map(|entry| entry.payload.command())
     }
 
     /// Whether there are committed entries to apply.

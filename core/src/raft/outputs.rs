@@ -12,8 +12,11 @@ impl Raft {
         assert!(mark.0 < self.next_mark, "only a write that was handed out becomes durable");
         self.now = self.now.max(now);
         self.durable = self.durable.max(mark);
-        while let Some((_, last, _)) = self.writing.pop_front_if(|(writing, ..)| *writing <= mark) {
+        while let Some((_, last, since)) =
+            self.writing.pop_front_if(|(writing, ..)| *writing <= mark)
+        {
             self.log.durable = self.log.durable.max(last);
+            self.monitor.writes.measure(self.now.since(since));
         }
         if let Some((_, since)) = self.vote_write.take_if(|(writing, _)| *writing <= mark) {
             self.extend_election(self.now.since(since));
@@ -30,6 +33,7 @@ impl Raft {
             self.review_followers();
             self.resume_appends();
             self.replicate();
+            self.serve_fetches();
             self.emit_write();
             self.assert_invariants();
         }
@@ -98,16 +102,17 @@ impl Raft {
         self.out.push_back(Ready::Send { to, message });
     }
 
-    /// Forwards a client's request to the leader, without a term.
-    pub(super) fn forward(&mut self, body: Body) {
+    /// Forwards a client's request, without a term.
+    pub(super) fn forward(&mut self, to: NodeId, body: Body) {
         let message = Message { term: Term::default(), body };
-        self.out.push_back(Ready::Send { to: self.leader, message });
+        self.out.push_back(Ready::Send { to, message });
     }
 
     /// Forwards a proposal to the leader, combined with earlier ones that were not polled yet.
     pub(super) fn forward_proposal(&mut self, payload: Payload, term: Term) {
+        let upstream = self.upstream();
         if let Some(Ready::Send { to, message }) = self.out.back_mut()
-            && (*to, message.term) == (self.leader, term)
+            && (*to, message.term) == (upstream, term)
             && let Body::Propose { payloads } = &mut message.body
             && payloads.len() < FORWARDED_MAX
         {
@@ -115,7 +120,7 @@ impl Raft {
             return;
         }
         let message = Message { term, body: Body::Propose { payloads: alloc::vec![payload] } };
-        self.out.push_back(Ready::Send { to: self.leader, message });
+        self.out.push_back(Ready::Send { to: upstream, message });
     }
 
     /// Sends a message once everything up to now is durable.

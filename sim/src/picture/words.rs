@@ -23,6 +23,10 @@ pub(super) fn snapshot(term: u64) -> (usize, String) {
 
 pub(super) fn message(message: &Message, name: fn(NodeId) -> String) -> (usize, String) {
     let (kind, line) = match &message.body {
+        Body::Append { prev, entries, .. } if message.is_extension() => {
+            return (0, format!("relays {} committed after {}", entries.len(), prev.0));
+        }
+        _ if message.is_extension() => return (1, String::from("health report")),
         Body::Append { prev, prev_term, entries, commit } => {
             let many = entries.len();
             let line =

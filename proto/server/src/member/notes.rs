@@ -345,6 +345,12 @@ impl Notes {
                     [("local-member-id", self.id()), ("transferee", heir.to_string().into())];
                 self.logger.warn("the disk is too slow to lead; handing over", &fields);
             }
+            Note::ReplicationSlow { heir } => {
+                let fields =
+                    [("local-member-id", self.id()), ("transferee", heir.to_string().into())];
+                self.logger
+                    .warn("the network or the CPU is too slow to lead; handing over", &fields);
+            }
             Note::RemovedSelf => {
                 let fields = [("local-member-id", self.id())];
                 self.logger.warn("this member was removed from the cluster; stopping", &fields);

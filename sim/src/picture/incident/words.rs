@@ -108,6 +108,9 @@ pub(super) fn note(note: &Note) -> Option<String> {
         Note::BecameLeader { term } => format!("leads in term {}", term.0),
         Note::LeaderGone { leader } => format!("finds that the process of leader {leader} ended"),
         Note::DiskStalls { heir } => format!("hands over to {heir}, since its disk stalls"),
+        Note::ReplicationSlow { heir } => {
+            format!("hands over to {heir}, since it replicates slowly")
+        }
         Note::LeaseExpired { lease } => format!("lets lease {:016x} expire", lease.0),
         Note::CompactionScheduled { revision } => format!("compacts at revision {revision}"),
         Note::AlarmRaised { member, kind } => format!("raises the alarm {kind:?} of {member}"),

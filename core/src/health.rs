@@ -1,0 +1,143 @@
+//! A member's health: one state for probes, tools, metrics and the redirection of clients.
+
+use core::fmt;
+
+/// The health of a member, as [`Node::health`](crate::Node::health) computes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// The worst thing that is wrong with it; `None` if it is healthy.
+    pub cause: Option<HealthCause>,
+    /// Whether its clients are better off at another member, as far as it can tell.
+    pub redirects: bool,
+}
+
+crate::code::code!(struct Health { cause, redirects });
+
+/// What is wrong with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HealthCause {
+    /// Its disk is full.
+    DiskFull,
+    /// A write to its disk does not end.
+    DiskStalled,
+    /// It knows no leader, or it leads and no quorum answers.
+    NoLeader,
+    /// The leader cannot replicate to it.
+    LeaderUnreachable,
+    /// The alarm CORRUPT is raised.
+    Corrupt,
+    /// The alarm NOSPACE is raised.
+    NoSpace,
+    /// It is seconds behind its peers.
+    Lagging,
+    /// Its process runs only now and then.
+    CpuStarved,
+    /// Its syncs take about an election timeout, or more.
+    SlowDisk,
+    /// Its link to the leader, or a leader's links to a quorum, have become slow or lose packets.
+    SlowNetwork,
+}
+
+crate::code::code!(enum HealthCause {
+    1 DiskFull,
+    2 DiskStalled,
+    3 NoLeader,
+    4 LeaderUnreachable,
+    5 Corrupt,
+    6 NoSpace,
+    7 Lagging,
+    8 CpuStarved,
+    9 SlowDisk,
+    10 SlowNetwork,
+});
+
+impl Health {
+    /// Whether the member serves its clients, if only slowly or through a peer. A member that has a leader
+    /// stops serving only if others can take its clients.
+    #[must_use]
+    pub fn is_serving(self) -> bool {
+        match self.cause {
+            Some(HealthCause::NoLeader) => false,
+            Some(HealthCause::SlowNetwork) => true,
+            _ => !self.redirects,
+        }
+    }
+
+    /// Whether watches and keep-alives should continue at another member, too. They need no room on the disk.
+    #[must_use]
+    pub fn ends_streams(self) -> bool {
+        self.redirects && !self.is_serving() && self.cause != Some(HealthCause::DiskFull)
+    }
+
+    /// Whether the member can help to commit a write.
+    #[must_use]
+    pub fn counts_for_quorum(self) -> bool {
+        self.cause.is_none_or(HealthCause::counts_for_quorum)
+    }
+
+    /// `healthy`, `degraded` or `unavailable`.
+    #[must_use]
+    pub fn state(self) -> &'static str {
+        match self.cause {
+            None => "healthy",
+            Some(_) if self.is_serving() => "degraded",
+            Some(_) => "unavailable",
+        }
+    }
+}
+
+impl HealthCause {
+    /// All causes, the worst first.
+    pub const ALL: &'static [HealthCause] = &[
+        HealthCause::DiskFull,
+        HealthCause::DiskStalled,
+        HealthCause::NoLeader,
+        HealthCause::LeaderUnreachable,
+        HealthCause::Corrupt,
+        HealthCause::NoSpace,
+        HealthCause::Lagging,
+        HealthCause::CpuStarved,
+        HealthCause::SlowDisk,
+        HealthCause::SlowNetwork,
+    ];
+
+    /// Whether a member with this cause can help to commit a write.
+    #[must_use]
+    pub fn counts_for_quorum(self) -> bool {
+        use HealthCause::{DiskFull, DiskStalled, LeaderUnreachable, NoLeader};
+        !matches!(self, DiskFull | DiskStalled | NoLeader | LeaderUnreachable)
+    }
+
+    /// Its name in metrics and logs, such as `disk_stalled`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.texts().0
+    }
+
+    fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            HealthCause::DiskFull => ("disk_full", "the disk is full"),
+            HealthCause::DiskStalled => ("disk_stalled", "a write to the disk does not finish"),
+            HealthCause::NoLeader => ("no_leader", "there is no leader with a quorum"),
+            HealthCause::LeaderUnreachable => {
+                ("leader_unreachable", "the link to the leader does not work")
+            }
+            HealthCause::Corrupt => ("corrupt", "the alarm CORRUPT is raised"),
+            HealthCause::NoSpace => ("no_space", "the alarm NOSPACE is raised"),
+            HealthCause::Lagging => ("lagging", "the member lags behind its peers"),
+            HealthCause::CpuStarved => ("cpu_starved", "the process gets too little CPU time"),
+            HealthCause::SlowDisk => ("slow_disk", "the disk is slow"),
+            HealthCause::SlowNetwork => {
+                ("slow_network", "the network to peers is slow or loses packets")
+            }
+        }
+    }
+}
+
+impl fmt::Display for HealthCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.texts().1)
+    }
+}

@@ -1,0 +1,54 @@
+//! The node's part of health monitoring: reviews, extensions from peers, and the resulting state.
+
+use super::Node;
+use crate::command::AlarmKind;
+use crate::health::{Health, HealthCause};
+use crate::raft::{Extension, Message};
+use crate::types::NodeId;
+
+impl Node {
+    /// The member's health. Unless it is [monitored](crate::Resources::monitored), only a full disk, a missing
+    /// leader and alarms show.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let health = self.raft.health();
+        if health.redirects || !health.counts_for_quorum() {
+            return health;
+        }
+        let alarms = [
+            (AlarmKind::Corrupt, HealthCause::Corrupt),
+            (AlarmKind::NoSpace, HealthCause::NoSpace),
+        ];
+        let alarm = alarms.into_iter().find(|(kind, _)| self.alarms.is_raised(*kind));
+        Health { cause: alarm.map(|(_, cause)| cause).or(health.cause), ..health }
+    }
+
+    /// The member that takes this one's requests for the leader: the leader itself, or a relay.
+    #[must_use]
+    pub fn upstream(&self) -> NodeId {
+        self.raft.upstream()
+    }
+
+    pub(super) fn review_if_due(&mut self) {
+        if self.raft.review_deadline().is_none_or(|due| due > self.now) {
+            return;
+        }
+        let upstream = self.upstream();
+        self.raft.review(self.quota_report());
+        if self.upstream() != upstream {
+            self.retry_read_round();
+        }
+        self.disarm_if_room_lasts();
+    }
+
+    pub(super) fn on_extension(&mut self, from: NodeId, message: Message) {
+        match Extension::decode(message) {
+            Some(Extension::Report(report)) => self.raft.on_report(from, report),
+            Some(Extension::Committed { term, entries, commit, .. }) => {
+                self.raft.on_committed(from, term, entries, commit);
+            }
+            Some(Extension::LeaseTimes(times)) => self.on_lease_times(times),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! What the measurements mean for a member's [`Health`].
+
+use super::Raft;
+use super::link::ReportedLink;
+use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT};
+use crate::health::{Health, HealthCause};
+use crate::limits::REQUEST_TIMEOUT_BASE;
+use crate::types::NodeId;
+use core::time::Duration;
+
+/// The reviews for which others must be better before clients are redirected. Members learn of a change, such
+/// as a failed leader, up to two reviews apart.
+const REDIRECT_REVIEWS: u32 = 3;
+/// The reviews after which trouble is not explained by an election.
+const LASTING_REVIEWS: u32 = 2 * REVIEWS_PER_TIMEOUT;
+/// The reviews without an acknowledgement after which replication has failed.
+const STUCK_REVIEWS: u32 = 5 * REVIEWS_PER_TIMEOUT;
+
+#[derive(Debug, Default)]
+pub(super) struct Diagnosis {
+    health: Health,
+    /// Reviews in a row in which other members served better.
+    outdone: u32,
+    is_starved: bool,
+    is_disk_slow: bool,
+}
+
+crate::code::code!(struct Diagnosis { health, outdone, is_starved, is_disk_slow });
+
+impl Raft {
+    pub(crate) fn health(&self) -> Health {
+        self.monitor.diagnosis.health
+    }
+
+    pub(super) fn review_health(&mut self) {
+        let slow = self.slow_threshold();
+        let (monitor, election) = (&mut self.monitor, self.options.election);
+        let state = &mut monitor.diagnosis;
+        state.is_starved = monitor.lateness.is_long(slow, state.is_starved);
+        // A write in progress is half done on average.
+        state.is_disk_slow = monitor.writes.is_long(election / 2, state.is_disk_slow);
+        state.outdone = state.outdone.saturating_add(1);
+        self.update_health();
+    }
+
+    /// Diagnoses anew. Between reviews this can end a redirection, but not begin one.
+    pub(crate) fn update_health(&mut self) {
+        if !self.do_others_serve_better() || mutant!(NeverRedirects) {
+            self.monitor.diagnosis.outdone = 0;
+        }
+        let redirects = self.monitor.diagnosis.outdone >= REDIRECT_REVIEWS;
+        let cause = match redirects {
+            true => self.outage_cause().or(Some(HealthCause::SlowNetwork)),
+            false => self.worst_cause(),
+        };
+        let cause = self.disk_failure().or(cause);
+        self.monitor.diagnosis.health = Health { cause, redirects };
+    }
+
+    fn do_others_serve_better(&self) -> bool {
+        let best = self
+            .reports()
+            .filter(|(id, _)| self.config.votes(*id))
+            .filter_map(|(_, it)| it.delay)
+            .min();
+        match self.client_delay() {
+            None => {
+                best.is_some() || self.may_others_have_quorum() || mutant!(RedirectsWithoutQuorum)
+            }
+            // A starved member needs as long to refuse a call as to serve it.
+            Some(delay) => {
+                self.is_network_slow()
+                    && !self.monitor.diagnosis.is_starved
+                    && best.is_some_and(|best| best * BETTER_FACTOR <= delay)
+            }
+        }
+    }
+
+    /// Whether a majority is out of reach. A firewall that rejects connections looks like the end of a process.
+    fn may_others_have_quorum(&self) -> bool {
+        let is_unheard = |link: &ReportedLink| link.is_silent() || link.is_gone;
+        self.config.is_majority(|id| self.monitor.links.get(&id).is_some_and(is_unheard))
+    }
+
+    /// The time that a client's write spends in the network; `None` if this member cannot serve it.
+    pub(super) fn client_delay(&self) -> Option<Duration> {
+        if self.outage_cause().is_some() {
+            return None;
+        }
+        if self.leads() {
+            return Some(self.quorum_round_trip());
+        }
+        let Some(link) = self.monitor.links.get(&self.upstream()) else {
+            return Some(Duration::ZERO);
+        };
+        Some(link.delay() + link.report().and_then(|report| report.delay).unwrap_or_default())
+    }
+
+    /// The typical round trip to a quorum. Peers without reports count as fast.
+    pub(super) fn quorum_round_trip(&self) -> Duration {
+        let typical = |id| self.monitor.links.get(&id).map(|link| link.round_trips.typical());
+        self.quorum_time(|id| Some(typical(id).unwrap_or_default())).unwrap_or_default()
+    }
+
+    /// Why this member cannot serve, not even through a relay.
+    fn outage_cause(&self) -> Option<HealthCause> {
+        let waits_for_disk = self.disk_wait() >= self.options.election;
+        let is_blocked =
+            || self.proposal_allowance() == 0 || self.log.has_unapplied_change(self.log.applied);
+        let is_path_down = self.is_path(ReportedLink::is_down);
+        first_of([
+            (self.monitor.is_disk_full, HealthCause::DiskFull),
+            (self.leader == NodeId::NONE || self.leads() && is_path_down, HealthCause::NoLeader),
+            (is_path_down, HealthCause::LeaderUnreachable),
+            (waits_for_disk && is_blocked(), HealthCause::SlowDisk),
+            (self.is_lagging(), HealthCause::Lagging),
+        ])
+    }
+
+    fn disk_failure(&self) -> Option<HealthCause> {
+        // A checkpoint has many syncs, and holds back only the large writes at first.
+        let wait = self.disk_wait().max(self.checkpoint_wait() / 2);
+        let is_stalled = wait >= REQUEST_TIMEOUT_BASE && !mutant!(StalledDiskIsHealthy);
+        first_of([
+            (self.monitor.is_disk_full, HealthCause::DiskFull),
+            (is_stalled, HealthCause::DiskStalled),
+        ])
+    }
+
+    fn worst_cause(&self) -> Option<HealthCause> {
+        let (relay, state) = (&self.monitor.relay, &self.monitor.diagnosis);
+        let is_stuck = relay.stuck >= STUCK_REVIEWS && self.disk_wait().is_zero();
+        let is_unreachable = relay.cut_off >= LASTING_REVIEWS || is_stuck;
+        let is_direct_slow = self.monitor.links.get(&self.leader).is_some_and(|link| link.is_slow);
+        first_of([
+            (self.leader == NodeId::NONE, HealthCause::NoLeader),
+            (is_unreachable && self.upstream() != self.leader, HealthCause::LeaderUnreachable),
+            (self.is_lagging(), HealthCause::Lagging),
+            (state.is_starved, HealthCause::CpuStarved),
+            (state.is_disk_slow, HealthCause::SlowDisk),
+            (is_direct_slow || self.is_network_slow(), HealthCause::SlowNetwork),
+        ])
+    }
+
+    pub(super) fn is_lagging(&self) -> bool {
+        let caught_up = &self.monitor.caught_up;
+        // The next target is near only once it was reached in time.
+        caught_up.reviews.max(caught_up.before) >= LASTING_REVIEWS
+    }
+
+    fn is_network_slow(&self) -> bool {
+        self.is_path(|link| link.is_slow)
+    }
+
+    /// Whether a write has to pass a link of some kind: to the upstream, or from a leader to any quorum.
+    fn is_path(&self, is_bad: impl Fn(&ReportedLink) -> bool) -> bool {
+        let is_bad = |id| self.monitor.links.get(&id).is_some_and(&is_bad);
+        match self.leads() {
+            true => !self.config.is_majority(|id| !is_bad(id)),
+            false => is_bad(self.upstream()),
+        }
+    }
+}
+
+fn first_of<const N: usize>(causes: [(bool, HealthCause); N]) -> Option<HealthCause> {
+    causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+}

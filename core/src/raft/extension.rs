@@ -1,0 +1,206 @@
+//! Messages that etcd does not have. They travel on its streams, in forms that raft never produces:
+//!
+//! | message | form |
+//! |---|---|
+//! | committed entries | an append without a term; `prev_term` holds the sender's term |
+//! | the others | a read reply without a term and an index; the context holds a tag and the fields |
+//!
+//! The layout is part of the protocol between versions. Unknown tags and bytes after the last field are
+//! ignored, so it can grow.
+
+use super::{Body, Message};
+use crate::code::{Code, Reader, Writer};
+use crate::entry::Entry;
+use crate::types::{Index, Instant, LeaseId, NodeId, Term};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+const REPORT: u8 = 1;
+const LEASE_TIMES: u8 = 2;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Extension {
+    Report(PeerReport),
+    /// Committed entries after `prev`, from a relay that has committed up to `commit`.
+    Committed {
+        term: Term,
+        prev: Index,
+        entries: Vec<Entry>,
+        commit: Index,
+    },
+    LeaseTimes(LeaseTimes),
+}
+
+/// What a member tells a peer about itself at each review.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerReport {
+    /// On the sender's clock.
+    pub(super) sent: Instant,
+    /// `sent` of the receiver's last report, and for how long the sender has had that.
+    pub(super) echo: Option<(Instant, Duration)>,
+    pub(super) term: Term,
+    pub(super) leader: NodeId,
+    /// The first entry in its memory.
+    pub(super) first: Index,
+    pub(super) commit: Index,
+    /// From a leader: what the receiver has acknowledged.
+    pub(super) matched: Index,
+    /// Whether it asks the receiver for the committed entries after `commit`.
+    pub(super) fetches: bool,
+    /// Its longest recent write.
+    pub(super) disk: Duration,
+    /// How long ago a quorum confirmed its leader; `None` unless it follows that directly, or leads.
+    pub(super) confirmed: Option<Duration>,
+    /// The time that its clients' writes spend in the network; `None` if it cannot serve them.
+    pub(super) delay: Option<Duration>,
+    /// The longest that a commit would take if it led, without the help of the present leader; `None` if it
+    /// could not lead.
+    pub(super) commit_time: Option<Duration>,
+    pub(super) quota: QuotaReport,
+}
+
+crate::code::code!(struct PeerReport {
+    sent,
+    echo,
+    term,
+    leader,
+    first,
+    commit,
+    matched,
+    fetches,
+    disk,
+    confirmed,
+    delay,
+    commit_time,
+    quota,
+});
+
+/// How a member's store fits its quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QuotaReport {
+    /// It is well below the quota.
+    pub(crate) has_room: bool,
+    /// It is at most a little above it.
+    pub(crate) has_headroom: bool,
+    /// The member has raised its NOSPACE alarm itself.
+    pub(crate) owns_alarm: bool,
+}
+
+crate::code::code!(struct QuotaReport { has_room, has_headroom, owns_alarm });
+
+/// The time that leases had left when the leader of a term handed over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LeaseTimes {
+    pub(crate) term: Term,
+    pub(crate) remaining: Vec<(LeaseId, Duration)>,
+}
+
+crate::code::code!(struct LeaseTimes { term, remaining });
+
+impl Message {
+    /// Whether it is one of keel's own messages. It may be sent only to a process that
+    /// [takes them](crate::Input::PeerTakesExtensions).
+    #[must_use]
+    pub fn is_extension(&self) -> bool {
+        self.term == Term::default()
+            && matches!(self.body, Body::Append { .. } | Body::ReadReply { index: Index(0), .. })
+    }
+}
+
+impl Extension {
+    pub(crate) fn encode(self) -> Message {
+        let body = match self {
+            Extension::Report(report) => tagged(REPORT, &report),
+            Extension::LeaseTimes(times) => tagged(LEASE_TIMES, &times),
+            Extension::Committed { term, prev, entries, commit } => {
+                Body::Append { prev, prev_term: term, entries, commit }
+            }
+        };
+        Message { term: Term::default(), body }
+    }
+
+    /// `None` if the message is invalid, or of a later version.
+    pub(crate) fn decode(message: Message) -> Option<Extension> {
+        match message.body {
+            Body::Append { prev, prev_term: term, entries, commit } => {
+                Some(Extension::Committed { term, prev, entries, commit })
+            }
+            Body::ReadReply { context, .. } => {
+                let fields = &mut Reader::with_context(context, ());
+                match fields.u8()? {
+                    REPORT => PeerReport::decode(fields)
+                        .filter(PeerReport::is_in_range)
+                        .map(Extension::Report),
+                    LEASE_TIMES => LeaseTimes::decode(fields).map(Extension::LeaseTimes),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+}
+
+fn tagged(tag: u8, fields: &impl Code) -> Body {
+    let mut out = Writer::new();
+    out.u8(tag);
+    fields.encode(&mut out);
+    Body::ReadReply { index: Index::default(), context: out.to_bytes() }
+}
+
+impl PeerReport {
+    /// Whether nothing that is computed from it can overflow.
+    fn is_in_range(&self) -> bool {
+        let held = self.echo.map(|(_, held)| held);
+        let spans = [held, Some(self.disk), self.confirmed, self.delay, self.commit_time];
+        self.term.0.max(self.commit.0) <= u64::MAX / 2
+            && spans.iter().flatten().all(|span| u32::try_from(span.as_secs()).is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    fn message(context: &[u8]) -> Message {
+        let body = Body::ReadReply { index: Index(0), context: Bytes::copy_from_slice(context) };
+        Message { term: Term(0), body }
+    }
+
+    #[test]
+    fn the_layout_stays_and_can_grow() {
+        let seconds = Duration::from_secs;
+        let report = PeerReport {
+            sent: Instant(2),
+            echo: Some((Instant(3), seconds(4))),
+            term: Term(5),
+            leader: NodeId(6),
+            first: Index(7),
+            commit: Index(8),
+            matched: Index(9),
+            fetches: true,
+            disk: seconds(10),
+            confirmed: Some(seconds(11)),
+            delay: None,
+            commit_time: Some(seconds(12)),
+            quota: QuotaReport { has_room: false, has_headroom: true, owns_alarm: false },
+        };
+        let times = LeaseTimes { term: Term(3), remaining: alloc::vec![(LeaseId(4), seconds(5))] };
+        let table: [(Extension, &[u8]); 2] = [
+            (
+                Extension::Report(report),
+                &[1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 1, 0],
+            ),
+            (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0]),
+        ];
+        for (extension, bytes) in table {
+            assert_eq!(extension.clone().encode(), message(bytes));
+            assert_eq!(Extension::decode(message(&[bytes, &[9, 9]].concat())), Some(extension));
+            assert!(
+                (0..bytes.len()).all(|cut| Extension::decode(message(&bytes[..cut])).is_none())
+            );
+        }
+        let endless = PeerReport { delay: Some(Duration::MAX), ..report };
+        assert_eq!(Extension::decode(Extension::Report(endless).encode()), None);
+    }
+}

@@ -1,0 +1,162 @@
+//! A leader hands over to a voter that is shown to be better, and otherwise stays.
+//!
+//! Better means that the worst recent commit time of the voter is a fraction of the leader's typical one.
+//! Among equally slow members an election would only add to the delay.
+
+use super::monitor::BETTER_FACTOR;
+use super::{Progress, Raft, RaftRole};
+use crate::limits::REQUEST_TIMEOUT_BASE;
+use crate::note::Note;
+use crate::types::{Instant, NodeId, Term};
+use core::time::Duration;
+
+/// For how many election timeouts a member that has handed over is taken to be as slow as it was: at first,
+/// and at most.
+const PENALTY_TIMEOUTS: (u32, u32) = (60, 3600);
+
+#[derive(Debug, Default)]
+pub(super) struct HandoverState {
+    /// When the leader of this term steps down, unless its transfer has succeeded.
+    resigns: Option<(Term, Instant)>,
+    penalty: Penalty,
+    /// The target of the last transfer, and the term that it was to end.
+    pub(super) successor: Option<(NodeId, Term)>,
+}
+
+crate::code::code!(struct HandoverState { resigns, penalty, successor });
+
+/// What a member has shown as the leader. Some slowness comes with that role, such as the load, or links that
+/// fail only for large messages. Without this record the leadership would go round and round.
+#[derive(Debug, Default)]
+struct Penalty {
+    commit_time: Duration,
+    since: Instant,
+    lasts: Duration,
+}
+
+crate::code::code!(struct Penalty { commit_time, since, lasts });
+
+impl Raft {
+    pub(super) fn review_leadership(&mut self) {
+        if !self.leads() || !self.options.check_quorum || mutant!(SlowLeaderStays) {
+            return;
+        }
+        match self.monitor.handover.resigns {
+            // The links that make it slow hold up the transfer, too. Its report starts an election at once.
+            Some((term, at)) if term == self.term && at <= self.now => {
+                self.become_follower(term, NodeId::NONE)
+            }
+            Some((term, _)) if term == self.term => {}
+            _ if self.hands_over() => {}
+            _ => self.hand_over_if_outdone(),
+        }
+    }
+
+    fn hand_over_if_outdone(&mut self) {
+        let disk = self.disk_stall();
+        let Some(own) = disk.max(self.slow_replication()) else { return };
+        let voters =
+            self.reports().filter(|(id, it)| it.term == self.term && self.config.votes(*id));
+        let best = voters.filter_map(|(id, report)| Some((report.commit_time?, id))).min();
+        let is_better =
+            |(time, _): &(Duration, _)| *time * BETTER_FACTOR <= own || mutant!(HandsOverToAnyone);
+        let Some((time, heir)) = best.filter(is_better) else { return };
+
+        self.note(if disk.is_some() {
+            Note::DiskStalls { heir }
+        } else {
+            Note::ReplicationSlow { heir }
+        });
+        self.record_penalty(own);
+        let transfer_time = (self.review_interval() + time) * 2;
+        self.monitor.handover.resigns = Some((self.term, self.now.after(transfer_time)));
+        self.on_transfer(heir);
+    }
+
+    /// How long this leader's disk holds up writes. A short wait does not, since the followers' disks commit.
+    fn disk_stall(&self) -> Option<Duration> {
+        let wait = Some(self.disk_wait()).filter(|wait| *wait >= self.options.election);
+        let refuses_writes = self.monitor.is_disk_full || self.is_checkpoint_stalled();
+        wait.max(refuses_writes.then_some(self.checkpoint_wait().max(REQUEST_TIMEOUT_BASE)))
+    }
+
+    /// How long this leader needs to reach a quorum, if that is slow. Entries queue up under load, so they get
+    /// more time than reports.
+    fn slow_replication(&self) -> Option<Duration> {
+        let entries = self.review_interval() * self.monitor.committed.reviews;
+        let entries = Some(entries).filter(|wait| *wait >= self.options.election);
+        entries.max(Some(self.quorum_round_trip()).filter(|it| *it >= self.slow_threshold()))
+    }
+
+    fn record_penalty(&mut self, commit_time: Duration) {
+        let (election, (first, most)) = (self.options.election, PENALTY_TIMEOUTS);
+        let penalty = &mut self.monitor.handover.penalty;
+        let lasts = match self.now.since(penalty.since) < penalty.lasts * 2 {
+            true => (penalty.lasts * 2).min(election * most),
+            false => election * first,
+        };
+        *penalty = Penalty { commit_time, since: self.now, lasts };
+    }
+
+    /// See [`PeerReport::commit_time`](super::extension::PeerReport::commit_time).
+    pub(super) fn commit_time_as_leader(&self) -> Option<Duration> {
+        if self.leads()
+            || self.monitor.is_disk_full
+            || self.unsettled
+            || self.is_full()
+            || self.is_lagging()
+        {
+            return None;
+        }
+        let acknowledges_in = |id| {
+            if id == self.options.id {
+                return Some(Duration::ZERO);
+            }
+            let link =
+                self.monitor.links.get(&id).filter(|it| id != self.leader && !it.is_down())?;
+            Some(link.round_trips.worst() + link.report()?.disk)
+        };
+        let Penalty { commit_time, since, lasts } = self.monitor.handover.penalty;
+        let shown = if self.now.since(since) < lasts { commit_time } else { Duration::ZERO };
+        Some(self.quorum_time(acknowledges_in)?.max(self.worst_write()).max(shown))
+    }
+
+    /// The voter that should take over in a cluster where some send no reports. The only evidence there is
+    /// that it has written the entries for which this leader's disk stalls.
+    pub(super) fn heir_without_reports(&self) -> Option<NodeId> {
+        let RaftRole::Leader(leader) = &self.role else { return None };
+        let voters = || {
+            leader.peers.iter().filter(|(id, peer)| {
+                peer.active && **id != self.options.id && self.config.votes(**id)
+            })
+        };
+        if voters().all(|(id, _)| self.monitor.links.contains_key(id)) {
+            return None;
+        }
+        let has_better_disk = |peer: &Progress| {
+            self.writing.front().zip(peer.write_time).is_some_and(|((_, last, since), time)| {
+                let stalled = (time * BETTER_FACTOR).max(self.options.election);
+                peer.matched >= *last && self.now.since(*since) >= stalled
+            })
+        };
+        voters()
+            .filter(|(_, peer)| has_better_disk(peer) || self.is_checkpoint_stalled())
+            .max_by_key(|(_, peer)| peer.matched)
+            .map(|(id, _)| *id)
+    }
+
+    /// Whether a peer reports that it is unfit to lead.
+    pub(crate) fn is_unfit(&self, peer: NodeId) -> bool {
+        let is_fit = |time| time < self.slow_threshold();
+        self.monitor.links.get(&peer).is_some_and(|link| {
+            link.is_down()
+                || link.is_slow
+                || !link.report().is_some_and(|it| it.delay.is_some() && is_fit(it.disk))
+        })
+    }
+
+    /// The member to which this one has just handed over, and the term that it led.
+    pub(crate) fn take_successor(&mut self) -> Option<(NodeId, Term)> {
+        self.monitor.handover.successor.take()
+    }
+}

@@ -1,0 +1,233 @@
+//! Health monitoring. Five times in an election timeout a member reviews its disk, its CPU and its links, and
+//! sends a report to each peer.
+//!
+//! ```text
+//!   measurements, reports ─┬─► relay.rs      the leader does not serve this member: use a peer
+//!                          ├─► diagnosis.rs  its health; whether clients are better off elsewhere
+//!                          └─► handover.rs   a peer would lead much better
+//! ```
+//!
+//! Waits are counted in reviews, not on the clock, so a process that was suspended blames nobody else for
+//! that time. Reports are hints: no vote, commit or read depends on one being true.
+
+use super::diagnosis::Diagnosis;
+use super::extension::{Extension, PeerReport, QuotaReport};
+use super::handover::HandoverState;
+use super::link::ReportedLink;
+use super::relay::RelayState;
+use super::samples::Samples;
+use super::{Raft, Ready};
+use crate::types::{Index, Instant, NodeId};
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+pub(super) const REVIEWS_PER_TIMEOUT: u32 = 5;
+
+/// How many times faster another member must be to get this one's leadership or clients. Equal disks differ by
+/// a factor of two, since a write may have to wait for the sync before it.
+pub(super) const BETTER_FACTOR: u32 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct HealthMonitor {
+    /// When the next review is due; `None` if the member is not monitored.
+    due: Option<Instant>,
+    /// The peers that take extensions.
+    pub(super) links: BTreeMap<NodeId, ReportedLink>,
+    /// The durations of writes to the log.
+    pub(super) writes: Samples,
+    /// How late reviews were.
+    pub(super) lateness: Samples,
+    /// The waits for the disk, for a quorum, and for the entries that peers have committed.
+    durable: Pursuit,
+    pub(super) committed: Pursuit,
+    pub(super) caught_up: Pursuit,
+    pub(super) is_disk_full: bool,
+    quota: QuotaReport,
+    pub(super) relay: RelayState,
+    pub(super) diagnosis: Diagnosis,
+    pub(super) handover: HandoverState,
+}
+
+crate::code::code!(struct HealthMonitor {
+    due,
+    links,
+    writes,
+    lateness,
+    durable,
+    committed,
+    caught_up,
+    is_disk_full,
+    quota,
+    relay,
+    diagnosis,
+    handover,
+});
+
+/// Counts the reviews that a position needs to get to where another one was.
+#[derive(Debug, Default)]
+pub(super) struct Pursuit {
+    target: u64,
+    pub(super) reviews: u32,
+    /// Those for the previous target.
+    pub(super) before: u32,
+}
+
+crate::code::code!(struct Pursuit { target, reviews, before });
+
+impl Pursuit {
+    fn review(&mut self, reached: u64, ahead: u64) {
+        match reached >= self.target.min(ahead) {
+            true => *self = Pursuit { target: ahead, reviews: 0, before: self.reviews },
+            false => self.reviews = self.reviews.saturating_add(1),
+        }
+    }
+}
+
+impl Raft {
+    pub(crate) fn start_monitor(&mut self) {
+        self.monitor.due = Some(self.now.after(self.review_interval()));
+    }
+
+    pub(crate) fn review_deadline(&self) -> Option<Instant> {
+        self.monitor.due
+    }
+
+    pub(crate) fn set_disk_full(&mut self, is_full: bool) {
+        self.monitor.is_disk_full = is_full;
+        self.update_health();
+    }
+
+    /// A process of a peer has connected. Measurements from before say nothing about it.
+    pub(crate) fn peer_takes_extensions(&mut self, peer: NodeId, takes: bool) {
+        match takes && self.monitor.due.is_some() {
+            true => self.monitor.links.insert(peer, ReportedLink::default()),
+            false => self.monitor.links.remove(&peer),
+        };
+    }
+
+    pub(crate) fn review(&mut self, quota: QuotaReport) {
+        self.monitor.quota = quota;
+        self.measure();
+        self.review_relay();
+        self.review_health();
+        self.review_leadership();
+        self.send_reports();
+    }
+
+    fn measure(&mut self) {
+        let (now, interval, slow) = (self.now, self.review_interval(), self.slow_threshold());
+        let due = self.monitor.due.replace(now.after(interval));
+        let late = now.since(due.expect("only a monitored member has reviews"));
+        // A starved process has few reviews. Still, one pause must not outweigh all others.
+        let weight = if late >= interval { 2 } else { 1 };
+        let (commit, last) = (self.log.commit, self.log.last());
+        let ahead = self.reports().map(|(_, report)| report.commit).max().unwrap_or(commit);
+        let appended = if self.leads() { last } else { commit };
+        let oldest_write = self.writing.front().map_or(Duration::ZERO, |(.., at)| now.since(*at));
+
+        let monitor = &mut self.monitor;
+        monitor.lateness.measure(late);
+        monitor.lateness.close(weight);
+        monitor.writes.measure(oldest_write);
+        monitor.writes.close(1);
+        monitor.durable.review(self.durable.0, (self.durable.0 + 1).min(self.next_mark - 1));
+        monitor.committed.review(commit.0, appended.0);
+        monitor.caught_up.review(commit.0, ahead.0);
+        monitor.links.values_mut().for_each(|link| link.review(now, interval, slow, weight));
+    }
+
+    pub(super) fn send_reports(&mut self) {
+        if !self.monitor.links.is_empty() {
+            let report = self.own_report();
+            self.config.everybody().into_iter().for_each(|peer| self.send_report(peer, report));
+        }
+    }
+
+    /// The part of a report that is the same for all peers.
+    pub(super) fn own_report(&self) -> PeerReport {
+        PeerReport {
+            sent: self.now,
+            term: self.term,
+            leader: self.leader,
+            first: self.log.first(),
+            commit: self.log.commit,
+            disk: self.worst_write(),
+            confirmed: self.leader_confirmed_at().map(|at| self.now.since(at)),
+            delay: self.client_delay(),
+            commit_time: self.commit_time_as_leader(),
+            quota: self.monitor.quota,
+            ..PeerReport::default()
+        }
+    }
+
+    pub(super) fn send_report(&mut self, peer: NodeId, report: PeerReport) {
+        let Some(link) = self.monitor.links.get(&peer) else { return };
+        let report = PeerReport {
+            echo: link.last.map(|(theirs, arrived)| (theirs.sent, self.now.since(arrived))),
+            matched: self.matched(peer).unwrap_or_default(),
+            fetches: self.relay() == Some(peer) && !self.is_full(),
+            ..report
+        };
+        self.send_extension(peer, Extension::Report(report));
+    }
+
+    /// Sends an extension, if the peer takes it. It promises nothing, and so waits for no write.
+    pub(crate) fn send_extension(&mut self, to: NodeId, extension: Extension) {
+        if self.monitor.links.contains_key(&to) {
+            self.out.push_back(Ready::Send { to, message: extension.encode() });
+        }
+    }
+
+    pub(crate) fn on_report(&mut self, from: NodeId, report: PeerReport) {
+        let Some(link) = self.monitor.links.get_mut(&from) else { return };
+        let has_resigned = link.last.is_some_and(|(before, _)| {
+            (before.term, before.leader, report.leader) == (report.term, from, NodeId::NONE)
+                && before.sent <= report.sent
+        });
+        link.on_report(self.now, report);
+        link.fetch.on_report(&report);
+        if has_resigned && report.term == self.term && self.may_replace_at_once(from) {
+            self.replace_leader();
+        }
+    }
+
+    /// The current reports of members.
+    pub(super) fn reports(&self) -> impl Iterator<Item = (NodeId, &PeerReport)> {
+        self.config.ids().filter_map(|id| Some((id, self.monitor.links.get(&id)?.report()?)))
+    }
+
+    pub(crate) fn quota_of(&self, peer: NodeId) -> Option<QuotaReport> {
+        Some(self.monitor.links.get(&peer)?.report()?.quota)
+    }
+
+    /// The time within which a quorum is done; `None` if too few voters have a time.
+    pub(super) fn quorum_time(
+        &self,
+        time: impl Fn(NodeId) -> Option<Duration>,
+    ) -> Option<Duration> {
+        // The shortest time is the highest index.
+        let nanos = |id| u64::try_from(time(id)?.as_nanos()).ok();
+        let rank = self.config.quorum_index(|id| Index(nanos(id).map_or(0, |it| u64::MAX - it)));
+        (rank.0 > 0).then(|| Duration::from_nanos(u64::MAX - rank.0))
+    }
+
+    /// For how long the disk has finished no write although it had one.
+    pub(super) fn disk_wait(&self) -> Duration {
+        self.review_interval() * self.monitor.durable.reviews
+    }
+
+    /// The longest recent write, or wait for a checkpoint.
+    pub(super) fn worst_write(&self) -> Duration {
+        self.monitor.writes.worst().max(self.checkpoint_wait())
+    }
+
+    pub(super) fn review_interval(&self) -> Duration {
+        self.options.election / REVIEWS_PER_TIMEOUT
+    }
+
+    /// The delay from which on a link or a process is slow. With the default timeout it is a little less than
+    /// TCP needs to repeat a lost packet.
+    pub(super) fn slow_threshold(&self) -> Duration {
+        self.review_interval() * 3 / 4
+    }
+}
