@@ -288,7 +288,8 @@ fn nothing_that_is_planted_ships() {
         }
         // Asking for a mutant is harmless: in a release the answer is no.
         let uses = lines_with(&source.shipped, "mutant::");
-        for (at, line) in uses.filter(|(_, line)| !line.ends_with("mutant::{Mutation, is_active};")) {
+        for (at, line) in uses.filter(|(_, line)| !line.ends_with("mutant::{Mutation, is_active};"))
+        {
             complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
         }
     }

@@ -1,7 +1,7 @@
 //! `--feature-gates`: etcd's feature gates, and their effect here.
 
 use super::settings::Settings;
-use keel_server::config::{FeatureGate, SET_MEMBER_LOCAL_ADDR};
+use keel_server::config::{FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR};
 use keel_tools::command_line::values::boolean;
 use keel_tools::exit::ExitError;
 
@@ -60,9 +60,12 @@ pub(super) struct FeatureGates {
 }
 
 impl FeatureGates {
-    /// Parses the flag.
+    /// Parses the flag, and those of keel's own that the server takes as gates.
     pub(super) fn of(settings: &Settings) -> Result<FeatureGates, ExitError> {
-        FeatureGates::parse(settings.text(flag!("feature-gates")))
+        let mut gates = FeatureGates::parse(settings.text(flag!("feature-gates")))?;
+        let redirects: bool = settings.parsed(flag!("redirect-clients"))?;
+        gates.all.extend((!redirects).then_some(NO_REDIRECTS));
+        Ok(gates)
     }
 
     fn parse(text: &str) -> Result<FeatureGates, ExitError> {

@@ -467,6 +467,11 @@ const AUTOPILOT: &[Flag] = &[
 
 const OWN: &[Flag] = &[
     switch(
+        "redirect-clients",
+        "true",
+        "Sends clients to their other endpoints while this member cannot serve. With false they wait, as with etcd.",
+    ),
+    switch(
         "self-repair",
         "false",
         "Lets a member whose files are damaged or lost restore its state from the others.",

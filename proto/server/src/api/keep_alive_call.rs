@@ -61,7 +61,7 @@ impl Services {
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
         let metadata = MetadataMap::from_headers(request.headers().clone());
-        let stream_end = context.open_streams.register_stream(&metadata);
+        let stream_end = context.open_streams.register_keep_alives(&metadata);
         let requests = ReceivedRequests::new(self.framed_max() - PREFIX);
         let renewals = KeepAlives::new(context, by, stream_end, requests);
         Ok(KeepAliveCall { renewals, call: begun.done.streaming() })

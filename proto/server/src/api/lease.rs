@@ -66,7 +66,7 @@ impl pb::LeaseService for ServiceContext {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let by = self.extract_caller(&request);
-        let stream_end = self.open_streams.register_stream(request.metadata());
+        let stream_end = self.open_streams.register_keep_alives(request.metadata());
         Ok(Response::new(KeepAlives::new(self, by, stream_end, request.into_inner())))
     }
 

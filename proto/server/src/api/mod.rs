@@ -26,6 +26,7 @@ mod pages;
 mod paths;
 mod pieces;
 mod range_stream;
+mod redirect;
 mod slow_requests;
 mod span_attributes;
 mod splice;
@@ -41,6 +42,7 @@ pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
 pub(crate) use pages::StartupPages;
 pub use paths::redirect;
 pub(crate) use pieces::PIECE_BYTES;
+pub(crate) use redirect::ConnectionRedirects;
 pub(crate) use unary::{KvCall, KvMethod, KvOutput};
 
 use crate::admission::Admission;
@@ -145,6 +147,7 @@ pub(crate) struct ServiceContext {
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
     admission: Admission,
+    redirects_clients: bool,
     /// What the autopilot shows, if there is one.
     autopilot: Option<AutopilotStatus>,
 }
@@ -167,6 +170,7 @@ impl Services {
             open_streams: leaderless,
             cleanups,
             admission: Admission::default(),
+            redirects_clients: false,
             autopilot: None,
         })
     }
@@ -174,6 +178,11 @@ impl Services {
     /// The same services, for clients that share the member with those of other shards.
     pub(crate) fn with_admission(&self, admission: Admission) -> Services {
         Services::of(ServiceContext { admission, ..ServiceContext::clone(&self.context) })
+    }
+
+    /// The same services, which may redirect clients while the member is sick.
+    pub(crate) fn with_redirects(&self, redirects_clients: bool) -> Services {
+        Services::of(ServiceContext { redirects_clients, ..ServiceContext::clone(&self.context) })
     }
 
     /// The same services, which also show what an autopilot does.
@@ -338,8 +347,14 @@ impl Services {
             request.extensions_mut().insert(large.clone());
         }
         let timing = &context.info.timing;
-        let checked = context.check_call(&request, done.is_unary());
+        let checked = context.check_call(&request, done.is_unary()).and_then(|()| {
+            let rpc = rpc.map(|at| &RPCS[at]).filter(|rpc| redirect::is_always_redirected(rpc));
+            rpc.map_or(Ok(()), |rpc| context.redirect(rpc, &request, &[]))
+        });
+        let is_go_login = method == Some((rpcs::AUTH, "Authenticate"))
+            && redirect::is_go_client(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
+            Ok(response) if is_go_login => context.keep_login_resumable(response.await),
             Ok(response) => response.await,
             Err(status) => {
                 done.end(&status);
@@ -426,7 +441,7 @@ impl ServiceContext {
         if self.handle.is_learner() && !serves_as_learner(request.uri().path()) {
             return Err(refusal::BadRequest::NotForLearners.into());
         }
-        let version = headers.get("client-api-version").map(HeaderValue::to_str).transpose();
+        let version = headers.get(redirect::CLIENT_VERSION).map(HeaderValue::to_str).transpose();
         let version = version.map_err(|_| refusal::BadRequest::InvalidClientApiVersion)?;
         if let Some(unary) = unary {
             self.metrics.client(version, unary);

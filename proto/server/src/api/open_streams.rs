@@ -1,7 +1,9 @@
 //! Ends streams so that their clients continue at another member: all of them when this member
 //! stops, and those that require a leader (metadata `hasleader`) when it has known none for too
-//! long. Without a leader, new streams of the latter kind are refused, too.
+//! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives of
+//! etcd's own clients also end while the member [redirects](super::redirect).
 
+use super::redirect::CLIENT_VERSION;
 use keel_core::Refusal;
 use keel_wire::messages::refusal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -34,7 +36,11 @@ struct StreamRegistry {
 #[derive(Debug)]
 struct OpenStream {
     wants_leader: bool,
-    end: oneshot::Sender<Refusal>,
+    /// Whether its client opens it again after an error.
+    resumes: bool,
+    /// Whether it ends as soon as the member stops.
+    stops: bool,
+    end: oneshot::Sender<Status>,
 }
 
 impl OpenStreams {
@@ -45,10 +51,24 @@ impl OpenStreams {
 
     /// The early end of a stream that has no end of its own.
     pub(super) fn register_stream(&self, metadata: &MetadataMap) -> StreamEnd {
+        self.register(metadata, false, true)
+    }
+
+    pub(super) fn register_keep_alives(&self, metadata: &MetadataMap) -> StreamEnd {
+        self.register(metadata, true, true)
+    }
+
+    /// The early end of a watch stream: when the member stops, it ends with its hub instead.
+    pub(super) fn register_watch_stream(&self, metadata: &MetadataMap) -> StreamEnd {
+        self.register(metadata, true, wants_leader(metadata))
+    }
+
+    fn register(&self, metadata: &MetadataMap, can_resume: bool, stops: bool) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let open = OpenStream { wants_leader: wants_leader(metadata), end };
+        let resumes = can_resume && metadata.contains_key(CLIENT_VERSION);
+        let open = OpenStream { wants_leader: wants_leader(metadata), resumes, stops, end };
         let mut inner = self.lock();
-        if inner.stopping {
+        if inner.stopping && stops {
             open.end(Refusal::Stopped);
         } else {
             inner.streams.push(open);
@@ -56,9 +76,11 @@ impl OpenStreams {
         StreamEnd(Some(ended))
     }
 
-    /// The early end of a watch stream: when the member stops, it ends with its hub instead.
-    pub(super) fn register_watch_stream(&self, metadata: &MetadataMap) -> StreamEnd {
-        if wants_leader(metadata) { self.register_stream(metadata) } else { StreamEnd(None) }
+    /// Ends the streams that their clients resume. Returns how many were still open.
+    pub(super) fn redirect(&self, why: &Status) -> usize {
+        let mut inner = self.lock();
+        let streams = inner.streams.extract_if(.., |stream| stream.resumes);
+        streams.filter_map(|stream| stream.end.send(why.clone()).ok()).count()
     }
 
     /// Records whether there is a leader; the third check in a row without one ends streams.
@@ -76,7 +98,10 @@ impl OpenStreams {
     pub(super) fn stop(&self) {
         let mut inner = self.lock();
         inner.stopping = true;
-        inner.streams.drain(..).for_each(|stream| stream.end(Refusal::Stopped));
+        inner
+            .streams
+            .extract_if(.., |stream| stream.stops)
+            .for_each(|stream| stream.end(Refusal::Stopped));
     }
 
     fn lock(&self) -> MutexGuard<'_, StreamRegistry> {
@@ -87,7 +112,7 @@ impl OpenStreams {
 impl OpenStream {
     fn end(self, why: Refusal) {
         // The client may have gone.
-        let _ = self.end.send(why);
+        let _ = self.end.send(refusal::status(why));
     }
 }
 
@@ -97,7 +122,7 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
 
 /// The signal that ends a stream early.
 #[derive(Debug)]
-pub(super) struct StreamEnd(Option<oneshot::Receiver<Refusal>>);
+pub(super) struct StreamEnd(Option<oneshot::Receiver<Status>>);
 
 impl StreamEnd {
     /// The status that ends the stream, once it has to end.
@@ -105,7 +130,7 @@ impl StreamEnd {
         let Poll::Ready(ended) = std::pin::Pin::new(self.0.as_mut()?).poll(cx) else { return None };
         self.0 = None;
         // If the services are gone, so is the server.
-        Some(refusal::status(ended.unwrap_or(Refusal::Stopped)))
+        Some(ended.unwrap_or_else(|_| refusal::status(Refusal::Stopped)))
     }
 }
 

@@ -96,6 +96,17 @@ fn decode<M: Message + Default>(
     M::decode(message).map(request)
 }
 
+impl KvRequest {
+    fn needs_quorum(&self) -> bool {
+        let is_local = |op: &pb::RequestOp| matches!(&op.request, Some(pb::request_op::Request::RequestRange(range)) if range.serializable);
+        match self {
+            KvRequest::Range(range) => !range.serializable,
+            KvRequest::Txn(txn) => !txn.success.iter().chain(&txn.failure).all(is_local),
+            KvRequest::Put(_) | KvRequest::DeleteRange(_) => true,
+        }
+    }
+}
+
 impl KvResponse {
     /// Appends the message with its prefix, which have this length together.
     pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
@@ -129,7 +140,11 @@ impl Services {
         let begun = self.begin(Some(method.rpc), request, client);
         let context = Arc::clone(&self.context);
         let done = begun.done;
-        if let Err(status) = context.check_call(request, Some(true)) {
+        let mut checked = context.check_call(request, Some(true));
+        if context.is_redirecting() && message.needs_quorum() {
+            checked = checked.and_then(|()| context.redirect(&RPCS[method.rpc], request, body));
+        }
+        if let Err(status) = checked {
             done.end(&status);
             return Some(Box::pin(std::future::ready(Err(status))));
         }

@@ -107,6 +107,10 @@ pub const QUOTA_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
 /// How long a graceful stop waits for clients, like etcd's request timeout.
 pub const DRAIN: Duration = Duration::from_secs(7);
 
+/// Among [`Config::gates`], it lets the clients of a sick member wait (`--redirect-clients=false`).
+pub const NO_REDIRECTS: FeatureGate =
+    FeatureGate { name: "RedirectClients", stage: "BETA", on: false };
+
 /// The longest election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(50);
 

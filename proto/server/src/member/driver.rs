@@ -264,6 +264,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
             self.planner.set_free_space(self.disk.free_bytes());
             if !self.planner.is_disk_full() {
                 self.notes.log_freed_disk();
+                self.node.step(self.now(), Input::DiskFreed);
             }
         }
     }
@@ -344,6 +345,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 if channel == Channel::Messages {
                     let input = Input::PeerChecksTerm { peer, checks: checks_term };
                     self.node.step(now, input);
+                    let takes = self.publisher.takes_extensions(peer);
+                    self.links.set_takes_extensions(peer, takes);
+                    self.node.step(now, Input::PeerTakesExtensions { peer, takes });
                 }
                 // The messages in the previous queue may be lost.
                 Input::Lost { peer }
@@ -403,6 +407,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
     fn drain(&mut self) {
         while let Some(output) = self.node.poll() {
             match output {
+                Output::Send { to, message } if message.is_extension() => {
+                    self.links.send_extension(to, message)
+                }
                 Output::Send { to, message } => {
                     if matches!(message.body, Body::Heartbeat { .. }) {
                         self.notes.heartbeat(to, self.links.host().time().now());
@@ -461,6 +468,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if status.leader == NodeId::NONE {
             self.publisher.set_last_entry(self.node.last_entry());
         }
+        let relay = Some(self.node.upstream()).filter(|peer| *peer != status.leader);
+        self.publisher.publish_health(self.node.health(), relay);
         self.publisher.publish_if_changed(status);
         self.publisher.restore(|| self.node.view());
     }

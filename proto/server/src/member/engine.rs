@@ -87,7 +87,8 @@ impl Engine {
         let first = first_id(unix, mine.id);
         let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
-        let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full());
+        let resources =
+            Resources::new(config.limits.memory_bytes, planner.is_disk_full()).monitored();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
         node.reply_with_views();

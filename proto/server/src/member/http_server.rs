@@ -6,6 +6,7 @@ use super::listener::{HEAD_TIMEOUT, Transport};
 use super::shared_stream::SharedStream;
 use crate::Services;
 use crate::admission::Admission;
+use crate::api::ConnectionRedirects;
 use crate::api::{OverTls, RequestBody, WebSocketCall};
 use crate::deadline::respond_within_timeout;
 use crate::telemetry::audit::ClientInfo;
@@ -189,9 +190,10 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         if let Some(name) = &who {
             account.set_user(&name.0);
         }
-        let marked = account.clone();
+        let (marked, redirects) = (account.clone(), ConnectionRedirects::default());
         let mark = move |extensions: &mut Extensions| {
             extensions.insert(marked.clone());
+            extensions.insert(redirects.clone());
             if secure {
                 extensions.insert(OverTls);
             }

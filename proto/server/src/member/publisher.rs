@@ -3,7 +3,7 @@
 use crate::{HubHandle, PublishedState};
 use keel_core::auth::Token;
 use keel_core::output::Batch;
-use keel_core::{Index, Instant, Status, Term, View};
+use keel_core::{Health, Index, Instant, NodeId, Status, Term, View};
 use std::sync::Arc;
 
 /// The driver's side of the published state.
@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub struct StatePublisher {
     shared: Arc<PublishedState>,
     status: Status,
+    health: (Health, Option<NodeId>),
     hubs: Vec<HubHandle>,
     /// Whether the state is withdrawn.
     taken: bool,
@@ -23,7 +24,7 @@ impl StatePublisher {
         status: Status,
         hubs: Vec<HubHandle>,
     ) -> StatePublisher {
-        StatePublisher { shared, status, hubs, taken: false }
+        StatePublisher { shared, status, health: Default::default(), hubs, taken: false }
     }
 
     /// Prepares for a change of the state. With a single shard no client can read it meanwhile, so
@@ -59,6 +60,19 @@ impl StatePublisher {
     /// Publishes where the log ends.
     pub(super) fn set_last_entry(&self, last: (Term, Index)) {
         self.shared.set_last_entry(last);
+    }
+
+    /// Publishes the node's health and its relay, if they have changed.
+    pub(super) fn publish_health(&mut self, health: Health, relay: Option<NodeId>) {
+        if (health, relay) != self.health {
+            self.health = (health, relay);
+            self.shared.health.publish(health, relay);
+        }
+    }
+
+    /// What a peer has said when it last opened its stream.
+    pub(super) fn takes_extensions(&self, peer: NodeId) -> bool {
+        self.shared.extension_takers().get(&peer) == Some(&true)
     }
 
     /// Updates the auth tokens.

@@ -117,6 +117,10 @@ impl<R: ServerRuntime> Shard<R> {
         }
         let election = config.node.election;
         host.spawn(supervise_streams(time.clone(), stop.clone(), services.clone(), election));
+        let _redirects = host.spawn_guarded({
+            let (services, time) = (services.clone(), time.clone());
+            async move { services.redirect_streams(time, election).await }
+        });
         config.tls.log_to(&logger);
         let mut acceptors = Vec::new();
         for (((traffic, listen), port), share) in

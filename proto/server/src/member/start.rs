@@ -115,6 +115,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let services = |hub| {
         Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone())
             .with_admission(admission.clone())
+            .with_redirects(!config.gates.contains(&super::config::NO_REDIRECTS))
             .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
     };
     let first = services(hubs[0].clone());

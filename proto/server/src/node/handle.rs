@@ -1,14 +1,17 @@
 //! The handle with which services send requests to the node.
 
 use super::client_write::ClientWrite;
+use super::published_health::PublishedHealth;
 use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
 use bytes::Bytes;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
 use keel_core::{
-    Index, Input, Instant, LeaseId, Order, Proposal, Refusal, Reply, Status, Term, Ticket, View,
+    Health, Index, Input, Instant, LeaseId, NodeId, Order, Proposal, Refusal, Reply, Status, Term,
+    Ticket, View,
 };
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -61,6 +64,9 @@ pub struct PublishedState {
     listed: AtomicBool,
     /// Where the log ended when the member last knew no leader.
     last_entry: Mutex<(Term, Index)>,
+    pub(crate) health: PublishedHealth,
+    /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
+    extension_takers: Mutex<BTreeMap<NodeId, bool>>,
     tokens: Mutex<Tokens>,
     ids: AtomicU64,
 }
@@ -80,6 +86,8 @@ impl PublishedState {
             auth_enabled: judged,
             listed: AtomicBool::new(false),
             last_entry: Mutex::default(),
+            health: PublishedHealth::default(),
+            extension_takers: Mutex::default(),
             tokens,
             ids: AtomicU64::new(first_id),
         })
@@ -127,6 +135,10 @@ impl PublishedState {
     /// Notes that the member list shows this member. Called by the driver only.
     pub fn set_listed(&self) {
         self.listed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn extension_takers(&self) -> MutexGuard<'_, BTreeMap<NodeId, bool>> {
+        self.extension_takers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_last_entry(&self, last: (Term, Index)) {
@@ -183,6 +195,31 @@ impl Handle {
     #[must_use]
     pub fn status(&self) -> Status {
         self.shared.lock().1
+    }
+
+    /// The health of the node.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.shared.health.get()
+    }
+
+    /// [`Health::redirects`], without a lock.
+    pub(crate) fn redirects(&self) -> bool {
+        self.shared.health.redirects()
+    }
+
+    /// Waits for [`Health::ends_streams`].
+    pub(crate) async fn until_streams_must_end(&self) {
+        let _closed = self.shared.health.end_of_streams().await;
+    }
+
+    /// The peer that takes requests for the leader, while they cannot go directly.
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        self.shared.health.relay()
+    }
+
+    pub(crate) fn set_takes_extensions(&self, peer: NodeId, takes: bool) {
+        self.shared.extension_takers().insert(peer, takes);
     }
 
     /// The newest applied revision, and the status of the node.

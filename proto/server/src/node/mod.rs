@@ -6,6 +6,7 @@ pub mod handle;
 pub mod hub;
 pub mod leader_call;
 pub mod pending;
+mod published_health;
 pub mod renewals;
 
 pub use client_write::ClientWrite;

@@ -18,6 +18,10 @@ const PEER_URLS: &str = "x-peerurls";
 const CHECKS_TERM: &str = "x-keel-checks-term";
 /// Another one, in responses: the version of the format in which the member takes a state as it lies in files.
 const TAKES_STATE: &str = "x-keel-takes-state";
+/// Another one: the sender takes [extensions](keel_core::raft::Message::is_extension) on its streams.
+const TAKES_EXTENSIONS: &str = "x-keel-extensions";
+/// Another one: the request is for the leader, which the sender cannot reach.
+const RELAY: &str = "x-keel-relay";
 
 /// The oldest cluster version that this server supports.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
@@ -51,6 +55,7 @@ impl PeerIdentity {
         set(TO, to.to_string());
         set(PEER_URLS, self.peer_urls.join(","));
         set(CHECKS_TERM, String::from("1"));
+        set(TAKES_EXTENSIONS, String::from("1"));
         headers
     }
 
@@ -121,6 +126,18 @@ pub fn receiver_id(headers: &HeaderMap) -> Option<NodeId> {
 #[must_use]
 pub fn checks_term(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECKS_TERM)
+}
+
+pub(crate) fn takes_extensions(headers: &HeaderMap) -> bool {
+    headers.contains_key(TAKES_EXTENSIONS)
+}
+
+pub(crate) fn ask_to_relay(headers: &mut HeaderMap) {
+    headers.insert(RELAY, HeaderValue::from_static("1"));
+}
+
+pub(crate) fn asks_to_relay(headers: &HeaderMap) -> bool {
+    headers.contains_key(RELAY)
 }
 
 /// Says in a response that this member takes a state without its conversion to etcd's database.

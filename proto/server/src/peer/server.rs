@@ -4,6 +4,7 @@ mod bodies;
 mod cluster;
 mod lease_requests;
 mod raft;
+mod relay;
 
 use super::headers::{self, PeerIdentity};
 use super::input::PeerInput;
@@ -91,6 +92,10 @@ impl PeerServerState {
         B: HttpBody + Send + 'static,
         B::Error: Into<StdError> + Send + 'static,
     {
+        if self.relays(request.headers()) {
+            method(&request, Method::POST)?;
+            return self.relay(request).await;
+        }
         let path = request.uri().path().to_owned();
         if let Some(rest) = path.strip_prefix("/raft/stream/") {
             method(&request, Method::GET)?;

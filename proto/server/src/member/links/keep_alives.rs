@@ -71,8 +71,7 @@ impl<H: Host> LeaderRequester<H> {
 
     /// Renews all of them with one request: the TTL in seconds of each, or zero.
     async fn renew_all(&self, wanted: &[KeepAliveRequest]) -> Option<Vec<i64>> {
-        let status = self.handle.status();
-        let leader = (status.leader, status.term);
+        let leader = (self.upstream(), self.handle.status().term);
         let strange = self.renewals.unbatched_leader.get() == Some(leader);
         if leader.0 == NodeId::NONE || leader.0 == self.me.member || strange {
             return None;
@@ -81,7 +80,9 @@ impl<H: Host> LeaderRequester<H> {
         let body = Bytes::from(leases::encode(wanted.iter().map(|(lease, _)| *lease)));
         let request = PageRequest::new(leases::PATH, body);
         for url in &cluster.members.get(&leader.0)?.peer_urls {
-            let Ok((status, body)) = self.ask(leader.0, url, &request).await else {
+            let Ok((status, body)) =
+                self.while_it_leads(leader.0, self.ask(leader.0, url, &request)).await
+            else {
                 continue;
             };
             if status == StatusCode::NOT_FOUND {

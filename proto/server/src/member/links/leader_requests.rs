@@ -3,7 +3,7 @@
 use super::keep_alives::KeepAliveBatch;
 use crate::Handle;
 use crate::node::{LeaderCall, LeaderRequest, LeaderResponse, ReplyTo};
-use crate::peer::headers::PeerIdentity;
+use crate::peer::headers::{PeerIdentity, ask_to_relay};
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method, StatusCode};
@@ -119,9 +119,9 @@ impl<H: Host> LeaderRequester<H> {
         });
     }
 
-    /// One attempt at all URLs of the current leader.
+    /// One attempt at all URLs of the current leader, or of the relay to it.
     async fn once(&self, request: &PageRequest) -> Option<LeaderResponse> {
-        let leader = self.handle.status().leader;
+        let leader = self.upstream();
         if leader == NodeId::NONE {
             return None;
         }
@@ -139,15 +139,19 @@ impl<H: Host> LeaderRequester<H> {
         None
     }
 
-    /// Waits for a response for as long as this member follows the leader that was asked: one that
+    pub(super) fn upstream(&self) -> NodeId {
+        self.handle.relay().unwrap_or_else(|| self.handle.status().leader)
+    }
+
+    /// Waits for a response for as long as this member follows the leader or relay that was asked: one that
     /// is stalled or cut off never responds, but its successor does.
-    async fn while_it_leads<T>(
+    pub(super) async fn while_it_leads<T>(
         &self,
         leader: NodeId,
         answer: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
         let deposed = async {
-            while self.handle.status().leader == leader {
+            while self.upstream() == leader {
                 self.host.time().sleep(PAUSE).await;
             }
         };
@@ -170,6 +174,9 @@ impl<H: Host> LeaderRequester<H> {
         };
         let PageRequest { path, body, token, .. } = request;
         let mut headers = self.me.request_headers(leader);
+        if self.handle.relay() == Some(leader) {
+            ask_to_relay(&mut headers);
+        }
         headers.extend(token.clone().map(|token| (AUTHORIZATION, token)));
         let response = connection.send(Method::POST, path, headers, full(body.clone())).await?;
         let status = response.status();

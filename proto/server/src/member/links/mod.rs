@@ -158,6 +158,7 @@ impl<H: Host> PeerLinks<H> {
             appends: None,
             messages: None,
             checks_term: false,
+            takes_extensions: false,
             post,
             proposals: forwarded::QueuedProposals::default(),
             has_lost_post,
@@ -206,6 +207,25 @@ impl<H: Host> PeerLinks<H> {
         match channel {
             Channel::Appends => link.appends = Some(queue),
             Channel::Messages => (link.messages, link.checks_term) = (Some(queue), checks_term),
+        }
+    }
+
+    /// Says whether the reader of a peer's current stream of messages takes extensions.
+    pub(super) fn set_takes_extensions(&mut self, peer: NodeId, takes: bool) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.takes_extensions = takes;
+        }
+    }
+
+    /// Sends an extension to that reader, or to nobody: a post could reach a process of another version.
+    pub(super) fn send_extension(&mut self, to: NodeId, message: Message) {
+        if let Some(link) = self.links.get_mut(&to).filter(|link| link.takes_extensions)
+            && let Some(queue) = &link.messages
+            && let queued = length(queue) + length(&link.post)
+            && let Ok(place) = queue.try_reserve()
+            && link.proposals.admit(&message, queued)
+        {
+            place.send(StreamMessage::Message(message));
         }
     }
 
@@ -272,6 +292,7 @@ struct PeerLink {
     messages: Option<mpsc::Sender<StreamMessage>>,
     /// Whether the reader of the streams accepts proposals that name a term.
     checks_term: bool,
+    takes_extensions: bool,
     post: mpsc::Sender<Message>,
     proposals: forwarded::QueuedProposals,
     /// Whether a post has failed since the last message.

@@ -99,7 +99,7 @@ impl PeerServerState {
     }
 }
 
-async fn lease_body<B>(request: Request<B>) -> Result<Bytes, RequestError>
+pub(super) async fn lease_body<B>(request: Request<B>) -> Result<Bytes, RequestError>
 where
     B: HttpBody + Send + 'static,
     B::Error: Into<StdError> + Send + 'static,

@@ -58,6 +58,7 @@ impl PeerServerState {
             return Err(RequestError::new(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
         }
         let (queue, messages) = mpsc::channel(QUEUE);
+        self.shared.handle.set_takes_extensions(from, headers::takes_extensions(headers));
         let checks_term = headers::checks_term(headers);
         self.send_to_driver(PeerInput::StreamOpened { peer: from, channel, queue, checks_term })
             .await?;

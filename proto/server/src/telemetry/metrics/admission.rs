@@ -7,6 +7,7 @@ pub(super) struct AdmissionMetrics {
     memory: IntGauge,
     limit: IntGauge,
     total: IntCounterVec,
+    redirected: IntCounterVec,
     clients: IntGaugeVec,
 }
 
@@ -32,6 +33,13 @@ impl AdmissionMetrics {
                 "Times that a call waited or was refused, by what was short.",
                 ["resource", "outcome"]
             ),
+            redirected: metric!(
+                registry,
+                IntCounterVec,
+                "keel_redirected_total",
+                "Calls and streams that were sent to another endpoint because this member was sick.",
+                ["kind"]
+            ),
             clients: metric!(
                 registry,
                 IntGaugeVec,
@@ -47,6 +55,11 @@ impl super::Metrics {
     /// Counts a call that had to wait, or was refused.
     pub(crate) fn held_back(&self, resource: &str, outcome: &str) {
         self.0.admission.total.with_label_values(&[resource, outcome]).inc();
+    }
+
+    /// Counts redirected calls or streams.
+    pub(crate) fn redirected(&self, kind: &str, count: usize) {
+        self.0.admission.redirected.with_label_values(&[kind]).inc_by(count as u64);
     }
 
     /// Sets the gauges of the clients' memory before a scrape.
