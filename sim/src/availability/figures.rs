@@ -58,6 +58,7 @@ impl Monitor {
         let first_write = self.writes().filter(|it| it.code == Code::Ok).map(|it| it.ended).min();
         let first_fault = self.phases.get(1).map(|phase| phase.from);
         let from = first_write.into_iter().chain(first_fault).min().unwrap_or_default();
+        let from = from.max(Instant(0).after(self.knobs.measure_from));
         let calls = || self.calls.iter().filter(|call| call.begun >= from);
         Availability {
             calls: calls().count() as u64,

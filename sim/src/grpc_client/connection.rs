@@ -1,7 +1,8 @@
 //! A client's HTTP/2 connection to a member.
 
 use super::Testbed;
-use http::{Request, Response};
+use http::header::USER_AGENT;
+use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -17,7 +18,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection for generated gRPC clients.
 #[derive(Clone)]
-pub(crate) struct Connection(SendRequest<Body>);
+pub(crate) struct Connection {
+    sender: SendRequest<Body>,
+    is_like_go: bool,
+}
 
 impl Connection {
     pub(crate) async fn open<T: Testbed>(testbed: &T, member: usize) -> io::Result<Connection> {
@@ -45,12 +49,17 @@ impl Connection {
             // Pending requests get the error as well.
             let _ = connection.await;
         });
-        Ok(Connection(sender))
+        Ok(Connection { sender, is_like_go: false })
+    }
+
+    /// The same connection with the headers of Go's client, for a caller that follows redirections as that does.
+    pub(super) fn like_go(self) -> Connection {
+        Connection { is_like_go: true, ..self }
     }
 
     /// Whether the connection accepts requests.
     pub(crate) fn is_open(&self) -> bool {
-        !self.0.is_closed()
+        !self.sender.is_closed()
     }
 }
 
@@ -60,11 +69,17 @@ impl Service<Request<Body>> for Connection {
     type Future = Pin<Box<dyn Future<Output = Result<Response<Incoming>, hyper::Error>>>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
-        self.0.poll_ready(cx)
+        self.sender.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.is_like_go {
+            request
+                .headers_mut()
+                .insert(USER_AGENT, HeaderValue::from_static("keel-sim grpc-go/1"));
+            request.headers_mut().insert("client-api-version", HeaderValue::from_static("3.7"));
+        }
+        Box::pin(self.sender.send_request(request))
     }
 }
 

@@ -17,6 +17,10 @@ use tonic::{Code, Status};
 pub(crate) const QUIET_SUCCESSES: u64 = 3;
 /// Pause between two attempts.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// The error after which Go's client repeats any call, how often it tries, and its pause.
+const NEVER_SENT: &str = "there is no connection available";
+const ATTEMPTS_MAX: usize = 100;
+const GO_BACKOFF: Duration = Duration::from_millis(25);
 
 /// What the clients of a run share.
 #[derive(Default)]
@@ -114,25 +118,48 @@ impl<T: Testbed> LoadClient<T> {
     /// Tries members until one of them responds. A write that may have happened is not retried here.
     async fn send(&mut self, operation: usize, call: &Call) -> Result<Outcome, Status> {
         let is_read = matches!(call, Call::Get { .. } | Call::SerializableGet { .. });
+        let deadline = tokio::time::Instant::now() + self.testbed.knobs().timeout;
+        let mut redirections = 0;
+        self.member = self.any_member();
         loop {
-            self.member = *self.model.random.pick(&self.testbed.endpoints());
             if let Some(connection) = self.connection().await {
                 self.testbed.on_send(operation, self.member);
-                match send_call(connection, call, self.testbed.knobs().timeout).await {
+                match send_call(connection, call, deadline - tokio::time::Instant::now()).await {
                     // A balancer has made its own retries.
                     response if self.testbed.is_balanced() => return response,
+                    Err(status) if status.message() == NEVER_SENT => {
+                        redirections += 1;
+                        if redirections == ATTEMPTS_MAX {
+                            return Err(status);
+                        }
+                        self.follow_redirection(redirections).await;
+                        continue;
+                    }
                     Err(status) if is_read && status.code() == Code::Unavailable => {}
                     response => return response,
                 }
             }
             sleep(BACKOFF).await;
+            self.member = self.any_member();
+        }
+    }
+
+    fn any_member(&mut self) -> usize {
+        *self.model.random.pick(&self.testbed.endpoints_of(self.number))
+    }
+
+    /// Like Go's client, it takes the next endpoint, and pauses once it has tried a majority.
+    async fn follow_redirection(&mut self, attempt: usize) {
+        self.member = self.testbed.endpoint_after(self.number, self.member);
+        if attempt.is_multiple_of(self.testbed.endpoints_of(self.number).len() / 2 + 1) {
+            sleep(GO_BACKOFF).await;
         }
     }
 
     async fn connection(&mut self) -> Option<Connection> {
         if !self.connections.get(&self.member).is_some_and(Connection::is_open) {
             let connection = Connection::open(&self.testbed, self.member).await.ok()?;
-            self.connections.insert(self.member, connection);
+            self.connections.insert(self.member, connection.like_go());
         }
         self.connections.get(&self.member).cloned()
     }

@@ -34,6 +34,17 @@ pub(crate) trait Testbed {
     /// The members to which clients send requests: at least one, in ascending order.
     fn endpoints(&self) -> Vec<usize>;
 
+    /// Those that the client or session with this number knows.
+    fn endpoints_of(&self, client: usize) -> Vec<usize> {
+        let all = self.endpoints();
+        if self.knobs().one_endpoint > 0 { vec![all[client % all.len()]] } else { all }
+    }
+
+    fn endpoint_after(&self, client: usize, member: usize) -> usize {
+        let endpoints = self.endpoints_of(client);
+        endpoints.iter().copied().find(|next| *next > member).unwrap_or(endpoints[0])
+    }
+
     /// Whether a balancer behind [`Testbed::dial`] chooses the member.
     fn is_balanced(&self) -> bool {
         false

@@ -175,12 +175,11 @@ impl<T: Testbed> Session<T> {
     }
 
     async fn connect(&self, member: usize) -> Result<Connection, Status> {
-        Ok(Connection::with_keepalive(&self.testbed, member, None).await?)
+        Ok(Connection::with_keepalive(&self.testbed, member, None).await?.like_go())
     }
 
     fn member_after(&self, member: usize) -> usize {
-        let endpoints = self.testbed.endpoints();
-        endpoints.iter().copied().find(|next| *next > member).unwrap_or(endpoints[0])
+        self.testbed.endpoint_after(self.number, member)
     }
 
     async fn sleep_until(&self, time: Instant) {

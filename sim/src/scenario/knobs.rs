@@ -70,6 +70,10 @@ knobs! {
     "strict", strict: u64 as u64 = 1, on EVERYWHERE;
     /// Number of clients that read and write. Each call goes to a random member.
     "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | REAL;
+    /// Whether each client and session knows only one member, as an API server under kubeadm does: 0 or 1.
+    "one-endpoint", one_endpoint: u64 as u64 = 0, in 0..=1, on WORLD | REAL;
+    /// The share of calls served and the longest gap count from this time on.
+    "measure-from", measure_from: Duration as Duration = Duration::ZERO, on EVERYWHERE;
     /// Number of clients that watch.
     "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | REAL;
     /// Number of clients that keep a lease alive and watch all keys, spread over the members.

@@ -258,7 +258,9 @@ impl Walk {
         }
         let input = match what {
             // It was sent to the previous process of this member, which was of a newer release.
-            NetworkEvent::Message { message, .. } if member.old && message.is_for_one_term() => {
+            NetworkEvent::Message { message, .. }
+                if member.old && (message.is_for_one_term() || message.is_extension()) =>
+            {
                 return Ok(());
             }
             NetworkEvent::Message { from, message } => {
@@ -274,6 +276,10 @@ impl Walk {
                 // An older release does not support the check.
                 let checks = !self.members[peer].old && !member.old;
                 self.step_member(to, Some(Input::PeerChecksTerm { peer: Walk::id(peer), checks }))?;
+                self.step_member(
+                    to,
+                    Some(Input::PeerTakesExtensions { peer: Walk::id(peer), takes: checks }),
+                )?;
                 Input::LinkUp { peer: Walk::id(peer), version: self.members[peer].version.clone() }
             }
             NetworkEvent::Lost { peer } => Input::Lost { peer: Walk::id(peer) },

@@ -32,6 +32,10 @@ impl Walk {
         if life.planner.is_disk_full() {
             life.planner.set_free_space(self.members[at].device.free_bytes());
             life.planner_has_input = true;
+            if !life.planner.is_disk_full() {
+                life.node.step(clock, Input::DiskFreed);
+                completed = true;
+            }
         }
         life.planner.tick(clock);
         life.planner.set_time(self.date());

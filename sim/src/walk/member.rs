@@ -233,7 +233,7 @@ impl Walk {
         let clock = self.members[at].clock.reading_at(self.now);
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
         if let Some(input) = input {
-            if matches!(input, Input::Peer { .. }) {
+            if matches!(&input, Input::Peer { message, .. } if !message.is_extension()) {
                 life.last_contact = self.now;
             }
             life.node.step(clock, input);
