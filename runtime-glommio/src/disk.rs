@@ -11,8 +11,7 @@
 //! batch is durable. Operations that block and have no counterpart in glommio's ring, such as the
 //! creation of a segment that was not prepared in time, run on a thread.
 //!
-//! If direct I/O is not possible, the disk copies batches into the page cache, as for the tokio
-//! runtime, and the ring syncs them.
+//! If direct I/O is not possible, that thread copies batches into the page cache, and the ring syncs them.
 
 use crate::direct_log::{DirectSegment, is_direct_io_unavailable};
 use crate::net::to_io_error;
@@ -20,15 +19,13 @@ use bytes::Bytes;
 use glommio::io::BufferedFile;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_host::disk::{Completion, DiskFailure, LogFiles, LogLane, after_a_failure};
-use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::os::fd::{FromRawFd, IntoRawFd};
-use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
 
-/// The operations of a plan that are left after its writes, or the error that has already occurred.
+/// The operations of a plan, or the error that has already occurred.
 type PlanRest = Result<Vec<DiskOp>, DiskFailure>;
 
 /// Creates a log lane on the ring of the calling executor. It ends when the disk drops it. This
@@ -42,24 +39,18 @@ pub fn ring_lane(
     report: mpsc::UnboundedSender<Completion>,
 ) -> Result<Box<dyn LogLane>, DiskFailure> {
     let (plans, inbox) = mpsc::unbounded_channel();
-    let writes = Rc::new(Cell::new(true));
-    let commits = CommitTask { direct_io: Rc::clone(&writes), tail: None, last_synced: None };
+    let commits = CommitTask { direct_io: true, tail: None, last_synced: None };
     glommio::spawn_local(commits.carry_out_plans(Arc::downgrade(&files), inbox, report)).detach();
-    Ok(Box::new(RingLane { plans, direct_io: writes }))
+    Ok(Box::new(RingLane { plans }))
 }
 
 /// The disk's side of the lane.
 #[derive(Debug)]
 struct RingLane {
     plans: mpsc::UnboundedSender<(u64, PlanRest)>,
-    direct_io: Rc<Cell<bool>>,
 }
 
 impl LogLane for RingLane {
-    fn writes(&self) -> bool {
-        self.direct_io.get()
-    }
-
     fn submit(&mut self, plan: u64, rest: PlanRest) {
         self.plans.send((plan, rest)).expect("the task ends only when this end is gone");
     }
@@ -68,7 +59,7 @@ impl LogLane for RingLane {
 /// Carries out plans of the log, one at a time.
 struct CommitTask {
     /// Whether direct I/O is in use. It is until the first batch for which it is not possible.
-    direct_io: Rc<Cell<bool>>,
+    direct_io: bool,
     /// The segment that batches are written to.
     tail: Option<DirectSegment>,
     /// The file that was synced last, and its counterpart on the ring.
@@ -110,7 +101,7 @@ impl CommitTask {
         let mut durable = None;
         for op in ops {
             match op {
-                DiskOp::Write { file, at, bytes } if self.direct_io.get() => {
+                DiskOp::Write { file, at, bytes } if self.direct_io => {
                     run_blocking(files, std::mem::take(&mut slow)).await?;
                     durable = self.write(&**files, file, at, &bytes).await?.then_some(file);
                     if durable.is_none() {
@@ -150,10 +141,10 @@ impl CommitTask {
         };
         match wrote.await {
             Ok(()) => {}
-            Err(error) if is_direct_io_unavailable(&error) => self.direct_io.set(false),
+            Err(error) if is_direct_io_unavailable(&error) => self.direct_io = false,
             Err(error) => return Err(files.failure("write", file, error)),
         }
-        Ok(self.direct_io.get())
+        Ok(self.direct_io)
     }
 
     /// Syncs a file. The ring passes the sync to the kernel, and no thread of this process waits.

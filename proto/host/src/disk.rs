@@ -1,7 +1,7 @@
 //! The disk as the server sees it: it executes plans and reports when each is complete.
 
 use crate::etcd_files::EtcdFiles;
-use crate::{Failure, REPAIR_ADVICE};
+use crate::{BoxedTask, Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
 use keel_core::mvcc::ReadAhead;
@@ -21,6 +21,10 @@ use tokio::sync::mpsc;
 
 /// The error number of a device that failed, for which there is no `ErrorKind`.
 const EIO: i32 = 5;
+
+/// Work with a spill, which blocks on the disk. It needs no particular executor.
+#[doc(hidden)]
+pub type SpillJob = Box<dyn FnOnce(io::Result<Box<dyn Spill>>) -> BoxedTask + Send>;
 
 /// A completed plan.
 #[derive(Debug)]
@@ -96,6 +100,12 @@ pub trait Disk: 'static {
     /// The system's error.
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
         Ok(Box::new(MemorySpill::default()))
+    }
+
+    /// Runs a job with a new spill, on another thread if that can block. Returns what the caller has to poll.
+    #[doc(hidden)]
+    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
+        job(self.spill())
     }
 
     /// Moves all files aside, where nothing reads them, and records durably that the disk is not
@@ -224,6 +234,10 @@ impl Disk for Box<dyn PolledDisk> {
         (**self).spill()
     }
 
+    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
+        (**self).run_with_spill(job)
+    }
+
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         (**self).set_aside()
     }
@@ -306,13 +320,13 @@ pub enum CommitMethod {
 /// Executes the log's plans on a real disk: each runtime may wait for a device in its own way.
 /// Plans are executed one by one, in the order of their submission.
 pub trait LogLane: fmt::Debug {
-    /// Whether the lane writes the next plan's batches itself. Otherwise they are copied into the
-    /// page cache before it gets the plan, while no other plan is in flight.
+    /// Whether the lane writes the next plan's batches itself.
+    #[deprecated(note = "a lane gets all operations of a plan")]
     fn writes(&self) -> bool {
         false
     }
 
-    /// Queues the remaining operations of a plan, or the error with which it has failed already.
+    /// Queues the operations of a plan, or the error with which it has failed already.
     fn submit(&mut self, plan: u64, rest: Result<Vec<DiskOp>, DiskFailure>);
 }
 

@@ -193,40 +193,54 @@ fn retry_while_in_use(
 /// Names the file that cannot be opened.
 pub fn open_logger(log: &LogConfig) -> Result<Logger, Failure> {
     let clock = SystemClock::new();
-    let sinks = log.outputs.iter().map(|output| open_sink("--log-outputs", output, &clock));
+    let sinks = log.outputs.iter().map(|output| open_sink("--log-outputs", output, &clock, queued));
     let sinks = sinks.collect::<Result<_, _>>()?;
     Ok(Logger::new(log.level, log.format, clock, sinks))
 }
 
-fn open_sink(flag: &str, output: &LogOutput, clock: &SystemClock) -> Result<LogSink, Failure> {
-    Ok(match output {
-        LogOutput::Stderr => standard_stream_sink(io::stderr())?,
+/// Makes the sink for a regular file.
+type FileSink = fn(Box<dyn Write + Send>) -> Result<LogSink, Failure>;
+
+fn open_sink(
+    flag: &str,
+    output: &LogOutput,
+    clock: &SystemClock,
+    file_sink: FileSink,
+) -> Result<LogSink, Failure> {
+    match output {
+        LogOutput::Stderr => standard_stream_sink(io::stderr(), file_sink),
         // Stdout is flushed at the end of each line.
-        LogOutput::Stdout => standard_stream_sink(io::stdout())?,
-        LogOutput::Journal => Box::new(JournalSink::open(Path::new(journal::SOCKET))?),
+        LogOutput::Stdout => standard_stream_sink(io::stdout(), file_sink),
+        LogOutput::Journal => Ok(Box::new(JournalSink::open(Path::new(journal::SOCKET))?)),
         LogOutput::File(path) => {
             let file = OpenOptions::new().append(true).create(true).open(path);
-            Box::new(file.map_err(|error| unopened(flag, path, &error))?)
+            file_sink(Box::new(file.map_err(|error| unopened(flag, path, &error))?))
         }
         LogOutput::Rotated(path, rotation) => {
             let log = RotatingFile::open(path, *rotation, clock.unix());
             let log = log.map_err(|error| unopened(flag, path, &error))?;
-            Box::new(RotatingSink { log, clock: clock.clone() })
+            file_sink(Box::new(RotatingSink { log, clock: clock.clone() }))
         }
-    })
+    }
+}
+
+/// A pipe's reader or a file system may stall, and must not stall the member, so a thread writes.
+fn queued(output: Box<dyn Write + Send>) -> Result<LogSink, Failure> {
+    Ok(Box::new(QueuedSink::start(output)?))
 }
 
 fn unopened(flag: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::new(format!("{flag}: cannot open {}: {error}", path.display()))
 }
 
-/// A standard stream as an output of the log. A regular file is written to directly. The reader of
-/// a pipe or terminal may stall, and must not stall the member, so a thread writes to those.
-fn standard_stream_sink(stream: impl Write + AsFd + Send + 'static) -> Result<LogSink, Failure> {
+fn standard_stream_sink(
+    stream: impl Write + AsFd + Send + 'static,
+    file_sink: FileSink,
+) -> Result<LogSink, Failure> {
     let kind = fstat(&stream).map(|stat| FileType::from_raw_mode(stat.st_mode));
     match kind {
-        Ok(FileType::RegularFile) => Ok(Box::new(stream)),
-        _ => Ok(Box::new(QueuedSink::start(Box::new(stream))?)),
+        Ok(FileType::RegularFile) => file_sink(Box::new(stream)),
+        _ => queued(Box::new(stream)),
     }
 }
 

@@ -1,15 +1,14 @@
 //! The disk: carries out the planner's plans and reports when each is done.
 //!
 //! ```text
-//!   driver ──submit(plan)──► Log:  mapped tail, or pwrite ────► helper thread: fdatasync ─┐
+//!   driver ──submit(plan)──► Log:  helper thread: mapped tail or pwrite, then fdatasync ──┐
 //!                            Bulk: helper thread: paced pieces, rename, unlink, sync ─────┤
 //!   driver ◄──────────────────────────── done() ◄─────────────────────────────────────────┘
 //! ```
 //!
-//! A commit's bytes are copied on the driver's thread, which is safe since a batch never touches a
-//! page that a running sync covers; only the sync runs on another thread. Everything that no commit
-//! waits for is written in small, paced pieces, since a bulk flush delays commits by a factor of
-//! 20. A failed operation is never retried.
+//! The driver's thread writes nothing: even a copy into the page cache waits while a file system is frozen.
+//! Everything that no commit waits for is written in small, paced pieces, since a bulk flush delays commits
+//! by a factor of 20. A failed operation is never retried.
 
 mod bulk;
 mod cores;
@@ -23,6 +22,7 @@ mod pace;
 mod presence;
 mod recycled;
 mod removed;
+mod spill_threads;
 mod worker;
 
 use crate::data_dir::{DataDir, MEMBER_DIR};
@@ -35,14 +35,14 @@ pub use fault::name_unreadable_files;
 use files::Files;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::wal::GroupCommit;
-use keel_host::Failure;
-use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
+use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
+use keel_host::{BoxedTask, Failure};
 use keel_wire::files::Spill;
-use map::{MappedFile, MappedTail};
+use map::MappedFile;
 use presence::PresenceCheck;
+use spill_threads::SpillThreads;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -54,17 +54,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use worker::Worker;
 
-/// What a mapped write may make dirty beyond its own pages: the block with the file's times, and one more. More
-/// means large folios, which another program's read-ahead has left.
-const METADATA_BYTES: usize = 2 * keel_core::limits::PAGE;
-
 /// The production disk: a directory, helper threads, and the log's tail mapped into memory. It does
 /// not depend on an executor: another runtime may supply the lane that makes commits durable.
 #[derive(Debug)]
 pub struct MapDisk {
     files: Arc<Files>,
     etcd_files: Arc<EtcdFilesOnDisk>,
-    tail: Option<MappedTail>,
     /// Mappings of state files. The key history refers to slices of them.
     mapped: BTreeMap<File, MappedFile>,
     log: Box<dyn LogLane>,
@@ -73,8 +68,7 @@ pub struct MapDisk {
     completions: mpsc::UnboundedReceiver<Completion>,
     /// Plans of the log lane that are not completed.
     log_plans_in_flight: usize,
-    /// A plan that was completed during `submit`, until [`Disk::done`] returns it.
-    immediate_completion: Option<Completion>,
+    spills: SpillThreads,
 }
 
 impl MapDisk {
@@ -109,14 +103,13 @@ impl MapDisk {
         Ok(MapDisk {
             etcd_files: Arc::new(EtcdFilesOnDisk::new(Arc::clone(&files))),
             files,
-            tail: None,
             mapped,
             log,
             bulk,
             _presence: presence,
             completions: ends,
             log_plans_in_flight: 0,
-            immediate_completion: None,
+            spills: SpillThreads::default(),
         })
     }
 
@@ -124,54 +117,6 @@ impl MapDisk {
     #[must_use]
     pub fn method(&self) -> CommitMethod {
         self.files.method()
-    }
-
-    /// Carries out the writes at the head of a log plan on this thread, unless the lane does its
-    /// own writes. Returns how many operations were carried out.
-    fn write_batches_inline(&mut self, ops: &[DiskOp]) -> Result<usize, DiskFailure> {
-        if self.log.writes() {
-            return Ok(0);
-        }
-        for (at, op) in ops.iter().enumerate() {
-            let DiskOp::Write { file, at: offset, bytes } = op else { return Ok(at) };
-            self.write_batch(*file, *offset, bytes)?;
-        }
-        Ok(ops.len())
-    }
-
-    fn write_batch(&mut self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
-        self.tail.take_if(|tail| tail.file() != file);
-        let (method, len) = (self.method(), pieces.iter().map(Bytes::len).sum());
-        let is_auto = method == CommitMethod::Auto;
-        if method == CommitMethod::Pwrite || is_auto && !self.files.is_mappable(file) {
-            return self.files.write(file, at, pieces);
-        }
-        let tail = self.tail(file)?;
-        let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
-        // A large batch would take a fault for each of its pages.
-        let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
-            tail.write(at, pieces) <= len + METADATA_BYTES
-        } else {
-            self.files.write(file, at, pieces)?;
-            is_fit
-        };
-        if !is_mappable {
-            self.files.mark_unmappable(file);
-        }
-        Ok(())
-    }
-
-    /// The mapped tail of the log. Only one segment is mapped for writing: naming another one
-    /// replaces it.
-    fn tail(&mut self, file: File) -> Result<&mut MappedTail, DiskFailure> {
-        let stale = self.tail.as_ref().is_none_or(|tail| tail.file() != file);
-        if stale {
-            let handle = self.files.handle(file)?;
-            let tail =
-                MappedTail::map(file, handle).map_err(|e| self.files.failure("map", file, e))?;
-            self.tail = Some(tail);
-        }
-        Ok(self.tail.as_mut().expect("the segment was mapped above"))
     }
 }
 
@@ -223,7 +168,7 @@ impl Disk for MapDisk {
         Ok(bytes)
     }
 
-    fn submit(&mut self, mut plan: Plan) {
+    fn submit(&mut self, plan: Plan) {
         for op in &plan.ops {
             if let DiskOp::Remove { file } = op {
                 // Slices that are still in use keep the mapping, and so the bytes, alive.
@@ -235,22 +180,17 @@ impl Disk for MapDisk {
         }
         let bytes = plan.ops.iter().map(DiskOp::written).sum();
         self.files.count_logged(bytes);
-        // Behind another plan nothing may be copied yet: that plan may have to publish files first.
-        let first = self.log_plans_in_flight == 0;
         self.log_plans_in_flight += 1;
-        let copied = if first { self.write_batches_inline(&plan.ops) } else { Ok(0) };
-        match copied.map(|copied| plan.ops.split_off(copied)) {
-            // Nothing is left that blocks, so no other thread is needed.
-            Ok(rest) if first && rest.is_empty() => {
-                self.immediate_completion =
-                    Some(Completion { plan: plan.id, lane: Lane::Log, result: Ok(()) });
-            }
-            rest => self.log.submit(plan.id, rest),
-        }
+        self.log.submit(plan.id, Ok(plan.ops));
     }
 
     fn writes_on_submit(&self) -> bool {
-        !self.log.writes()
+        false
+    }
+
+    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
+        self.spills.start(self.files.dir().path().join(MEMBER_DIR), job);
+        Box::pin(std::future::ready(()))
     }
 
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
@@ -261,7 +201,7 @@ impl Disk for MapDisk {
 
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         assert_eq!(self.log_plans_in_flight, 0, "a disk at work is not set aside");
-        self.tail = None;
+        self.files.unmap_tail();
         self.mapped.clear();
         self.etcd_files.forget_all();
         self.files.set_aside()
@@ -285,7 +225,7 @@ impl Disk for MapDisk {
 
     fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
         assert_eq!(self.log_plans_in_flight, 0, "a disk at work loses no files");
-        self.tail = None;
+        self.files.unmap_tail();
         self.mapped.clear();
         self.files.remove_all()
     }
@@ -309,15 +249,8 @@ impl Disk for MapDisk {
 
 impl PolledDisk for MapDisk {
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion> {
-        let end = match self.immediate_completion.take() {
-            Some(end) => end,
-            None => {
-                let end = ready!(self.completions.poll_recv(cx));
-                end.expect("a disk's threads live as long as it")
-            }
-        };
-        // A failed plan stays counted. So no later plan is copied here, and the helper thread fails
-        // every one of them.
+        let end = ready!(self.completions.poll_recv(cx));
+        let end = end.expect("a disk's threads live as long as it");
         match (end.lane, &end.result) {
             (Lane::Log, Ok(())) => self.log_plans_in_flight -= 1,
             (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),

@@ -1,15 +1,16 @@
 //! The production disk: the common suite, and tests that need real files.
 
-use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::limits::SEGMENT_BYTES;
-use keel_host::disk::CommitMethod;
+use keel_host::disk::{CommitMethod, Completion, DiskFailure, LogFiles, LogLane};
 use keel_runtime_testing::{disk_suite as suite, skipped};
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
 
 fn open(path: &Path, backend: CommitMethod) -> MapDisk {
     MapDisk::open(suite::lock(|| DataDir::lock(path)), backend)
@@ -40,30 +41,68 @@ fn their_mixture_passes_the_suite() {
     passes_the_suite(CommitMethod::Auto);
 }
 
-/// What the kernel counts for this thread; `syscw` are its calls that write.
+/// What the kernel counts for this thread; `wchar` are the bytes of its calls that write.
 fn io_count(name: &str) -> u64 {
     let counts = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
     let count = counts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     count.expect("it counts writes").parse().expect("a number")
 }
 
+/// A lane on the test's thread, so that [`io_count`] sees its work.
+struct InlineLane(Arc<dyn LogFiles>, mpsc::UnboundedSender<Completion>);
+
+impl std::fmt::Debug for InlineLane {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("InlineLane")
+    }
+}
+
+impl LogLane for InlineLane {
+    fn submit(&mut self, plan: u64, ops: Result<Vec<DiskOp>, DiskFailure>) {
+        let lane = Lane::Log;
+        let result = ops.and_then(|ops| ops.iter().try_for_each(|op| self.0.carry_out(lane, op)));
+        self.1.send(Completion { plan, lane, result }).expect("the disk is open");
+    }
+}
+
+#[test]
+fn the_calling_thread_writes_neither_commits_nor_spills() {
+    for method in [CommitMethod::Map, CommitMethod::Pwrite] {
+        let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
+        let (mut disk, file) = (open(home.path(), method), File::Segment(1));
+        let written = || ["wchar", "write_bytes"].map(io_count);
+        let before = written();
+        let make = vec![DiskOp::Allocate { file, len: 4096 }, DiskOp::Publish { file }];
+        block_on(suite::must(&mut disk, Lane::Bulk, make));
+        let write = DiskOp::Write { file, at: 0, bytes: vec![vec![7; 4096].into()] };
+        block_on(suite::must(&mut disk, Lane::Log, vec![write]));
+        let (done, spilled) = oneshot::channel();
+        block_on(disk.run_with_spill(Box::new(|spill| {
+            Box::pin(async { drop(done.send(spill.and_then(|mut it| it.append(b"state")))) })
+        })));
+        block_on(spilled).expect("the job runs").expect("there is room");
+        assert_eq!(written(), before, "{method:?}");
+    }
+}
+
 #[test]
 fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     // Other file systems keep their pages in memory, or copy on write.
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
-    let mut disk = open(home.path(), CommitMethod::Auto);
+    let dir = suite::lock(|| DataDir::lock(home.path()));
+    let disk = MapDisk::with_lane(dir, CommitMethod::Auto, |files, report| {
+        Ok(Box::new(InlineLane(files, report)))
+    });
+    let mut disk = disk.expect("the test's directory can be used");
     let kind = rustix::fs::statfs(home.path()).expect("it exists").f_type;
     if ![0xef53, 0x5846_5342].contains(&kind) || rustix::param::page_size() != 4096 {
         return skipped("the build's directory is neither on ext4 nor on XFS with pages of 4 KiB");
     }
     let is_mapped = |disk: &mut MapDisk, number, page: u64, len| {
-        let (file, before) = (File::Segment(number), io_count("syscw"));
+        let (file, before) = (File::Segment(number), io_count("wchar"));
         let write = DiskOp::Write { file, at: page * 4096, bytes: vec![vec![7; len].into()] };
-        disk.submit(Plan { id: 0, lane: Lane::Log, ops: vec![write] });
-        let is_mapped = io_count("syscw") == before;
-        block_on(disk.done()).result.expect("the disk works");
-        block_on(suite::must(disk, Lane::Log, vec![DiskOp::Sync { file }]));
-        is_mapped
+        block_on(suite::must(disk, Lane::Log, vec![write, DiskOp::Sync { file }]));
+        io_count("wchar") == before
     };
     make_segment(&mut disk, home.path(), 1);
     assert!(is_mapped(&mut disk, 1, 100, 4096));

@@ -38,7 +38,10 @@ pub fn start_audit_log(outputs: &[LogOutput], writer: AuditWriter) -> Result<(),
 }
 
 fn open(output: &LogOutput) -> Result<LogSink, Failure> {
-    let LogOutput::File(path) = output else { return open_sink(FLAG, output, &SystemClock::new()) };
+    let LogOutput::File(path) = output else {
+        // The audit log has its own queue and thread.
+        return open_sink(FLAG, output, &SystemClock::new(), |file| Ok(Box::new(file)));
+    };
     let file = private_file::open(path).map_err(|error| unopened(FLAG, path, &error))?;
     Ok(Box::new(AuditFile { path: path.clone(), file }))
 }

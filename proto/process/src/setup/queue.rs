@@ -1,5 +1,5 @@
-//! A log output that may stall, such as a pipe that is not read. A separate thread writes the
-//! lines, so that no other thread waits for the reader.
+//! A log output that may stall, such as a pipe that is not read or a file on a frozen file system. A separate
+//! thread writes the lines, so that no other thread waits.
 
 use keel_host::Failure;
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ impl QueueState {
                 return;
             }
             for line in lines {
-                // A closed pipe must not stop the member.
+                // A closed pipe or a full disk must not stop the member.
                 let _ = output.write_all(&line);
                 self.lock().bytes -= line.len();
                 self.changed.notify_all();

@@ -1,8 +1,9 @@
 //! The disk's five operations on the files of one data directory. Any thread may carry them out.
 
 mod aside;
+mod commit;
 
-use super::map::{MappedFile, Readers};
+use super::map::{MappedFile, MappedTail, Readers};
 use super::mappable::{reload_in_pages, suits_mapping};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
@@ -55,7 +56,10 @@ pub(super) struct Files {
     recycled: RecycledSegments,
     dir: DataDir,
     method: CommitMethod,
+    /// The driver takes this lock, too, so it is never held while the file system is asked.
     open: Mutex<BTreeMap<File, OpenFile>>,
+    /// The one segment that is mapped for writing. Only the log's lane uses it.
+    tail: Mutex<Option<MappedTail>>,
     unlinked: UnlinkedFiles,
     write_totals: WriteTotals,
     expected: Arc<ExpectedFiles>,
@@ -87,6 +91,7 @@ impl Files {
             dir,
             method,
             open,
+            tail: Mutex::default(),
             unlinked,
             write_totals,
             expected,
@@ -149,13 +154,13 @@ impl Files {
     }
 
     /// Whether a segment was prepared for commits through a mapping.
-    pub(super) fn is_mappable(&self, file: File) -> bool {
+    fn is_mappable(&self, file: File) -> bool {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.get(&file).is_some_and(|known| known.is_mappable)
     }
 
     /// A segment has lost pages, or has large folios.
-    pub(super) fn mark_unmappable(&self, file: File) {
+    fn mark_unmappable(&self, file: File) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.entry(file).and_modify(|known| known.is_mappable = false);
     }
@@ -239,8 +244,8 @@ impl Files {
 
     /// An open file. Callers compare the `Arc`'s address to detect that the file was replaced.
     pub(super) fn handle(&self, file: File) -> Result<Arc<fs::File>, DiskFailure> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = open.get(&file) {
+        let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = open().get(&file) {
             return Ok(Arc::clone(&known.handle));
         }
         let handle = OpenOptions::new().read(true).write(true).open(self.path(file));
@@ -248,9 +253,9 @@ impl Files {
         // Pages that sequential read-ahead leaves in the page cache make later commits expensive.
         rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::Random)
             .map_err(|e| self.failure("advise on", file, e.into()))?;
-        let opened = open.entry(file).insert_entry(OpenFile::new(handle));
-        self.expected.add(self.path(file), Arc::clone(&opened.get().handle));
-        Ok(Arc::clone(&opened.get().handle))
+        let handle = Arc::clone(&open().entry(file).or_insert(OpenFile::new(handle)).handle);
+        self.expected.add(self.path(file), Arc::clone(&handle));
+        Ok(handle)
     }
 
     /// Maps a file for reading slices of it. While a slice is in use, the file is not truncated.
@@ -271,7 +276,7 @@ impl Files {
                 self.free_unlinked(*file)?;
                 self.allocate(*file, *len)
             }
-            (DiskOp::Write { file, at, bytes }, Lane::Log) => self.write(*file, *at, bytes),
+            (DiskOp::Write { file, at, bytes }, Lane::Log) => self.write_batch(*file, *at, bytes),
             (DiskOp::Write { file, at, bytes }, Lane::Bulk) => self.write_paced(*file, *at, bytes),
             (DiskOp::Sync { file }, _) => {
                 self.sync(*file)?;
@@ -291,7 +296,7 @@ impl Files {
 
     /// Writes pieces one after the other, at full speed. A commit has two pieces for each of its
     /// records, so they go to the kernel in one call.
-    pub(super) fn write(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
+    fn write(&self, file: File, at: u64, pieces: &[Bytes]) -> Result<(), DiskFailure> {
         let filled = pieces.iter().filter(|piece| !piece.is_empty());
         let mut slices: Vec<IoSlice<'_>> = filled.map(|piece| IoSlice::new(piece)).collect();
         write_slices(&*self.handle(file)?, at, &mut slices)

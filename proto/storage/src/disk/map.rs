@@ -71,8 +71,15 @@ impl MappedTail {
         result == 0 && pages.iter().all(|page| page & 1 == 1)
     }
 
-    pub(super) fn file(&self) -> File {
-        self.file
+    pub(super) fn is_of(&self, handle: &Arc<fs::File>) -> bool {
+        Arc::ptr_eq(&self.handle, handle)
+    }
+
+    /// Waits while the file system is frozen, as even an empty write does. A page fault would wait, too, but
+    /// may hold the lock of the address space meanwhile, which all threads need.
+    pub(super) fn wait_until_thawed(&self) {
+        // Errors of the disk are left to the copy and its sync.
+        let _ = self.handle.write_at(&[], 0);
     }
 
     /// Copies pieces to offset `at`, one after the other. Returns the bytes that this has made dirty.

@@ -1,7 +1,7 @@
 //! The driver's part in receiving a snapshot.
 
 use super::Driver;
-use crate::member::links::take_state;
+use crate::member::links::{DatabaseImport, receive_database};
 use crate::member::reception::ReceptionCall;
 use crate::peer::DatabasePart;
 use crate::peer::snapshot::SnapshotAnnouncement;
@@ -9,8 +9,6 @@ use keel_core::Instant;
 use keel_core::state::StateDecoder;
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host};
-use keel_wire::files::Spill;
-use std::io;
 use tokio::sync::{mpsc, oneshot};
 
 impl<H: Host, D: Disk> Driver<H, D> {
@@ -28,10 +26,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
             let task = self.receptions.begin(&mut self.planner, metrics);
             return host.spawn(task.run(time, announced, (first, pieces), answer));
         }
-        let begin = |mut spill: Box<dyn Spill>| spill.append(&first).map(|()| spill);
-        let spill: io::Result<_> = self.disk.spill().and_then(begin);
-        let cluster = self.links.cluster();
-        host.spawn(take_state(time, cluster, announced, pieces, spill, (inputs, metrics), answer));
+        let run = |job| self.disk.run_with_spill(job);
+        let import = DatabaseImport::start(self.links.cluster(), announced, first, run);
+        host.spawn(receive_database(time, import, pieces, (inputs, metrics), answer));
     }
 
     pub(super) fn step_reception(

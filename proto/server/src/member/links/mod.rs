@@ -24,6 +24,7 @@ pub(super) use grpc::GrpcConnection;
 pub use leader_requests::serve_leader_calls;
 pub(super) use snapshot::next_piece;
 pub use snapshot::take as take_state;
+pub(super) use snapshot::{DatabaseImport, receive_database};
 
 use crate::Metrics;
 use crate::peer::headers::PeerIdentity;

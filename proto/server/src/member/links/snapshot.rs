@@ -6,10 +6,12 @@ use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, restored};
 use crate::peer::{DatabasePart, PeerInput, headers};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use keel_core::node::Restored;
 use keel_core::raft::Message;
 use keel_core::state::Checkpoint;
+use keel_host::disk::SpillJob;
 use keel_host::http1::{Connection, read_response_body};
-use keel_host::{Host, Time};
+use keel_host::{BoxedTask, Host, Time};
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::check_names;
 use std::io;
@@ -20,6 +22,9 @@ use tonic::body::Body;
 
 /// The largest page of versions, in bytes.
 const VERSION_PAGE_MAX: usize = 64 * 1024;
+
+/// The pieces of a snapshot that may wait for the disk.
+const QUEUED_PIECES: usize = 4;
 
 /// Sends a snapshot to a peer, and reports whether it has arrived.
 pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: Arc<Checkpoint>) {
@@ -71,24 +76,80 @@ pub async fn take(
     time: impl Time,
     cluster: u64,
     announced: SnapshotAnnouncement,
-    mut pieces: mpsc::Receiver<DatabasePart>,
+    pieces: mpsc::Receiver<DatabasePart>,
     spill: io::Result<Box<dyn Spill>>,
+    reports: (mpsc::Sender<PeerInput>, Metrics),
+    answer: oneshot::Sender<Result<(), String>>,
+) {
+    let import = DatabaseImport::start(cluster, announced, Bytes::new(), |job| job(spill));
+    receive_database(time, import, pieces, reports, answer).await;
+}
+
+/// The job that stores a database and restores its state. It waits for the disk, so it may have its own thread.
+pub(in crate::member) struct DatabaseImport {
+    announced: SnapshotAnnouncement,
+    task: BoxedTask,
+    pieces: mpsc::Sender<DatabasePart>,
+    state: oneshot::Receiver<Result<Restored, String>>,
+}
+
+impl DatabaseImport {
+    pub(in crate::member) fn start(
+        cluster: u64,
+        announced: SnapshotAnnouncement,
+        first: Bytes,
+        run: impl FnOnce(SpillJob) -> BoxedTask,
+    ) -> DatabaseImport {
+        let ((pieces, queued), (done, state)) = (mpsc::channel(QUEUED_PIECES), oneshot::channel());
+        let expected = announced.clone();
+        let import = async move |spill: io::Result<Box<dyn Spill>>| {
+            let mut spill = spill.map_err(|error| error.to_string())?;
+            let database = store(&mut *spill, first, queued).await;
+            let database = database.map_err(|error| error.to_string())?;
+            let state = restored(cluster, &expected, &database, &mut *spill).await;
+            state.map_err(|error| error.to_string())
+        };
+        let task = run(Box::new(|spill| Box::pin(async { drop(done.send(import(spill).await)) })));
+        DatabaseImport { announced, task, pieces, state }
+    }
+}
+
+async fn store(
+    spill: &mut dyn Spill,
+    first: Bytes,
+    mut rest: mpsc::Receiver<DatabasePart>,
+) -> io::Result<Bytes> {
+    spill.append(&first)?;
+    while let DatabasePart::Bytes(bytes) = rest.recv().await.ok_or(io::ErrorKind::UnexpectedEof)? {
+        spill.append(&bytes)?;
+    }
+    spill.share()
+}
+
+/// Feeds an import with the pieces that arrive, and passes its state to the driver.
+pub(in crate::member) async fn receive_database(
+    time: impl Time,
+    DatabaseImport { announced, task, pieces: queue, state }: DatabaseImport,
+    mut pieces: mpsc::Receiver<DatabasePart>,
     (inputs, metrics): (mpsc::Sender<PeerInput>, Metrics),
     answer: oneshot::Sender<Result<(), String>>,
 ) {
     let (transfer, begun) = (metrics.receives_state(announced.from), time.now());
-    let taken = async {
-        let mut spill = spill.map_err(|error| error.to_string())?;
-        while let Some(bytes) = next_piece(&time, &mut pieces).await? {
-            spill.append(&bytes).map_err(|error| error.to_string())?;
+    let feed = async |queue: mpsc::Sender<DatabasePart>| {
+        // An import that has failed closes the queue.
+        while let Ok(room) = queue.reserve().await {
+            let Some(bytes) = next_piece(&time, &mut pieces).await? else {
+                room.send(DatabasePart::End);
+                metrics.snapshot_stored(time.now().since(begun));
+                break;
+            };
+            room.send(DatabasePart::Bytes(bytes));
         }
-        let database = spill.share().map_err(|error| error.to_string())?;
-        metrics.snapshot_stored(time.now().since(begun));
         let _applying = metrics.applies_snapshot();
-        let state = restored(cluster, &announced, &database, &mut *spill).await;
-        state.map_err(|error| error.to_string())
+        state.await.map_err(|_| String::from("cannot start a thread for the snapshot"))?
     };
-    match taken.await {
+    let (state, ()) = futures_util::future::join(feed(queue), task).await;
+    match state {
         Ok(state) => {
             transfer.arrived(time.now().since(begun).as_secs_f64());
             let SnapshotAnnouncement { from, term, .. } = announced;

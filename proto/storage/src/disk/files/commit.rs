@@ -1,0 +1,51 @@
+//! Writes a commit's batch: through the mapped tail of the log, or with `pwrite`.
+
+use super::Files;
+use crate::disk::map::MappedTail;
+use bytes::Bytes;
+use keel_core::disk::File;
+use keel_core::limits::PAGE;
+use keel_core::wal::GroupCommit;
+use keel_host::disk::{CommitMethod, DiskFailure};
+use std::sync::PoisonError;
+
+/// What a mapped write may make dirty beyond its own pages: the block with the file's times, and one more. More
+/// means large folios, which another program's read-ahead has left.
+const METADATA_BYTES: usize = 2 * PAGE;
+
+impl Files {
+    pub(super) fn write_batch(
+        &self,
+        file: File,
+        at: u64,
+        pieces: &[Bytes],
+    ) -> Result<(), DiskFailure> {
+        let handle = self.handle(file)?;
+        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.take_if(|tail| !tail.is_of(&handle));
+        let is_auto = self.method == CommitMethod::Auto;
+        if self.method == CommitMethod::Pwrite || is_auto && !self.is_mappable(file) {
+            return self.write(file, at, pieces);
+        }
+        let mapped = tail.take().map_or_else(|| MappedTail::map(file, handle), Ok);
+        let tail = tail.insert(mapped.map_err(|e| self.failure("map", file, e))?);
+        let len = pieces.iter().map(Bytes::len).sum();
+        tail.wait_until_thawed();
+        let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
+        // A large batch would take a fault for each of its pages.
+        let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
+            tail.write(at, pieces) <= len + METADATA_BYTES
+        } else {
+            self.write(file, at, pieces)?;
+            is_fit
+        };
+        if !is_mappable {
+            self.mark_unmappable(file);
+        }
+        Ok(())
+    }
+
+    pub(in crate::disk) fn unmap_tail(&self) {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+}
