@@ -1,5 +1,5 @@
 //! Measures the round-trip time to a peer and the difference of the clocks with a small request
-//! every few seconds, like etcd's prober.
+//! every few seconds, like etcd's prober. Logs why a peer cannot be reached.
 
 use super::LinkContext;
 use bytes::Bytes;
@@ -8,18 +8,20 @@ use keel_core::Instant;
 
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::logger::go_duration;
+use keel_host::tls::go_error_text;
 use keel_host::{Host, Time, parse_timestamp};
 use serde_json::Value;
 use std::io;
 use std::time::Duration;
 
+const PATH: &str = "/raft/probing";
 /// The pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// The largest response, in bytes.
 const ANSWER_MAX: usize = 4096;
 /// The largest difference of two clocks without a warning, as in etcd.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
-/// The shortest time between two such warnings, as in etcd.
+/// The shortest time between two warnings of one kind.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The result of a probe.
@@ -31,28 +33,49 @@ struct Measurement {
 /// Sends probes until the link is dropped.
 pub(super) async fn probe<H: Host>(mut way: LinkContext<H>) {
     let mut kept = None;
-    let mut quiet_until = Instant(0);
+    let (mut next_failure_warning, mut next_drift_warning) = (Instant(0), Instant(0));
     loop {
         way.time().sleep(PROBE_INTERVAL).await;
-        let Ok(Ok(measured)) = way.time().within(PROBE_INTERVAL, once(&way, &mut kept)).await
-        else {
-            kept = None;
-            way.failed();
-            continue;
-        };
-        let Some(Measurement { round_trip, drift }) = measured else { continue };
-        way.metrics.round_trip(way.peer, round_trip.as_secs_f64());
-        if drift > DRIFT_MAX && way.time().now() >= quiet_until {
-            quiet_until = way.time().now().after(WARNING_INTERVAL);
-            let fields = [
-                ("round-tripper-name", "ROUND_TRIPPER_RAFT_MESSAGE".into()),
-                ("remote-peer-id", way.peer.to_string().into()),
-                ("clock-drift", go_duration(drift).into()),
-                ("rtt", go_duration(round_trip).into()),
-            ];
-            way.logger.warn("prober found high clock drift", &fields);
+        let probed = way.time().within(PROBE_INTERVAL, once(&way, &mut kept)).await;
+        match probed.unwrap_or_else(|over| Err(over.into())) {
+            Ok(None) => {}
+            Ok(Some(Measurement { round_trip, drift })) => {
+                way.metrics.round_trip(way.peer, round_trip.as_secs_f64());
+                if drift > DRIFT_MAX && is_due(&mut next_drift_warning, way.time().now()) {
+                    let drift = ("clock-drift", go_duration(drift).into());
+                    warn(&way, "prober found high clock drift", drift, round_trip);
+                }
+            }
+            Err(error) => {
+                if is_due(&mut next_failure_warning, way.time().now()) {
+                    let (url, why) = (way.url().unwrap_or_default(), go_error_text(&error));
+                    let error = ("error", format!("Get \"{url}{PATH}\": {why}").into());
+                    warn(&way, "prober detected unhealthy status", error, Duration::ZERO);
+                }
+                kept = None;
+                way.failed();
+            }
         }
     }
+}
+
+/// Whether a warning is due. If so, the next one is put off.
+fn is_due(next: &mut Instant, now: Instant) -> bool {
+    let is_due = now >= *next;
+    if is_due {
+        *next = now.after(WARNING_INTERVAL);
+    }
+    is_due
+}
+
+fn warn<H>(way: &LinkContext<H>, message: &str, finding: (&str, Value), round_trip: Duration) {
+    let fields = [
+        ("round-tripper-name", "ROUND_TRIPPER_RAFT_MESSAGE".into()),
+        ("remote-peer-id", way.peer.to_string().into()),
+        finding,
+        ("rtt", go_duration(round_trip).into()),
+    ];
+    way.logger.warn(message, &fields);
 }
 
 /// Sends one probe; `None` if the peer refuses it.
@@ -69,8 +92,7 @@ async fn once<H: Host>(
     };
     let headers = way.me.request_headers(way.peer);
     let (asked, date) = (way.time().now(), way.time().unix());
-    let response =
-        connection.send(Method::GET, "/raft/probing", headers, full(Bytes::new())).await?;
+    let response = connection.send(Method::GET, PATH, headers, full(Bytes::new())).await?;
     let well = response.status().is_success();
     let body = read_response_body(response, ANSWER_MAX).await?;
     *kept = Some(connection);
