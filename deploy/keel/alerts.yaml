@@ -12,7 +12,42 @@
   labels: {severity: critical}
   annotations:
     summary: "One more failure stops {{ $labels.namespace }}/{{ $labels.job }}."
-    description: "`etcdctl autopilot status` names the members that are missing."
+    description: "`etcdctl autopilot status` names the members that are missing or sick."
+- alert: EtcdAlarm
+  expr: max by (namespace, job, alarm_type) (etcd_debugging_server_alarms{MEMBERS}) > 0
+  for: 1m
+  labels: {severity: critical}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.job }} refuses writes: the alarm {{ $labels.alarm_type }} is raised."
+    description: "NOSPACE: compact, delete keys or raise ETCD_QUOTA_BACKEND_BYTES. CORRUPT: repair the member that `etcdctl alarm list` names."
+- alert: EtcdMemberUnhealthy
+  expr: max by (namespace, job, pod) (keel_member_health{MEMBERS,state="unavailable"} or keel_member_health{MEMBERS,cause=~"disk_full|disk_stalled|leader_unreachable"}) > 0
+  for: 1m
+  labels: {severity: critical}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} does not serve, or cannot help to commit writes."
+    description: "`etcdctl endpoint status --cluster` names the cause. Stop no other member meanwhile."
+- alert: EtcdMemberDegraded
+  expr: max by (namespace, job, pod) (keel_member_health{MEMBERS,state="degraded",cause=~"lagging|cpu_starved|slow_disk|slow_network"}) > 0
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} is slow."
+    description: "`etcdctl endpoint status --cluster` names the cause."
+- alert: EtcdOverloaded
+  expr: sum by (namespace, job, pod) (rate(keel_held_back_total{MEMBERS,outcome="refused"}[5m])) > 0
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps refusing calls as too many."
+    description: "`etcdctl top` shows whose, and what is short."
+- alert: EtcdCertificateExpires
+  expr: min by (namespace, job, file) (keel_certificate_expiry_timestamp_seconds{MEMBERS}) - time() < 21 * 86400
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: "The certificate {{ $labels.file }} of {{ $labels.namespace }}/{{ $labels.job }} has less than three weeks left."
+    description: Renew its Secret. The members need no restart.
 - alert: EtcdNotAsDeclared
   expr: max by (namespace, job) (keel_autopilot_at_rest{MEMBERS}) == 0
   for: 30m

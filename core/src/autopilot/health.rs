@@ -1,6 +1,6 @@
 //! How many failures a cluster can take, and which survivor is best when it has had too many.
 
-use super::{MemberStage, Running, Survey, Wait, majority};
+use super::{MemberStage, Peers, Running, Survey, Wait, majority};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -10,7 +10,7 @@ use alloc::string::String;
 pub struct Health {
     /// The number of voters.
     pub voters: usize,
-    /// The members that answer, follow the leader and have caught up, with learners.
+    /// The members that answer, follow the leader, have caught up and can help to commit, with learners.
     pub healthy: BTreeSet<NodeId>,
     /// How many of those vote.
     pub healthy_voters: usize,
@@ -34,6 +34,18 @@ impl Health {
             cluster.members.keys().copied().filter(is_healthy).collect();
         let healthy_voters = cluster.voters().filter(|(id, _)| healthy.contains(id)).count();
         Health { voters: cluster.voters().count(), healthy, healthy_voters }
+    }
+
+    /// Takes the members at these URLs out of the healthy ones. Returns those that were among them.
+    pub(super) fn exclude(&mut self, survey: &Survey, urls: &Peers) -> BTreeSet<NodeId> {
+        let mut excluded = BTreeSet::new();
+        for (id, member) in survey.best_informed().into_iter().flat_map(|it| &it.cluster.members) {
+            if member.peer_urls.iter().any(|url| urls.contains(url)) && self.healthy.remove(id) {
+                self.healthy_voters -= usize::from(!member.learner);
+                excluded.insert(*id);
+            }
+        }
+        excluded
     }
 
     /// How many more voters may fail; `None` without a healthy quorum.

@@ -4,7 +4,7 @@ use super::declaration::unanimous;
 use super::{Declaration, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, Instant, NodeId};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::time::Duration;
 
@@ -26,6 +26,8 @@ pub struct Autopilot {
     /// The highest commit index of the last survey.
     committed: Index,
     health: Health,
+    /// The members that would be healthy, but say that they cannot help to commit. They may still have clients.
+    sick: BTreeSet<NodeId>,
     /// Since when voters are known to have lost their volumes.
     lost_since: BTreeMap<NodeId, Instant>,
     /// What all who answer declare, and since when.
@@ -72,6 +74,7 @@ impl Autopilot {
             election,
             committed: Index(0),
             health: Health::default(),
+            sick: BTreeSet::new(),
             lost_since: BTreeMap::new(),
             agreed: None,
             recovering: BTreeMap::new(),
@@ -94,10 +97,17 @@ impl Autopilot {
 
     /// Takes in a survey. Every member does so, with each of its surveys.
     pub fn observe(&mut self, now: Instant, survey: &Survey) {
+        self.observe_with_sick(now, survey, &Peers::new());
+    }
+
+    /// The same, with the URLs of the members that do not [count for the quorum](crate::Health::counts_for_quorum).
+    #[doc(hidden)]
+    pub fn observe_with_sick(&mut self, now: Instant, survey: &Survey, sick: &Peers) {
         let informed = survey.best_informed();
         let committed = informed.map(|it| it.commit).unwrap_or_default();
         // Indexes begin anew with a cluster.
         self.health = Health::of(survey, self.committed.min(committed));
+        self.sick = self.health.exclude(survey, sick);
         self.committed = committed;
         let voters = informed.into_iter().flat_map(|it| it.cluster.voters());
         let lost = voters.filter(|(id, member)| is_lost(survey, *id, member));
@@ -205,7 +215,8 @@ impl Decision<'_> {
     /// Removes a member that is in no healthy quorum, so the others keep theirs.
     fn remove_useless(&self, now: Instant) -> Option<Step> {
         let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
-        let mut useless = others.filter(|(id, member)| member.learner || !self.is_healthy(**id));
+        let serves = |id| self.is_healthy(id) || self.autopilot.sick.contains(&id);
+        let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
         useless.find_map(|(id, member)| {
             let why = match self.declaration.includes(member) {
                 true => self.is_beyond_repair(now, *id, member).then_some(Removal::Lost)?,
@@ -240,7 +251,7 @@ impl Decision<'_> {
         })
     }
 
-    /// Removes a healthy voter, once it has no clients.
+    /// Removes a voter that serves, once it has no clients.
     fn shrink(&self) -> Option<Step> {
         let (leaving, member) = self.next_to_leave()?;
         if !self.declaration.includes(&self.cluster.members[&self.me]) {
@@ -260,7 +271,9 @@ impl Decision<'_> {
     fn next_to_leave(&self) -> Option<(NodeId, &Member)> {
         let is_complete = self.learner().is_none() && self.unlisted().next().is_none();
         let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
-        let leaving = self.cluster.voters().find(|(_, it)| !self.declaration.includes(it));
+        let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
+        // The sick go first: a smaller cluster might need them for its quorum.
+        let leaving = undeclared.min_by_key(|(id, _)| !self.autopilot.sick.contains(id));
         leaving.filter(|_| is_complete && healthy >= majority(self.staying().count()))
     }
 

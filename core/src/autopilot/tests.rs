@@ -127,8 +127,10 @@ fn a_cluster_that_has_had_data_never_starts_empty_by_itself() {
 fn step(places: &str, size: u64, seconds: u64) -> String {
     let (survey, mut autopilot) = (survey(places, 1, size), Autopilot::new(Duration::from_secs(1)));
     let now = Instant(0).after(Duration::from_secs(seconds));
-    autopilot.observe(Instant(0), &survey);
-    autopilot.observe(now, &survey);
+    let sick = (1..).zip(places.split(' ')).filter(|(_, words)| words.contains("+sick"));
+    let sick = sick.map(|(place, _)| url(place)).collect();
+    autopilot.observe_with_sick(Instant(0), &survey, &sick);
+    autopilot.observe_with_sick(now, &survey, &sick);
     let declaration = Declaration { peers: peers(size), ..Declaration::default() };
     match autopilot.lead(now, &survey, Some(&declaration)).expect("it leads") {
         Step::Wait(wait) => wait.to_string(),
@@ -159,6 +161,10 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
         ("leader gone voter+behind", 1, 0, "waiting for a quorum of the voters"),
+        ("leader voter voter+sick", 3, 9999, "waiting for m3 to catch up"),
+        ("leader voter+sick voter+sick", 3, 9999, "waiting for a quorum of the voters"),
+        ("leader learner+sick empty", 3, 9999, "waiting for m2 to catch up"),
+        ("leader voter+drained voter+sick", 1, 0, "waiting for m3 to send its clients away"),
         ("leader voter voter=2", 3, 0, "waiting for m1 to declare the same 2"),
     ] {
         let decided = step(places, size, seconds);

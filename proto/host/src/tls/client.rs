@@ -4,7 +4,7 @@ use super::files::CertificateSource;
 use super::reloading::{Contents, Reloading};
 use super::verifiers::{NoVerification, ServerVerifier};
 use super::x509::Purpose;
-use super::{AllowedNames, CertifiedPair, Suites};
+use super::{AllowedNames, CertifiedPair, Expiries, Suites};
 use crate::Logger;
 use crate::tls::ClientCredentials;
 use rustls::ClientConfig;
@@ -84,6 +84,10 @@ impl ClientTls {
 impl ClientCredentials for ClientTls {
     fn config(&self) -> io::Result<Arc<ClientConfig>> {
         self.files.get(|contents| self.make(contents))
+    }
+
+    fn expiries(&self) -> Expiries {
+        self.files.expiries(|contents| self.make(contents))
     }
 
     fn log_to(&self, logger: &Logger) {

@@ -17,7 +17,7 @@ pub const HTTP2: &[u8] = b"h2";
 /// Secures outgoing connections with TLS.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    credentials: Arc<dyn ClientCredentials>,
+    pub(super) credentials: Arc<dyn ClientCredentials>,
     /// The name that the server's certificate must have, if it is not that of the host.
     name: Option<Arc<str>>,
 }

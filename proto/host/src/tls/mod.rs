@@ -21,6 +21,7 @@ mod allowed;
 mod client;
 mod connect;
 mod errors;
+mod expiry;
 mod files;
 mod handshakes;
 mod keys;
@@ -41,6 +42,8 @@ pub use connect::Connector;
 pub use connect::HTTP2;
 pub use errors::go_error_text;
 pub use errors::handshake_error_text;
+#[doc(hidden)]
+pub use expiry::Expiries;
 pub use files::{CertificateSource, CertifiedPair};
 pub use stream::Stream;
 pub use suites::Suites;
@@ -89,6 +92,12 @@ pub trait ServerCredentials: Debug + Send + Sync {
 
     /// Names the log for warnings about its files.
     fn log_to(&self, _logger: &Logger) {}
+
+    /// When the certificates for the next handshake expire.
+    #[doc(hidden)]
+    fn expiries(&self) -> Expiries {
+        Expiries::new()
+    }
 }
 
 /// The result of a client's authorization, which may need a DNS look-up.
@@ -117,6 +126,12 @@ pub trait ClientCredentials: Debug + Send + Sync {
 
     /// Names the log for warnings about its files.
     fn log_to(&self, _logger: &Logger) {}
+
+    /// When the certificates for the next handshake expire.
+    #[doc(hidden)]
+    fn expiries(&self) -> Expiries {
+        Expiries::new()
+    }
 }
 
 /// All TLS credentials of a server.
@@ -135,6 +150,19 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// When their files expire, each file once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiries(&self) -> Expiries {
+        let servers = [&self.clients, &self.metrics, &self.peers].into_iter().flatten();
+        let clients = [&self.to_peers, &self.to_clients].into_iter().flatten();
+        let mut all: Expiries = servers.flat_map(|server| server.expiries()).collect();
+        all.extend(clients.flat_map(|client| client.credentials.expiries()));
+        all.sort();
+        all.dedup_by(|later, first| later.0 == first.0);
+        all
+    }
+
     /// Names the log for warnings about their files.
     pub fn log_to(&self, logger: &Logger) {
         for server in [&self.clients, &self.metrics, &self.peers].into_iter().flatten() {

@@ -5,6 +5,7 @@
 //! a certificate lacks its key, the last usable contents stay. That holds for each group of files by
 //! itself, so that a broken certificate does not delay a revocation.
 
+use super::expiry::{Expiries, expiries};
 use super::files::CertificateSource;
 use crate::Logger;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -24,6 +25,8 @@ struct Loaded<C, const N: usize> {
     config: Arc<C>,
     /// What the configuration is built from.
     used: [Contents; N],
+    /// When that expires, once somebody has asked.
+    expiries: Option<Expiries>,
     /// What was read last: unusable files are parsed and reported once.
     seen: [Result<Contents, String>; N],
 }
@@ -59,6 +62,19 @@ impl<C, const N: usize> Reloading<C, N> {
         Ok(Arc::clone(&loaded.config))
     }
 
+    /// Reloads the files, and tells when they expire. The first group is a certificate with its key, and the
+    /// second one has the authorities.
+    pub(super) fn expiries(&self, build: impl Fn(&[Contents; N]) -> Result<C, String>) -> Expiries {
+        let has_files = self.groups.iter().flatten().any(|it| *it != CertificateSource::System);
+        if !has_files || self.get(build).is_err() {
+            return Expiries::new();
+        }
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let Loaded { used, expiries: known, .. } = loaded.as_mut().expect("it was just loaded");
+        let first = |group: usize| self.groups[group].first().zip(used[group].first());
+        known.get_or_insert_with(|| expiries(first(0), first(1))).clone()
+    }
+
     /// For each group, the contents that were read last if they are not in use.
     pub(super) fn unusable(&self) -> [Option<Contents>; N] {
         let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +95,7 @@ impl<C, const N: usize> Loaded<C, N> {
             *used = contents?;
         }
         let config = Arc::new(build(&used).map_err(io::Error::other)?);
-        Ok(Loaded { config, seen: used.clone().map(Ok), used })
+        Ok(Loaded { config, seen: used.clone().map(Ok), used, expiries: None })
     }
 
     /// Takes the contents of a group if they are new. The error says why they are unusable.
@@ -96,7 +112,7 @@ impl<C, const N: usize> Loaded<C, N> {
         let mut used = self.used.clone();
         used[group] = contents?;
         self.config = Arc::new(build(&used)?);
-        self.used = used;
+        (self.used, self.expiries) = (used, None);
         Ok(())
     }
 }

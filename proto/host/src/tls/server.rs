@@ -5,7 +5,7 @@ use super::reloading::{Contents, Reloading};
 use super::suites::{SLOW_GROUPS, USUAL_GROUPS};
 use super::verifiers::ClientVerifier;
 use super::x509::{Certificate, Malformed, Purpose, is_cut_short, revoked_serials};
-use super::{AllowedNames, CertifiedPair, Suites, origin};
+use super::{AllowedNames, CertifiedPair, Expiries, Suites, origin};
 use crate::Logger;
 use crate::tls::{Admission, CommonName, ServerCredentials, UnauthorizedClient};
 use rustls::crypto::SupportedKxGroup;
@@ -146,6 +146,10 @@ impl ServerCredentials for ServerTls {
             // with a name.
             Ok(demands.names_users.then_some(CommonName(certificate.common_name)))
         })
+    }
+
+    fn expiries(&self) -> Expiries {
+        self.files.expiries(|contents| self.make(contents))
     }
 
     fn log_to(&self, logger: &Logger) {

@@ -2,16 +2,18 @@
 
 use super::{ServiceContext, VERSION, downgrade};
 use crate::telemetry::audit::CallRecord;
+use crate::telemetry::health;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
 use keel_core::state::Checkpoint;
-use keel_core::{NodeId, Order, Reply};
+use keel_core::{HealthCause, NodeId, Order, Reply};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{
     Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, storage_version,
     survey,
 };
 use keel_wire::messages::convert::request;
+use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use std::pin::Pin;
@@ -75,8 +77,13 @@ impl pb::MaintenanceService for ServiceContext {
             let alarm = alarm_type(*kind).into();
             errors.push(pb::AlarmMember { member_id: member.0, alarm }.to_string());
         }
+        let health = self.handle.health();
+        let is_unsaid =
+            |cause: &HealthCause| *cause != HealthCause::NoLeader || status.leader != NodeId::NONE;
+        let failure = health::failure(health).filter(is_unsaid);
+        errors.extend(failure.map(|cause| format!("{UNHEALTHY}: {cause}")));
         let learner = view.cluster.members.get(&status.id).is_some_and(|member| member.learner);
-        Ok(Response::new(pb::StatusResponse {
+        let mut response = Response::new(pb::StatusResponse {
             header: self.header_at(&view, view.kv.revision()),
             version: VERSION.to_owned(),
             db_size: usage.total,
@@ -90,7 +97,12 @@ impl pb::MaintenanceService for ServiceContext {
             storage_version: storage_version(&view.cluster).to_owned(),
             db_size_quota: self.info.quota_bytes,
             downgrade_info: Some(downgrade::info(&view.cluster)),
-        }))
+        });
+        if health::own_cause(health).is_some() {
+            let summary = health::summary(health).parse().expect("it is ASCII");
+            response.metadata_mut().insert(HEALTH_HEADER, summary);
+        }
+        Ok(response)
     }
 
     /// Frees the memory that deleted versions still occupy. The state files are compacted in the

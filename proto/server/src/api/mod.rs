@@ -351,10 +351,10 @@ impl Services {
             let rpc = rpc.map(|at| &RPCS[at]).filter(|rpc| redirect::is_always_redirected(rpc));
             rpc.map_or(Ok(()), |rpc| context.redirect(rpc, &request, &[]))
         });
-        let is_go_login = method == Some((rpcs::AUTH, "Authenticate"))
-            && redirect::is_go_client(request.headers());
+        let is_resumable_login =
+            method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
-            Ok(response) if is_go_login => context.keep_login_resumable(response.await),
+            Ok(response) if is_resumable_login => context.keep_login_resumable(response.await),
             Ok(response) => response.await,
             Err(status) => {
                 done.end(&status);

@@ -1,7 +1,8 @@
 //! etcd's HTTP pages.
 
-use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths};
+use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths, redirect};
 use crate::telemetry::autopilot::AutopilotStatus;
+use crate::telemetry::health;
 use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
 use http::{Method, Request, Response, StatusCode};
 use keel_core::NodeId;
@@ -201,7 +202,7 @@ impl ServiceContext {
         page_response(StatusCode::OK, JSON, body)
     }
 
-    /// `/health`: checks for alarms, then for a leader, then a read.
+    /// `/health`: checks for alarms, then for a leader, then the member's health, then a read.
     async fn health(&self, query: &Query) -> Response<Body> {
         let reason = self.unhealthy(query).await;
         self.metrics.health(reason.is_none());
@@ -221,6 +222,9 @@ impl ServiceContext {
         let serializable = query.is_serializable();
         if !serializable && self.handle.status().leader == NodeId::NONE {
             return Some(String::from("RAFT NO LEADER"));
+        }
+        if !serializable && let Some(cause) = health::failure(self.handle.health()) {
+            return Some(format!("MEMBER UNHEALTHY:{cause}"));
         }
         let read = self.read_check(serializable).await;
         read.err().map(|error| format!("RANGE ERROR:{error}"))
@@ -268,7 +272,13 @@ impl ServiceContext {
                 Ok(())
             }
             "serializable_read" => self.read_check(true).await,
-            "linearizable_read" => self.read_check(false).await,
+            "linearizable_read" => {
+                let health = self.handle.health();
+                if self.is_redirecting() && !health.is_serving() {
+                    return Err(redirect::cannot_serve(health).message().to_owned());
+                }
+                self.read_check(false).await
+            }
             "non_learner" => {
                 let (view, id) = (self.handle.latest(), self.handle.status().id);
                 if view.cluster.members.get(&id).is_some_and(|member| member.learner) {
@@ -286,7 +296,9 @@ impl ServiceContext {
         self.admission.show_in(&self.metrics);
         let autopilot =
             self.autopilot.as_ref().map(AutopilotStatus::exposition).unwrap_or_default();
-        self.metrics.exposition(&view, &status, self.info.quota_bytes) + &autopilot
+        self.metrics.exposition(&view, &status, self.info.quota_bytes)
+            + &health::exposition(self.handle.health())
+            + &autopilot
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! etcd's Go client repeats a call at its next endpoint, even a write, if it gets gRPC's own error for a call
 //! that was never sent. So that error must come before the member has done anything for the call. Other
-//! clients would not repeat it, and are never refused.
+//! clients are never refused, unless they ask for it, as `etcdctl` and the proxy do.
 //!
 //! A server cannot see a client's endpoints, and Go's client gives up after 100 attempts. But a call that keeps
 //! coming back has nowhere else to go. It is taken, and waits as it does with etcd.
@@ -13,6 +13,7 @@ use crate::rpcs::{self, Kind, Rpc};
 use http::{HeaderMap, Request, Response, header};
 use keel_core::{Health, Instant};
 use keel_host::Time;
+use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER, NEVER_SENT};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +21,6 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-const NEVER_SENT: &str = "there is no connection available";
 /// The header of etcd's own clients, which resume their streams.
 pub(super) const CLIENT_VERSION: &str = "client-api-version";
 
@@ -95,7 +95,7 @@ impl ServiceContext {
         request: &Request<B>,
         message: &[u8],
     ) -> Result<(), Status> {
-        if !self.is_redirecting() || !is_go_client(request.headers()) {
+        if !self.is_redirecting() || !fails_over(request.headers()) {
             return Ok(());
         }
         let Some(ConnectionRedirects(refused)) = request.extensions().get() else { return Ok(()) };
@@ -161,15 +161,17 @@ pub(super) fn is_always_redirected(rpc: &Rpc) -> bool {
     }
 }
 
-/// The interceptor that repeats calls is the one that adds the version.
-pub(super) fn is_go_client(headers: &HeaderMap) -> bool {
+/// Whether a client repeats a refused call. In Go's, the interceptor that does so also adds the version.
+pub(super) fn fails_over(headers: &HeaderMap) -> bool {
     let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
-    headers.contains_key(CLIENT_VERSION) && agent.is_some_and(|agent| agent.contains("grpc-go/"))
+    headers.contains_key(FAILOVER_HEADER)
+        || headers.contains_key(CLIENT_VERSION)
+            && agent.is_some_and(|agent| agent.contains("grpc-go/"))
 }
 
-fn cannot_serve(health: Health) -> Status {
+pub(super) fn cannot_serve(health: Health) -> Status {
     let cause = health.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-    Status::unavailable(format!("etcdserver: member cannot serve{cause}"))
+    Status::unavailable(format!("{CANNOT_SERVE}{cause}"))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod snapshots;
 use super::archive::ArchiveTurn;
 use super::autopilot::PeerHost;
 use super::deferred::DeferredInputs;
+use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::reception::{ReceptionCall, Receptions};
 use super::recovery::log_lost;
@@ -64,6 +65,8 @@ pub(super) struct Driver<H, D> {
     pub(super) publisher: StatePublisher,
     /// Turns the node's notes into log lines and metrics.
     pub(super) notes: Notes,
+    /// Logs changes of the node's health.
+    pub(super) health_log: HealthLog,
     /// Requests of services.
     pub(super) inbox: mpsc::Receiver<DriverCall>,
     /// Requests that need no log entry, and so do not wait behind writes.
@@ -151,9 +154,6 @@ impl<H: Host, D: Disk> Driver<H, D> {
     {
         let mut timer = self.links.host().runtime.timer();
         let mut budget = LoopBudget::new::<H>(TURNS_PER_YIELD);
-        if self.planner.is_disk_full() {
-            self.notes.log_full_disk(self.disk.free_bytes());
-        }
         while let ControlFlow::Continue(due) = self.settle() {
             budget.spend().await;
             timer.set(due);
@@ -263,7 +263,6 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if self.planner.is_disk_full() {
             self.planner.set_free_space(self.disk.free_bytes());
             if !self.planner.is_disk_full() {
-                self.notes.log_freed_disk();
                 self.node.step(self.now(), Input::DiskFreed);
             }
         }
@@ -469,7 +468,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
             self.publisher.set_last_entry(self.node.last_entry());
         }
         let relay = Some(self.node.upstream()).filter(|peer| *peer != status.leader);
-        self.publisher.publish_health(self.node.health(), relay);
+        let (health, time) = (self.node.health(), self.links.host().time());
+        self.health_log.observe(health, status.leader != NodeId::NONE, || time.now());
+        self.publisher.publish_health(health, relay);
         self.publisher.publish_if_changed(status);
         self.publisher.restore(|| self.node.view());
     }

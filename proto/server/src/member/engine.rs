@@ -6,6 +6,7 @@ use super::collector::Collector;
 use super::config::CompactionPace;
 use super::deferred::DeferredInputs;
 use super::driver::{Driver, ShutdownPhase};
+use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::peers::PeerServices;
 use super::reception::Receptions;
@@ -164,6 +165,7 @@ impl Engine {
                 .warning_from(config.limits.slow.apply)
                 .expecting_heartbeats(mine.heartbeat)
                 .with_audit_log(audit),
+            health_log: HealthLog::new(logger.clone(), mine.election),
             final_ticket: Ticket(handle.next_id()),
             finish: asked(finish.clone()),
             shutdown: ShutdownPhase::NotRequested,

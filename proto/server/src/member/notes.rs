@@ -2,7 +2,6 @@
 //!
 //! The only file of the server that deals with terms, leases and revisions: to print them.
 
-mod full_disk;
 mod users;
 
 use super::config::Level;

@@ -2,6 +2,7 @@
 
 use super::acceptor::serve;
 use super::balancer::ShardConnections;
+use super::certificate_expiry;
 use super::config::Limits;
 use super::listener::ClientTraffic;
 use super::runtime::{LoopBudget, ServerRuntime, Socket};
@@ -106,6 +107,17 @@ impl<R: ServerRuntime> Shard<R> {
         if let (0, Some(handover)) = (number, &self.handover) {
             handover.startup.set_services(&services);
         }
+        config.tls.log_to(&logger);
+        // With an expired certificate the member may never be ready.
+        let _expiry = (number == 0).then(|| {
+            let (tls, metrics) = (config.tls.clone(), services.metrics().clone());
+            host.spawn_guarded(certificate_expiry::monitor(
+                time.clone(),
+                tls,
+                metrics,
+                logger.clone(),
+            ))
+        });
         if !is_ready(&handle, &time, &stop).await {
             return Ok(());
         }
@@ -121,7 +133,6 @@ impl<R: ServerRuntime> Shard<R> {
             let (services, time) = (services.clone(), time.clone());
             async move { services.redirect_streams(time, election).await }
         });
-        config.tls.log_to(&logger);
         let mut acceptors = Vec::new();
         for (((traffic, listen), port), share) in
             config.listeners().zip(ports).zip(self.connections)

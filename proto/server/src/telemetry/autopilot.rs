@@ -45,7 +45,7 @@ impl AutopilotStatus {
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         gauge("declared_members", "The size that is in force.", None, count(page.size));
         gauge("voters", "The number of voters.", None, count(page.voters));
-        let help = "The voters that answer, follow the leader and have caught up.";
+        let help = "The voters that answer, have caught up and can help to commit.";
         gauge("healthy_voters", help, None, count(page.healthy_voters));
         let help = "How many more voters may fail; -1 without a healthy quorum.";
         gauge("failure_tolerance", help, None, page.failure_tolerance.map_or(-1, count));

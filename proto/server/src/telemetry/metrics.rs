@@ -121,6 +121,7 @@ struct MetricFamilies {
     gauges: Gauges,
     gates: IntGaugeVec,
     audit_lines_lost: IntCounter,
+    certificate_expiry: IntGaugeVec,
     admission: AdmissionMetrics,
     archive: ArchiveCounters,
 }
@@ -316,6 +317,13 @@ impl Metrics {
                 IntCounter,
                 "keel_audit_lost_lines_total",
                 "Lines that an output of the audit log did not get, because it was full or too slow."
+            ),
+            certificate_expiry: metric!(
+                registry,
+                IntGaugeVec,
+                "keel_certificate_expiry_timestamp_seconds",
+                "When the certificates in use from each file expire, in seconds since 1970.",
+                ["file"]
             ),
             admission: AdmissionMetrics::new(&registry),
             archive: ArchiveCounters::new(&registry),
@@ -532,6 +540,11 @@ impl Metrics {
     pub(crate) fn exposition_without_state(&self) -> String {
         self.0.calls.complete();
         TextEncoder::new().encode_to_string(&self.0.registry.gather()).unwrap_or_default()
+    }
+
+    /// Sets the time since 1970 at which a file's certificates expire.
+    pub(crate) fn certificate_expires(&self, file: &str, end: Duration) {
+        self.0.certificate_expiry.with_label_values(&[file]).set(end.as_secs().cast_signed());
     }
 }
 

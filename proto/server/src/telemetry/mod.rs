@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod autopilot;
+pub(crate) mod health;
 pub mod metrics;
 pub mod spans;
 pub mod timing;

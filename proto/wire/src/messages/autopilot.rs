@@ -57,7 +57,8 @@ pub struct MemberStatus {
     /// `leader`, `voter`, `learner` or `none`.
     pub role: String,
     /// `healthy`, `behind`, `running` (without a leader), `silent`, `empty`, `fetching`, `damaged`, `recovering`,
-    /// `misplaced` (with the volume of another place) or `foreign`.
+    /// `misplaced` (with the volume of another place), `foreign`, or the cause for which it cannot help to commit,
+    /// such as `disk_stalled`.
     pub state: String,
     /// The size that its flags declare; 0 if it is silent or has no autopilot.
     pub declares: usize,

@@ -5,6 +5,8 @@ pub mod codec;
 pub mod convert;
 mod decode_error;
 pub mod grpc_call;
+#[doc(hidden)]
+pub mod health;
 pub mod ids;
 pub mod initial_cluster;
 pub mod members;

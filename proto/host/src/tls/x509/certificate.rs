@@ -33,12 +33,12 @@ pub(in crate::tls) struct Certificate<'a> {
     pub(in crate::tls) common_name: String,
     pub(in crate::tls) key: PublicKey<'a>,
     pub(super) encoded: &'a [u8],
-    pub(super) subject: &'a [u8],
-    pub(super) issuer: &'a [u8],
+    pub(in crate::tls) subject: &'a [u8],
+    pub(in crate::tls) issuer: &'a [u8],
     pub(super) extensions: Extensions<'a>,
     version: u8,
     /// In seconds since 1970.
-    validity: Range<i64>,
+    pub(in crate::tls) validity: Range<i64>,
     /// What the issuer has signed, and how.
     content: &'a [u8],
     algorithm: Algorithm<'a>,

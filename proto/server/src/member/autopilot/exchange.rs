@@ -7,6 +7,7 @@ use crate::Handle;
 use crate::api::{RequestBody, page_response};
 use crate::member::BoxedService;
 use crate::peer::headers::{self, PeerIdentity};
+use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use keel_core::autopilot::{MemberStage, Peers, Report, Running};
@@ -99,6 +100,13 @@ impl<H: Host> Exchange<H> {
         self.activity.replace(activity.to_owned()) != activity
     }
 
+    /// The name of the cause for which this member cannot help to commit.
+    pub(super) fn sickness(&self) -> Option<String> {
+        let ReportSource::Running(handle) = &*self.source.borrow() else { return None };
+        let cause = health::failure(handle.health()).filter(|cause| !cause.counts_for_quorum());
+        cause.map(|cause| cause.name().to_owned())
+    }
+
     /// This member's report.
     pub(super) fn report(&self) -> Report {
         let stage = match &*self.source.borrow() {
@@ -158,7 +166,13 @@ impl<H: Host> Exchange<H> {
     fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
         let asker = [headers::sender_id(headers), headers::cluster(headers).map(NodeId)];
         let asker = asker.map(|id| id.unwrap_or(NodeId::NONE));
-        let report = ReportJson::new(self.url.clone(), self.activity(), self.report(), asker);
+        let report = ReportJson::new(
+            self.url.clone(),
+            self.activity(),
+            self.sickness(),
+            self.report(),
+            asker,
+        );
         if let Some(url) = headers::peer_urls(headers).pop() {
             self.note_caller(url, from);
         }

@@ -89,7 +89,8 @@ impl<H: Host> Pilot<H> {
         let now = self.host.time().now();
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
-        self.autopilot.observe(now, &survey);
+        let sick = self.surveyor.sicknesses().keys().cloned().collect();
+        self.autopilot.observe_with_sick(now, &survey, &sick);
         survey
     }
 
@@ -100,7 +101,8 @@ impl<H: Host> Pilot<H> {
         }
         let mut activities = self.surveyor.activities().clone();
         activities.insert(survey.me.clone(), activity);
-        let page = page::page(survey, self.autopilot.health(), committed, &activities);
+        let (health, sicknesses) = (self.autopilot.health(), self.surveyor.sicknesses());
+        let page = page::page(survey, health, committed, &activities, sicknesses);
         self.settings.status.set(page);
     }
 

@@ -8,12 +8,13 @@ use keel_core::members::Member;
 use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
 use std::collections::BTreeMap;
 
-/// The page of the member that has made a survey. `activities` has what each member says, by its URL.
+/// The page of the member that has made a survey. The maps have what each member says, by its URL.
 pub(super) fn page(
     survey: &Survey,
     health: &Health,
     committed: Option<&Declaration>,
     activities: &BTreeMap<String, String>,
+    sicknesses: &BTreeMap<String, String>,
 ) -> StatusPage {
     let declared = committed.map_or(&survey.own().declared, |it| &it.peers);
     let mut places: Peers = declared.iter().chain(survey.reports.keys()).cloned().collect();
@@ -25,7 +26,7 @@ pub(super) fn page(
     }
     let status = |url: String| MemberStatus {
         activity: activities.get(&url).cloned().unwrap_or_default(),
-        ..member_status(survey, health, url)
+        ..member_status(survey, health, sicknesses.get(&url), url)
     };
     let members: Vec<MemberStatus> = places.into_iter().map(status).collect();
     let leader = members.iter().find(|member| member.role == "leader");
@@ -44,7 +45,12 @@ pub(super) fn page(
     }
 }
 
-fn member_status(survey: &Survey, health: &Health, url: String) -> MemberStatus {
+fn member_status(
+    survey: &Survey,
+    health: &Health,
+    sickness: Option<&String>,
+    url: String,
+) -> MemberStatus {
     let (informed, report) = (survey.best_informed(), survey.reports.get(&url));
     let mut listed = informed.into_iter().flat_map(|it| &it.cluster.members);
     let listed = listed.find(|(_, member)| member.peer_urls.contains(&url));
@@ -69,7 +75,7 @@ fn member_status(survey: &Survey, health: &Health, url: String) -> MemberStatus 
         Some(MemberStage::Running(it)) if is_listed_elsewhere(it.id) => "misplaced",
         Some(MemberStage::Running(it)) if health.healthy.contains(&it.id) => "healthy",
         Some(MemberStage::Running(it)) if it.leader == NodeId::NONE => "running",
-        Some(MemberStage::Running(_)) => "behind",
+        Some(MemberStage::Running(_)) => sickness.map_or("behind", String::as_str),
     };
     let running = report.and_then(Report::running).cloned().unwrap_or_default();
     let last = if running.leader == NodeId::NONE { running.last } else { Default::default() };

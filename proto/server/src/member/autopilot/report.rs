@@ -15,6 +15,9 @@ pub(super) struct ReportJson {
     /// The peer URL of the member: an old address may lead to another one.
     pub(super) url: String,
     pub(super) activity: String,
+    /// The name of the cause for which it cannot help to commit. Earlier releases send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sickness: Option<String>,
     declared: Peers,
     stage: StageJson,
 }
@@ -48,6 +51,7 @@ impl ReportJson {
     pub(super) fn new(
         url: String,
         activity: String,
+        sickness: Option<String>,
         report: Report,
         asker: [NodeId; 2],
     ) -> ReportJson {
@@ -73,7 +77,7 @@ impl ReportJson {
                 is_drained: it.is_drained,
             }),
         };
-        ReportJson { url, activity, declared: report.declared, stage }
+        ReportJson { url, activity, sickness, declared: report.declared, stage }
     }
 
     /// The report; `None` if its list of members is invalid.

@@ -20,22 +20,35 @@ use tonic::body::Body;
 /// Makes a member's surveys.
 pub(super) struct Surveyor<H> {
     exchange: Rc<Exchange<H>>,
-    /// By peer URL, as are the activities.
+    /// By peer URL, as are the activities and sicknesses.
     connections: BTreeMap<String, Connection>,
     activities: BTreeMap<String, String>,
+    sicknesses: BTreeMap<String, String>,
     /// The membership that the last survey has found.
     listed: Vec<Member>,
 }
 
+/// What a member answers.
+pub(super) struct SurveyAnswer {
+    report: Report,
+    activity: String,
+    sickness: Option<String>,
+}
+
 impl<H: Host> Surveyor<H> {
     pub(super) fn new(exchange: Rc<Exchange<H>>) -> Surveyor<H> {
-        let (connections, activities) = (BTreeMap::new(), BTreeMap::new());
-        Surveyor { exchange, connections, activities, listed: Vec::new() }
+        let (connections, activities, sicknesses) = Default::default();
+        Surveyor { exchange, connections, activities, sicknesses, listed: Vec::new() }
     }
 
     /// What the others said they were doing, or why they said nothing, in the last survey.
     pub(super) fn activities(&self) -> &BTreeMap<String, String> {
         &self.activities
+    }
+
+    /// Why members, this one included, could not help to commit in the last survey.
+    pub(super) fn sicknesses(&self) -> &BTreeMap<String, String> {
+        &self.sicknesses
     }
 
     pub(super) async fn ask_all(&mut self, committed: Option<&Declaration>) -> Survey {
@@ -47,9 +60,12 @@ impl<H: Host> Surveyor<H> {
         let me = exchange.url.clone();
         let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
         self.activities.clear();
+        self.sicknesses =
+            exchange.sickness().map(|it| (survey.me.clone(), it)).into_iter().collect();
         for (url, connection, answer) in answers.into_iter().flatten() {
             match answer {
-                Ok((report, activity)) => {
+                Ok(SurveyAnswer { report, activity, sickness }) => {
+                    self.sicknesses.extend(sickness.map(|it| (url.clone(), it)));
                     self.connections.extend(connection.map(|it| (url.clone(), it)));
                     self.activities.insert(url.clone(), activity);
                     survey.reports.insert(url, report);
@@ -84,7 +100,7 @@ async fn ask_peer<H: Host>(
     exchange: &Exchange<H>,
     mut connection: Option<Connection>,
     url: String,
-) -> Option<(String, Option<Connection>, io::Result<(Report, String)>)> {
+) -> Option<(String, Option<Connection>, io::Result<SurveyAnswer>)> {
     let (host, (_, place)) = (&exchange.host, urls::target(&url)?);
     let known = host.address(&place);
     let asked = ask(host, &url, exchange.request_headers(), &mut connection);
@@ -96,13 +112,13 @@ async fn ask_peer<H: Host>(
     Some((url, connection, answer))
 }
 
-/// The report and the activity of the member at a URL. The connection is kept for the next time.
+/// The answer of the member at a URL. The connection is kept for the next time.
 pub(super) async fn ask<H: Host>(
     host: &H,
     url: &str,
     headers: HeaderMap,
     kept: &mut Option<Connection>,
-) -> io::Result<(Report, String)> {
+) -> io::Result<SurveyAnswer> {
     let connection = match kept.take().filter(Connection::is_open) {
         Some(connection) => kept.insert(connection),
         None => kept.insert(Connection::open(host, url).await?),
@@ -112,17 +128,18 @@ pub(super) async fn ask<H: Host>(
     let body = read_response_body(response, LIST_MAX).await?;
     let answer = match status {
         StatusCode::NOT_FOUND => {
-            ask_without_autopilot(connection, url).await.zip(Some(String::new()))
+            let report = ask_without_autopilot(connection, url).await;
+            report.map(|report| SurveyAnswer { report, activity: String::new(), sickness: None })
         }
         _ => parse(&body, url),
     };
     answer.ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
 }
 
-fn parse(body: &[u8], url: &str) -> Option<(Report, String)> {
+fn parse(body: &[u8], url: &str) -> Option<SurveyAnswer> {
     let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
-    let activity = json.activity.clone();
-    Some((json.report()?, activity))
+    let (activity, sickness) = (json.activity.clone(), json.sickness.clone());
+    Some(SurveyAnswer { report: json.report()?, activity, sickness })
 }
 
 /// What etcd's list of members tells.
