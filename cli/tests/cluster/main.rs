@@ -7,6 +7,7 @@ mod compaction;
 mod corruption;
 mod discovery;
 mod handover;
+mod health;
 mod leases;
 mod life;
 mod membership;

@@ -1,6 +1,7 @@
 //! One connection to a member. It takes only as many calls as can never hold up each other: a member limits
 //! the streams of a connection, and the responses that nobody reads share its window.
 
+use super::sickness::Sickness;
 use super::upstream::Bounds;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming};
@@ -78,6 +79,7 @@ pub(super) struct CallSlot {
 /// The body of a response. Its call counts until this is dropped.
 pub(super) struct MemberBody {
     body: Incoming,
+    sickness: Sickness,
     _counted: Arc<()>,
 }
 
@@ -135,8 +137,8 @@ impl MemberConnection {
 }
 
 impl CallSlot {
-    pub(super) fn into_body(self, body: Incoming) -> MemberBody {
-        MemberBody { body, _counted: self.counted }
+    pub(super) fn into_body(self, body: Incoming, sickness: Sickness) -> MemberBody {
+        MemberBody { body, sickness, _counted: self.counted }
     }
 }
 
@@ -148,7 +150,13 @@ impl HttpBody for MemberBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(trailers) = frame.trailers_ref()
+        {
+            self.sickness.observe(trailers);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -18,7 +18,7 @@ use super::upstream::Upstream;
 use super::watcher::{ProxyWatcher, WatcherKey};
 use bytes::Bytes;
 use keel_server::HeldBytes;
-use keel_tools::connection::goes_on;
+use keel_tools::redirects::WatchRetries;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -151,6 +151,7 @@ impl Feeds {
 
     /// Runs a feed until it has no watchers.
     async fn follow(self: Rc<Self>, feed: Rc<Feed>) {
+        let mut retries = WatchRetries::default();
         loop {
             let end = self.listen(&feed).await;
             feed.is_current.set(false);
@@ -159,7 +160,7 @@ impl Feeds {
                 Ok(None) => break,
                 Ok(Some(stalled)) => stalled.ready().await,
                 // Another stream would repeat the fragments that a client has.
-                Err(status) if goes_on(&status) && !feed.is_within_revision() => {
+                Err(status) if retries.resumes_after(&status) && !feed.is_within_revision() => {
                     tokio::time::sleep(PAUSE).await
                 }
                 Err(status) => {

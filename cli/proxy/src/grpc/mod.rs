@@ -23,6 +23,7 @@ mod pages;
 mod renewals;
 mod response;
 mod session;
+mod sickness;
 mod start;
 mod upstream;
 mod watch;

@@ -1,11 +1,12 @@
 //! Connections to the cluster: as few to each endpoint as its calls need. The endpoints take turns.
 //!
-//! An unreachable endpoint is tried last for a second. A call that was sent is not retried, since
-//! it may have been executed: clients know which of their calls they can repeat.
+//! An unreachable or sick endpoint is tried last for a while. A call that was sent is retried only if a sick
+//! member has refused it. Any other may have been executed: clients know which of theirs they can repeat.
 
 use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection, Pool};
 use super::message::{FramedMessages, GRPC, enframed, lost};
 use super::response::UnaryResponse;
+use super::sickness::Sickness;
 use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -13,6 +14,9 @@ use hyper::client::conn::http1;
 use keel_server::ClientShare;
 use keel_tools::connection::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
+use keel_tools::redirects::is_refusal;
+use keel_wire::messages::API_VERSION;
+use keel_wire::messages::health::FAILOVER_HEADER;
 use keel_wire::messages::urls::authority;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -34,9 +38,10 @@ const REST: Duration = Duration::from_secs(1);
 const PAGE_PATIENCE: Duration = Duration::from_secs(5);
 const PAGE_MAX: usize = 64 << 20;
 
-/// Headers that are set for each connection, not copied from the call.
-const OWN: [HeaderName; 4] =
-    [header::HOST, header::TE, header::CONTENT_TYPE, header::CONTENT_LENGTH];
+/// Headers that are set for each connection, not copied from the call. By the user agent, members would take the
+/// proxy for Go's client.
+const OWN: [HeaderName; 5] =
+    [header::HOST, header::TE, header::CONTENT_TYPE, header::CONTENT_LENGTH, header::USER_AGENT];
 /// Headers about compression: messages from here are not compressed.
 const PACKED: [HeaderName; 2] =
     [HeaderName::from_static("grpc-encoding"), HeaderName::from_static("grpc-accept-encoding")];
@@ -85,6 +90,7 @@ struct UpstreamMember {
     dialing: Mutex<()>,
     /// When it was last unreachable, and the error.
     away: RefCell<Option<(Instant, String)>>,
+    sickness: Sickness,
 }
 
 impl Upstream {
@@ -117,8 +123,8 @@ impl Upstream {
                 return Ok(Rc::clone(member));
             }
             let address = self.secure.address(url)?;
-            let (open, dialing, away) = Default::default();
-            Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, dialing, away }))
+            let (open, dialing, away, sickness) = Default::default();
+            Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, dialing, away, sickness }))
         };
         let members = urls.iter().map(member).collect::<Result<Vec<_>, ExitError>>()?;
         self.members.replace(members);
@@ -137,8 +143,8 @@ impl Upstream {
         self.turn.set(turn.wrapping_add(1));
         let first = turn % members.len().max(1);
         members.rotate_left(first);
-        // A stable sort: reachable endpoints come first, and take turns.
-        members.sort_by_key(|member| member.rests());
+        // A stable sort: healthy endpoints come first, and take turns.
+        members.sort_by_cached_key(|member| (member.rests(), member.sickness.is_recent()));
         members
     }
 
@@ -171,7 +177,8 @@ impl Upstream {
             *request.uri_mut() = member.uri(&path)?;
             match slot.sender.try_send_request(request).await {
                 Ok(response) if response.status() == StatusCode::OK => {
-                    return Ok(response.map(|body| slot.into_body(body)));
+                    member.sickness.observe(response.headers());
+                    return Ok(response.map(|body| slot.into_body(body, member.sickness.clone())));
                 }
                 Ok(response) => {
                     let code = response.status().as_u16();
@@ -210,7 +217,7 @@ impl Upstream {
     pub(super) async fn call(
         &self,
         path: &str,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         message: &[u8],
     ) -> Result<UnaryResponse, Status> {
         let (len, most) = (message.len(), self.bounds.send);
@@ -218,9 +225,20 @@ impl Upstream {
             let text = format!("trying to send message larger than max ({len} vs. {most})");
             return Err(Status::resource_exhausted(text));
         }
-        let messages =
-            self.begin(Pool::Calls, path, headers, Body::new(Full::new(enframed(message)))).await?;
-        UnaryResponse::of(messages, path).await
+        let message = enframed(message);
+        let begin = |headers, message| {
+            self.begin(Pool::Calls, path, headers, Body::new(Full::new(message)))
+        };
+        headers.insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
+        for _ in 1..self.width() {
+            match begin(headers.clone(), message.clone()).await {
+                Err(status) if is_refusal(&status) => {}
+                begun => return UnaryResponse::of(begun?, path).await,
+            }
+        }
+        // The last attempt is taken, and waits as it does with etcd.
+        headers.remove(FAILOVER_HEADER);
+        UnaryResponse::of(begin(headers, message).await?, path).await
     }
 
     /// Begins a streaming call.
@@ -241,6 +259,11 @@ impl Upstream {
         *request.headers_mut() = headers;
         for name in PACKED {
             request.headers_mut().remove(name);
+        }
+        if pool != Pool::Calls && self.width() > 1 {
+            // A sick member ends the streams that name a version, so that they resume at another.
+            let version = HeaderValue::from_static(API_VERSION);
+            request.headers_mut().entry("client-api-version").or_insert(version);
         }
         let (head, body) = self.send(pool, request).await?.into_parts();
         match Status::from_header_map(&head.headers) {

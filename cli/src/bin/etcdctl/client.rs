@@ -1,6 +1,7 @@
 //! Connections to the endpoints, with etcd's timeouts and size limits.
 
 use super::connect::Dialer;
+use super::failover::FailoverChannel;
 use super::global::Global;
 use super::login::{AuthenticatedChannel, Identity};
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::task::LocalSet;
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Response, Status};
 
 /// A client of the command line's endpoints.
@@ -35,7 +36,7 @@ use tonic::{Response, Status};
 pub(super) struct CtlClient {
     /// As they were given.
     pub(super) endpoints: Vec<String>,
-    channel: Channel,
+    channel: FailoverChannel,
     identity: Identity,
     /// Whether the command line names a client certificate.
     pub(super) has_certificate: bool,
@@ -132,13 +133,14 @@ impl CtlClient {
     pub(super) async fn connected(&self) -> Result<CtlClient, ExitError> {
         let (endpoint, dialer) =
             endpoint(&self.endpoints, &self.secure, self.dial, self.keepalive)?;
-        let connected = timeout(self.dial, endpoint.connect_with_connector(dialer));
+        let connected = timeout(self.dial, endpoint.connect_with_connector(dialer.clone()));
         let Ok(Ok(channel)) = connected.await else {
             let (endpoints, dial) = (self.endpoints.join(", "), self.dial);
             return Err(ExitError::connection(format!(
                 "context deadline exceeded: no connection to {endpoints} within --dial-timeout ({dial:?})"
             )));
         };
+        let channel = FailoverChannel::new(channel, endpoint, dialer);
         Ok(CtlClient { channel, caller: Arc::default(), ..self.clone() })
     }
 
@@ -277,9 +279,9 @@ fn channel(
     secure: &TlsSettings,
     dial: Duration,
     keepalive: (Duration, Duration),
-) -> Result<Channel, ExitError> {
+) -> Result<FailoverChannel, ExitError> {
     let (endpoint, dialer) = endpoint(endpoints, secure, dial, keepalive)?;
-    Ok(endpoint.connect_with_connector_lazy(dialer))
+    Ok(FailoverChannel::new(endpoint.connect_with_connector_lazy(dialer.clone()), endpoint, dialer))
 }
 
 fn endpoint(

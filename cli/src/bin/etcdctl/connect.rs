@@ -56,10 +56,15 @@ impl Dialer {
         Dialer { addresses, limit, next: Arc::default(), has_warned: Arc::default() }
     }
 
+    pub(super) fn endpoint_count(&self) -> usize {
+        self.addresses.len()
+    }
+
     async fn dial(self) -> TokioIo<GreetedStream> {
-        let first = self.next.fetch_add(1, Ordering::Relaxed);
+        let first = self.next.load(Ordering::Relaxed);
         loop {
-            if let Some(stream) = self.any(first).await {
+            if let Some((at, stream)) = self.any(first).await {
+                self.next.store(at + 1, Ordering::Relaxed);
                 return TokioIo::new(stream);
             }
             let distrusted = self.has_warned.load(Ordering::Relaxed);
@@ -67,12 +72,13 @@ impl Dialer {
         }
     }
 
-    /// The first server that responds; each endpoint is tried a little later than the one before.
-    async fn any(&self, first: usize) -> Option<GreetedStream> {
+    /// The first server that responds, with its index; each is tried a little later than the one before.
+    async fn any(&self, first: usize) -> Option<(usize, GreetedStream)> {
         let mut tries = JoinSet::new();
         for number in 0..self.addresses.len() {
-            let address = self.addresses[(first + number) % self.addresses.len()].clone();
-            tries.spawn(tokio::time::timeout(self.limit, GreetedStream::by(address)));
+            let at = (first + number) % self.addresses.len();
+            let greeted = GreetedStream::by(self.addresses[at].clone());
+            tries.spawn(tokio::time::timeout(self.limit, async move { Ok((at, greeted.await?)) }));
             let tried = tokio::time::timeout(STAGGER, tries.join_next()).await;
             if let Ok(Some(Ok(Ok(tried)))) = tried
                 && let Some(stream) = self.stream_or_warn(tried)
@@ -92,7 +98,7 @@ impl Dialer {
 
     /// A connection, if there is one. An error that needs an operator is printed once: a mere
     /// timeout would not point to certificates or names.
-    fn stream_or_warn(&self, tried: io::Result<GreetedStream>) -> Option<GreetedStream> {
+    fn stream_or_warn<S>(&self, tried: io::Result<S>) -> Option<S> {
         let error = match tried {
             Ok(stream) => return Some(stream),
             Err(error) => error,

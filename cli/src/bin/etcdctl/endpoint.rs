@@ -2,6 +2,7 @@
 
 use super::client::CtlClient;
 use super::json::{self, JsonObject, array, quoted, slice};
+use super::member_health::MemberHealth;
 use super::output::{Output, OutputFormat};
 use clap::Subcommand;
 use keel_tools::exit::ExitError;
@@ -73,13 +74,15 @@ async fn health_of(only: CtlClient, endpoint: String) -> Health {
         return Health { endpoint, took: None, error: Some(failed.line) };
     }
     let begun = Instant::now();
-    let read = reads(&only).await;
-    let took = Some(begun.elapsed());
-    let error = match read {
-        Ok(()) => {
+    let timed_read = async { (reads(&only).await, Some(begun.elapsed())) };
+    let ((read, took), health) = tokio::join!(timed_read, MemberHealth::ask(&only));
+    // Older etcds give their status to root only.
+    let error = match (health.ok().and_then(MemberHealth::failure), read) {
+        (Some(failure), _) => Some(failure),
+        (None, Ok(())) => {
             alarm(&only).await.unwrap_or_else(|_| Some("Unable to fetch the alarm list".into()))
         }
-        Err(failed) => Some(failed.line),
+        (None, Err(failed)) => Some(failed.line),
     };
     Health { endpoint, took, error }
 }
@@ -161,13 +164,16 @@ fn show_health(output: Output, all: &[Health]) -> Result<(), ExitError> {
 }
 
 async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
-    let mut all = Vec::new();
+    let (mut all, mut warnings) = (Vec::new(), Vec::new());
     let mut failed = false;
     for endpoint in &client.endpoints {
         let only = client.only(endpoint)?;
-        let request = pb::StatusRequest::default();
-        match only.short(only.maintenance().await?.status(request)).await {
-            Ok(status) => all.push((endpoint.clone(), status)),
+        only.log_in().await?;
+        match MemberHealth::ask(&only).await {
+            Ok(health) => {
+                warnings.extend(health.warning(endpoint));
+                all.push((endpoint.clone(), health.status));
+            }
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({})", error.line);
                 failed = true;
@@ -175,6 +181,10 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
         }
     }
     show_status(output, &all)?;
+    // The rows are wider than a screen, and scripts parse them.
+    if matches!(output.format, OutputFormat::Simple | OutputFormat::Table) {
+        warnings.iter().for_each(|line| eprintln!("{line}"));
+    }
     if failed { Err(ExitError::silent()) } else { Ok(()) }
 }
 

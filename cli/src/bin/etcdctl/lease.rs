@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use keel_tools::exit::ExitError;
+use keel_tools::redirects::is_redirected_stream;
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -233,10 +234,24 @@ async fn keep_alive(
     Ok(())
 }
 
+/// How often a single renewal is repeated after a sick member has ended its stream.
+const RENEWAL_RETRIES: usize = 10;
+
 async fn renewed(client: &CtlClient, id: i64) -> Result<pb::LeaseKeepAliveResponse, ExitError> {
-    let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-    let mut answers = client.lease().await?.lease_keep_alive(requests).await?.into_inner();
-    match answers.message().await? {
+    let mut service = client.lease().await?;
+    let mut renew = async || {
+        let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+        service.lease_keep_alive(requests).await?.into_inner().message().await
+    };
+    let mut answer = renew().await;
+    for _ in 0..RENEWAL_RETRIES {
+        if !answer.as_ref().is_err_and(is_redirected_stream) {
+            break;
+        }
+        tokio::time::sleep(session::PAUSE).await;
+        answer = renew().await;
+    }
+    match answer? {
         Some(answer) if answer.ttl > 0 => Ok(answer),
         Some(_) => Err(ExitError::new("etcdserver: requested lease not found")),
         None => Err(ExitError::new("the server ended the stream")),

@@ -3,13 +3,13 @@
 //!
 //! Calls also name the client's API version, which the server's metrics show.
 
+use super::failover::{FailoverChannel, STREAMS};
 use super::password;
 use http_body_util::{BodyExt, Full};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::{API_VERSION, OBSERVER_HEADER};
 use pb::auth_client::AuthClient;
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -18,7 +18,6 @@ use tonic::body::Body;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service, StdError};
-use tonic::transport::Channel;
 
 /// How a client authenticates.
 #[derive(Clone, Debug)]
@@ -84,7 +83,7 @@ impl Credentials {
 /// A channel whose calls carry a token.
 #[derive(Clone, Debug)]
 pub(super) struct AuthenticatedChannel {
-    channel: Channel,
+    channel: FailoverChannel,
     /// The request that gets a new token.
     login: Option<pb::AuthenticateRequest>,
     /// `None` while the server needs no token.
@@ -102,13 +101,11 @@ const OLD: &str = "etcdserver: revision of auth store is old";
 /// Attempts per call, since users and roles may change repeatedly, and the delay between them.
 const TRIES: usize = 10;
 const PAUSE: Duration = Duration::from_millis(25);
-/// Calls with a stream of requests, which cannot be sent a second time.
-const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
 
 impl AuthenticatedChannel {
     /// Logs in, within a time limit.
     pub(super) async fn log_in(
-        channel: Channel,
+        channel: FailoverChannel,
         identity: Identity,
         limit: Duration,
     ) -> Result<AuthenticatedChannel, ExitError> {
@@ -170,9 +167,7 @@ impl AuthenticatedChannel {
         if self.is_observer {
             head.headers.insert(OBSERVER_HEADER, HeaderValue::from_static("true"));
         }
-        let mut channel = self.channel.clone();
-        poll_fn(|cx| channel.poll_ready(cx)).await?;
-        Ok(channel.call(Request::from_parts(head, body)).await?)
+        self.channel.clone().send(Request::from_parts(head, body)).await
     }
 
     /// Whether the server's error may pass with a new login. A client with a certificate and no

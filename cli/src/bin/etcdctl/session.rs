@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Retry delay after a broken stream.
-const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
 /// A lease that is kept alive until this is dropped.
 pub(super) struct LeaseSession {

@@ -2,8 +2,8 @@
 //! event.
 
 use super::client::CtlClient;
-use keel_tools::connection::goes_on;
 use keel_tools::exit::ExitError;
+use keel_tools::redirects::WatchRetries;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::collections::VecDeque;
@@ -113,7 +113,7 @@ struct Streams {
 
 /// Why a stream ended.
 enum StreamEnd {
-    /// The connection broke.
+    /// The connection broke, or the member cannot serve.
     Broken,
     /// The caller dropped the watcher.
     Alone,
@@ -121,8 +121,9 @@ enum StreamEnd {
 
 impl Streams {
     async fn run(mut self) {
+        let mut retries = WatchRetries::default();
         loop {
-            match self.stream().await {
+            match self.stream(&mut retries).await {
                 Ok(StreamEnd::Broken) => tokio::time::sleep(PAUSE).await,
                 Ok(StreamEnd::Alone) => return,
                 Err(failed) => {
@@ -135,7 +136,7 @@ impl Streams {
     }
 
     /// Runs one stream, beginning with all watches so far.
-    async fn stream(&mut self) -> Result<StreamEnd, ExitError> {
+    async fn stream(&mut self, retries: &mut WatchRetries) -> Result<StreamEnd, ExitError> {
         let (say, requests) = mpsc::unbounded_channel();
         let mut asked = VecDeque::new();
         for watching in &mut self.watches {
@@ -172,7 +173,7 @@ impl Streams {
                         }
                     }
                     Ok(None) => return Ok(StreamEnd::Broken),
-                    Err(status) if goes_on(&status) => return Ok(StreamEnd::Broken),
+                    Err(status) if retries.resumes_after(&status) => return Ok(StreamEnd::Broken),
                     Err(status) => return Err(status.into()),
                 },
                 ask = self.asks.recv() => match ask {

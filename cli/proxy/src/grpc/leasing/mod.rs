@@ -21,6 +21,7 @@ use super::session::{RETRY_DELAY, Session};
 use super::upstream::Upstream;
 use bytes::Bytes;
 use keel_host::Logger;
+use keel_tools::redirects::is_redirected_stream;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::mvccpb::KeyValue;
 use keel_wire::messages::pb::mvccpb::event::EventType;
@@ -125,7 +126,10 @@ impl Leasing {
             }
             let leasing_keys: Vec<KeyValue> =
                 requests::ranges(done).flat_map(|range| range.kvs).collect();
-            self.revoke(headers, &leasing_keys).await?;
+            match self.revoke(headers, &leasing_keys).await {
+                Err(status) if is_redirected_stream(&status) => sleep(RETRY_DELAY).await,
+                revoked => revoked?,
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! The members, their health and their space.
 
 use crate::client::CtlClient;
+use crate::member_health::MemberHealth;
 use crate::top::{MetricsPage, Safeguards};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -24,6 +25,7 @@ pub(super) struct ClusterView {
 /// What a member tells.
 struct MemberStatus {
     status: pb::StatusResponse,
+    sickness: Option<String>,
     took: Duration,
     metrics: MetricsPage,
 }
@@ -83,8 +85,9 @@ impl MemberStatus {
         let mut service = timeout(PATIENCE, member.maintenance()).await.ok()?.ok()?;
         let begun = Instant::now();
         let status = timeout(PATIENCE, service.status(pb::StatusRequest::default())).await;
-        let (status, took) = (status.ok()?.ok()?.into_inner(), begun.elapsed());
-        Some(MemberStatus { status, took, metrics: MetricsPage::of(&member).await })
+        let took = begun.elapsed();
+        let MemberHealth { status, summary: sickness } = status.ok()?.ok()?.into();
+        Some(MemberStatus { status, sickness, took, metrics: MetricsPage::of(&member).await })
     }
 }
 
@@ -99,7 +102,7 @@ fn shown(member: &pb::Member, status: Option<&MemberStatus>) -> Value {
         "urls": member.client_ur_ls,
         "learner": member.is_learner,
     });
-    if let Some(MemberStatus { status, took, .. }) = status {
+    if let Some(MemberStatus { status, sickness, took, .. }) = status {
         shown["status"] = json!({
             "version": status.version,
             "leads": status.leader == member.id,
@@ -109,6 +112,7 @@ fn shown(member: &pb::Member, status: Option<&MemberStatus>) -> Value {
             "behind": status.raft_index.saturating_sub(status.raft_applied_index),
             "index": status.raft_index,
             "errors": status.errors,
+            "sickness": sickness,
             "milliseconds": took.as_secs_f64() * 1000.0,
         });
     }

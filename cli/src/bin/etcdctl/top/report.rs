@@ -24,7 +24,7 @@ pub(super) struct LoadReport {
     seconds: f64,
     leases: Option<usize>,
     safeguards: Safeguards,
-    /// What is wrong with the cluster as a whole.
+    /// What is wrong with the cluster, and its sick members.
     warnings: Vec<String>,
     members: Vec<MemberLoad>,
     /// Whether the bytes of methods are known.
@@ -325,7 +325,9 @@ fn warnings(sample: &Sample) -> Vec<String> {
         .unlisted
         .as_ref()
         .map(|why| format!("Only the given endpoints are shown: {}", plain(why.as_bytes())));
-    no_leader.into_iter().chain(unlisted).collect()
+    // Without a leader, each member would say the same.
+    let sick = sample.members.iter().filter(|_| leaders.contains(&true));
+    no_leader.into_iter().chain(sick.filter_map(|it| it.sickness.clone())).chain(unlisted).collect()
 }
 
 fn by_name<K: Ord>(tallies: &[keelpb::Tally], name: impl Fn(&[u8]) -> K) -> Tallies<K> {
@@ -419,6 +421,7 @@ mod tests {
         metrics.values.extend([(SYNCS, calls as f64), (SYNC_SECONDS, calls as f64 / 500.0)]);
         metrics.calls.insert(String::from("/etcdserverpb.KV/Range"), calls);
         let member = MemberSample {
+            sickness: None,
             endpoint: String::from("a:1"),
             status: Ok(status),
             counts,

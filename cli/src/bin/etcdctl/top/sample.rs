@@ -4,6 +4,7 @@ use super::metrics::MetricsPage;
 use crate::client::CtlClient;
 use crate::endpoint::DENIED;
 use crate::login::Identity;
+use crate::member_health::MemberHealth;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, keelpb};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,8 @@ pub(super) struct Sample {
 pub(super) struct MemberSample {
     pub(super) endpoint: String,
     pub(super) status: Result<pb::StatusResponse, String>,
+    /// The line that names it, if it is sick.
+    pub(super) sickness: Option<String>,
     /// `None` if the member does not tell what its clients do.
     pub(super) counts: Option<keelpb::TopResponse>,
     /// Why it does not tell it to this user.
@@ -152,7 +155,7 @@ impl Sample {
 impl MemberSample {
     async fn of(member: &CtlClient) -> MemberSample {
         let endpoint = member.endpoints.first().cloned().unwrap_or_default();
-        let status = timeout(ANSWER_TIMEOUT, status(member)).await;
+        let status = timeout(ANSWER_TIMEOUT, MemberHealth::ask(member)).await;
         let status = status.unwrap_or_else(|_| Err(ExitError::new("context deadline exceeded")));
         if let Err(failed) = status {
             // A login needs a quorum, and the metrics need no login.
@@ -164,17 +167,26 @@ impl MemberSample {
             return MemberSample {
                 endpoint,
                 status: Err(why),
+                sickness: None,
                 counts: None,
                 refused: None,
                 metrics,
             };
         }
-        let status = status.map_err(|failed| failed.line);
+        let sickness = status.as_ref().ok().and_then(|health| health.warning(&endpoint));
+        let status = status.map(|health| health.status).map_err(|failed| failed.line);
         let (counts, refused) = match counts(member).await {
             Ok(counts) => (counts, None),
             Err(failed) => (None, Some(failed.line)),
         };
-        MemberSample { endpoint, status, counts, refused, metrics: MetricsPage::of(member).await }
+        MemberSample {
+            endpoint,
+            status,
+            sickness,
+            counts,
+            refused,
+            metrics: MetricsPage::of(member).await,
+        }
     }
 
     /// `None` if the member does not tell it.
@@ -184,10 +196,6 @@ impl MemberSample {
             Err(_) => self.metrics.lacks_leader().then_some(false),
         }
     }
-}
-
-async fn status(member: &CtlClient) -> Result<pb::StatusResponse, ExitError> {
-    member.short(member.maintenance().await?.status(pb::StatusRequest::default())).await
 }
 
 /// What the member's clients do; `None` if it does not know this call.

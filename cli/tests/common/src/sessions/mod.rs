@@ -272,6 +272,8 @@ impl Runner {
                 .lines()
                 .filter(|line| !line.starts_with('{') && !line.ends_with(" p/s"))
                 .filter(|line| !line.starts_with("stty: "))
+                // A busy machine makes members slow.
+                .filter(|line| !line.contains(" is degraded: "))
                 .filter(|line| !masks::OWN.contains(&line.trim()))
                 .map(|line| masks.line(line))
                 .collect(),

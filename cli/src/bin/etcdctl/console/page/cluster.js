@@ -25,10 +25,11 @@ function memberRow({ id, name: member, urls, learner, status }) {
     row.append(cell(learner ? "learner" : ""), cell("does not answer", "bad"));
     return row;
   }
+  const trouble = status.errors.join("; ") || status.sickness;
   const room = status.quota || status.size;
   row.append(
     cell(status.leads ? "leader" : learner ? "learner" : "follower"),
-    status.errors.length ? cell(status.errors.join("; "), "bad") : cell(`healthy, ${status.milliseconds.toFixed(1)} ms`, "good"),
+    trouble ? cell(trouble, "bad") : cell(`healthy, ${status.milliseconds.toFixed(1)} ms`, "good"),
     cell(status.version),
     cell(status.behind.toLocaleString("en"), "number"),
     cell(`${size(status.inUse)} of ${size(room)}${status.quota ? "" : " on disk"}`, "number"),

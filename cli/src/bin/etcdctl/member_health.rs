@@ -1,0 +1,39 @@
+//! What a member says of its health along with its status. An etcd says nothing.
+
+use super::client::CtlClient;
+use super::fields::plain;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY};
+use keel_wire::messages::pb::etcdserverpb as pb;
+use tonic::Response;
+
+pub(super) struct MemberHealth {
+    pub(super) status: pb::StatusResponse,
+    /// If it is sick: its state, the cause, and what to do.
+    pub(super) summary: Option<String>,
+}
+
+impl MemberHealth {
+    pub(super) async fn ask(member: &CtlClient) -> Result<MemberHealth, ExitError> {
+        let mut service = member.maintenance().await?;
+        member.in_time(async { Ok(service.status(pb::StatusRequest {}).await?.into()) }).await
+    }
+
+    /// Why it fails health checks, even if it serves reads.
+    pub(super) fn failure(self) -> Option<String> {
+        self.status.errors.into_iter().find(|error| error.starts_with(UNHEALTHY))
+    }
+
+    /// A line that names it, if it is sick.
+    pub(super) fn warning(&self, endpoint: &str) -> Option<String> {
+        let (id, summary) = (self.status.header?.member_id, self.summary.as_ref()?);
+        Some(format!("Member {id:x} at {} is {summary}.", plain(endpoint.as_bytes())))
+    }
+}
+
+impl From<Response<pb::StatusResponse>> for MemberHealth {
+    fn from(response: Response<pb::StatusResponse>) -> MemberHealth {
+        let summary = response.metadata().get(HEALTH_HEADER).map(|it| plain(it.as_bytes()));
+        MemberHealth { status: response.into_inner(), summary }
+    }
+}
