@@ -105,7 +105,11 @@ impl From<Failure> for ExitError {
 pub fn exit_code(prefix: &str, end: Result<(), ExitError>) -> ExitCode {
     let Err(error) = end else { return ExitCode::SUCCESS };
     if !error.line.is_empty() {
-        eprintln!("{prefix}{error}");
+        // If standard error is full, the exit code must still be the right one.
+        let _ = std::io::Write::write_all(
+            &mut std::io::stderr(),
+            format!("{prefix}{error}\n").as_bytes(),
+        );
     }
     ExitCode::from(error.code)
 }
