@@ -217,6 +217,10 @@ impl LineSearch {
             (SearchStep::Runs(mut end, after), TaskResult::Objects(objects)) => {
                 end.add_runs(&objects);
                 match (end.mark, self.goal) {
+                    // Readers would take this line for the newest, and miss what is added to an older one.
+                    (None, SearchGoal::Write) if after.is_empty() && !self.looks_back => {
+                        return SearchOutcome::NotFound;
+                    }
                     // Its first command may still be on its way.
                     (None, _) if after.is_empty() => return self.examine_next(),
                     // Perhaps nothing but elections followed the checkpoint.

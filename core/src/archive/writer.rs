@@ -104,7 +104,7 @@ pub(super) struct LineWriter {
     /// Whether a run was written since the last task of another job: they take turns.
     yields: bool,
     /// Since when the log lacks entries that are applied.
-    stalled: Option<Instant>,
+    stalled: Option<(Instant, Index)>,
 }
 
 impl LineWriter {
@@ -436,8 +436,10 @@ impl LineWriter {
                     self.complete_at = if self.is_restorable() { now } else { self.complete_at };
                     return Ok(WriterOutcome::Going);
                 }
-                // Usually they follow at once. After a snapshot from the leader they never come.
-                let since = *self.stalled.get_or_insert(now);
+                // Usually they follow at once. After a snapshot from the leader they never come. But then
+                // a later entry would show the gap: if that is missing, too, the disk is only slow.
+                self.stalled.take_if(|(_, index)| *index != applied.0);
+                let (since, _) = *self.stalled.get_or_insert((now, applied.0));
                 let lost = now.since(since) > self.options.interval * 3;
                 Ok(if lost { WriterOutcome::Gone(applied.0.next()) } else { WriterOutcome::Going })
             }
