@@ -338,6 +338,9 @@ fn a_type_name_stands_once_in_a_crate() {
                 continue;
             };
             let name = name.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
+            if name.is_empty() {
+                continue; // A macro's parameter.
+            }
             let known = seen.insert((room.into(), name.into()), source.path.clone());
             complaints.extend(known.map(|known| format!("{name}: {known} and {}", source.path)));
         }

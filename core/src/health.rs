@@ -5,14 +5,14 @@ use core::fmt;
 /// The health of a member, as [`Node::health`](crate::Node::health) computes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Health {
+pub struct MemberHealth {
     /// The worst thing that is wrong with it; `None` if it is healthy.
     pub cause: Option<HealthCause>,
     /// Whether its clients are better off at another member, as far as it can tell.
     pub redirects: bool,
 }
 
-crate::code::code!(struct Health { cause, redirects });
+crate::code::code!(struct MemberHealth { cause, redirects });
 
 /// What is wrong with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ crate::code::code!(enum HealthCause {
     10 SlowNetwork,
 });
 
-impl Health {
+impl MemberHealth {
     /// Whether the member serves its clients, if only slowly or through a peer. A member that has a leader
     /// stops serving only if others can take its clients.
     #[must_use]

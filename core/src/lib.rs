@@ -63,7 +63,7 @@ pub mod way_back;
 pub use budget::Resources;
 pub use command::{Command, Event, Keys, Record, Refusal, Reply};
 pub use entry::{Entry, HardState, Payload, Proposal, RawEntry, Write};
-pub use health::{Health, HealthCause};
+pub use health::{HealthCause, MemberHealth};
 pub use input::{Input, Order};
 pub use node::{Boot, Config, Node, Status};
 pub use note::Note;

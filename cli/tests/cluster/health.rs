@@ -121,6 +121,10 @@ fn etcdctl_and_the_proxy_leave_an_isolated_member() {
         for watch in &watches {
             watch.prints("before").await;
         }
+        // The watches are idle across a compaction, so they cannot resume from their last event.
+        for line in ["put other 1", "put other 2", "compact 4"] {
+            Etcdctl::start(&all, line).ends_with(0, "");
+        }
 
         for other in [1, 2] {
             net.silence(0, other);
@@ -139,6 +143,7 @@ fn etcdctl_and_the_proxy_leave_an_isolated_member() {
         for watch in &watches {
             watch.prints("after").await;
             assert_eq!(watch.printed().matches("before").count(), 1);
+            assert!(!watch.printed().contains("progress"));
         }
     });
 }

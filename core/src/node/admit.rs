@@ -115,7 +115,7 @@ impl Node {
             self.send_reply(ticket, Err(Refusal::TooManyRequests));
             return;
         }
-        self.disarm_for(&proposal.command);
+        self.disarm_for(&proposal);
         self.propose(proposal);
     }
 

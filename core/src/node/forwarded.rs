@@ -52,7 +52,11 @@ impl Node {
             self.hold(Forwarded { from, term, payload });
         }
         if !payloads.is_empty() {
-            payloads.iter().filter_map(Payload::command).for_each(|it| self.disarm_for(it));
+            for payload in &payloads {
+                if let Payload::Command(proposal) = payload {
+                    self.disarm_for(proposal);
+                }
+            }
             self.raft.step(self.now, from, Message { term, body: Body::Propose { payloads } });
         }
     }

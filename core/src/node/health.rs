@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::command::AlarmKind;
-use crate::health::{Health, HealthCause};
+use crate::health::{HealthCause, MemberHealth};
 use crate::raft::{Extension, Message};
 use crate::types::NodeId;
 
@@ -10,7 +10,7 @@ impl Node {
     /// The member's health. Unless it is [monitored](crate::Resources::monitored), only a full disk, a missing
     /// leader and alarms show.
     #[must_use]
-    pub fn health(&self) -> Health {
+    pub fn health(&self) -> MemberHealth {
         let health = self.raft.health();
         if health.redirects || !health.counts_for_quorum() {
             return health;
@@ -20,7 +20,7 @@ impl Node {
             (AlarmKind::NoSpace, HealthCause::NoSpace),
         ];
         let alarm = alarms.into_iter().find(|(kind, _)| self.alarms.is_raised(*kind));
-        Health { cause: alarm.map(|(_, cause)| cause).or(health.cause), ..health }
+        MemberHealth { cause: alarm.map(|(_, cause)| cause).or(health.cause), ..health }
     }
 
     /// The member that takes this one's requests for the leader: the leader itself, or a relay.

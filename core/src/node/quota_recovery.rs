@@ -9,6 +9,7 @@
 
 use super::Node;
 use crate::command::{AlarmKind, Command, Op};
+use crate::entry::Proposal;
 use crate::limits::PROPOSED_BYTES;
 use crate::members::minor;
 use crate::raft::QuotaReport;
@@ -75,8 +76,11 @@ impl Node {
     }
 
     /// On the leader, clears the way for a command that it is about to append.
-    pub(super) fn disarm_for(&mut self, command: &Command) {
-        if begins_compaction(command) && self.may_disarm(|report| report.has_headroom) {
+    pub(super) fn disarm_for(&mut self, Proposal { command, by, .. }: &Proposal) {
+        if begins_compaction(command)
+            && self.auth.permit(by.as_deref(), command, &self.lessor).is_ok()
+            && self.may_disarm(|report| report.has_headroom)
+        {
             self.disarm_no_space();
         }
     }

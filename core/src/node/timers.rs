@@ -18,7 +18,12 @@ impl Node {
             self.expire_leases();
         }
         let revision = self.store.revision();
-        if let Some(revision) = self.compactor.tick(self.now, revision, self.leads) {
+        // One at a time, as in etcd: on slow disks the repeats would crowd out the clients' writes.
+        let is_compaction =
+            |own: &InternalProposal| matches!(own, InternalProposal::AutoCompaction { .. });
+        if let Some(revision) = self.compactor.tick(self.now, revision, self.leads)
+            && !self.own.values().any(is_compaction)
+        {
             let command = Command::Compact { revision, physical: false };
             self.propose_internal(command, InternalProposal::AutoCompaction { revision });
         }

@@ -1,9 +1,9 @@
-//! What the measurements mean for a member's [`Health`].
+//! What the measurements mean for a member's [`MemberHealth`].
 
 use super::Raft;
 use super::link::ReportedLink;
 use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT};
-use crate::health::{Health, HealthCause};
+use crate::health::{HealthCause, MemberHealth};
 use crate::limits::REQUEST_TIMEOUT_BASE;
 use crate::types::NodeId;
 use core::time::Duration;
@@ -18,7 +18,7 @@ const STUCK_REVIEWS: u32 = 5 * REVIEWS_PER_TIMEOUT;
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnosis {
-    health: Health,
+    health: MemberHealth,
     /// Reviews in a row in which other members served better.
     outdone: u32,
     is_starved: bool,
@@ -28,7 +28,7 @@ pub(super) struct Diagnosis {
 crate::code::code!(struct Diagnosis { health, outdone, is_starved, is_disk_slow });
 
 impl Raft {
-    pub(crate) fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> MemberHealth {
         self.monitor.diagnosis.health
     }
 
@@ -54,7 +54,7 @@ impl Raft {
             false => self.worst_cause(),
         };
         let cause = self.disk_failure().or(cause);
-        self.monitor.diagnosis.health = Health { cause, redirects };
+        self.monitor.diagnosis.health = MemberHealth { cause, redirects };
     }
 
     fn do_others_serve_better(&self) -> bool {
@@ -129,11 +129,11 @@ impl Raft {
 
     fn worst_cause(&self) -> Option<HealthCause> {
         let (relay, state) = (&self.monitor.relay, &self.monitor.diagnosis);
-        let is_stuck = relay.stuck >= STUCK_REVIEWS && self.disk_wait().is_zero();
+        let is_stuck = relay.stuck >= STUCK_REVIEWS && !state.is_disk_slow;
         let is_unreachable = relay.cut_off >= LASTING_REVIEWS || is_stuck;
         let is_direct_slow = self.monitor.links.get(&self.leader).is_some_and(|link| link.is_slow);
         first_of([
-            (self.leader == NodeId::NONE, HealthCause::NoLeader),
+            (self.leader == NodeId::NONE || self.has_stopped_committing(), HealthCause::NoLeader),
             (is_unreachable && self.upstream() != self.leader, HealthCause::LeaderUnreachable),
             (self.is_lagging(), HealthCause::Lagging),
             (state.is_starved, HealthCause::CpuStarved),
@@ -142,13 +142,18 @@ impl Raft {
         ])
     }
 
+    /// Whether this leader's writes time out. Followers with hung disks still answer heartbeats.
+    pub(super) fn has_stopped_committing(&self) -> bool {
+        self.commit_wait() > REQUEST_TIMEOUT_BASE + self.options.election * 2
+    }
+
     pub(super) fn is_lagging(&self) -> bool {
         let caught_up = &self.monitor.caught_up;
         // The next target is near only once it was reached in time.
         caught_up.reviews.max(caught_up.before) >= LASTING_REVIEWS
     }
 
-    fn is_network_slow(&self) -> bool {
+    pub(super) fn is_network_slow(&self) -> bool {
         self.is_path(|link| link.is_slow)
     }
 

@@ -56,6 +56,10 @@ pub(crate) struct PeerReport {
     /// The longest that a commit would take if it led, without the help of the present leader; `None` if it
     /// could not lead.
     pub(super) commit_time: Option<Duration>,
+    /// Whether it has just handed over because it replicated slowly.
+    pub(super) was_slow_leader: bool,
+    /// The time between its reviews.
+    pub(super) interval: Duration,
     pub(super) quota: QuotaReport,
 }
 
@@ -72,6 +76,8 @@ crate::code::code!(struct PeerReport {
     confirmed,
     delay,
     commit_time,
+    was_slow_leader,
+    interval,
     quota,
 });
 
@@ -183,13 +189,18 @@ mod tests {
             confirmed: Some(seconds(11)),
             delay: None,
             commit_time: Some(seconds(12)),
+            was_slow_leader: false,
+            interval: seconds(13),
             quota: QuotaReport { has_room: false, has_headroom: true, owns_alarm: false },
         };
         let times = LeaseTimes { term: Term(3), remaining: alloc::vec![(LeaseId(4), seconds(5))] };
         let table: [(Extension, &[u8]); 2] = [
             (
                 Extension::Report(report),
-                &[1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 1, 0],
+                &[
+                    1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 13, 0, 0,
+                    1, 0,
+                ],
             ),
             (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0]),
         ];

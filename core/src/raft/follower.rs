@@ -80,7 +80,17 @@ impl Raft {
             let part = Duration::from_nanos(self.rng.below(nanos(heartbeat)));
             return self.now.after(heartbeat * tries + part);
         }
-        election_deadline(&self.options, &mut self.rng, self.now)
+        election_deadline(&self.options, &mut self.rng, self.now).after(self.election_phase())
+    }
+
+    /// All followers count from the same heartbeat, so two that draw the same timeout would split the vote.
+    /// Each voter gets its own part of a heartbeat, if its driver keeps deadlines that exactly.
+    fn election_phase(&self) -> Duration {
+        let voters = &self.config.voters;
+        let rank = self.review_deadline().map_or(0, |_| voters.range(..self.options.id).count());
+        Duration::from_nanos(
+            nanos(self.options.heartbeat) * rank as u64 / voters.len().max(1) as u64,
+        )
     }
 
     /// Restarts a follower's election timeout after it heard from a leader or granted its vote.

@@ -10,34 +10,39 @@ use crate::note::Note;
 use crate::types::{Instant, NodeId, Term};
 use core::time::Duration;
 
-/// For how many election timeouts a member that has handed over is taken to be as slow as it was: at first,
-/// and at most.
-const PENALTY_TIMEOUTS: (u32, u32) = (60, 3600);
+/// For how many election timeouts a leader that has replicated slowly says so, and the next one stays.
+const SETTLE_TIMEOUTS: u32 = 7;
+/// After so many without slowness, a handover has proved itself.
+const TRIAL_TIMEOUTS: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct HandoverState {
     /// When the leader of this term steps down, unless its transfer has succeeded.
     resigns: Option<(Term, Instant)>,
-    penalty: Penalty,
+    /// Until when this member reports that it was a slow leader.
+    pub(super) reports_until: Instant,
+    trial: Option<Trial>,
     /// The target of the last transfer, and the term that it was to end.
     pub(super) successor: Option<(NodeId, Term)>,
 }
 
-crate::code::code!(struct HandoverState { resigns, penalty, successor });
+crate::code::code!(struct HandoverState { resigns, reports_until, trial, successor });
 
-/// What a member has shown as the leader. Some slowness comes with that role, such as the load, or links that
-/// fail only for large messages. Without this record the leadership would go round and round.
-#[derive(Debug, Default)]
-struct Penalty {
-    commit_time: Duration,
-    since: Instant,
-    lasts: Duration,
+/// The time after a handover for slow replication. A leader's links carry the load, and those between followers
+/// do not, so only trying shows whether another member is better. If the predecessor recovers and its successor
+/// is slow, the slowness comes with the role, and further handovers would go round and round.
+#[derive(Debug)]
+struct Trial {
+    predecessor: NodeId,
+    has_recovered: bool,
+    until: Instant,
 }
 
-crate::code::code!(struct Penalty { commit_time, since, lasts });
+crate::code::code!(struct Trial { predecessor, has_recovered, until });
 
 impl Raft {
     pub(super) fn review_leadership(&mut self) {
+        self.review_trial();
         if !self.leads() || !self.options.check_quorum || mutant!(SlowLeaderStays) {
             return;
         }
@@ -54,7 +59,8 @@ impl Raft {
 
     fn hand_over_if_outdone(&mut self) {
         let disk = self.disk_stall();
-        let Some(own) = disk.max(self.slow_replication()) else { return };
+        let replication = self.slow_replication().filter(|_| self.may_try_another());
+        let Some(own) = disk.max(replication) else { return };
         let voters =
             self.reports().filter(|(id, it)| it.term == self.term && self.config.votes(*id));
         let best = voters.filter_map(|(id, report)| Some((report.commit_time?, id))).min();
@@ -62,12 +68,13 @@ impl Raft {
             |(time, _): &(Duration, _)| *time * BETTER_FACTOR <= own || mutant!(HandsOverToAnyone);
         let Some((time, heir)) = best.filter(is_better) else { return };
 
-        self.note(if disk.is_some() {
-            Note::DiskStalls { heir }
+        if disk.is_some() {
+            self.note(Note::DiskStalls { heir });
         } else {
-            Note::ReplicationSlow { heir }
-        });
-        self.record_penalty(own);
+            self.note(Note::ReplicationSlow { heir });
+            self.monitor.handover.reports_until =
+                self.now.after(self.options.election * SETTLE_TIMEOUTS);
+        }
         let transfer_time = (self.review_interval() + time) * 2;
         self.monitor.handover.resigns = Some((self.term, self.now.after(transfer_time)));
         self.on_transfer(heir);
@@ -83,19 +90,42 @@ impl Raft {
     /// How long this leader needs to reach a quorum, if that is slow. Entries queue up under load, so they get
     /// more time than reports.
     fn slow_replication(&self) -> Option<Duration> {
-        let entries = self.review_interval() * self.monitor.committed.reviews;
-        let entries = Some(entries).filter(|wait| *wait >= self.options.election);
-        entries.max(Some(self.quorum_round_trip()).filter(|it| *it >= self.slow_threshold()))
+        let entries = Some(self.commit_wait()).filter(|wait| *wait >= self.options.election);
+        entries.max(
+            Some(self.quorum_round_trip())
+                .filter(|it| *it >= self.slow_threshold() && self.is_network_slow()),
+        )
     }
 
-    fn record_penalty(&mut self, commit_time: Duration) {
-        let (election, (first, most)) = (self.options.election, PENALTY_TIMEOUTS);
-        let penalty = &mut self.monitor.handover.penalty;
-        let lasts = match self.now.since(penalty.since) < penalty.lasts * 2 {
-            true => (penalty.lasts * 2).min(election * most),
-            false => election * first,
-        };
-        *penalty = Penalty { commit_time, since: self.now, lasts };
+    fn review_trial(&mut self) {
+        let until = self.now.after(self.options.election * TRIAL_TIMEOUTS);
+        let begun = self.slow_predecessor().map(|predecessor| Trial {
+            predecessor,
+            has_recovered: false,
+            until,
+        });
+        let running = self.monitor.handover.trial.take().filter(|trial| self.now < trial.until);
+        let Some(mut trial) = begun.or(running) else { return };
+        let report = self.monitor.links.get(&trial.predecessor).and_then(|link| link.report());
+        let is_fit =
+            report.and_then(|it| it.commit_time).is_some_and(|it| it < self.slow_threshold());
+        trial.has_recovered |= is_fit;
+        if self.leads() && self.slow_replication().is_some() {
+            trial.until = until;
+        }
+        self.monitor.handover.trial = Some(trial);
+    }
+
+    /// The member, possibly this one, that has just handed over for slow replication.
+    fn slow_predecessor(&self) -> Option<NodeId> {
+        let own = (self.now < self.monitor.handover.reports_until).then_some(self.options.id);
+        own.or_else(|| self.reports().find(|(_, it)| it.was_slow_leader).map(|(id, _)| id))
+    }
+
+    /// Whether another handover for slow replication may help. If writes time out, it cannot hurt.
+    fn may_try_another(&self) -> bool {
+        let Some(trial) = &self.monitor.handover.trial else { return true };
+        self.has_stopped_committing() || !trial.has_recovered && self.slow_predecessor().is_none()
     }
 
     /// See [`PeerReport::commit_time`](super::extension::PeerReport::commit_time).
@@ -116,9 +146,7 @@ impl Raft {
                 self.monitor.links.get(&id).filter(|it| id != self.leader && !it.is_down())?;
             Some(link.round_trips.worst() + link.report()?.disk)
         };
-        let Penalty { commit_time, since, lasts } = self.monitor.handover.penalty;
-        let shown = if self.now.since(since) < lasts { commit_time } else { Duration::ZERO };
-        Some(self.quorum_time(acknowledges_in)?.max(self.worst_write()).max(shown))
+        Some(self.quorum_time(acknowledges_in)?.max(self.worst_write()))
     }
 
     /// The voter that should take over in a cluster where some send no reports. The only evidence there is

@@ -9,6 +9,8 @@ use core::time::Duration;
 /// The reviews without an answer after which a link is down. Two members' reviews drift past each other, so
 /// a healthy link misses up to three.
 const SILENT_REVIEWS: u32 = 4;
+/// A longer round trip becomes the usual one after this many times the difference: 100 ms after five minutes.
+const HABITUATION: u32 = 3000;
 
 #[derive(Debug, Default)]
 pub(super) struct ReportedLink {
@@ -73,6 +75,7 @@ impl ReportedLink {
         let held = report.echo.map_or(Duration::ZERO, |(_, held)| held);
         self.round_trips.measure(now.since(arrived).max(held).saturating_sub(interval));
         self.round_trips.close(weight);
+        self.fastest = self.fastest.map(|fastest| fastest + interval / HABITUATION);
         self.is_slow =
             self.round_trips.is_long(self.fastest.unwrap_or_default() + slow, self.is_slow);
     }

@@ -39,7 +39,7 @@ pub(super) struct HealthMonitor {
     pub(super) lateness: Samples,
     /// The waits for the disk, for a quorum, and for the entries that peers have committed.
     durable: Pursuit,
-    pub(super) committed: Pursuit,
+    committed: Pursuit,
     pub(super) caught_up: Pursuit,
     pub(super) is_disk_full: bool,
     quota: QuotaReport,
@@ -155,6 +155,8 @@ impl Raft {
             confirmed: self.leader_confirmed_at().map(|at| self.now.since(at)),
             delay: self.client_delay(),
             commit_time: self.commit_time_as_leader(),
+            was_slow_leader: self.now < self.monitor.handover.reports_until,
+            interval: self.review_interval(),
             quota: self.monitor.quota,
             ..PeerReport::default()
         }
@@ -186,6 +188,10 @@ impl Raft {
         });
         link.on_report(self.now, report);
         link.fetch.on_report(&report);
+        if report.interval < self.review_interval() {
+            // A peer with a shorter election timeout expects reports at its own pace.
+            self.send_report(from, self.own_report());
+        }
         if has_resigned && report.term == self.term && self.may_replace_at_once(from) {
             self.replace_leader();
         }
@@ -214,6 +220,11 @@ impl Raft {
     /// For how long the disk has finished no write although it had one.
     pub(super) fn disk_wait(&self) -> Duration {
         self.review_interval() * self.monitor.durable.reviews
+    }
+
+    /// For how long an entry of this leader has waited for a quorum.
+    pub(super) fn commit_wait(&self) -> Duration {
+        self.review_interval() * self.monitor.committed.reviews
     }
 
     /// The longest recent write, or wait for a checkpoint.

@@ -399,6 +399,19 @@ impl Hub {
         }
     }
 
+    /// Sends a progress notification to each watch of a stream that is up to date, so that its client can resume
+    /// from there. It is for a stream that is about to end, and needs no credit.
+    #[doc(hidden)]
+    pub fn report_resume_points(&mut self, stream: StreamId) {
+        self.with_stream(stream, |hub, slot| {
+            let watchers = hub.streams.get(slot).watches.values().map(|at| hub.watchers.get(*at));
+            let ids: Vec<_> = watchers.filter(|it| hub.is_up_to_date(it)).map(|it| it.id).collect();
+            for id in ids {
+                hub.respond(slot, id, hub.revision, WatchResponse::Progress);
+            }
+        });
+    }
+
     /// Whether a watch has received all events up to now and its start revision is reached.
     fn is_up_to_date(&self, watcher: &Watcher) -> bool {
         matches!(watcher.sync_state, WatchState::Synced(_)) && self.revision >= watcher.watch.start

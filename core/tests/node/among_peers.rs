@@ -237,6 +237,16 @@ fn a_member_comes_in_only_where_the_others_are_a_majority_without_it() {
     assert_eq!(world.change(4, learner), Some(Err(Refusal::Unhealthy)), "nobody else is reached");
 }
 
+#[test]
+fn a_learner_needs_only_the_present_quorum() {
+    let mut world = World::new(3, true);
+    world.receive_version(2, "3.7.0");
+    world.lead();
+    world.pass(Duration::from_secs(5));
+    assert_eq!(world.change(1, ChangeStep::AddVoter(NodeId(4))), Some(Err(Refusal::Unhealthy)));
+    assert_eq!(world.change(2, ChangeStep::AddLearner(NodeId(4))), Some(Ok(())));
+}
+
 /// Every member must support the cluster version.
 #[test]
 fn the_clusters_version_is_the_lowest_that_a_member_speaks() {

@@ -11,7 +11,7 @@ use keel_core::raft::{Change, ChangeStep};
 use keel_core::state::Checkpoint;
 use keel_core::{
     Entry, Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order, Output, Payload, Proposal,
-    Refusal, Reply, Term, Ticket,
+    Refusal, Reply, Resources, Term, Ticket,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,8 +64,12 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn start(config: Config) -> World {
+        World::with_resources(config, Resources::default())
+    }
+
+    pub(crate) fn with_resources(config: Config, resources: Resources) -> World {
         let now = Instant(0);
-        let node = Node::new(config.clone(), bootstrap(), 7, now);
+        let node = Node::with_resources(config.clone(), bootstrap(), 7, now, resources);
         let mut world = World {
             node,
             now,

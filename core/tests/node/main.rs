@@ -6,6 +6,7 @@ mod budget;
 mod handover;
 mod large;
 mod lone_member;
+mod monitored;
 mod replay;
 
 use keel_core::entry::{Entry, HardState, Payload};

@@ -15,7 +15,6 @@ use keel_server::ClientShare;
 use keel_tools::connection::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_tools::redirects::is_refusal;
-use keel_wire::messages::API_VERSION;
 use keel_wire::messages::health::FAILOVER_HEADER;
 use keel_wire::messages::urls::authority;
 use std::cell::{Cell, RefCell};
@@ -261,9 +260,8 @@ impl Upstream {
             request.headers_mut().remove(name);
         }
         if pool != Pool::Calls && self.width() > 1 {
-            // A sick member ends the streams that name a version, so that they resume at another.
-            let version = HeaderValue::from_static(API_VERSION);
-            request.headers_mut().entry("client-api-version").or_insert(version);
+            // A sick member ends such streams, so that they resume at another.
+            request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
         }
         let (head, body) = self.send(pool, request).await?.into_parts();
         match Status::from_header_map(&head.headers) {

@@ -204,9 +204,13 @@ impl CtlClient {
         if !cluster {
             return Ok(self.clone());
         }
-        let request = pb::MemberListRequest { linearizable: true };
+        let request = |linearizable| pb::MemberListRequest { linearizable };
         let mut cluster = self.cluster().await.map_err(|failed| failed.with_code(1))?;
-        let list = self.short(cluster.member_list(request)).await;
+        let list = match self.short(cluster.member_list(request(true))).await {
+            // A member that is cut off still knows the others, and they are needed most then.
+            Err(failed) => self.short(cluster.member_list(request(false))).await.or(Err(failed)),
+            listed => listed,
+        };
         let list = list.map_err(|failed| {
             failed.behind("failed to fetch endpoints from etcd cluster member list")
         })?;

@@ -168,8 +168,17 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
     let mut failed = false;
     for endpoint in &client.endpoints {
         let only = client.only(endpoint)?;
-        only.log_in().await?;
-        match MemberHealth::ask(&only).await {
+        let asked = match only.log_in().await {
+            Ok(_) => MemberHealth::ask(&only).await,
+            // A sick member must not hide the others.
+            Err(error)
+                if client.endpoints.len() > 1 && error.line.contains("deadline exceeded") =>
+            {
+                Err(error)
+            }
+            Err(error) => return Err(error),
+        };
+        match asked {
             Ok(health) => {
                 warnings.extend(health.warning(endpoint));
                 all.push((endpoint.clone(), health.status));

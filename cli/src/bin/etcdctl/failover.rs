@@ -34,8 +34,11 @@ impl FailoverChannel {
     }
 
     /// The last attempt does not offer to fail over, so it is taken, and waits as it does with etcd.
-    pub(super) async fn send(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
+    pub(super) async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
         if STREAMS.contains(&request.uri().path()) {
+            if self.dialer.endpoint_count() > 1 {
+                request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
+            }
             return self.send_once(request).await;
         }
         let (head, body) = request.into_parts();

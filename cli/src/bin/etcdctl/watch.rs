@@ -128,6 +128,7 @@ struct EventActions {
     output: Output,
     /// The command to run for each.
     exec: Vec<OsString>,
+    wants_progress: bool,
 }
 
 /// Several watches, and what happens with the events of each.
@@ -148,7 +149,11 @@ impl WatchSession {
         let output = self.output.with_text(watch.text)?.with_decode(watch.decode)?;
         let request = create_request(&watch)?;
         self.watcher.create(request);
-        self.actions.push(Some(EventActions { output, exec: watch.exec }));
+        self.actions.push(Some(EventActions {
+            output,
+            exec: watch.exec,
+            wants_progress: watch.progress_notify,
+        }));
         Ok(())
     }
 
@@ -178,6 +183,9 @@ impl WatchSession {
         for number in watches {
             let Some(actions) = &self.actions[number] else { continue };
             if answer.events.is_empty() && !answer.canceled {
+                if watch.is_some() && !actions.wants_progress {
+                    continue; // A sick member sends one before it ends the stream.
+                }
                 let revision = answer.header.unwrap_or_default().revision;
                 print(format!("progress notify: {revision}\n").as_bytes())?;
             }

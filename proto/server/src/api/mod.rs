@@ -448,7 +448,10 @@ impl ServiceContext {
         }
         let wants_leader = headers.get("hasleader").is_some_and(|value| value == "true");
         let leads = || self.handle.status().leader != NodeId::NONE;
-        if wants_leader && !leads() && self.open_streams.is_past_grace() {
+        let comes_back = || {
+            unary == Some(false) && redirect::fails_over(headers) && self.open_streams.readmits()
+        };
+        if wants_leader && !leads() && self.open_streams.is_past_grace() && !comes_back() {
             return Err(refusal::status(Refusal::NoLeader));
         }
         Ok(())

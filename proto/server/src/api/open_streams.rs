@@ -3,7 +3,7 @@
 //! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives of
 //! etcd's own clients also end while the member [redirects](super::redirect).
 
-use super::redirect::CLIENT_VERSION;
+use super::redirect::fails_over;
 use keel_core::Refusal;
 use keel_wire::messages::refusal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,6 +18,8 @@ const LEADERLESS_CHECKS_MAX: u32 = 3;
 /// members believe in a dead leader for one or two election timeouts; this server notices at once,
 /// which is when that leader's clients arrive. Watches of etcd's client do not survive a refusal.
 const LEADERLESS_CHECKS_GRACE: u32 = 2;
+/// Both limits for streams that were redirected. They must not fail sooner than if they had stayed at any member.
+const LEADERLESS_CHECKS_REDIRECTED: u32 = LEADERLESS_CHECKS_MAX + 1;
 
 /// The open streams that may have to end early.
 #[derive(Debug, Default)]
@@ -29,7 +31,15 @@ struct StreamRegistry {
     leaderless_checks: u32,
     /// Whether the member stops.
     stopping: bool,
+    /// Whether streams were redirected since a leader was last known.
+    has_redirected: bool,
     streams: Vec<OpenStream>,
+}
+
+impl StreamRegistry {
+    fn spares_redirected(&self) -> bool {
+        self.has_redirected && self.leaderless_checks < LEADERLESS_CHECKS_REDIRECTED
+    }
 }
 
 /// An open stream.
@@ -49,6 +59,11 @@ impl OpenStreams {
         self.lock().leaderless_checks >= LEADERLESS_CHECKS_GRACE
     }
 
+    /// Whether a redirected stream that requires a leader may still come back without one.
+    pub(super) fn readmits(&self) -> bool {
+        self.lock().spares_redirected()
+    }
+
     /// The early end of a stream that has no end of its own.
     pub(super) fn register_stream(&self, metadata: &MetadataMap) -> StreamEnd {
         self.register(metadata, false, true)
@@ -65,7 +80,7 @@ impl OpenStreams {
 
     fn register(&self, metadata: &MetadataMap, can_resume: bool, stops: bool) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let resumes = can_resume && metadata.contains_key(CLIENT_VERSION);
+        let resumes = can_resume && fails_over(metadata.as_ref());
         let open = OpenStream { wants_leader: wants_leader(metadata), resumes, stops, end };
         let mut inner = self.lock();
         if inner.stopping && stops {
@@ -79,6 +94,7 @@ impl OpenStreams {
     /// Ends the streams that their clients resume. Returns how many were still open.
     pub(super) fn redirect(&self, why: &Status) -> usize {
         let mut inner = self.lock();
+        inner.has_redirected = true;
         let streams = inner.streams.extract_if(.., |stream| stream.resumes);
         streams.filter_map(|stream| stream.end.send(why.clone()).ok()).count()
     }
@@ -87,9 +103,13 @@ impl OpenStreams {
     pub(super) fn record_leader_check(&self, led: bool) {
         let mut inner = self.lock();
         inner.leaderless_checks = if led { 0 } else { inner.leaderless_checks + 1 };
+        inner.has_redirected &= !led;
         inner.streams.retain(|stream| !stream.end.is_closed());
         if inner.leaderless_checks >= LEADERLESS_CHECKS_MAX {
-            let ended = inner.streams.extract_if(.., |stream| stream.wants_leader);
+            let spares = inner.spares_redirected();
+            let ended = inner
+                .streams
+                .extract_if(.., |stream| stream.wants_leader && !(spares && stream.resumes));
             ended.for_each(|stream| stream.end(Refusal::NoLeader));
         }
     }
@@ -165,6 +185,29 @@ mod tests {
         leaderless.record_leader_check(false);
         assert_eq!(ends(&mut one).as_deref(), Some("etcdserver: no leader"));
         assert_eq!(ends(&mut other), None);
+    }
+
+    #[test]
+    fn a_redirected_stream_may_come_back_for_longer_than_it_could_have_stayed() {
+        let (streams, mut failover) = (OpenStreams::default(), wants_leader());
+        failover.insert("keel-failover", "true".parse().expect("a value"));
+        let mut both = [&failover, &wants_leader()].map(|it| streams.register_watch_stream(it));
+        streams.redirect(&tonic::Status::unavailable("sick"));
+        assert_eq!(both.each_mut().map(ends), [Some(String::from("sick")), None]);
+
+        both[0] = streams.register_watch_stream(&failover);
+        for (ended, readmits) in [
+            ([false, false], true),
+            ([false, false], true),
+            ([false, true], true),
+            ([true, false], false),
+        ] {
+            streams.record_leader_check(false);
+            assert_eq!(
+                (both.each_mut().map(|it| ends(it).is_some()), streams.readmits()),
+                (ended, readmits)
+            );
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::{ServiceContext, Services};
 use crate::deadline;
 use crate::rpcs::{self, Kind, Rpc};
 use http::{HeaderMap, Request, Response, header};
-use keel_core::{Health, Instant};
+use keel_core::{Instant, MemberHealth};
 use keel_host::Time;
 use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER, NEVER_SENT};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// The header of etcd's own clients, which resume their streams.
+/// The header with which etcd's own clients name their version.
 pub(super) const CLIENT_VERSION: &str = "client-api-version";
 
 /// A call is taken after so many refusals, and once its timeout shows that it has been trying for so long. Go's
@@ -47,6 +47,8 @@ struct RefusedCalls {
 struct RefusedCall {
     refusals: u32,
     last: Instant,
+    /// When it was first taken. Calls that look the same follow within one pause.
+    taken: Option<Instant>,
     /// It tells a repeated call from a new one with the same content.
     longest_timeout: Duration,
 }
@@ -66,7 +68,10 @@ impl RefusedCalls {
             return false;
         }
         let (calls, (most, remembered)) = (&mut self.by_digest, REMEMBERED);
-        calls.retain(|_, call| now.since(call.last) < remembered);
+        calls.retain(|_, call| match call.taken {
+            Some(at) => now.since(at) < TRYING_MAX,
+            None => now.since(call.last) < remembered,
+        });
         if calls.len() >= most && !calls.contains_key(&attempt.digest) {
             return true;
         }
@@ -77,7 +82,7 @@ impl RefusedCalls {
             (call.refusals, call.last) = (call.refusals.saturating_add(1), now);
             return true;
         }
-        calls.remove(&attempt.digest);
+        call.last = *call.taken.get_or_insert(now);
         // If another call has stayed away, there is another endpoint, and this one had bad luck.
         if attempt.is_distinct && calls.values().all(|call| now.since(call.last) < TRYING_MAX) {
             *self = RefusedCalls { stays_until: now.after(STAY), ..RefusedCalls::default() };
@@ -124,7 +129,7 @@ impl ServiceContext {
     pub(super) fn keep_login_resumable(&self, response: Response<Body>) -> Response<Body> {
         let has_timed_out = Status::from_header_map(response.headers())
             .is_some_and(|it| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded));
-        match has_timed_out && self.redirects_clients && !self.handle.health().is_serving() {
+        match has_timed_out && self.redirects_clients && self.handle.health().cause.is_some() {
             true => cannot_serve(self.handle.health()).into_http(),
             false => response,
         }
@@ -136,7 +141,10 @@ impl Services {
     /// again, at growing intervals: their clients may have had bad luck, or have no other endpoint.
     pub(crate) async fn redirect_streams(&self, clock: impl Time, election: Duration) {
         let context = &self.context;
-        while context.redirects_clients {
+        if !context.redirects_clients {
+            return;
+        }
+        loop {
             context.handle.until_streams_must_end().await;
             let since = clock.now();
             while context.handle.health().ends_streams() {
@@ -169,7 +177,7 @@ pub(super) fn fails_over(headers: &HeaderMap) -> bool {
             && agent.is_some_and(|agent| agent.contains("grpc-go/"))
 }
 
-pub(super) fn cannot_serve(health: Health) -> Status {
+pub(super) fn cannot_serve(health: MemberHealth) -> Status {
     let cause = health.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     Status::unavailable(format!("{CANNOT_SERVE}{cause}"))
 }
@@ -207,7 +215,7 @@ mod tests {
             ("has one endpoint", "AaaaaBC", second, true, "----+++"),
             ("has one endpoint and no deadline", "AaaaaBC", None, true, "----+++"),
             ("has bad luck", "BAaaaaC", second, true, "-----+-"),
-            ("may be either", "AaaaaAB", None, false, "----+--"),
+            ("may be either", "AaaaaABA", None, false, "----++--"),
         ] {
             assert_eq!(
                 verdicts(attempts, timeout, is_distinct),
@@ -215,6 +223,17 @@ mod tests {
                 "a client that {client}"
             );
         }
+    }
+
+    #[test]
+    fn calls_that_look_alike_are_taken_together() {
+        let mut refused = RefusedCalls::default();
+        let refusals = [0, 25, 50, 75].map(Duration::from_millis).map(|age| {
+            let timeout = Some(Duration::from_secs(15) - age);
+            let attempt = CallAttempt { digest: 1, timeout, is_distinct: false };
+            (0..100).filter(|_| refused.refuses(Instant(0).after(age), attempt)).count()
+        });
+        assert_eq!(refusals, [100, 100, 100, 0]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use keel_core::watch::{
 };
 use keel_core::{Event, Refusal};
 use keel_wire::messages::convert::keys;
+use keel_wire::messages::health::CANNOT_SERVE;
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{Change, etcdserverpb as pb};
 use pb::watch_request::RequestUnion;
@@ -58,6 +59,7 @@ impl pb::WatchService for ServiceContext {
             over: false,
             permission_check,
             stream_end,
+            is_redirected: false,
             stream,
             large,
             has_sent_large: false,
@@ -81,6 +83,8 @@ pub(crate) struct WatchStream {
     /// The permission check of a new watch. Later requests wait for it.
     permission_check: Option<PermissionCheck>,
     stream_end: StreamEnd,
+    /// Whether it ends as soon as its watches know where to resume.
+    is_redirected: bool,
     stream: hub::HubStream,
     /// Takes the responses that are sent in pieces.
     large: LargeResponse,
@@ -106,6 +110,8 @@ struct StreamWatches {
 struct OpenWatch {
     _span: Span,
     _memory: Charge,
+    /// Its client would resume from this revision or a later one; zero if it knows none.
+    resumes_from: i64,
 }
 
 impl StreamWatches {
@@ -124,7 +130,12 @@ impl StreamWatches {
                     watch._span = Span::default();
                 }
             }
-            WatchResponse::Events { .. } | WatchResponse::Progress => {}
+            WatchResponse::Events { events, .. } => {
+                if let Some((watch, last)) = self.begun.get_mut(&id).zip(events.last()) {
+                    watch.resumes_from = last.revision.main + 1;
+                }
+            }
+            WatchResponse::Progress => {}
         }
     }
 }
@@ -173,7 +184,11 @@ impl WatchStream {
             if self.by.span.is_recorded() { self.by.watch(&create) } else { Span::default() };
         let memory =
             self.by.account.charge(WATCH_BYTES + 3 * (create.key.len() + create.range_end.len()));
-        self.watches.pending.push_back(OpenWatch { _span: span, _memory: memory });
+        self.watches.pending.push_back(OpenWatch {
+            _span: span,
+            _memory: memory,
+            resumes_from: create.start_revision,
+        });
         self.stream.create_permitted(watch(create), permit);
     }
 
@@ -194,6 +209,18 @@ impl WatchStream {
             Err(why) => self.refuse(&why),
         }
         Poll::Ready(())
+    }
+
+    /// Whether a watch resumes well without this progress notification, for which it has not asked. Go's client
+    /// resumes an idle watch from its start, which may be compacted by now. Without a start, it would even get the
+    /// last event from before the watch.
+    fn is_needless(&self, delivery: &Delivery) -> bool {
+        let can_resume = |watch: &OpenWatch| {
+            watch.resumes_from > self.context.handle.latest().kv.compacted().max(0)
+        };
+        self.is_redirected
+            && matches!(delivery.answer, WatchResponse::Progress)
+            && self.watches.begun.get(&delivery.id).is_some_and(can_resume)
     }
 
     /// The response for tonic; `None` if it is sent in pieces.
@@ -353,11 +380,25 @@ impl Stream for WatchStream {
             }
         }
         if let Some(status) = self.stream_end.poll(cx) {
-            self.over = true;
-            return Poll::Ready(Some(Err(status)));
+            if !status.message().starts_with(CANNOT_SERVE) {
+                self.over = true;
+                return Poll::Ready(Some(Err(status)));
+            }
+            self.is_redirected = true;
+            self.stream.redirect(status.message());
         }
         let this = &mut *self;
         match this.stream.poll_outgoing(cx) {
+            Poll::Ready(Some(Outgoing::Whole(Delivery {
+                answer: WatchResponse::Refused { reason },
+                ..
+            }))) if reason.starts_with(CANNOT_SERVE) => {
+                this.over = true;
+                return Poll::Ready(Some(Err(Status::unavailable(reason))));
+            }
+            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_needless(&delivery) => {
+                cx.waker().wake_by_ref()
+            }
             Poll::Ready(Some(Outgoing::Whole(delivery))) => match this.answer(delivery) {
                 Some(response) => return Poll::Ready(Some(Ok(response))),
                 None => this.has_sent_large = true,

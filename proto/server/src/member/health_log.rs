@@ -1,7 +1,7 @@
 //! One log line for each change of the member's health.
 
 use crate::telemetry::health::summary;
-use keel_core::{Health, HealthCause, Instant};
+use keel_core::{HealthCause, Instant, MemberHealth};
 use keel_host::Logger;
 use std::time::Duration;
 
@@ -11,19 +11,24 @@ const ELECTION_PATIENCE: u32 = 5;
 pub(super) struct HealthLog {
     logger: Logger,
     election: Duration,
-    logged: Health,
+    logged: MemberHealth,
     has_had_leader: bool,
     leaderless_since: Option<Instant>,
 }
 
 impl HealthLog {
     pub(super) fn new(logger: Logger, election: Duration) -> HealthLog {
-        let logged = Health::default();
+        let logged = MemberHealth::default();
         HealthLog { logger, election, logged, has_had_leader: false, leaderless_since: None }
     }
 
     /// Takes the health after each turn of the driver, so the clock is read only if needed.
-    pub(super) fn observe(&mut self, health: Health, has_leader: bool, now: impl Fn() -> Instant) {
+    pub(super) fn observe(
+        &mut self,
+        health: MemberHealth,
+        has_leader: bool,
+        now: impl Fn() -> Instant,
+    ) {
         self.has_had_leader |= has_leader;
         if !self.is_news(health, now) {
             return;
@@ -38,7 +43,7 @@ impl HealthLog {
         }
     }
 
-    fn is_news(&mut self, health: Health, now: impl Fn() -> Instant) -> bool {
+    fn is_news(&mut self, health: MemberHealth, now: impl Fn() -> Instant) -> bool {
         let is_leaderless = health.cause == Some(HealthCause::NoLeader);
         self.leaderless_since = (is_leaderless && self.has_had_leader)
             .then(|| self.leaderless_since.unwrap_or_else(&now));

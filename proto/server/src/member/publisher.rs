@@ -3,7 +3,7 @@
 use crate::{HubHandle, PublishedState};
 use keel_core::auth::Token;
 use keel_core::output::Batch;
-use keel_core::{Health, Index, Instant, NodeId, Status, Term, View};
+use keel_core::{Index, Instant, MemberHealth, NodeId, Status, Term, View};
 use std::sync::Arc;
 
 /// The driver's side of the published state.
@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct StatePublisher {
     shared: Arc<PublishedState>,
     status: Status,
-    health: (Health, Option<NodeId>),
+    health: (MemberHealth, Option<NodeId>),
     hubs: Vec<HubHandle>,
     /// Whether the state is withdrawn.
     taken: bool,
@@ -63,7 +63,7 @@ impl StatePublisher {
     }
 
     /// Publishes the node's health and its relay, if they have changed.
-    pub(super) fn publish_health(&mut self, health: Health, relay: Option<NodeId>) {
+    pub(super) fn publish_health(&mut self, health: MemberHealth, relay: Option<NodeId>) {
         if (health, relay) != self.health {
             self.health = (health, relay);
             self.shared.health.publish(health, relay);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
 use keel_core::{
-    Health, Index, Input, Instant, LeaseId, NodeId, Order, Proposal, Refusal, Reply, Status, Term,
-    Ticket, View,
+    Index, Input, Instant, LeaseId, MemberHealth, NodeId, Order, Proposal, Refusal, Reply, Status,
+    Term, Ticket, View,
 };
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -199,16 +199,16 @@ impl Handle {
 
     /// The health of the node.
     #[must_use]
-    pub fn health(&self) -> Health {
+    pub fn health(&self) -> MemberHealth {
         self.shared.health.get()
     }
 
-    /// [`Health::redirects`], without a lock.
+    /// [`MemberHealth::redirects`], without a lock.
     pub(crate) fn redirects(&self) -> bool {
         self.shared.health.redirects()
     }
 
-    /// Waits for [`Health::ends_streams`].
+    /// Waits for [`MemberHealth::ends_streams`].
     pub(crate) async fn until_streams_must_end(&self) {
         let _closed = self.shared.health.end_of_streams().await;
     }

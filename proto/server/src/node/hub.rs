@@ -18,6 +18,7 @@ use keel_core::output::Batch;
 use keel_core::watch::{
     Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
 };
+use keel_wire::messages::health::CANNOT_SERVE;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -193,6 +194,13 @@ impl HubStream {
         self.send_input(HubInput::Cancel { stream: self.id, id });
     }
 
+    /// Has the hub tell each watch where to resume. A refusal with this reason marks the end of that.
+    pub(crate) fn redirect(&self, reason: &str) {
+        assert!(reason.starts_with(CANNOT_SERVE), "the hub's runner knows it by its reason");
+        self.hub.advance();
+        self.refuse(reason.to_owned());
+    }
+
     /// Requests a progress notification.
     pub fn progress(&self) {
         self.hub.advance();
@@ -310,8 +318,14 @@ impl HubRunner {
                 return;
             }
             HubCall::Input(input) => {
-                if let HubInput::Close { stream } = input {
-                    self.streams.remove(&stream);
+                match (&input, &mut self.hub) {
+                    (HubInput::Close { stream }, _) => drop(self.streams.remove(stream)),
+                    (HubInput::Refuse { stream, reason }, Some(hub))
+                        if reason.starts_with(CANNOT_SERVE) =>
+                    {
+                        hub.report_resume_points(*stream);
+                    }
+                    _ => {}
                 }
                 input
             }

@@ -1,6 +1,6 @@
 //! The node's health and its way to the leader, for readers on all threads.
 
-use keel_core::{Health, NodeId};
+use keel_core::{MemberHealth, NodeId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
@@ -14,14 +14,14 @@ pub(crate) struct PublishedHealth {
 
 #[derive(Debug, Default)]
 struct LatestHealth {
-    health: Health,
+    health: MemberHealth,
     relay: Option<NodeId>,
     /// Dropped when streams have to end.
     waiters: Vec<oneshot::Sender<()>>,
 }
 
 impl PublishedHealth {
-    pub(crate) fn publish(&self, health: Health, relay: Option<NodeId>) {
+    pub(crate) fn publish(&self, health: MemberHealth, relay: Option<NodeId>) {
         let mut latest = self.lock();
         (latest.health, latest.relay) = (health, relay);
         self.redirects.store(health.redirects, Ordering::Relaxed);
@@ -30,7 +30,7 @@ impl PublishedHealth {
         }
     }
 
-    pub(super) fn get(&self) -> Health {
+    pub(super) fn get(&self) -> MemberHealth {
         self.lock().health
     }
 

@@ -1,11 +1,11 @@
 //! A member's health as operators see it: in checks, in a gauge, and as advice.
 
-use keel_core::{Health, HealthCause};
+use keel_core::{HealthCause, MemberHealth};
 use prometheus::core::Collector;
 use prometheus::{IntGaugeVec, Opts, TextEncoder};
 
 /// The cause, unless etcd's own checks name it: those for alarms and for an election.
-pub(crate) fn own_cause(health: Health) -> Option<HealthCause> {
+pub(crate) fn own_cause(health: MemberHealth) -> Option<HealthCause> {
     health.cause.filter(|cause| match cause {
         HealthCause::Corrupt | HealthCause::NoSpace => false,
         HealthCause::NoLeader => health.redirects,
@@ -14,12 +14,12 @@ pub(crate) fn own_cause(health: Health) -> Option<HealthCause> {
 }
 
 /// The same if it fails a health check. Tools replace members that do, so one that is merely slow passes.
-pub(crate) fn failure(health: Health) -> Option<HealthCause> {
+pub(crate) fn failure(health: MemberHealth) -> Option<HealthCause> {
     own_cause(health).filter(|_| !health.counts_for_quorum() || !health.is_serving())
 }
 
 /// The state, the cause and what to do, in one line.
-pub(crate) fn summary(health: Health) -> String {
+pub(crate) fn summary(health: MemberHealth) -> String {
     let details = health.cause.map(|cause| format!(": {cause}; {}", advice(cause)));
     format!("{}{}", health.state(), details.unwrap_or_default())
 }
@@ -40,7 +40,7 @@ fn advice(cause: HealthCause) -> &'static str {
 }
 
 /// The gauge, as text that follows the member's other metrics.
-pub(crate) fn exposition(health: Health) -> String {
+pub(crate) fn exposition(health: MemberHealth) -> String {
     const VALID: &str = "the names are valid";
     let options = Opts::new("keel_member_health", "1 for the state of this member and its cause.");
     let gauge = IntGaugeVec::new(options, &["state", "cause"]).expect(VALID);
@@ -54,8 +54,8 @@ pub(crate) fn exposition(health: Health) -> String {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn health(cause: Option<HealthCause>, redirects: bool) -> Health {
-        let mut health = Health::default();
+    pub(crate) fn health(cause: Option<HealthCause>, redirects: bool) -> MemberHealth {
+        let mut health = MemberHealth::default();
         (health.cause, health.redirects) = (cause, redirects);
         health
     }

@@ -5,7 +5,7 @@ pub const HEALTH_HEADER: &str = "keel-health";
 /// The start of the entry in that response's `errors` for a member that has failed. The cause follows.
 pub const UNHEALTHY: &str = "etcdserver: member is unhealthy";
 
-/// Metadata of a call that its client repeats at another endpoint after [`NEVER_SENT`].
+/// Metadata of a call that its client repeats at another endpoint after [`NEVER_SENT`] or [`CANNOT_SERVE`].
 pub const FAILOVER_HEADER: &str = "keel-failover";
 /// The message with which a sick member refuses a call: gRPC's own for one that was never sent.
 pub const NEVER_SENT: &str = "there is no connection available";
