@@ -36,6 +36,19 @@ fn each_outage_ends_as_expected_and_is_in_the_manual() {
     }
 }
 
+/// With fewer clients than the files have, since whole servers are slow in a debug build.
+#[test]
+fn one_sick_member_of_three_or_five_costs_what_the_manual_says() {
+    for (name, mut file) in folder("sick") {
+        assert!(include_str!("../../docs/sick-members.md").contains(&name), "{name}");
+        for members in [3, 5] {
+            (file.scenario.knobs.members, file.scenario.knobs.clients) = (members, 5);
+            let report = file.scenario.run();
+            assert_eq!(file.failure(&report), None, "{name} of {members}: {}", report.availability);
+        }
+    }
+}
+
 /// Both survivors campaign while their disks hang. When the disks are back, neither has a slow voter to wait for.
 #[test]
 fn a_split_vote_after_a_stall_takes_no_longer_than_any_other() {

@@ -74,6 +74,19 @@ fn go_sessions_leave_a_dead_member() {
     sandbox.run(sandbox.command("real").arg("--client=go:3.7"), 0);
 }
 
+/// Calls that wait at the sick member would be a third. The bounds leave room for a busy machine.
+#[test]
+fn go_clients_are_served_beside_a_sick_member() {
+    let load =
+        "clients 10\nthink 300ms\nleases 0\nsessions 3\nlease-ttl 15s\nrun 24s\nmeasure-from 10s
+                expect served >= 90%\nexpect leases-lost <= 0";
+    let servers = format!("--server=keel,{}", glommio_if_available());
+    in_parallel(&["cut follower from all", "cut leader from follower"], |fault| {
+        let sandbox = Sandbox::new(&format!("{load}\nat 3s {fault}"));
+        sandbox.run(sandbox.command("real").args(["--client=go", &servers]), 0)
+    });
+}
+
 #[test]
 fn a_mixed_cluster_restarts_and_replaces_members() {
     let mix = format!("keel,./upstream,{}", glommio_if_available());

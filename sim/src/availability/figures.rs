@@ -72,7 +72,7 @@ impl Monitor {
         }
     }
 
-    fn writes(&self) -> impl Iterator<Item = &CallRecord> {
+    pub(super) fn writes(&self) -> impl Iterator<Item = &CallRecord> {
         self.calls.iter().filter(|call| call.kind == CallKind::Write)
     }
 

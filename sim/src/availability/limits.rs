@@ -49,6 +49,7 @@ impl HealthLimits<'_> {
         // A write may wait for the sync that is in progress, and then for its own.
         let sync_max = match self.knobs.pre_vote {
             0 => self.latency_max(),
+            _ if !self.has_memory_for_slow_disks() => self.latency_max(),
             _ => (self.knobs.timeout * 2 / 5).min(self.knobs.election_timeout() * 3),
         };
         first_of([
@@ -84,13 +85,19 @@ impl HealthLimits<'_> {
     }
 
     /// Knobs describe faults of all members, and loads that a healthy cluster refuses.
-    fn are_knobs_within(&self) -> bool {
+    pub(super) fn are_knobs_within(&self) -> bool {
         let Knobs { delay, sync, drop, straggle, queue, quota, variety, work, .. } = *self.knobs;
         delay.max(sync).max(work * 1000) <= self.latency_max()
             // Reordered appends are sent again, which costs a sync for each if they are tiny.
             && (self.knobs.in_order > 0 || self.knobs.append >= 64 << 10)
             && drop.max(straggle) <= 10
             && (queue, quota, variety) == (0, 0, Duration::ZERO)
+    }
+
+    /// The memory budget holds the writes that wait for a sync or a checkpoint.
+    fn has_memory_for_slow_disks(&self) -> bool {
+        let Knobs { memory, clients, value_size, .. } = *self.knobs;
+        memory == 0 || memory >= 16 * clients * (value_size + 256)
     }
 
     /// A heartbeat interval, unless clients have too little time for that.

@@ -12,6 +12,7 @@
 mod figures;
 mod limits;
 mod outage;
+mod sick_member;
 
 pub use figures::Availability;
 

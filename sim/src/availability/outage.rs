@@ -16,9 +16,12 @@ const OUTAGE_CALLS_MIN: usize = 3;
 const SHARE_CALLS_MIN: usize = 30;
 
 impl Monitor {
+    pub(super) fn limits(&self) -> HealthLimits<'_> {
+        HealthLimits { knobs: &self.knobs, writes: self.writes().count() as u64 }
+    }
+
     pub(super) fn check_outages(&self) -> Result<(), Violation> {
-        let writes = self.calls.iter().filter(|call| call.kind == CallKind::Write).count();
-        let limits = HealthLimits { knobs: &self.knobs, writes: writes as u64 };
+        let limits = self.limits();
         let ends = self.phases.iter().skip(1).map(|phase| phase.from).chain([self.end()]);
         for (phase, end) in self.phases.iter().zip(ends) {
             let Some(faults) = &phase.faults else { continue };
@@ -30,36 +33,45 @@ impl Monitor {
             changes.extend([phase.from, end]);
             changes.sort_unstable();
             for pair in changes.windows(2) {
-                self.check_phase(&limits, faults, pair[0]..pair[1])?;
+                let healthy = limits.healthy_members(faults, pair[0]);
+                if let Some(what) =
+                    self.describe_outage(&limits, faults, &healthy, &(pair[0]..pair[1]))
+                {
+                    return Err(Violation::new(
+                        "availability",
+                        format!("the healthy members {what}"),
+                    ));
+                }
             }
         }
         Ok(())
     }
 
-    fn check_phase(
+    /// The outage that these members had together, if any.
+    pub(super) fn describe_outage(
         &self,
         limits: &HealthLimits,
         faults: &Faults,
-        time: Range<Instant>,
-    ) -> Result<(), Violation> {
-        let healthy = limits.healthy_members(faults, time.start);
-        let recovery = limits.recovery_time(faults, &healthy);
-        if healthy.is_empty() || time.start.after(recovery) >= time.end {
-            return Ok(());
+        members: &[usize],
+        time: &Range<Instant>,
+    ) -> Option<String> {
+        let recovery = limits.recovery_time(faults, members);
+        if members.is_empty() || time.start.after(recovery) >= time.end {
+            return None;
         }
         for (kind, noun) in [(CallKind::Write, "writes"), (CallKind::Read, "reads")] {
             let is_owed = |call: &&CallRecord| {
                 call.kind == kind
                     && time.contains(&call.begun)
-                    && call.member.is_none_or(|member| healthy.contains(&member))
+                    && call.member.is_none_or(|member| members.contains(&member))
             };
             let mut calls: Vec<&CallRecord> = self.calls.iter().filter(is_owed).collect();
             calls.sort_by_key(|call| call.begun);
-            let Some(outage) = outage(&calls, &time, recovery) else { continue };
-            let names: Vec<String> = healthy.iter().map(|at| name(*at)).collect();
+            let Some(outage) = outage(&calls, time, recovery) else { continue };
+            let names: Vec<String> = members.iter().map(|at| name(*at)).collect();
             let (from, to) = (outage[0].begun, outage[outage.len() - 1].ended.min(time.end));
             let what = format!(
-                "the healthy members {} served {} of {} {noun} from {} to {}; {}",
+                "{} served {} of {} {noun} from {} to {}; {}",
                 names.join(" "),
                 outage.iter().filter(|call| call.is_served() && call.ended <= to).count(),
                 outage.len(),
@@ -67,9 +79,9 @@ impl Monitor {
                 seconds(to),
                 self.describe_leader(limits, faults, from..to),
             );
-            return Err(Violation::new("availability", what));
+            return Some(what);
         }
-        Ok(())
+        None
     }
 
     /// What was wrong with the member that was elected last, which is the usual cause of an outage.

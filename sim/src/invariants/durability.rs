@@ -43,6 +43,11 @@ impl Promises {
         }
     }
 
+    /// Records a snapshot whose last entry is not the log's. The log's entries after it are void, too.
+    pub(crate) fn record_conflicting_snapshot(&mut self, index: Index) {
+        self.acknowledged = self.acknowledged.min(index);
+    }
+
     /// Checks the hard state and the last index with which the member restarted.
     ///
     /// # Errors

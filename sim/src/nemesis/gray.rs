@@ -16,6 +16,9 @@ pub(super) fn lasting(level: Level, knobs: &Knobs) -> Option<Scenario> {
     let in_order = u64::from(level == Level::Core);
     let knobs = within_limits(Knobs { in_order, ..knobs.clone() }, &mut random);
     let election = knobs.election_timeout();
+    if random.happens(50) {
+        return Some(handover(level, knobs, &mut random));
+    }
     let (mut actions, mut at, mut slowest) = (Vec::new(), election * 2, Duration::ZERO);
     for _ in 0..*random.pick(&[1, 1, 2, 2, 3]) {
         at += round_to_micros(random.span(election));
@@ -28,6 +31,15 @@ pub(super) fn lasting(level: Level, knobs: &Knobs) -> Option<Scenario> {
     // The time to recover, and enough calls after it to tell.
     let run = at + (election + slowest) * 10 + Duration::from_secs(8) + knobs.timeout * 2;
     Some(Scenario { level, actions, ..Scenario::without_actions(Knobs { run, ..knobs }) })
+}
+
+/// A scenario in which nothing happens but one handover, which must not change the time of leases.
+fn handover(level: Level, knobs: Knobs, random: &mut Random) -> Scenario {
+    let (lease_ttl, run) = (Duration::from_secs(6), Duration::from_secs(18));
+    let at = Duration::from_millis(random.between(5000, 9000));
+    let knobs = Knobs { clients: 10, leases: 300, drop: 0, straggle: 0, lease_ttl, run, ..knobs };
+    let actions = vec![(at, Action::MoveLeader(Target::Follower))];
+    Scenario { level, actions, ..Scenario::without_actions(knobs) }
 }
 
 /// Adds short gray faults to some scenarios.
@@ -55,6 +67,9 @@ fn within_limits(knobs: Knobs, random: &mut Random) -> Knobs {
         value_size: *random.pick(&[0, 0, 2000]),
         drop: knobs.drop.min(5),
         straggle: knobs.straggle.min(5),
+        // A sick leader is replaced only with the help of its peers.
+        old: 0,
+        unmonitored: 0,
         queue: 0,
         quota: 0,
         variety: Duration::ZERO,

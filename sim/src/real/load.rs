@@ -25,6 +25,11 @@ pub(super) async fn measure(
     client: Option<&GoClient>,
 ) -> io::Result<RealReport> {
     let routes = match client {
+        Some(_) if cluster.knobs().one_endpoint > 0 => {
+            return Err(io::Error::other(
+                "Go's client gets all endpoints: run `one-endpoint` without --client",
+            ));
+        }
         Some(client) => client.start(cluster).await?,
         None => LoadRoutes { clients: Route::Relay, sessions: Route::Relay },
     };

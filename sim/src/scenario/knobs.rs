@@ -128,6 +128,8 @@ knobs! {
     /// Share of starts in which a member runs the first release, or etcd: it appends forwarded
     /// proposals in any term, or forwards them again.
     "old", old: u64 as PerMille = 0, on CORE;
+    /// Share of starts in which a member runs version 0.2.0, which does not monitor its health.
+    "unmonitored", unmonitored: u64 as PerMille = 0, on CORE;
     /// The pause of a compaction after a few versions.
     "compact-pause", compact_pause: Duration as Duration = Duration::ZERO, on SIMULATED;
     /// How far an archive of the cluster may be behind; zero means that there is none.

@@ -12,12 +12,14 @@ use pb::alarm_request::AlarmAction;
 
 impl Walk {
     /// Ends the alarms that the leader knows, if there is one.
-    pub(super) fn attend_to_alarms(&mut self) -> Result<(), Violation> {
-        leader(self).filter(|at| self.is_awake(*at)).map_or(Ok(()), |at| self.make_room(at))
+    pub(super) fn attend_to_alarms(&mut self, disarms_no_space: bool) -> Result<(), Violation> {
+        leader(self)
+            .filter(|at| self.is_awake(*at))
+            .map_or(Ok(()), |at| self.make_room(at, disarms_no_space))
     }
 
     /// Ends the alarms that a member knows. Those of removed members are left to the leader.
-    pub(super) fn make_room(&mut self, at: usize) -> Result<(), Violation> {
+    pub(super) fn make_room(&mut self, at: usize, disarms_no_space: bool) -> Result<(), Violation> {
         let Some(life) = &self.members[at].running_process else { return Ok(()) };
         let view = life.node.view();
         let of_members = view.alarms.iter().filter(|(id, _)| view.cluster.members.contains_key(id));
@@ -31,6 +33,7 @@ impl Walk {
         }
         for (member, kind) in alarms {
             let kind = match kind {
+                AlarmKind::NoSpace if !disarms_no_space => continue,
                 AlarmKind::NoSpace => pb::AlarmType::Nospace,
                 AlarmKind::Corrupt => pb::AlarmType::Corrupt,
             };

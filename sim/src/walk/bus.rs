@@ -259,7 +259,8 @@ impl Walk {
         let input = match what {
             // It was sent to the previous process of this member, which was of a newer release.
             NetworkEvent::Message { message, .. }
-                if member.old && (message.is_for_one_term() || message.is_extension()) =>
+                if member.old && message.is_for_one_term()
+                    || !member.is_monitored && message.is_extension() =>
             {
                 return Ok(());
             }
@@ -276,10 +277,10 @@ impl Walk {
                 // An older release does not support the check.
                 let checks = !self.members[peer].old && !member.old;
                 self.step_member(to, Some(Input::PeerChecksTerm { peer: Walk::id(peer), checks }))?;
-                self.step_member(
-                    to,
-                    Some(Input::PeerTakesExtensions { peer: Walk::id(peer), takes: checks }),
-                )?;
+                if self.members[to].is_monitored {
+                    let (takes, peer) = (self.members[peer].is_monitored, Walk::id(peer));
+                    self.step_member(to, Some(Input::PeerTakesExtensions { peer, takes }))?;
+                }
                 Input::LinkUp { peer: Walk::id(peer), version: self.members[peer].version.clone() }
             }
             NetworkEvent::Lost { peer } => Input::Lost { peer: Walk::id(peer) },

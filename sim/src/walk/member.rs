@@ -4,7 +4,9 @@
 
 use super::archive::Archiver;
 use super::clock::Clock;
+use super::decisions::StepTimes;
 use super::disk::LastCommit;
+use super::quota_recovery::OwnAlarm;
 use super::recorder::RecordedNode;
 use super::repair::RepairProgress;
 use super::roster::MembershipState;
@@ -49,6 +51,7 @@ pub(super) struct Member {
     pub(super) boot: u64,
     /// Whether it runs an older release: see [`Knobs::old`].
     pub(super) old: bool,
+    pub(super) is_monitored: bool,
     /// The version of its last start.
     pub(super) version: String,
     issued_tokens: IssuedTokens,
@@ -87,6 +90,8 @@ pub(super) struct Process {
     unwritten: UnwrittenChanges,
     /// Whether it has proposed its NOSPACE alarm in this turn.
     pub(super) has_raised_alarm: bool,
+    pub(super) own_alarm: OwnAlarm,
+    pub(super) steps: StepTimes,
     /// The term that it leads, as of its last note.
     led: Option<Term>,
     /// When it last had contact with a peer, or had no need to.
@@ -149,6 +154,8 @@ impl Process {
             space,
             unwritten: UnwrittenChanges::new(resources),
             has_raised_alarm: false,
+            own_alarm: OwnAlarm::default(),
+            steps: StepTimes::default(),
             led: None,
             last_contact: Instant(0),
             is_in_turn: false,
@@ -182,6 +189,7 @@ impl Member {
             running_process: None,
             boot: 0,
             old: false,
+            is_monitored: false,
             version: String::new(),
             issued_tokens: IssuedTokens::default(),
             membership: if (at as u64) < knobs.members {
@@ -232,6 +240,7 @@ impl Walk {
     pub(super) fn step_member(&mut self, at: usize, input: Option<Input>) -> Result<(), Violation> {
         let clock = self.members[at].clock.reading_at(self.now);
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
+        life.steps.on_step(self.now, clock, self.scenario.knobs.election_timeout());
         if let Some(input) = input {
             if matches!(&input, Input::Peer { message, .. } if !message.is_extension()) {
                 life.last_contact = self.now;
@@ -275,6 +284,7 @@ impl Walk {
         self.spend_time(at, &mut life)?;
         self.check_seal(at, &mut life, clock)?;
         self.check_own_alarm(at, &mut life)?;
+        self.check_redirection(at, &life)?;
         self.fingerprint(&life.node);
         if life.end == Some(ProcessEnd::Leave) {
             if life.node.status().leader == Walk::id(at) {
@@ -372,6 +382,10 @@ impl Walk {
             }
             Output::Store { mark, checkpoint } => {
                 self.reference.check_checkpoint(&Walk::name(at), &checkpoint)?;
+                let logged = self.members[at].durable.term(checkpoint.index);
+                if logged.is_some_and(|term| term != checkpoint.term) {
+                    self.members[at].promises.record_conflicting_snapshot(checkpoint.index);
+                }
                 self.members[at].durable.begin_checkpoint(mark, checkpoint.index);
                 life.unwritten.begin_checkpoint(checkpoint.index, checkpoint.kv.revision());
                 life.planner.store(mark, checkpoint);
@@ -399,6 +413,8 @@ impl Walk {
                     Note::StateInstalled { .. } => life.unwritten.replace_state(),
                     _ => {}
                 }
+                life.own_alarm.on_note(Walk::id(at), &note);
+                self.check_decision(at, life, &note)?;
                 self.note(at, &note)?;
             }
             Output::Leave => life.end = Some(ProcessEnd::Leave),

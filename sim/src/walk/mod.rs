@@ -16,12 +16,14 @@ mod archive;
 mod bus;
 mod client;
 mod clock;
+mod decisions;
 mod disk;
 mod faults;
 mod member;
 mod object_store;
 mod queue;
 mod quiescence;
+mod quota_recovery;
 mod recorder;
 mod reference;
 mod renewals;
@@ -157,6 +159,7 @@ struct Walk {
     newest_token: String,
     history: History,
     monitor: Monitor,
+    disarms: quota_recovery::DisarmCheck,
     committed_history: CommittedHistory,
     leaders: Leaders,
     quorum: Quorum,
@@ -206,6 +209,7 @@ impl Walk {
             newest_token: String::new(),
             history: History::default(),
             monitor: Monitor::new(&scenario),
+            disarms: Default::default(),
             committed_history: CommittedHistory::default(),
             leaders: Leaders::default(),
             quorum: Quorum::default(),
@@ -253,9 +257,13 @@ impl Walk {
             self.schedule_at(at, WalkEvent::Action { number });
         }
         self.run_until(Instant(0).after(self.scenario.knobs.run))?;
+        self.monitor.check_final_health(|at| {
+            Some(self.members[at].running_process.as_ref()?.node.health())
+        })?;
         self.run_quiescent_phase()?;
         self.check_history()?;
-        self.monitor.check()
+        self.monitor.check()?;
+        self.monitor.check_relay()
     }
 
     /// Builds the result of a run.

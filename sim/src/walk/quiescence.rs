@@ -41,13 +41,17 @@ impl Walk {
             self.step_member(at, Some(pace))?;
         }
         let Knobs { tick, lease_ttl, .. } = self.scenario.knobs;
-        let end =
-            self.now.after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.scenario.own_delays());
+        // Some operators make room, and then wait for the alarm to end by itself.
+        let is_patient = self.scenario.knobs.seed.is_multiple_of(4);
+        let disarms_from = self.now.after(self.disarm_time() * if is_patient { 2 } else { 0 });
+        let end = disarms_from
+            .after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.scenario.own_delays());
         loop {
             let look = self.now.after(CHECK_INTERVAL.max(tick));
             self.run_until(look)?;
             let Err(missing) = self.check_recovered() else { return Ok(()) };
-            self.attend_to_alarms()?;
+            self.check_alarm_ends()?;
+            self.attend_to_alarms(self.now >= disarms_from)?;
             if self.now > end {
                 return Err(Violation::new("liveness", missing));
             }

@@ -17,6 +17,7 @@ impl Walk {
                 self.reference.apply_next(self.members[at].durable.term(before.next()))?;
             self.committed_history.record_batch(NodeId::NONE, &batch, self.now)?;
             let Payload::Command(proposal) = entry.payload else { continue };
+            self.check_disarm(&proposal)?;
             let [before, after] = self.reference.states_from(before) else {
                 unreachable!("one entry")
             };
@@ -66,6 +67,7 @@ impl Walk {
         }
         self.reached_points.count_reached(CoveragePoint::NoSpace);
         let states = self.reference.states_from(life.space.since);
-        life.space.check_alarm(&Walk::name(at), states.iter().map(|it| it.kv.usage().in_use))
+        life.space
+            .check_alarm(&Walk::name(at), states.iter().map(|it| it.kv.database_usage().in_use))
     }
 }

@@ -71,6 +71,7 @@ impl Walk {
         let mut seed = Random::stream(knobs.seed, &format!("core {at} {}", member.boot));
         let mut release = Random::stream(knobs.seed, &format!("release {at} {}", member.boot));
         let old = release.happens(knobs.old);
+        let is_monitored = !old && !release.happens(knobs.unmonitored);
         let now = member.clock.reading_at(self.now);
         let finished = self.finished.as_ref();
         let config = config_of_start(at, member.boot, knobs);
@@ -78,7 +79,7 @@ impl Walk {
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
         let memory = memory_of_start(at, member.boot, knobs);
         let resources = Resources::new(memory, planner.is_disk_full());
-        let resources = if old { resources } else { resources.monitored() };
+        let resources = if is_monitored { resources.monitored() } else { resources };
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });
@@ -86,7 +87,7 @@ impl Walk {
         let member = &mut self.members[at];
         member.running_process = Some(Box::new(Process::new(node, *planner, space, resources)));
         member.boot += 1;
-        member.old = old;
+        (member.old, member.is_monitored) = (old, is_monitored);
         member.version = version;
         self.start_archiver(at);
         self.step_member(at, None)

@@ -45,7 +45,7 @@ impl Walk {
             80..90 => self.send_order(at),
             90..94 => self.send_member_change(at),
             94..96 => self.send_alarm(at),
-            96..99 => self.make_room(at),
+            96..99 => self.make_room(at, true),
             _ => self.send_downgrade(at),
         }
     }

@@ -255,7 +255,9 @@ impl World {
         if self.application.is_none() {
             self.check_history()?;
         }
-        self.context.monitor.borrow().check()
+        let monitor = self.context.monitor.borrow();
+        monitor.check()?;
+        monitor.check_relay()
     }
 
     /// Runs the simulation until `end`.

@@ -1,0 +1,110 @@
+//! What keel owes beyond etcd when one member is sick: the invariants `relay`, `health` and `handover`.
+
+use super::Monitor;
+use super::limits::HealthLimits;
+use crate::faults::{Faults, LinkFaults, MemberFaults};
+use crate::invariants::Violation;
+use crate::member::name;
+use keel_core::{Instant, MemberHealth};
+use std::ops::Range;
+
+/// With fewer entries in memory, a peer may have dropped some before it is asked to relay.
+const CATCH_UP_MIN: u64 = 50;
+
+/// The only fault of a run, which has lasted to its end and concerns one member.
+struct SickMember<'a> {
+    at: usize,
+    faults: &'a Faults,
+    time: Range<Instant>,
+    /// Its links to the other members, outwards and inwards.
+    links: Vec<[LinkFaults; 2]>,
+}
+
+impl Monitor {
+    /// A member with a sick disk or sick links serves its own clients if it reaches one healthy peer.
+    pub(crate) fn check_relay(&self) -> Result<(), Violation> {
+        let limits = self.limits();
+        for SickMember { at, faults, time, links } in self.sick_members(&limits) {
+            let fault = limits.member_fault(faults.member(at), time.start);
+            let can_relay = matches!(fault, None | Some("hang-disk" | "slow-disk"))
+                && links.contains(&Default::default())
+                && self.knobs.memory == 0
+                && self.knobs.catch_up >= CATCH_UP_MIN;
+            if can_relay && let Some(what) = self.describe_outage(&limits, faults, &[at], &time) {
+                return Err(Violation::new("relay", format!("the sick member {what}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// At the end of the run, a hung disk shows and does not lead, and a member that is cut off redirects.
+    pub(crate) fn check_final_health(
+        &self,
+        health: impl Fn(usize) -> Option<MemberHealth>,
+    ) -> Result<(), Violation> {
+        for SickMember { at, faults, time, links } in self.sick_members(&self.limits()) {
+            let Some(health) = health(at) else { continue };
+            let early = time.start..time.start.after(time.end.since(time.start) / 4);
+            let has_written = self.writes().any(|it| early.contains(&it.begun) && it.is_served());
+            let leads = self.leaders.last().is_some_and(|(_, leader)| *leader == at);
+            let ignores_disk = faults.member(at).is_disk_hung
+                && has_written
+                && (health.counts_for_quorum() || leads);
+            let is_cut_off = links.iter().all(|[out, back]| out.is_cut || back.is_cut);
+            let has_served = self.leaders.first().is_some_and(|(elected, _)| *elected < time.start);
+            if ignores_disk || is_cut_off && has_served && !health.redirects {
+                return Err(Violation::new(
+                    "health",
+                    format!("the sick member {} has {health:?}; leads: {leads}", name(at)),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether no member has had a fault so far, except that all disks may be equally slow.
+    pub(crate) fn are_members_alike(&self) -> bool {
+        let is_uniform = |faults: &Faults| {
+            let slow =
+                MemberFaults { sync_delay: faults.member(0).sync_delay, ..MemberFaults::default() };
+            let all = || 0..self.knobs.machines();
+            all().all(|a| {
+                faults.member(a) == slow
+                    && all().all(|b| faults.link(a, b) == LinkFaults::default())
+            })
+        };
+        let knobs = &self.knobs;
+        (knobs.old + knobs.unmonitored, knobs.memory, knobs.drop, knobs.straggle) == (0, 0, 0, 0)
+            && self.phases.iter().all(|phase| phase.faults.as_ref().is_some_and(is_uniform))
+            && self.limits().are_knobs_within()
+    }
+
+    fn sick_members(&self, limits: &HealthLimits) -> Vec<SickMember<'_>> {
+        let [_, phase] = &self.phases[..] else { return Vec::new() };
+        let Some(faults) = &phase.faults else { return Vec::new() };
+        let healthy = limits.healthy_members(faults, phase.from);
+        if self.knobs.old + self.knobs.unmonitored > 0
+            || phase.from.after(limits.recovery_time(faults, &healthy)) >= self.end()
+        {
+            return Vec::new();
+        }
+        let members = usize::try_from(self.knobs.members).expect("clusters are small");
+        let sick_member = |at: usize| {
+            let others = || (0..members).filter(|other| *other != at);
+            let is_well = |a| {
+                healthy.contains(&a)
+                    && faults.member(a) == MemberFaults::default()
+                    && others().all(|b| faults.link(a, b) == LinkFaults::default())
+            };
+            let links =
+                others().map(|peer| [faults.link(at, peer), faults.link(peer, at)]).collect();
+            (members > 2 && others().all(is_well)).then(|| SickMember {
+                at,
+                faults,
+                time: phase.from..self.end(),
+                links,
+            })
+        };
+        (0..members).filter_map(sick_member).collect()
+    }
+}
