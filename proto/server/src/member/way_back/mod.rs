@@ -6,6 +6,7 @@
 //! | its stand-in | the member's own files; with the marker, the way back is opened at the start |
 
 mod marker;
+mod settle;
 mod start;
 mod writer;
 

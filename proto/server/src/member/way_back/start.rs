@@ -7,22 +7,16 @@
 //!   close    own files catch up ─► a stand-in replaces the database ─► the rest and the marker are removed
 //! ```
 
-use super::WayBack;
 use super::marker::{EtcdVersion, Marker, WayBackSetting};
-use super::writer::EtcdWriter;
 use crate::member::config::Config;
 use crate::member::recovery;
 use bytes::Bytes;
-use keel_core::command::Command;
-use keel_core::node::still;
 use keel_core::planner::{FileOptions, Recovered};
-use keel_core::way_back::{
-    CatchUp, EtcdFile, EtcdFilesEnd, EtcdLog, WayBackOptions, WayBackPlanner, catch_up, opening,
-};
-use keel_core::{Boot, Mark, NodeId, Payload, Planner, RawEntry, Write};
+use keel_core::way_back::{CatchUp, EtcdFile, EtcdFilesEnd, EtcdLog, catch_up};
+use keel_core::{Mark, Planner, RawEntry, Write};
 use keel_host::disk::{Disk, carry_out};
 use keel_host::etcd_files::EtcdFiles;
-use keel_host::{Failure, FailureKind, Logger, REPAIR_ADVICE};
+use keel_host::{Failure, Logger, REPAIR_ADVICE};
 use keel_wire::files::FileError;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, import, newer_database};
@@ -32,10 +26,10 @@ use keel_wire::files::v2_data;
 use keel_wire::files::wal::{Wal, WalTail};
 use keel_wire::messages::convert::decode_entry;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The last transaction of a database that a member of ours has written.
-const OWN_TRANSACTION: u64 = 1;
+pub(super) const OWN_TRANSACTION: u64 = 1;
 
 /// Whether a disk has a member in etcd's files.
 pub(in crate::member) fn has_etcd_files(disk: &impl Disk) -> Result<bool, Failure> {
@@ -46,10 +40,10 @@ pub(in crate::member) fn has_etcd_files(disk: &impl Disk) -> Result<bool, Failur
 
 /// The way back as a start has found it.
 pub(in crate::member) struct FoundWayBack {
-    files: Option<Arc<dyn EtcdFiles>>,
-    marker: Option<Marker>,
+    pub(super) files: Option<Arc<dyn EtcdFiles>>,
+    pub(super) marker: Option<Marker>,
     /// Where etcd's files stand, if they count.
-    end: Option<(EtcdFilesEnd, EtcdFile, WalTail)>,
+    pub(super) end: Option<(EtcdFilesEnd, EtcdFile, WalTail)>,
 }
 
 /// Recovers the member's own files, after they have caught up with etcd's if those count.
@@ -319,107 +313,4 @@ fn written_len(bytes: &[u8]) -> usize {
     let rest = &bytes
         [..bytes.len() - bytes.rchunks(4096).take_while(is_blank).map(<[u8]>::len).sum::<usize>()];
     rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
-}
-
-impl FoundWayBack {
-    /// Keeps the way back as it is, or opens or closes it. `boot` is what the member's own files hold.
-    pub(in crate::member) fn settle(
-        self,
-        config: &Config,
-        owner: (u64, NodeId),
-        boot: &Boot,
-        logger: &Logger,
-    ) -> Result<Option<WayBack>, Failure> {
-        let FoundWayBack { files, marker, end } = self;
-        let version = match (config.way_back, marker) {
-            (None | Some(WayBackSetting::Off), None) => return Ok(None),
-            (Some(WayBackSetting::Off), Some(_)) => {
-                return close(&*files.expect("a marker was read"), logger).map(|()| None);
-            }
-            (Some(WayBackSetting::To(asked)), None) => check_version(asked, boot)?,
-            // The setting may stay from a start as a new member, which did not know the cluster's version.
-            (Some(WayBackSetting::To(asked)), Some(_)) => check_version(asked, boot)
-                .unwrap_or_else(|why| {
-                    logger.warn(
-                        "the way back does not reach so far",
-                        &[("error", why.to_string().into())],
-                    );
-                    lowest_version(boot)
-                }),
-            (None, Some(marker)) => marker.version.into_iter().fold(lowest_version(boot), Ord::max),
-        };
-        let files = files
-            .ok_or_else(|| Failure::new("--way-back: this disk has no place for etcd's files"))?;
-        let usual = WayBackOptions::default();
-        let file_bytes = usual.file_bytes.min(config.files.segment_bytes);
-        let tail = Mutex::new(end.as_ref().map(|(_, file, tail)| (*file, *tail)));
-        let writer = EtcdWriter { files, owner, file_bytes, tail };
-        let end = match end.zip(marker) {
-            Some(((end, ..), marker)) if marker.version == Some(version) => end,
-            Some(((end, ..), marker)) => {
-                Marker { version: Some(version), ..marker }.write(&*writer.files)?;
-                end
-            }
-            None => open(&writer, version, boot)?,
-        };
-        let planner = WayBackPlanner::new(WayBackOptions { file_bytes, ..usual }, end);
-        Ok(Some(WayBack::new(planner, writer, version, logger)))
-    }
-}
-
-/// The oldest etcd that can be a member, by the last version of the cluster that the log names.
-fn lowest_version(boot: &Boot) -> EtcdVersion {
-    let logged = boot.entries.iter().rev().find_map(|entry| match &entry.payload {
-        Payload::Command(proposal) => match &*proposal.command {
-            Command::ClusterVersion(version) => Some(version),
-            _ => None,
-        },
-        Payload::Empty | Payload::Change { .. } => None,
-    });
-    let stored = boot.checkpoint.as_ref().map(|state| &state.cluster.version);
-    EtcdVersion::of_cluster(logged.or(stored).map_or("", String::as_str))
-        .unwrap_or(EtcdVersion::OLDEST)
-}
-
-fn check_version(asked: EtcdVersion, boot: &Boot) -> Result<EtcdVersion, Failure> {
-    let lowest = lowest_version(boot);
-    if asked >= lowest {
-        return Ok(asked);
-    }
-    let line = format!(
-        "--way-back={asked}: the cluster runs at version {lowest}, so no older etcd can be a member: name \
-         {lowest}, or lower the cluster's version with `etcdctl downgrade enable` first"
-    );
-    Err(Failure::new(line).with_kind(FailureKind::InvalidConfig))
-}
-
-fn open(writer: &EtcdWriter, version: EtcdVersion, boot: &Boot) -> Result<EtcdFilesEnd, Failure> {
-    let files = &*writer.files;
-    files.bar()?;
-    Marker { version: Some(version), imported: Some((OWN_TRANSACTION, 0)) }.write(files)?;
-    remove_rest(files)?;
-    // The first entries of a new cluster come with the node's first write.
-    let (blank, (cluster, me)) = (Boot::default(), writer.owner);
-    let boot = if boot.unwritten.is_some() { &blank } else { boot };
-    let state = match boot.checkpoint.clone() {
-        Some(state) => Arc::new(state.checkpoint()),
-        None => still(me, cluster, Boot::default()),
-    };
-    let (ops, end) = opening(state, boot.hard, &boot.entries);
-    writer.carry_out(ops)?;
-    Ok(end)
-}
-
-fn close(files: &dyn EtcdFiles, logger: &Logger) -> Result<(), Failure> {
-    files.bar()?;
-    remove_rest(files)?;
-    files.remove(EtcdFile::Marker)?;
-    logger.warn("closed the way back to etcd: it cannot start on this directory any more", &[]);
-    Ok(())
-}
-
-/// Removes what is left of etcd's files behind the stand-in.
-fn remove_rest(files: &dyn EtcdFiles) -> Result<(), Failure> {
-    let mut rest = files.list()?.into_iter().filter(|file| *file != EtcdFile::Marker);
-    Ok(rest.try_for_each(|file| files.remove(file))?)
 }

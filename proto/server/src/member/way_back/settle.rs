@@ -1,0 +1,117 @@
+//! Enables, keeps or disables rollback at a start, once the member's own files are recovered.
+
+use super::WayBack;
+use super::marker::{EtcdVersion, Marker, WayBackSetting};
+use super::start::{FoundWayBack, OWN_TRANSACTION};
+use super::writer::EtcdWriter;
+use crate::member::config::Config;
+use keel_core::command::Command;
+use keel_core::node::still;
+use keel_core::way_back::{EtcdFile, EtcdFilesEnd, WayBackOptions, WayBackPlanner, opening};
+use keel_core::{Boot, NodeId, Payload};
+use keel_host::etcd_files::EtcdFiles;
+use keel_host::{Failure, FailureKind, Logger};
+use std::sync::{Arc, Mutex};
+
+impl FoundWayBack {
+    /// Keeps the way back as it is, or opens or closes it. `boot` is what the member's own files hold.
+    pub(in crate::member) fn settle(
+        self,
+        config: &Config,
+        owner: (u64, NodeId),
+        boot: &Boot,
+        logger: &Logger,
+    ) -> Result<Option<WayBack>, Failure> {
+        let FoundWayBack { files, marker, end } = self;
+        let version = match (config.way_back, marker) {
+            (None | Some(WayBackSetting::Off), None) => return Ok(None),
+            (Some(WayBackSetting::Off), Some(_)) => {
+                return close(&*files.expect("a marker was read"), logger).map(|()| None);
+            }
+            (Some(WayBackSetting::To(asked)), None) => check_version(asked, boot)?,
+            // The setting may stay from a start as a new member, which did not know the cluster's version.
+            (Some(WayBackSetting::To(asked)), Some(_)) => check_version(asked, boot)
+                .unwrap_or_else(|why| {
+                    logger.warn(
+                        "the way back does not reach so far",
+                        &[("error", why.to_string().into())],
+                    );
+                    lowest_version(boot)
+                }),
+            (None, Some(marker)) => marker.version.into_iter().fold(lowest_version(boot), Ord::max),
+        };
+        let files = files
+            .ok_or_else(|| Failure::new("--way-back: this disk has no place for etcd's files"))?;
+        let usual = WayBackOptions::default();
+        let file_bytes = usual.file_bytes.min(config.files.segment_bytes);
+        let tail = Mutex::new(end.as_ref().map(|(_, file, tail)| (*file, *tail)));
+        let writer = EtcdWriter { files, owner, file_bytes, tail };
+        let end = match end.zip(marker) {
+            Some(((end, ..), marker)) if marker.version == Some(version) => end,
+            Some(((end, ..), marker)) => {
+                Marker { version: Some(version), ..marker }.write(&*writer.files)?;
+                end
+            }
+            None => open(&writer, version, boot)?,
+        };
+        let planner = WayBackPlanner::new(WayBackOptions { file_bytes, ..usual }, end);
+        Ok(Some(WayBack::new(planner, writer, version, logger)))
+    }
+}
+
+/// The oldest etcd that can be a member, by the last version of the cluster that the log names.
+fn lowest_version(boot: &Boot) -> EtcdVersion {
+    let logged = boot.entries.iter().rev().find_map(|entry| match &entry.payload {
+        Payload::Command(proposal) => match &*proposal.command {
+            Command::ClusterVersion(version) => Some(version),
+            _ => None,
+        },
+        Payload::Empty | Payload::Change { .. } => None,
+    });
+    let stored = boot.checkpoint.as_ref().map(|state| &state.cluster.version);
+    EtcdVersion::of_cluster(logged.or(stored).map_or("", String::as_str))
+        .unwrap_or(EtcdVersion::OLDEST)
+}
+
+fn check_version(asked: EtcdVersion, boot: &Boot) -> Result<EtcdVersion, Failure> {
+    let lowest = lowest_version(boot);
+    if asked >= lowest {
+        return Ok(asked);
+    }
+    let line = format!(
+        "--way-back={asked}: the cluster runs at version {lowest}, so no older etcd can be a member: name \
+         {lowest}, or lower the cluster's version with `etcdctl downgrade enable` first"
+    );
+    Err(Failure::new(line).with_kind(FailureKind::InvalidConfig))
+}
+
+fn open(writer: &EtcdWriter, version: EtcdVersion, boot: &Boot) -> Result<EtcdFilesEnd, Failure> {
+    let files = &*writer.files;
+    files.bar()?;
+    Marker { version: Some(version), imported: Some((OWN_TRANSACTION, 0)) }.write(files)?;
+    remove_rest(files)?;
+    // The first entries of a new cluster come with the node's first write.
+    let (blank, (cluster, me)) = (Boot::default(), writer.owner);
+    let boot = if boot.unwritten.is_some() { &blank } else { boot };
+    let state = match boot.checkpoint.clone() {
+        Some(state) => Arc::new(state.checkpoint()),
+        None => still(me, cluster, Boot::default()),
+    };
+    let (ops, end) = opening(state, boot.hard, &boot.entries);
+    writer.carry_out(ops)?;
+    Ok(end)
+}
+
+fn close(files: &dyn EtcdFiles, logger: &Logger) -> Result<(), Failure> {
+    files.bar()?;
+    remove_rest(files)?;
+    files.remove(EtcdFile::Marker)?;
+    logger.warn("closed the way back to etcd: it cannot start on this directory any more", &[]);
+    Ok(())
+}
+
+/// Removes what is left of etcd's files behind the stand-in.
+fn remove_rest(files: &dyn EtcdFiles) -> Result<(), Failure> {
+    let mut rest = files.list()?.into_iter().filter(|file| *file != EtcdFile::Marker);
+    Ok(rest.try_for_each(|file| files.remove(file))?)
+}
