@@ -37,6 +37,7 @@ mod budget;
 mod code;
 pub mod command;
 pub mod disk;
+pub mod disk_budget;
 pub mod entry;
 mod health;
 pub mod input;

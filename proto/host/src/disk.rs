@@ -4,6 +4,7 @@ use crate::etcd_files::EtcdFiles;
 use crate::{BoxedTask, Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
 use keel_core::mvcc::ReadAhead;
 use keel_core::{Plan, Planner};
 use keel_wire::files::{MemorySpill, Spill};
@@ -70,6 +71,11 @@ pub trait Disk: 'static {
     /// The space for new files in bytes; the largest number if that is unknown.
     fn free_bytes(&self) -> u64 {
         u64::MAX
+    }
+
+    /// The same for each of its file systems.
+    fn free_space(&self) -> FreeSpace {
+        FreeSpace::shared(self.free_bytes())
     }
 
     /// A part of a file, which must not be changed any more. Reading many parts is cheap.
@@ -212,6 +218,10 @@ impl Disk for Box<dyn PolledDisk> {
 
     fn free_bytes(&self) -> u64 {
         (**self).free_bytes()
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        (**self).free_space()
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {

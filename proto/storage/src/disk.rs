@@ -35,6 +35,7 @@ pub use fault::name_unreadable_files;
 use files::Files;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
 use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
@@ -140,7 +141,11 @@ impl Disk for MapDisk {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.files.free_bytes()
+        self.free_space().least()
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        self.files.free_space()
     }
 
     fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {

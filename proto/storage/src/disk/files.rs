@@ -14,6 +14,7 @@ use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
 use keel_core::limits::PAGE;
 use keel_core::wal::GroupCommit;
 use keel_host::Failure;
@@ -23,7 +24,7 @@ use rustix::io::retry_on_intr;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -134,18 +135,24 @@ impl Files {
         &self.expected
     }
 
-    /// The bytes that this user may still write, on the fuller of the log's and the state's file systems.
-    pub(super) fn free_bytes(&self) -> u64 {
+    /// The bytes that this user may still write, on the file systems of the log and the state.
+    pub(super) fn free_space(&self) -> FreeSpace {
         let is_root = rustix::process::geteuid().is_root();
-        let free = |home: PathBuf| {
+        let measure = |home: PathBuf| {
+            // Before an import the directory may not exist.
+            let (home, found) = home.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
             // Some file systems do not count their blocks.
             let about = rustix::fs::statvfs(home).ok().filter(|about| about.f_blocks > 0)?;
             let blocks = if is_root { about.f_bfree } else { about.f_bavail };
-            Some(blocks.saturating_mul(about.f_frsize))
+            Some((found.dev(), blocks.saturating_mul(about.f_frsize)))
         };
         let layout = self.dir.layout();
-        let homes = [layout.state_home(), layout.log_home()];
-        homes.into_iter().filter_map(free).min().unwrap_or(u64::MAX)
+        let [(log_device, log), (state_device, state)] =
+            [layout.log_home(), layout.state_home()].map(|it| measure(it).unwrap_or((0, u64::MAX)));
+        match log_device == state_device {
+            true => FreeSpace::shared(log.min(state)),
+            false => FreeSpace::separate(log, state),
+        }
     }
 
     /// The method for commits, on this file system.
