@@ -5,7 +5,8 @@
 //! range's end. This decides whether a transaction with such a range takes effect, so keel's
 //! members must reach the same result as etcd's. This is the same tree: a red-black tree (Cormen et
 //! al., chapter 13), ordered by start and then by end, built in the order in which the permissions
-//! were granted.
+//! were granted. etcd 3.5 and 3.6 order it by start alone, so keel proposes no transaction with such a range:
+//! see `proto/wire/src/messages/convert/empty_ranges.rs`.
 
 use alloc::vec::Vec;
 use bytes::Bytes;

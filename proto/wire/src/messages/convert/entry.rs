@@ -1,7 +1,7 @@
 //! Log entries: built from requests, parsed when they are read back.
 
 use super::change::decode_change;
-use super::{known_fields, names, range_checks, request, v2};
+use super::{empty_ranges, known_fields, names, range_checks, request, v2};
 use crate::messages::DecodeError;
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
@@ -69,13 +69,14 @@ pub fn propose(
     let (username, auth_revision) =
         by.as_ref().map(|by| (by.user.clone(), by.revision)).unwrap_or_default();
     request.header = Some(pb::RequestHeader { id: ticket.0, username, auth_revision });
+    let is_rewritten = by.is_some() && request.txn.as_mut().is_some_and(empty_ranges::normalize);
     if request.encoded_len() > bytes_max {
         return Err(BadRequest::RequestTooLarge);
     }
     range_checks::add(&mut request);
     let bytes = Bytes::from(request.encode_to_vec());
     // A large command is parsed again, to share its entry's memory. The request's own is then free at once.
-    if bytes.len() >= LARGE_ENTRY_BYTES
+    if (is_rewritten || bytes.len() >= LARGE_ENTRY_BYTES)
         && let Ok(shared) = proposal(bytes.clone())
     {
         return Ok(shared);

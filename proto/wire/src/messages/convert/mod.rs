@@ -4,6 +4,7 @@
 pub mod auth;
 mod change;
 mod duplicates;
+mod empty_ranges;
 mod entry;
 mod keys;
 mod known_fields;
