@@ -23,6 +23,7 @@ mod proxy;
 mod put_back;
 mod questions;
 mod refusal_probe;
+mod replay;
 mod snapshot;
 mod spans;
 mod takeover;

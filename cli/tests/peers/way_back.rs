@@ -19,20 +19,21 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
-const RELEASES: [(&str, &str); 3] = [("v3.5.36", "3.5"), ("v3.6.17", "3.6"), ("v3.7.5", "3.7")];
+pub(crate) const RELEASES: [(&str, &str); 3] =
+    [("v3.5.36", "3.5"), ("v3.6.17", "3.6"), ("v3.7.5", "3.7")];
 
 /// How many kills each release gets, unless `KEEL_KILLS` asks for more.
 const KILLS: u64 = 6;
 
 /// Kills a member, and starts a program on its directory.
-async fn replace(member: &mut Server, binary: &Path, extra: &[&str]) {
+pub(crate) async fn replace(member: &mut Server, binary: &Path, extra: &[&str]) {
     member.kill().expect("it runs");
     let extra = extra.iter().map(|flag| String::from(*flag)).collect();
     begin(member, Launch { binary: binary.into(), extra, ..member.launched().clone() }).await;
 }
 
 /// Puts keys. Returns the hash of the store then.
-async fn write(member: &Server, count: u32) -> (u32, i64) {
+pub(crate) async fn write(member: &Server, count: u32) -> (u32, i64) {
     for nth in 0..count {
         let request = put_request(&format!("key{}", nth % 7), "value");
         let _: pb::PutResponse = retry(&member.addr, "/etcdserverpb.KV/Put", &request).await;

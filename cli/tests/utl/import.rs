@@ -31,7 +31,7 @@ fn launch(dir: &Path, extra: &[String]) -> Server {
 
 const NO_WAY_BACK: &str = "--way-back=off";
 
-async fn started(dir: &Path) -> Server {
+pub(crate) async fn started(dir: &Path) -> Server {
     started_with(dir, &[]).await
 }
 
@@ -42,19 +42,19 @@ async fn started_with(dir: &Path, flags: &[String]) -> Server {
 }
 
 /// The error of a server that must not start.
-async fn refused(dir: &Path) -> String {
+pub(crate) async fn refused(dir: &Path) -> String {
     let why = launch(dir, &[]).ready().await.expect_err("it must not start");
     why.to_string()
 }
 
-fn plain() -> Vec<u8> {
+pub(crate) fn plain() -> Vec<u8> {
     let mut snapshot = fixtures::snapshot();
     snapshot.truncate(snapshot.len() - 32);
     snapshot
 }
 
 /// Puts, as in etcd's log.
-fn puts(count: u32) -> Vec<Bytes> {
+pub(crate) fn puts(count: u32) -> Vec<Bytes> {
     let put = |n: u32| {
         let request = pb::InternalRaftRequest {
             header: Some(pb::RequestHeader { id: u64::from(n) + 1, ..Default::default() }),

@@ -16,6 +16,7 @@ mod mock_store;
 mod put_back;
 mod restore;
 mod sessions;
+mod two_copies;
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -42,6 +42,8 @@ mod timers;
 
 pub use change_fields::with_declaration;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
+#[doc(hidden)]
+pub use offline::idle_config;
 pub use offline::{EntryReplay, begin_anew, reborn, still};
 pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};

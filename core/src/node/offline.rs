@@ -3,7 +3,7 @@
 use super::Node;
 use super::config::{AutoCompaction, Boot, Config, Restored};
 use crate::command::Event;
-use crate::entry::{Entry, HardState, Payload, Write};
+use crate::entry::{Entry, HardState, Write};
 use crate::limits::COMPACT_MAX;
 use crate::members::Cluster;
 use crate::mvcc::Chunk;
@@ -24,16 +24,31 @@ pub fn still(me: NodeId, cluster_id: u64, mut boot: Boot) -> Arc<Checkpoint> {
     if let Some(state) = &mut boot.checkpoint {
         state.config = state.cluster.mended(&state.config);
     }
-    boot.hard.commit = committed(me, &boot);
-    let mut node = Node::new(idle_config(me, cluster_id), boot, 0, Instant(0));
-    while node.raft.has_committed() {
-        node.apply_committed();
+    let committed = boot.entries.partition_point(|entry| entry.index <= boot.hard.commit);
+    let rest = boot.entries.split_off(committed);
+    // Without an id the node does not campaign.
+    let mut node = Node::new(idle_config(NodeId::NONE, cluster_id), boot, 0, Instant(0));
+    apply_all(&mut node);
+    for entry in rest {
+        // Only applying a membership change tells whether it is refused.
+        if !node.raft.config().only_voter_is(me) {
+            break;
+        }
+        node.raft.push_committed(entry);
+        apply_all(&mut node);
     }
     node.checkpoint()
 }
 
+fn apply_all(node: &mut Node) {
+    while node.raft.has_committed() {
+        node.apply_committed();
+    }
+}
+
 /// The configuration of a node that only applies entries.
-fn idle_config(me: NodeId, cluster_id: u64) -> Config {
+#[must_use]
+pub fn idle_config(me: NodeId, cluster_id: u64) -> Config {
     Config {
         id: me,
         cluster_id,
@@ -62,10 +77,32 @@ impl EntryReplay {
     /// Begins with a state.
     #[must_use]
     pub fn new(state: Restored) -> EntryReplay {
-        let cluster = state.cluster.id;
-        let hard = HardState { term: state.term, vote: NodeId::NONE, commit: state.index };
-        let boot = Boot { hard, checkpoint: Some(state), ..Boot::default() };
-        EntryReplay(Node::new(idle_config(NodeId::NONE, cluster), boot, 0, Instant(0)))
+        EntryReplay::of_member(&idle_config(NodeId::NONE, state.cluster.id), Some(state))
+    }
+
+    /// Begins with a state, or before the first entry, and gets the results of a member with this configuration.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_member(member: &Config, checkpoint: Option<Restored>) -> EntryReplay {
+        let Config { cluster_id, heartbeat, election, learners_max, .. } = *member;
+        let config =
+            Config { heartbeat, election, learners_max, ..idle_config(NodeId::NONE, cluster_id) };
+        let (commit, term) = checkpoint.as_ref().map(|it| (it.index, it.term)).unwrap_or_default();
+        let hard = HardState { term, vote: NodeId::NONE, commit };
+        EntryReplay(Node::new(config, Boot { hard, checkpoint, ..Boot::default() }, 0, Instant(0)))
+    }
+
+    /// The state, for a node to start from.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn finish(self) -> Restored {
+        let Checkpoint { index, term, leases, alarms, cluster, auth, config, .. } =
+            Arc::unwrap_or_clone(self.state());
+        let (cluster, auth) = (Arc::unwrap_or_clone(cluster), Arc::unwrap_or_clone(auth));
+        let (mut store, alarms) = (self.0.store, alarms.to_vec());
+        // It may still have the list from before the entries.
+        store.take_leased();
+        Restored { index, term, store, leases, alarms, cluster, auth, config }
     }
 
     /// The last applied entry.
@@ -84,9 +121,7 @@ impl EntryReplay {
     pub fn apply(&mut self, entry: Entry) -> Vec<Event> {
         let node = &mut self.0;
         node.raft.push_committed(entry);
-        while node.raft.has_committed() {
-            node.apply_committed();
-        }
+        apply_all(node);
         while node.store.compacting() {
             node.store.compact_step(COMPACT_MAX);
         }
@@ -117,22 +152,6 @@ impl EntryReplay {
     pub fn state(&self) -> Arc<Checkpoint> {
         self.0.checkpoint()
     }
-}
-
-/// The last index that is known to be committed.
-fn committed(me: NodeId, boot: &Boot) -> Index {
-    let mut config = boot.checkpoint.as_ref().map(|it| it.config.clone()).unwrap_or_default();
-    let mut commit = boot.hard.commit;
-    for entry in &boot.entries {
-        if entry.index > commit && !config.only_voter_is(me) {
-            break;
-        }
-        commit = commit.max(entry.index);
-        if let Payload::Change { change, .. } = &entry.payload {
-            config = config.after(change);
-        }
-    }
-    commit
 }
 
 /// The initial log write and checkpoint of a member whose new cluster starts from a snapshot. They
@@ -170,7 +189,7 @@ pub fn begin_anew(state: &Checkpoint, cluster: Cluster) -> (Write, Arc<Checkpoin
 mod tests {
     use super::*;
     use crate::command::{Command, Put};
-    use crate::entry::Proposal;
+    use crate::entry::{Payload, Proposal};
     use crate::members::Member;
     use crate::mvcc::Store;
     use crate::types::{LeaseId, Ticket};

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! etcd's files decide. A write is durable when etcd's log has it, and only then goes on to the member's own
-//! files. So those are always a prefix of etcd's, and save a start the time of an import ([`catch_up`]).
+//! files. So those are always a prefix of etcd's, and save a start the time of an import (`choice.rs`).
 //!
 //! A new database takes its place by etcd's own procedure for a received snapshot, of which etcd completes
 //! every stage after a crash:
@@ -17,12 +17,20 @@
 //! 2. A snapshot record in the log makes it count.
 //! 3. It is renamed, and older files are removed.
 
+mod choice;
+mod compat;
 mod files;
+mod overlap;
 mod planner;
 mod start;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use choice::{CopyChoice, EtcdOutline, NewestCopy, choose_copy};
+pub use compat::{CatchUp, EtcdLog, catch_up};
 pub use files::{EtcdFile, EtcdOp, EtcdRecord, WayBackOptions};
+#[doc(hidden)]
+pub use overlap::{DatabaseOutline, Divergence, compare_overlap};
 pub use planner::{EtcdFilesEnd, WayBackPlanner};
-pub use start::{CatchUp, EtcdLog, catch_up, opening};
+pub use start::opening;

@@ -1,74 +1,13 @@
-//! The way back at a start: whether the member's own files still serve, and how etcd's are first written.
+//! How etcd's files are first written.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord};
 use super::planner::EtcdFilesEnd;
-use crate::entry::{Entry, HardState, RawEntry};
-use crate::planner::Recovered;
+use crate::entry::{Entry, HardState};
 use crate::state::Checkpoint;
 use crate::types::{Index, NodeId, Term};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-
-/// What etcd's files hold.
-#[derive(Clone, Debug)]
-pub struct EtcdLog {
-    /// The ids of the cluster and the member.
-    pub owner: (u64, NodeId),
-    /// The hard state.
-    pub hard: HardState,
-    /// The last entry in the database.
-    pub database: (Index, Term),
-    /// The entries after it.
-    pub entries: Vec<RawEntry>,
-}
-
-/// How the member's own files get to the end of etcd's.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CatchUp<'a> {
-    /// With one write to their log.
-    Write {
-        /// The hard state.
-        hard: HardState,
-        /// They replace the member's own from their first index on.
-        entries: &'a [RawEntry],
-    },
-    /// They do not reach as far as the database, which has to be imported.
-    Import,
-    /// They are ahead, so etcd's files have lost something that was durable.
-    Lost,
-}
-
-/// Compares the files, if no etcd has run since the member has written both.
-#[must_use]
-pub fn catch_up<'a>(own: &Recovered, etcds: &'a EtcdLog) -> CatchUp<'a> {
-    if own.owner != Some(etcds.owner) {
-        return CatchUp::Import;
-    }
-    let base = own.checkpoint.as_ref().map_or((Index(0), Term(0)), |it| (it.index, it.term));
-    let id = |entry: &RawEntry| (entry.index, entry.term);
-    // Two logs with an equal entry are equal up to it.
-    let has = |from: (Index, Term), entries: &[RawEntry], wanted: (Index, Term)| {
-        from.0 == wanted.0 || entries.iter().map(id).any(|entry| entry == wanted)
-    };
-    if base.0 <= etcds.database.0 && !has(base, &own.entries, etcds.database) {
-        return CatchUp::Import;
-    }
-    if base.0 > etcds.database.0 && !has(etcds.database, &etcds.entries, base) {
-        return CatchUp::Lost;
-    }
-    let shared = base.0.max(etcds.database.0);
-    let after = |entries: &[RawEntry]| entries.partition_point(|entry| entry.index <= shared);
-    let (ours, theirs) =
-        (&own.entries[after(&own.entries)..], &etcds.entries[after(&etcds.entries)..]);
-    let equal = ours.iter().zip(theirs).take_while(|(one, other)| id(one) == id(other)).count();
-    let entries = &theirs[equal..];
-    if entries.is_empty() && ours.len() > equal || own.hard.term > etcds.hard.term {
-        return CatchUp::Lost;
-    }
-    let commit = etcds.hard.commit.max(shared).max(own.hard.commit);
-    CatchUp::Write { hard: HardState { commit, ..etcds.hard }, entries }
-}
 
 /// The operations that give a member etcd's files for the first time, and where those stand then. Until the
 /// last one, no etcd starts on the directory.

@@ -14,6 +14,8 @@ mod host;
 pub mod http1;
 pub mod logger;
 mod peer_urls;
+#[doc(hidden)]
+pub mod reader;
 #[cfg(unix)]
 pub mod signals;
 mod stop;

@@ -6,10 +6,11 @@ use crate::offline::lock;
 use bytes::Bytes;
 use keel_core::way_back::EtcdFile;
 use keel_host::Failure;
+use keel_host::reader::EtcdCopy;
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::Backend;
-use keel_wire::files::import::{Imported, import, newer_database};
-use keel_wire::files::names::file_name;
+use keel_wire::files::import::{Imported, newer_database};
+use keel_wire::files::names::{file_name, parse_file_name};
 use keel_wire::files::wal::{Wal, parse_name};
 use std::fs;
 use std::io;
@@ -133,10 +134,25 @@ impl EtcdDir {
     ///
     /// Names the file that cannot be read, or the position of the damage.
     pub async fn read(&self, spill: &mut dyn Spill) -> Result<Imported, Failure> {
-        let wal = self.wal(ETCD_LOCK_TIMEOUT)?;
-        let database = self.database(&wal, ETCD_LOCK_TIMEOUT)?;
-        let imported = import(&wal, &database, spill).await;
-        imported.map_err(|why| Failure::new(format!("{}: {why}", self.snap.display())))
+        self.copy()?.import(spill, None).await
+    }
+
+    /// Reads the files as a server does.
+    ///
+    /// # Errors
+    ///
+    /// Names the file that cannot be read.
+    #[doc(hidden)]
+    pub fn copy(&self) -> Result<EtcdCopy, Failure> {
+        let mut listed = Vec::new();
+        for home in self.homes() {
+            listed.extend(list_dir(home)?.into_iter().filter_map(|path| {
+                parse_file_name(path.file_name()?.to_str()?)
+                    .filter(|file| self.path_of(*file) == path)
+            }));
+        }
+        let read = |file| map_etcd_file(&self.path_of(file), ETCD_LOCK_TIMEOUT);
+        EtcdCopy::read(&self.dir, &listed, &|file| self.path_of(file).display().to_string(), &read)
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) async fn hashkv(
 ) -> Result<(), ExitError> {
     let [path] = words else { return Err(exactly_one(words, &["hashkv"])) };
     let format = ReportFormat::parse(&common.write_out)?;
-    let state = Source::open_with(common, path, logs)?.state().await?;
+    let state = Source::open_with(common, path, logs)?.state(common).await?;
     let hash = hash(&state.kv, rev)?;
     let report = Report {
         heads: &["HASH", "HASH REVISION", "COMPACT REVISION"],

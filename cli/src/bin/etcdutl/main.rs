@@ -10,6 +10,7 @@ mod archive;
 mod args;
 mod common;
 mod database;
+mod directory;
 mod inspect;
 mod migrate;
 mod new_member;
@@ -19,6 +20,7 @@ mod report;
 mod restore;
 mod salvage;
 mod source;
+mod stale_copy;
 mod to_etcd;
 
 #[cfg(test)]

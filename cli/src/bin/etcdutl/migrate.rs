@@ -109,7 +109,8 @@ fn home(
     }
     #[cfg(unix)]
     let heir = super::owner::DirOwner::of(Path::new(out));
-    let written = write_etcd(stopped, Path::new(out), target, stored(target).as_deref())?;
+    let written =
+        write_etcd(&common.logger, stopped, Path::new(out), target, stored(target).as_deref())?;
     #[cfg(unix)]
     super::owner::hand_over(common, heir);
     let fields = [

@@ -3,16 +3,21 @@
 use super::args::Salvage;
 use super::common::Common;
 use super::database::write_snapshot;
-use super::source::{Source, contents, replayed, state_and_log};
-use keel_core::Index;
+use super::directory::{MemberData, describe, warn_of_damage};
+use super::source::{Source, contents};
+use keel_core::node::idle_config;
 use keel_core::planner::Salvaged;
 use keel_core::state::Checkpoint;
+use keel_core::{Index, NodeId};
+use keel_host::reader::{EtcdCopy, Reconciled};
 use keel_storage::offline::StoppedDataDir;
 use keel_storage::portable::sync_dir;
+use keel_tools::database_file::spilled;
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
 use keel_tools::stdout::say;
 use keel_wire::files::bbolt::{Contents, export};
+use keel_wire::files::import::salvage_stream;
 use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +35,7 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let mut is_damaged = false;
     let mut warn = |error: String| {
         is_damaged = true;
-        common.logger.warn("passing over damage", &[("error", error.into())]);
+        warn_of_damage(&common.logger, &error);
     };
     let (state, last_known) = newest_sound(&stopped, &mut warn)?;
     if state.index == Index(0) {
@@ -65,20 +70,42 @@ fn newest_sound(
     stopped: &StoppedDataDir,
     warn: &mut impl FnMut(String),
 ) -> Result<(Arc<Checkpoint>, Index), ExitError> {
-    match stopped.way_back().map(|_| state_and_log(stopped)) {
-        Some(Ok((state, log))) => {
-            let last = log.entries.last().map_or(state.index, |entry| entry.index);
-            return Ok((state, last));
+    let Salvaged { recovered: mut own, last_known, damage } = stopped.salvage(&mut *warn)?;
+    damage.iter().for_each(|damage| warn(describe(stopped, damage)));
+    let etcds =
+        stopped.way_back().and_then(|dir| dir.copy().map_err(|why| warn(why.to_string())).ok());
+    let Some(etcds) = etcds else { return Ok((MemberData::recovered(own)?.state, last_known)) };
+    let reconciled = etcds.reconcile(Ok(&own));
+    match &reconciled {
+        Ok(_) => etcds.damage().for_each(|damage| warn(damage.into())),
+        Err(refusal) => warn(refusal.to_string()),
+    }
+    let last = etcds.log.last().0;
+    let last_known = if reconciled.is_ok() { last } else { last.max(last_known) };
+    let other = match reconciled {
+        Ok(Reconciled::CatchUp(rest)) => {
+            rest.append_to(&mut own);
+            None
         }
-        Some(Err(error)) => warn(format!("{error}; keel's own files lack what etcd has written")),
-        None => {}
-    }
-    let Salvaged { recovered, last_known, damage } = stopped.salvage(&mut *warn)?;
-    for found in damage {
-        let path = stopped.path_of(found.file);
-        warn(format!("{}: damaged at offset {}: {}", path.display(), found.at, found.why));
-    }
-    Ok((replayed(recovered)?, last_known))
+        // The copies differ. etcd's can be restored from its database, keel's only from here.
+        Err(refusal) if !refusal.is_damage() => None,
+        Ok(Reconciled::Import(_)) | Err(_) => etcds_state(&etcds, warn),
+    };
+    let own = MemberData::recovered(own).map(|own| own.state);
+    let Some(other) = other else { return Ok((own?, last_known)) };
+    let own = own.map_err(|why| warn(why.to_string())).ok();
+    let newer = own.filter(|own| (own.term, own.index) > (other.term, other.index));
+    Ok((newer.unwrap_or(other), last_known))
+}
+
+/// The state in etcd's database, and in its log up to the first entry that is lost.
+fn etcds_state(etcds: &EtcdCopy, warn: &mut impl FnMut(String)) -> Option<Arc<Checkpoint>> {
+    let database = etcds.database.as_ref()?;
+    let (mut spill, member) = (spilled(database.bytes.len()), idle_config(NodeId::NONE, 0));
+    let salvaged = salvage_stream(&etcds.log, &database.bytes, &mut spill, Some(&member));
+    let salvaged = futures_lite::future::block_on(salvaged);
+    let salvaged = salvaged.map_err(|why| warn(format!("{}: {why}", database.path))).ok()?;
+    Some(MemberData::imported(salvaged).state)
 }
 
 /// The file gets its name when it is complete.

@@ -1,24 +1,23 @@
 //! What a path names: a database file, or a data directory of keel or etcd.
 
 use super::common::Common;
+use super::directory::{MemberData, warn_of_damage};
+use super::stale_copy::{Staleness, check_restore};
 use bytes::Bytes;
 use keel_core::disk::{Damage, File};
-use keel_core::node::still;
-use keel_core::planner::Recovered;
 use keel_core::raft::Configuration;
 use keel_core::state::Checkpoint;
 use keel_core::wal::held;
-use keel_core::{Boot, HardState, Index, NodeId, RawEntry};
+use keel_core::{HardState, Index, NodeId, RawEntry};
 use keel_storage::offline::StoppedDataDir;
 use keel_storage::{EtcdDir, is_stand_in_file};
-use keel_tools::database_file::{self, check_hash, spilled, split_hash};
+use keel_tools::database_file::{self, check_hash, split_hash};
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
 use keel_tools::received::{decrypt_file, receive};
 use keel_tools::snapshot_location::SnapshotLocation;
 use keel_wire::files::bbolt::{self, Bucket, Contents, Db};
 use keel_wire::files::wal;
-use keel_wire::messages::convert::decode_entry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -98,8 +97,10 @@ impl Source {
         match self {
             Source::Database(_) => Err(ExitError::new("a database file contains no log")),
             Source::Keel(stopped) => match stopped.way_back() {
-                Some(etcds) => Source::Etcd(etcds).log(common),
-                None => logged(stopped),
+                Some(etcds) if has_whole_log(common, stopped, &etcds)? => {
+                    Source::Etcd(etcds).log(common)
+                }
+                Some(_) | None => logged(stopped),
             },
             Source::Etcd(etcds) => {
                 let wal = etcds.wal(common.patience)?;
@@ -147,6 +148,9 @@ impl Source {
             Some(received) => split_hash(received),
             None => Source::snapshot_file(common, &from.to_string())?,
         };
+        if unchecked && hash.is_none() {
+            check_restore(&common.logger, Path::new(&from.to_string()), &bytes)?;
+        }
         match hash {
             _ if unchecked => Ok((bytes, None)),
             Some(hash) => Ok((bytes, Some(hash))),
@@ -185,17 +189,21 @@ impl Source {
             Source::Etcd(etcds) => {
                 copied(&database_file::open(&etcds.database_path(), common.patience)?.0)
             }
-            Source::Keel(stopped) => Ok((contents(&*state_of(stopped)?)?.into_buckets(), None)),
+            Source::Keel(stopped) => {
+                let state = MemberData::read(stopped)?.reported(&common.logger).state;
+                Ok((contents(&state)?.into_buckets(), None))
+            }
         }
     }
 
     /// Its state; that of a data directory includes the committed entries of the log.
-    pub(super) async fn state(&self) -> Result<Arc<Checkpoint>, ExitError> {
-        match self {
-            Source::Database(bytes) => Ok(Arc::new(database_file::state(bytes).await?)),
-            Source::Keel(stopped) => state_of(stopped),
-            Source::Etcd(etcds) => Ok(etcds_state_and_log(etcds).await?.0),
-        }
+    pub(super) async fn state(&self, common: &Common) -> Result<Arc<Checkpoint>, ExitError> {
+        let data = match self {
+            Source::Database(bytes) => return Ok(Arc::new(database_file::state(bytes).await?)),
+            Source::Keel(stopped) => MemberData::read(stopped)?,
+            Source::Etcd(etcds) => MemberData::import(etcds.copy()?)?,
+        };
+        Ok(data.reported(&common.logger).state)
     }
 }
 
@@ -211,10 +219,15 @@ fn copied(bytes: &Bytes) -> Result<(Vec<Bucket>, Option<u64>), ExitError> {
     Ok((bbolt::copy(bytes)?, Some(size)))
 }
 
-/// The keel data directory in which a path looks for etcd's database.
-fn without_database(path: &Path) -> Option<&Path> {
+/// The data directory in which a path looks for etcd's database.
+pub(super) fn data_dir_of(path: &Path) -> Option<&Path> {
     let dir = path.ancestors().nth(3).filter(|_| path.ends_with("member/snap/db"))?;
-    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    Some(if dir.as_os_str().is_empty() { Path::new(".") } else { dir })
+}
+
+/// The same, if it is one of keel's that has none.
+fn without_database(path: &Path) -> Option<&Path> {
+    let dir = data_dir_of(path)?;
     // In data format 1 a file lies where etcd has a directory.
     let is_ours = dir.join("member/snap").is_file() || is_stand_in_file(path);
     is_ours.then_some(dir)
@@ -229,7 +242,13 @@ pub(super) fn database_of(data_dir: &str) -> PathBuf {
 fn database(common: &Common, path: &Path) -> Result<Source, ExitError> {
     match decrypt_file(path, &common.identities, &std::env::temp_dir())? {
         Some(decrypted) => verified(common, split_hash(decrypted)),
-        None => verified(common, database_file::open(path, common.patience)?),
+        None => {
+            let (bytes, hash) = database_file::open(path, common.patience)?;
+            if let Some(staleness) = Staleness::of(path, &bytes) {
+                staleness.warn(&common.logger);
+            }
+            verified(common, (bytes, hash))
+        }
     }
 }
 
@@ -248,15 +267,6 @@ pub(super) fn size_of(path: &Path) -> Result<u64, ExitError> {
     Ok(found.len())
 }
 
-/// The log after a checkpoint.
-pub(super) struct SourceLog {
-    /// The ids of its cluster and member.
-    pub(super) owner: (u64, NodeId),
-    pub(super) hard: HardState,
-    /// All entries after the checkpoint, committed or not.
-    pub(super) entries: Vec<RawEntry>,
-}
-
 /// Everything that a log still holds.
 pub(super) struct LogEntries {
     /// The ids of its cluster and member.
@@ -271,13 +281,29 @@ pub(super) struct LogEntries {
     pub(super) files: Vec<(String, String)>,
 }
 
+/// Whether etcd's files are intact and not behind the member's own. Warns of what is wrong with either.
+fn has_whole_log(
+    common: &Common,
+    stopped: &StoppedDataDir,
+    etcds: &EtcdDir,
+) -> Result<bool, ExitError> {
+    let etcds = etcds.copy()?;
+    let refusal = etcds.reconcile(stopped.recover().as_ref()).err();
+    match &refusal {
+        Some(refusal) => warn_of_damage(&common.logger, &refusal.to_string()),
+        None => etcds.damage().for_each(|damage| warn_of_damage(&common.logger, damage)),
+    }
+    Ok(etcds.log.damage().is_empty() && refusal.is_none_or(|it| !it.is_damage()))
+}
+
 fn logged(stopped: &StoppedDataDir) -> Result<LogEntries, ExitError> {
     let held = held(&stopped.segments()?).map_err(|damage| {
         let Damage { file, at, why } = damage;
         ExitError::new(format!("{} is damaged at offset {at}: {why}", name_of(stopped, file)))
     })?;
     // A directory with nothing but the log has no state.
-    let state = state_and_log(stopped).ok().map(|(state, _)| state);
+    let state =
+        stopped.recover().ok().and_then(|own| MemberData::recovered(own).ok()).map(|it| it.state);
     let known = state.as_ref().map_or(Index(0), |state| state.index);
     let name = |number: u64| name_of(stopped, File::Segment(number));
     let files = held.segments.iter().map(|(number, end)| (name(*number), format!("{end} bytes")));
@@ -296,47 +322,4 @@ fn name_of(stopped: &StoppedDataDir, file: File) -> String {
     let (name, path) = (file.name(), stopped.path_of(file));
     let (home, _) = name.rsplit_once('/').unwrap_or_default();
     format!("{home}/{}", path.file_name().unwrap_or_default().display())
-}
-
-/// The state in a keel data directory, including the committed entries of its log.
-fn state_of(stopped: &StoppedDataDir) -> Result<Arc<Checkpoint>, ExitError> {
-    Ok(state_and_log(stopped)?.0)
-}
-
-/// That state, and the log after its checkpoint.
-pub(super) fn state_and_log(
-    stopped: &StoppedDataDir,
-) -> Result<(Arc<Checkpoint>, SourceLog), ExitError> {
-    if let Some(etcds) = stopped.way_back() {
-        return futures_lite::future::block_on(etcds_state_and_log(&etcds));
-    }
-    let recovered = stopped.recover()?;
-    let owner = recovered.owner.unwrap_or((0, NodeId::NONE));
-    let log = SourceLog { owner, hard: recovered.hard, entries: recovered.entries.clone() };
-    Ok((replayed(recovered)?, log))
-}
-
-/// The same in etcd's files.
-async fn etcds_state_and_log(etcds: &EtcdDir) -> Result<(Arc<Checkpoint>, SourceLog), ExitError> {
-    let size = size_of(&etcds.database_path())?;
-    let imported = etcds.read(&mut spilled(usize::try_from(size).unwrap_or(usize::MAX))).await?;
-    let (owner, boot) = ((imported.cluster, imported.node), imported.boot());
-    let entries = boot.entries.iter().map(RawEntry::from).collect();
-    let log = SourceLog { owner, hard: boot.hard, entries };
-    Ok((still(owner.1, owner.0, boot), log))
-}
-
-/// The state after a checkpoint and the committed entries that follow it.
-pub(super) fn replayed(recovered: Recovered) -> Result<Arc<Checkpoint>, ExitError> {
-    let (cluster, me) = recovered.owner.unwrap_or((0, NodeId::NONE));
-    let entries = recovered.entries.iter().cloned().map(|raw| {
-        let index = raw.index.0;
-        decode_entry(raw).map_err(|why| {
-            ExitError::new(format!("entry {index} of the log cannot be decoded: {why}"))
-        })
-    });
-    let entries = entries.collect::<Result<_, _>>()?;
-    let boot = Boot::recovered(recovered, entries)
-        .map_err(|why| ExitError::new(format!("the state is damaged: {why}")))?;
-    Ok(still(me, cluster, boot))
 }

@@ -1,9 +1,11 @@
 //! Writes a keel data directory as one on which etcd starts.
 
 use super::database::write;
-use super::source::{contents, state_and_log};
+use super::directory::MemberData;
+use super::source::contents;
 use keel_core::members::minor;
 use keel_core::{HardState, Index, RawEntry};
+use keel_host::Logger;
 use keel_storage::offline::StoppedDataDir;
 use keel_storage::portable::{create_private_dir, private_file, sync_dir};
 use keel_tools::exit::ExitError;
@@ -27,6 +29,7 @@ pub(super) struct WrittenDir {
 /// Writes a member's state and the log after it as etcd's files. `version` is the schema version in
 /// the database; `None` before 3.6.
 pub(super) fn write_etcd(
+    logger: &Logger,
     stopped: &StoppedDataDir,
     out: &Path,
     target: (u64, u64),
@@ -36,7 +39,9 @@ pub(super) fn write_etcd(
     if out.exists() && !fs::read_dir(out).is_ok_and(|mut all| all.next().is_none()) {
         return Err(ExitError::new(format!("output-dir {shown:?} not empty or could not be read")));
     }
-    let (state, log) = state_and_log(stopped)?;
+    let MemberData { state, owner: (cluster, me), hard, pending, etcds, .. } =
+        MemberData::read(stopped)?.reported(logger);
+    etcds.map_or(Ok(()), |etcds| etcds.refuse_v2_data())?;
     if state.index == Index(0) {
         return Err(ExitError::new(
             "the member has not applied any entry yet: start etcd with an empty directory",
@@ -61,24 +66,19 @@ pub(super) fn write_etcd(
     let (name, bytes) = snap_file(&state);
     put(&snap.join(name), &bytes).map_err(cannot)?;
 
-    let (cluster, me) = log.owner;
     let mut files = LogFiles::begin(WalWriter::new(cluster, me), &wal);
     let (index, term) = (state.index, state.term);
     let config = Some(state.config.clone());
     files.writer.record(&WalRecord::Snapshot(Snapshot::default()));
     files.writer.record(&WalRecord::Snapshot(Snapshot { index, term, config }));
-    let mut entries = 0;
-    for entry in log.entries.iter().filter(|entry| entry.index > index) {
-        files.entry(entry).map_err(cannot)?;
-        entries += 1;
-    }
-    let hard = HardState { commit: log.hard.commit.max(index), ..log.hard };
+    pending.iter().try_for_each(|entry| files.entry(entry)).map_err(cannot)?;
+    let hard = HardState { commit: hard.commit.max(index), ..hard };
     files.writer.record(&WalRecord::State(hard));
     files.finish().map_err(cannot)?;
     for dir in [&snap, &wal, &out.join("member"), out] {
         sync_dir(dir).map_err(cannot)?;
     }
-    Ok(WrittenDir { index, entries, revision: state.kv.revision() })
+    Ok(WrittenDir { index, entries: pending.len(), revision: state.kv.revision() })
 }
 
 /// The log files that are being written.

@@ -160,7 +160,12 @@ pub(super) async fn read<H: Host, D: Disk>(
         InitialMembership::New | InitialMembership::Existing => introduced = config.cluster.clone(),
     }
     let options = FileOptions { cluster: mine.cluster_id, node: mine.id, ..config.files };
-    let (planner, recovered, way_back) = way_back::recover(disk, options, config, logger).await?;
+    let (planner, recovered, way_back) = loop {
+        match way_back::recover(disk, options.clone(), config, logger).await? {
+            way_back::Reading::Ready(ready) => break *ready,
+            way_back::Reading::NeedsImport(import) => import.run(disk, config, logger).await?,
+        }
+    };
     let older = "the newest snapshot is damaged; using an older one";
     let cut = "the log ends with an incomplete write; ignoring it";
     for (damage, text) in [(&recovered.passed_over, older), (&recovered.unfinished, cut)] {

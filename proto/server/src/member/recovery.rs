@@ -32,11 +32,21 @@ pub(super) async fn recover_member<D: Disk>(
     options: FileOptions,
     config: &Config,
 ) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_member(disk, options, config)?;
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+/// The part of that which writes nothing.
+pub(super) fn read_member(
+    disk: &mut impl Disk,
+    options: FileOptions,
+    config: &Config,
+) -> Result<(Planner, Recovered), Failure> {
     let (mut planner, recovered) = read_files(disk, options, &config.data_dir)?;
     if config.archive.is_some() {
         planner.hold_log(Index(0), log_bytes_max(config));
     }
-    write_log(disk, &mut planner).await?;
     Ok((planner, recovered))
 }
 

@@ -4,20 +4,22 @@
 //! vote, the raft configuration and the entries after that index: committed ones are applied at the
 //! start as usual, the others stay the log's tail.
 
+use crate::files::bbolt::Backend;
 use crate::files::restore::reconcile_members;
 use crate::files::restore::restore_database;
-use crate::files::wal::Wal;
+use crate::files::wal::{Wal, WalStream, applied_config};
 use crate::files::{FileError, Spill};
 use crate::messages::convert::decode_entry;
+use futures_lite::future::yield_now;
 use keel_core::members::Cluster;
-use keel_core::node::Restored;
+use keel_core::node::{EntryReplay, Restored};
 use keel_core::raft::Configuration;
-use keel_core::{Boot, HardState, Index, NodeId, Write};
+use keel_core::{Boot, Config, Entry, HardState, Index, NodeId, RawEntry, Write};
 
-/// Advice to the operator if the log ends before the database's index.
-const SHORT_LOG_ADVICE: &str = "move the directory away and start with --self-repair, and the \
-                                member takes its state from the others; a lone one goes on from a \
-                                snapshot";
+/// The memory that committed entries after the database may take. More of them are applied during the import.
+const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// About what a parsed entry takes besides its bytes.
+const ENTRY_OVERHEAD: usize = 256;
 
 /// The content of an etcd member's files.
 #[derive(Debug)]
@@ -61,50 +63,124 @@ pub async fn import(
     database: &[u8],
     spill: &mut dyn Spill,
 ) -> Result<Imported, FileError> {
-    let (cluster, node) = wal.owner().ok_or("the log does not name its member")?;
+    import_stream(&WalStream::of(wal), database, spill, None).await
+}
+
+/// The same for a log that is not in memory. With the `member`'s configuration, a long log is applied to the state,
+/// and so is never held.
+///
+/// # Errors
+///
+/// As [`import`].
+#[doc(hidden)]
+pub async fn import_stream(
+    log: &WalStream,
+    database: &[u8],
+    spill: &mut dyn Spill,
+    member: Option<&Config>,
+) -> Result<Imported, FileError> {
+    log.owner().ok_or("the log does not name its member")?;
+    check_fit(log, Backend::open(database)?.index()?)?;
+    salvage_stream(log, database, spill, member).await
+}
+
+/// Checks that a log continues a database that ends at this entry.
+///
+/// # Errors
+///
+/// What is missing.
+#[doc(hidden)]
+pub fn check_fit(log: &WalStream, Index(index): Index) -> Result<(), String> {
+    let (snapshot, base, commit) = (log.snapshot().index.0, log.base().0, log.hard().commit.0);
+    let (Index(last), _) = log.last();
+    Err(if snapshot > index {
+        format!(
+            "the database ends at entry {index}, but the log needs a snapshot of entry {snapshot}"
+        )
+    } else if index > last {
+        format!(
+            "the database ends at entry {index}, but the log at entry {last}: the log lost its end, or the \
+             two are of different times"
+        )
+    } else if base > snapshot {
+        format!("the log lacks entry {base}")
+    } else if commit > last {
+        format!("the log ends at entry {last}, before its commit index {commit}")
+    } else {
+        return Ok(());
+    })
+}
+
+/// Like [`import_stream`], with as much of the log as follows the database without a gap.
+///
+/// # Errors
+///
+/// The database is damaged, or the files hold something that this version does not know.
+#[doc(hidden)]
+pub async fn salvage_stream(
+    log: &WalStream,
+    database: &[u8],
+    spill: &mut dyn Spill,
+    member: Option<&Config>,
+) -> Result<Imported, FileError> {
+    let (cluster, node) = log.owner().unwrap_or_default();
     let mut state = restore_database(cluster, database, 0, spill).await?;
-    let index = state.index;
-    if let Some(newest) = newer_database(wal, index) {
-        return Err(format!(
-            "the database ends at entry {}, but the log needs a snapshot of entry {}",
-            index.0, newest.0
-        )
-        .into());
-    }
-    if index > wal.last() {
-        return Err(format!(
-            "the database ends at entry {}, but the log at entry {}: the log lost its end, or the \
-             two are of different times; {SHORT_LOG_ADVICE}",
-            index.0,
-            wal.last().0
-        )
-        .into());
-    }
-    state.config = match wal.applied_config_at(index, &state.cluster)? {
-        Some(config) => config,
-        None => config_of(&state.cluster),
-    };
+    let (mut index, hard, snapshot) = (state.index, log.hard(), log.snapshot());
+    let applied = log.entries_after(snapshot.index).take_while(move |entry| entry.index <= index);
+    let logged = applied_config(snapshot, applied, Some(&state.cluster))?;
+    let logged = logged.filter(|_| check_fit(log, index).is_ok());
+    state.config = logged.unwrap_or_else(|| config_of(&state.cluster));
     reconcile_members(&mut state);
-    let raw = wal.entries_after(index)?;
-    let mut hard = wal.hard();
-    let last = raw.last().map_or(index, |entry| entry.index);
-    if hard.commit > last {
-        return Err(format!(
-            "the log ends at entry {}, before its commit index {}",
-            last.0, hard.commit.0
-        )
-        .into());
+    let mut state = (index > Index(0)).then_some(state);
+    let committed = move || log.entries_after(index).take_while(move |it| it.index <= hard.commit);
+    if let Some(member) = member
+        && committed().map(|entry| memory(&entry)).sum::<usize>() > TAIL_BYTES_MAX
+    {
+        let replay =
+            EntryReplay::of_member(&Config { cluster_id: cluster, ..member.clone() }, state.take());
+        index = state.insert(apply(replay, committed(), spill).await?).index;
     }
+    let entries = log.entries_after(index).map(decode).collect::<Result<Vec<_>, _>>()?;
     // etcd may store an applied entry before the commit index that includes it.
-    hard = HardState { commit: hard.commit.max(index), ..hard };
-    let entries = raw.into_iter().map(|entry| {
-        let (at, term) = (entry.index.0, entry.term.0);
-        decode_entry(entry).map_err(|why| format!("entry {at} of term {term} in the log: {why}"))
-    });
-    let entries = entries.collect::<Result<_, String>>()?;
-    let write = Write { hard: Some(hard), cut_from: None, entries };
-    let state = (index > Index(0)).then_some(state);
+    let commit = hard.commit.clamp(index, entries.last().map_or(index, |entry| entry.index));
+    let write = Write { hard: Some(HardState { commit, ..hard }), cut_from: None, entries };
     Ok(Imported { cluster, node, state, write })
+}
+
+/// Applies entries, and moves the versions that they write from the heap into the spill.
+async fn apply(
+    mut replay: EntryReplay,
+    entries: impl Iterator<Item = RawEntry>,
+    spill: &mut dyn Spill,
+) -> Result<Restored, FileError> {
+    let (mut unspilled, mut first_chunk) = (0, replay.sealed_chunks());
+    for entry in entries {
+        unspilled += memory(&entry);
+        replay.apply(decode(entry)?);
+        if unspilled > TAIL_BYTES_MAX {
+            let chunks: Vec<_> = replay.view().kv.chunks_from(first_chunk).collect();
+            chunks.iter().try_for_each(|chunk| spill.append_chunk(chunk))?;
+            spill.share_chunks(chunks)?.iter().for_each(|chunk| replay.adopt(chunk));
+            (unspilled, first_chunk) = (0, replay.sealed_chunks());
+            yield_now().await;
+        }
+    }
+    Ok(replay.finish())
+}
+
+fn memory(entry: &RawEntry) -> usize {
+    entry.bytes.len() + ENTRY_OVERHEAD
+}
+
+/// Parses an entry of a log.
+///
+/// # Errors
+///
+/// Names the entry, if this version does not know its content.
+#[doc(hidden)]
+pub fn decode(entry: RawEntry) -> Result<Entry, String> {
+    let (at, term) = (entry.index.0, entry.term.0);
+    decode_entry(entry).map_err(|why| format!("entry {at} of term {term} in the log: {why}"))
 }
 
 /// The raft configuration by the list of members.
@@ -127,7 +203,7 @@ mod tests {
     use bytes::Bytes;
     use keel_core::entry::EntryKind;
     use keel_core::raft::ChangeStep;
-    use keel_core::{RawEntry, Term, Ticket};
+    use keel_core::{Term, Ticket};
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 

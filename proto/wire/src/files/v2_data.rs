@@ -1,11 +1,10 @@
 //! Finds what users have stored through the v2 API of etcd 3.5. The database has none of it: it is in the newest
 //! `.snap` file and in the log after that.
 
-use super::wal::{Wal, WalRecord};
 use crate::messages::convert::v2::written_path;
 use crate::messages::pb::{raftpb, snappb};
 use bytes::Bytes;
-use keel_core::Index;
+use keel_core::RawEntry;
 use keel_core::entry::EntryKind;
 use prost::Message;
 use serde::Deserialize;
@@ -45,16 +44,12 @@ pub fn in_snap_file(file: Bytes) -> Option<String> {
     })
 }
 
-/// The path of a key, user or role that an entry after an index writes. Whether it was deleted later, only a v2
+/// The path of a key, user or role that one of these entries writes. Whether it was deleted later, only a v2
 /// store could tell.
 #[must_use]
-pub fn in_log(wal: &Wal, after: Index) -> Option<String> {
-    wal.records.iter().find_map(|(_, _, record)| match record {
-        WalRecord::Entry(entry) if entry.index > after && entry.kind == EntryKind::Normal => {
-            user_path(&written_path(&entry.bytes)?)
-        }
-        _ => None,
-    })
+pub fn in_log(entries: impl Iterator<Item = RawEntry>) -> Option<String> {
+    let mut normal = entries.filter(|entry| entry.kind == EntryKind::Normal);
+    normal.find_map(|entry| user_path(&written_path(&entry.bytes)?))
 }
 
 /// A path of the store as the API shows it; `None` for etcd's own data: the membership under `/0`, and the switch

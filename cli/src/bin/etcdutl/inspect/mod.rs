@@ -93,7 +93,7 @@ async fn state_at(
         (false, None) if part != ArchivePart::default() => Err(ExitError::arguments(format!(
             "{path} is no archive: --cluster and --line need the URL of one"
         ))),
-        (false, None) => Source::open_with(common, path, logs)?.state().await,
+        (false, None) => Source::open_with(common, path, logs)?.state(common).await,
         (false, Some(_)) => Err(ExitError::arguments(format!(
             "{path} holds one state only: a time needs the URL of an archive"
         ))),

@@ -13,7 +13,7 @@ pub(super) async fn run(
     at: &RevisionArgs,
 ) -> Result<(), ExitError> {
     let source = at.open(common)?;
-    let state = source.state().await?;
+    let state = source.state(common).await?;
     let mut page = Page::new();
     match form {
         InspectFormat::Json => page.line(json(source.kind(), &state))?,

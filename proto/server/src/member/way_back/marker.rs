@@ -4,6 +4,7 @@ use keel_core::members::minor;
 use keel_core::way_back::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::EtcdFiles;
+use keel_host::reader::imported_database;
 use keel_wire::messages::VERSION;
 use std::fmt;
 use std::str::FromStr;
@@ -79,9 +80,7 @@ impl Marker {
             Some(Ok(WayBackSetting::To(version))) => Some(version),
             _ => None,
         };
-        let numbers = value("imported ").and_then(|numbers| numbers.split_once(' '));
-        let imported = numbers.and_then(|(one, other)| one.parse().ok().zip(other.parse().ok()));
-        Ok(Marker { version, imported })
+        Ok(Marker { version, imported: imported_database(&text) })
     }
 
     pub(super) fn write(self, files: &dyn EtcdFiles) -> Result<(), DiskFailure> {

@@ -5,13 +5,14 @@
 //! | etcd's database | etcd's files |
 //! | its stand-in | the member's own files; with the marker, the way back is opened at the start |
 
+mod import;
 mod marker;
 mod settle;
 mod start;
 mod writer;
 
 pub use marker::{EtcdVersion, WayBackSetting};
-pub(super) use start::{has_etcd_files, recover};
+pub(super) use start::{Reading, has_etcd_files, recover};
 
 use crate::Metrics;
 use keel_core::disk::Lane;

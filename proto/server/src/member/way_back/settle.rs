@@ -2,7 +2,7 @@
 
 use super::WayBack;
 use super::marker::{EtcdVersion, Marker, WayBackSetting};
-use super::start::{FoundWayBack, OWN_TRANSACTION};
+use super::start::FoundWayBack;
 use super::writer::EtcdWriter;
 use crate::member::config::Config;
 use keel_core::command::Command;
@@ -10,6 +10,7 @@ use keel_core::node::still;
 use keel_core::way_back::{EtcdFile, EtcdFilesEnd, WayBackOptions, WayBackPlanner, opening};
 use keel_core::{Boot, NodeId, Payload};
 use keel_host::etcd_files::EtcdFiles;
+use keel_host::reader::OWN_TRANSACTION;
 use keel_host::{Failure, FailureKind, Logger};
 use std::sync::{Arc, Mutex};
 

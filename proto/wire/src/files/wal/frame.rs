@@ -11,6 +11,7 @@ use crc::{CRC_32_ISCSI, Crc, Table};
 use keel_core::entry::EntryKind;
 use keel_core::{HardState, Index, NodeId, RawEntry, Term};
 use prost::Message;
+use std::ops::Range;
 
 static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
 
@@ -56,6 +57,38 @@ pub(super) enum WalEnd {
 /// Reads the record at offset `at`. Returns it with the checksum after it and the next record's
 /// offset.
 pub(super) fn read(file: &Bytes, at: usize, crc: u32) -> Result<(WalRecord, u32, usize), WalEnd> {
+    let (body, end) = body_at(file, at)?;
+    let bad = |why| if is_torn(file, at + 8, end) { WalEnd::Torn } else { WalEnd::Bad(why) };
+    let record = walpb::Record::decode(body).map_err(|_| bad("a record cannot be read"))?;
+    let data = record.data.clone().unwrap_or_default();
+    if record.r#type() == CHECKSUM {
+        // A reader may begin with any file; from then on the checksums must continue.
+        if crc != 0 && record.crc() != crc {
+            return Err(bad("the file does not continue the previous one"));
+        }
+        return Ok((WalRecord::Checksum(record.crc()), record.crc(), end));
+    }
+    let crc = extend_crc(crc, &data);
+    if record.crc() != crc {
+        return Err(bad("a record has a wrong checksum"));
+    }
+    let read = parse(record.r#type(), data)
+        .ok_or_else(|| bad("a record has an invalid type or content"))?;
+    Ok((read, crc, end))
+}
+
+/// The offset of the first record within a range that continues the checksum which the frame before it states,
+/// and that checksum.
+pub(super) fn find_next(file: &Bytes, within: Range<usize>) -> Option<(usize, u32)> {
+    within.step_by(8).find_map(|at| {
+        let (body, next) = body_at(file, at).ok()?;
+        let crc = walpb::Record::decode(body).ok()?.crc?;
+        read(file, next, crc).is_ok().then_some((next, crc))
+    })
+}
+
+/// The encoded record in the frame at an offset, and the next frame's offset.
+fn body_at(file: &Bytes, at: usize) -> Result<(Bytes, usize), WalEnd> {
     let Some(length) = file.get(at..at + 8).and_then(|bytes| bytes.first_chunk()) else {
         return Err(if at >= file.len() { WalEnd::Clean } else { WalEnd::Torn });
     };
@@ -71,25 +104,7 @@ pub(super) fn read(file: &Bytes, at: usize, crc: u32) -> Result<(WalRecord, u32,
     if end > file.len() {
         return Err(WalEnd::Torn);
     }
-    let body = file.slice(from..from + size);
-    let torn = is_torn(file, from, end);
-    let bad = |why| if torn { WalEnd::Torn } else { WalEnd::Bad(why) };
-    let record = walpb::Record::decode(body).map_err(|_| bad("a record cannot be read"))?;
-    let data = record.data.clone().unwrap_or_default();
-    if record.r#type() == CHECKSUM {
-        // A reader may begin with any file; from then on the checksums must continue.
-        if crc != 0 && record.crc() != crc {
-            return Err(bad("the file does not continue the previous one"));
-        }
-        return Ok((WalRecord::Checksum(record.crc()), record.crc(), end));
-    }
-    let crc = extend_crc(crc, &data);
-    if record.crc() != crc {
-        return Err(bad("a record has a wrong checksum"));
-    }
-    let read =
-        parse(record.r#type(), data).ok_or(bad("a record has an invalid type or content"))?;
-    Ok((read, crc, end))
+    Ok((file.slice(from..from + size), end))
 }
 
 /// Whether a sector of the record was never written.
@@ -206,7 +221,7 @@ fn encode(record: &WalRecord) -> (i64, Bytes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::wal::{Wal, name};
+    use crate::files::wal::{Wal, WalStream, name};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -242,7 +257,12 @@ mod tests {
             for record in &records {
                 crc = write(record, crc, &mut file);
             }
-            if let Ok(wal) = Wal::read([(name(0, 0), file.freeze())]) {
+            let files = [(name(0, 0), file.freeze())];
+            let stream = WalStream::read(files.clone());
+            let streamed: Vec<_> = stream.entries_after(stream.base()).collect();
+            prop_assert_eq!(streamed.len() as u64, stream.last().0.0 - stream.base().0);
+            if let Ok(wal) = Wal::read(files) {
+                prop_assert!(wal.entries_after(wal.base()).ok().is_none_or(|all| all.ends_with(&streamed)));
                 let entries = wal.entries_after(Index(start)).unwrap_or_default();
                 let _ = (Wal::minimal_version(&entries), wal.base(), wal.config_at(Index(start)));
             }

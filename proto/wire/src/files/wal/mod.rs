@@ -1,7 +1,7 @@
 //! etcd's write-ahead log.
 //!
 //! ```text
-//!   files' bytes ─► frame (length, checksum) ─► WalRecord ─► Wal (content after an index)
+//!   files' bytes ─► frame (length, checksum) ─► WalRecord ─► WalStream, or Wal (all in memory)
 //!   WalRecord ─► WalWriter ─► bytes of files, which etcd's own tools and servers read
 //! ```
 //!
@@ -9,12 +9,19 @@
 
 mod frame;
 mod read;
+mod scan;
 mod snap;
+mod stream;
 mod tail;
 mod write;
 
 pub use read::Wal;
+pub(crate) use read::applied_config;
+#[doc(hidden)]
+pub use snap::is_snap_intact;
 pub use snap::snap_file;
+#[doc(hidden)]
+pub use stream::WalStream;
 pub use tail::WalTail;
 pub use write::WalWriter;
 

@@ -1,6 +1,6 @@
-//! Reads a log.
+//! Reads a log into memory, and derives the raft configuration from it.
 
-use super::frame::{self, WalEnd};
+use super::scan::{ScanEnd, log_files, scan};
 use super::{Snapshot, WalDamage, WalRecord, WalTail, parse_name};
 use crate::messages::convert::decode_change;
 use bytes::Bytes;
@@ -52,51 +52,13 @@ impl Wal {
     pub fn read_to_tail(
         files: impl IntoIterator<Item = (String, Bytes)>,
     ) -> Result<(Wal, WalTail), WalDamage> {
-        let named =
-            files.into_iter().filter_map(|(name, bytes)| Some((parse_name(&name)?, name, bytes)));
-        let mut files: Vec<_> = named.collect();
-        files.sort();
-        let mut wal = Wal::default();
-        let mut before = None;
-        let mut tail = WalTail::default();
-        let count = files.len();
-        for (number, ((sequence, _), name, bytes)) in files.into_iter().enumerate() {
-            if before.is_some_and(|before| before + 1 != sequence) {
-                let why = "the file before it is missing";
-                return Err(WalDamage { file: name, at: 0, why });
-            }
-            before = Some(sequence);
-            wal.files.push(name);
-            tail = wal.read_file(number, &bytes, tail.crc, number + 1 == count)?;
-        }
-        Ok((wal, tail))
-    }
-
-    fn read_file(
-        &mut self,
-        number: usize,
-        bytes: &Bytes,
-        mut crc: u32,
-        last: bool,
-    ) -> Result<WalTail, WalDamage> {
-        let mut at = 0;
-        loop {
-            match frame::read(bytes, at, crc) {
-                Ok((record, next_crc, next)) => {
-                    self.records.push((number, at as u64, record));
-                    (crc, at) = (next_crc, next);
-                }
-                Err(WalEnd::Clean) => return Ok(WalTail { offset: at as u64, crc }),
-                Err(WalEnd::Torn) if last => {
-                    self.torn = Some(at as u64);
-                    return Ok(WalTail { offset: at as u64, crc });
-                }
-                Err(WalEnd::Torn) => {
-                    return Err(self.damage(number, at as u64, "a record is cut short"));
-                }
-                Err(WalEnd::Bad(why)) => return Err(self.damage(number, at as u64, why)),
-            }
-        }
+        let (files, mut records, mut damage) = (log_files(files), Vec::new(), None);
+        let ScanEnd { tail, is_torn, .. } = scan(&files, |found| match found {
+            Ok((place, record)) => records.push((place.file, place.at as u64, record)),
+            Err(found) => _ = damage.get_or_insert(found),
+        });
+        let files = files.into_iter().map(|(name, _)| name).collect();
+        damage.map_or(Ok((Wal { records, files, torn: is_torn.then_some(tail.offset) }, tail)), Err)
     }
 
     fn damage(&self, file: usize, at: u64, why: &'static str) -> WalDamage {
@@ -201,7 +163,7 @@ impl Wal {
     /// # Errors
     /// Those entries are missing, or a change is invalid.
     pub fn config_at(&self, index: Index) -> Result<Option<Configuration>, WalDamage> {
-        self.replay_changes(index, |_, _| true)
+        self.replay_changes(index, None)
     }
 
     /// The same without the changes that etcd has refused. `cluster` is the list of members in a
@@ -214,39 +176,45 @@ impl Wal {
         index: Index,
         cluster: &Cluster,
     ) -> Result<Option<Configuration>, WalDamage> {
-        self.replay_changes(index, |config, change| {
-            was_applied(change, config, cluster) || is_active(Mutation::ImportsRefusedChanges)
-        })
+        self.replay_changes(index, Some(cluster))
     }
 
     fn replay_changes(
         &self,
         index: Index,
-        counts: impl Fn(&Configuration, &Change) -> bool,
+        later: Option<&Cluster>,
     ) -> Result<Option<Configuration>, WalDamage> {
         let before = self.snapshots().filter(|snapshot| snapshot.index <= index);
         let from = before.max_by_key(|snapshot| snapshot.index).cloned().unwrap_or_default();
-        let mut config = match from.config {
-            Some(config) => config,
-            None if from.index == Index(0) => Configuration::default(),
-            None => return Ok(None),
-        };
-        for entry in self.entries_after(from.index)? {
-            if entry.index > index || entry.kind == EntryKind::Normal {
-                continue;
-            }
-            let v2 = entry.kind == EntryKind::ChangeV2;
-            let change = decode_change(&entry.bytes, v2).map_err(|_| WalDamage {
-                file: self.files.last().cloned().unwrap_or_default(),
-                at: 0,
-                why: "a change of the membership cannot be read",
-            })?;
-            if counts(&config, &change) {
-                config = config.after(&change);
-            }
-        }
-        Ok(Some(config))
+        let entries = self.entries_after(from.index)?.into_iter();
+        let file = self.files.last().cloned().unwrap_or_default();
+        applied_config(from, entries.take_while(|entry| entry.index <= index), later)
+            .map_err(|why| WalDamage { file, at: 0, why })
     }
+}
+
+/// The raft configuration after a snapshot and the entries that follow it; `None` if the snapshot has none. With
+/// the `later` list of members, the changes that etcd has refused do not count.
+pub(crate) fn applied_config(
+    from: Snapshot,
+    entries: impl Iterator<Item = RawEntry>,
+    later: Option<&Cluster>,
+) -> Result<Option<Configuration>, &'static str> {
+    let mut config = match from.config {
+        Some(config) => config,
+        None if from.index == Index(0) => Configuration::default(),
+        None => return Ok(None),
+    };
+    for entry in entries.filter(|entry| entry.kind != EntryKind::Normal) {
+        let change = decode_change(&entry.bytes, entry.kind == EntryKind::ChangeV2)
+            .map_err(|_| "a change of the membership cannot be read")?;
+        if later.is_none_or(|later| was_applied(&change, &config, later))
+            || is_active(Mutation::ImportsRefusedChanges)
+        {
+            config = config.after(&change);
+        }
+    }
+    Ok(Some(config))
 }
 
 /// Whether a change has left its mark. etcd logs a change before it checks it, by flags and peer

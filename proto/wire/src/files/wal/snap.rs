@@ -20,3 +20,10 @@ pub fn snap_file(state: &Checkpoint) -> (String, Bytes) {
     let name = file_name(EtcdFile::Snap { term: state.term, index: state.index });
     (name, file.encode_to_vec().into())
 }
+
+/// Whether a file has the checksum that etcd asks for.
+#[must_use]
+pub fn is_snap_intact(file: Bytes) -> bool {
+    let file = snappb::Snapshot::decode(file).unwrap_or_default();
+    file.data.is_some_and(|data| file.crc == Some(extend_crc(0, &data)))
+}

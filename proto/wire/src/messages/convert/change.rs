@@ -206,6 +206,15 @@ mod tests {
     }
 
     #[test]
+    fn a_lone_voters_log_is_committed_until_an_addition_is_applied() {
+        let (add, update) = (ChangeStep::AddVoter(NodeId(2)), ChangeStep::Update(NodeId(1)));
+        for (url, committed) in [("http://m1", 3), ("http://m2", 2)] {
+            let boot = changed(&[(add, url), (update, "http://moved")]);
+            assert_eq!(still(NodeId(1), 0, boot).index, Index(committed), "{url}");
+        }
+    }
+
+    #[test]
     fn a_member_is_removed_only_by_a_change_that_is_applied() {
         let me = NodeId(2);
         let (add, remove) = ((ChangeStep::AddVoter(me), "http://m2"), (ChangeStep::Remove(me), ""));

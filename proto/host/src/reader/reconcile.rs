@@ -1,0 +1,157 @@
+//! Compares etcd's files with the member's own, and says how to get the newest state from them.
+
+use super::etcd_copy::EtcdCopy;
+use crate::Failure;
+use bytes::Bytes;
+use keel_core::node::{EntryReplay, Restored, idle_config};
+use keel_core::planner::Recovered;
+use keel_core::state::Checkpoint;
+use keel_core::way_back::{
+    CopyChoice, DatabaseOutline, Divergence, EtcdOutline, NewestCopy, choose_copy, compare_overlap,
+};
+use keel_core::{HardState, Index, RawEntry};
+use keel_wire::files::bbolt::{Backend, Damage};
+use keel_wire::files::import::decode;
+use std::sync::Arc;
+
+/// How to get a state that has all that the member has acknowledged.
+#[derive(Debug)]
+pub enum Reconciled {
+    /// From its own files and the rest of etcd's log.
+    CatchUp(LogRest),
+    /// From etcd's files, with this hard state.
+    Import(HardState),
+}
+
+/// What the member's own log lacks.
+#[derive(Debug)]
+pub struct LogRest {
+    /// The hard state.
+    pub hard: HardState,
+    /// They replace the member's own from their first index on, and do not refer to etcd's files.
+    pub entries: Vec<RawEntry>,
+}
+
+impl LogRest {
+    /// Adds it to what was read from the member's own files.
+    pub fn append_to(self, own: &mut Recovered) {
+        if let Some(first) = self.entries.first() {
+            own.entries.retain(|entry| entry.index < first.index);
+        }
+        own.entries.extend(self.entries);
+        own.hard = self.hard;
+    }
+}
+
+impl EtcdCopy {
+    /// Chooses between these files and the member's own, as those were read. Damage in one copy is passed over if
+    /// nothing is lost by that.
+    ///
+    /// # Errors
+    ///
+    /// Names all damage if something may be lost. If committed data differs, the failure is no
+    /// [damage](Failure::is_damage), so that no repair touches either copy.
+    pub fn reconcile(&self, own: Result<&Recovered, &Failure>) -> Result<Reconciled, Failure> {
+        let applied = self.database.as_ref().map_or(Index(0), |database| database.last.0);
+        let hard = HardState { commit: self.log.hard().commit.max(applied), ..self.log.hard() };
+        let own = match own {
+            Ok(own) if own.owner.is_some() => own,
+            Ok(_) => return self.import_if_intact(hard, None),
+            Err(why) if why.is_damage() => {
+                return self.import_if_intact(hard, Some(&why.to_string()));
+            }
+            Err(why) => return Err(why.clone()),
+        };
+        if !self.log.is_end_intact() || hard.commit > self.log.last().0 {
+            return Err(self.refusal(None));
+        }
+        let CopyChoice { newest, shared, hard } = self.choose(own)?;
+        match newest {
+            NewestCopy::OwnCaughtUp => {
+                let copy = |entry: RawEntry| RawEntry {
+                    bytes: Bytes::copy_from_slice(&entry.bytes),
+                    ..entry
+                };
+                let entries = self.log.entries_after(shared).map(copy).collect();
+                Ok(Reconciled::CatchUp(LogRest { hard, entries }))
+            }
+            NewestCopy::Etcd => {
+                self.compare_results(own, shared)?;
+                self.import_if_intact(hard, None)
+            }
+            NewestCopy::OwnAhead => Err(self.refusal(Some(&format!(
+                "{}: etcd's log lacks an end that this member has written, after entry {}",
+                self.dir,
+                self.log.last().0.0
+            )))),
+        }
+    }
+
+    fn import_if_intact(&self, hard: HardState, own: Option<&str>) -> Result<Reconciled, Failure> {
+        if self.damage.is_empty() { Ok(Reconciled::Import(hard)) } else { Err(self.refusal(own)) }
+    }
+
+    fn choose(&self, own: &Recovered) -> Result<CopyChoice, Failure> {
+        let outline = EtcdOutline {
+            owner: self.log.owner().ok_or_else(|| self.refusal(None))?,
+            hard: self.log.hard(),
+            database: self.database.as_ref().map(|database| database.last),
+            base: self.log.base(),
+            last: self.log.last(),
+            has_etcd_run: self.has_etcd_run(),
+        };
+        let stored = own.checkpoint.as_ref().map_or(0, |image| image.index.0);
+        let entries = self.log.entries_after(outline.base.max(Index(stored.saturating_sub(1))));
+        choose_copy(own, &outline, entries).map_err(|divergence| self.diverged(divergence))
+    }
+
+    /// Compares the database with the nearest state that the member's own files give.
+    fn compare_results(&self, own: &Recovered, shared: Index) -> Result<(), Failure> {
+        let Some(database) = &self.database else { return Ok(()) };
+        let damaged = |path: &str, why: String| self.refusal(Some(&format!("{path}: {why}")));
+        let state =
+            replay(own, shared.min(database.last.0)).map_err(|why| damaged(&self.dir, why))?;
+        let found = compare_database(&state, &database.bytes);
+        let found = found.map_err(|why| damaged(&database.path, why.to_string()))?;
+        found.map_or(Ok(()), |divergence| Err(self.diverged(divergence)))
+    }
+
+    fn diverged(&self, divergence: Divergence) -> Failure {
+        let dir = &self.dir;
+        Failure::new(format!(
+            "{dir}: keel's and etcd's files differ in {divergence}, and both are kept: save keel's data with \
+             `etcdutl snapshot salvage`, then restore that snapshot, or move {dir}/member/state away to \
+             continue with etcd's data"
+        ))
+    }
+}
+
+/// The state after the checkpoint and the entries up to an index.
+fn replay(own: &Recovered, until: Index) -> Result<Arc<Checkpoint>, String> {
+    let (cluster, me) = own.owner.unwrap_or_default();
+    let stored = own.checkpoint.clone().map(Restored::of).transpose()?;
+    let mut replay = EntryReplay::of_member(&idle_config(me, cluster), stored);
+    for entry in own.entries.iter().take_while(|entry| entry.index <= until) {
+        replay.apply(decode(entry.clone())?);
+    }
+    Ok(replay.state())
+}
+
+/// Where a state and a database differ, as far as their histories overlap. Either may be the later one.
+///
+/// # Errors
+///
+/// The database is damaged.
+pub fn compare_database(state: &Checkpoint, database: &[u8]) -> Result<Option<Divergence>, Damage> {
+    let backend = Backend::open(database)?;
+    let outline = DatabaseOutline {
+        index: backend.index()?,
+        compacted: backend.compacted()?,
+        auth: backend.auth()?,
+        leases: backend.leases()?,
+    };
+    let mut damage = None;
+    let versions = backend.records()?.map_while(|read| read.map_err(|why| damage = Some(why)).ok());
+    let divergence = compare_overlap(state, &outline, versions).err();
+    damage.map_or(Ok(divergence), Err)
+}
