@@ -125,7 +125,8 @@ pub(crate) fn objects(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut dirs = vec![dir.join("archive")];
     while let Some(next) = dirs.pop() {
-        for entry in fs::read_dir(next).expect("a directory") {
+        // A running server creates and deletes folders.
+        for entry in fs::read_dir(next).into_iter().flatten() {
             let path = entry.expect("an entry").path();
             match path.is_dir() {
                 true => dirs.push(path),

@@ -174,3 +174,24 @@ fn an_older_checkpoint_makes_up_for_a_damaged_one_and_is_not_pruned() {
     let error = utl_fails(dir, &["archive", "prune", &url, "--retention=1h", &identity]);
     assert!(error.contains("so nothing is deleted"), "{error}");
 }
+
+#[test]
+fn the_retention_holds_while_nobody_writes() {
+    const SECRET: &str = "hunter2";
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (dir, archive) = (dir.path(), format!("--archive-url={}", archive_url(dir.path())));
+    let flags = [&archive, "--archive-interval=1s", "--archive-retention=1s"];
+    let mut server = Server::start_with(&ours(), &flags);
+    let holds_secret = || {
+        let mut contents = objects(dir).into_iter().filter_map(|path| fs::read(path).ok());
+        contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
+    };
+    ctl(&server, &["put", "password", SECRET]);
+    wait_until(holds_secret);
+    ctl(&server, &["put", "password", "another"]);
+    ctl(&server, &["compact", "--physical", "3"]);
+    wait_until(|| !holds_secret());
+    assert!(server.stop());
+    assert_eq!(restore(dir, &[]), Ok(3));
+    utl(dir, &["archive", "verify", &archive_url(dir)]);
+}

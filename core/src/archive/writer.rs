@@ -254,7 +254,10 @@ impl LineWriter {
     fn is_checkpoint_due(&self, now: Instant, date: u64) -> bool {
         let Some(relied) = self.warden.relied() else { return self.warden.needs_checkpoint(now) };
         let quarter = self.options.retention_millis() / 4;
-        let old = self.log_bytes > 0 && date.abs_diff(self.checkpoint_time) > quarter;
+        let age = date.abs_diff(self.checkpoint_time);
+        // Only a checkpoint starts a sweep, so an idle cluster takes them, too, but at most one per check.
+        let is_paced = self.log_bytes > 0 || u128::from(age) > self.options.period().as_millis();
+        let old = age > quarter && is_paced;
         let enough = relied.size.bytes.max(self.options.checkpoint_log_bytes);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
