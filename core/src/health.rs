@@ -38,6 +38,8 @@ pub enum HealthCause {
     SlowDisk,
     /// Its link to the leader, or a leader's links to a quorum, have become slow or lose packets.
     SlowNetwork,
+    /// Keys in its own store do not match their checksum.
+    DataDamaged,
 }
 
 crate::code::code!(enum HealthCause {
@@ -51,6 +53,7 @@ crate::code::code!(enum HealthCause {
     8 CpuStarved,
     9 SlowDisk,
     10 SlowNetwork,
+    11 DataDamaged,
 });
 
 impl MemberHealth {
@@ -69,6 +72,12 @@ impl MemberHealth {
     #[must_use]
     pub fn ends_streams(self) -> bool {
         self.redirects && !self.is_serving() && self.cause != Some(HealthCause::DiskFull)
+    }
+
+    /// Whether the member refuses its data to every client, because some of it is damaged.
+    #[must_use]
+    pub fn is_damaged(self) -> bool {
+        self.cause == Some(HealthCause::DataDamaged)
     }
 
     /// Whether the member can help to commit a write.
@@ -91,6 +100,7 @@ impl MemberHealth {
 impl HealthCause {
     /// All causes, the worst first.
     pub const ALL: &'static [HealthCause] = &[
+        HealthCause::DataDamaged,
         HealthCause::DiskFull,
         HealthCause::DiskStalled,
         HealthCause::NoLeader,
@@ -106,8 +116,8 @@ impl HealthCause {
     /// Whether a member with this cause can help to commit a write.
     #[must_use]
     pub fn counts_for_quorum(self) -> bool {
-        use HealthCause::{DiskFull, DiskStalled, LeaderUnreachable, NoLeader};
-        !matches!(self, DiskFull | DiskStalled | NoLeader | LeaderUnreachable)
+        use HealthCause::{DataDamaged, DiskFull, DiskStalled, LeaderUnreachable, NoLeader};
+        !matches!(self, DataDamaged | DiskFull | DiskStalled | NoLeader | LeaderUnreachable)
     }
 
     /// Its name in metrics and logs, such as `disk_stalled`.
@@ -118,6 +128,7 @@ impl HealthCause {
 
     fn texts(self) -> (&'static str, &'static str) {
         match self {
+            HealthCause::DataDamaged => ("data_damaged", "its stored data is damaged"),
             HealthCause::DiskFull => ("disk_full", "the disk is full"),
             HealthCause::DiskStalled => ("disk_stalled", "a write to the disk does not finish"),
             HealthCause::NoLeader => ("no_leader", "there is no leader with a quorum"),

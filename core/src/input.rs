@@ -136,6 +136,11 @@ pub enum Input {
         /// The chunks, with their bytes in the mapped file.
         chunks: alloc::vec::Vec<crate::mvcc::Chunk>,
     },
+    /// The [scrub](crate::Planner::scrubbed) has found a damaged state file, which a checkpoint replaces.
+    FileDamaged,
+    /// [`Node::damage`](crate::Node::damage) reports a damaged chunk. Other threads may find it, so the node
+    /// acts only on this input, which a recording holds.
+    StoreDamaged,
     /// How fast compactions remove old versions from now on. Without this input they run as fast as
     /// other inputs permit.
     CompactionPace {
@@ -176,6 +181,8 @@ crate::code::code!(enum Input {
     17 Gone { peer },
     18 Defragment { ticket },
     19 PeerChecksTerm { peer, checks },
+    40 FileDamaged,
+    41 StoreDamaged,
     20 CompactionPace { versions, pause },
     21 PeerTakesExtensions { peer, takes },
     22 DiskFreed,

@@ -294,6 +294,10 @@ mutants! {
 
     ; // `Mutant` ends here.
 
+    // Checksums.
+    CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",
+    ScrubIgnoresDamage: "The scrub does not report a damaged state file.",
+
     // Sick members.
     StalledDiskIsHealthy: "A write that never ends does not show in the member's health.",
     SlowLeaderStays: "A leader stays although a peer is shown to be better.",

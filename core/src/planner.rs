@@ -15,14 +15,14 @@ mod salvage;
 
 pub use layout::{FileOptions, Placed};
 pub use recovery::{Recovered, Recovery};
-pub use salvage::{Salvaged, salvage};
+pub use salvage::{Salvaged, salvage, salvage_skipping_damage};
 
 use crate::command::{Command, Refusal};
-use crate::disk::{DiskOp, File, Lane};
+use crate::disk::{Damage, DiskOp, File, Lane};
 use crate::entry::Write;
-use crate::mvcc::Chunk;
+use crate::mvcc::{Chunk, DamagedChunk};
 use crate::state::image::{CheckpointImage, Chunks};
-use crate::state::{Checkpoint, ReceivedChunk, Reception, Receptions, StateFiles};
+use crate::state::{Checkpoint, ReceivedChunk, Reception, Receptions, ScrubRead, StateFiles};
 use crate::types::{Index, Instant, Mark};
 use crate::wal::LogPlanner;
 use alloc::collections::VecDeque;
@@ -239,6 +239,24 @@ impl Planner {
             self.log.defragment();
         }
         self.files.defragment();
+    }
+
+    /// Why the last checkpoint was abandoned. None is completed for a store with a damaged chunk.
+    #[must_use]
+    pub fn damage(&self) -> Option<DamagedChunk> {
+        self.files.damage
+    }
+
+    /// The scrub's next read, if one is due. The driver asks a few times a second while none is in progress.
+    /// A read whose result is not reported is repeated later.
+    pub fn poll_scrub(&mut self, now: Instant) -> Option<ScrubRead> {
+        self.files.poll_scrub(now)
+    }
+
+    /// Takes the bytes of that read: fewer if the device has lost them. If it returns damage, the node must
+    /// get [`Input::FileDamaged`](crate::Input::FileDamaged).
+    pub fn scrubbed(&mut self, now: Instant, bytes: &[u8]) -> Option<Damage> {
+        self.files.scrubbed(now, bytes)
     }
 
     /// Like [`store`](Planner::store), for a checkpoint that is already encoded.

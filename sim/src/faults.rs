@@ -185,6 +185,8 @@ impl Faults {
             | Action::TearWrite(_)
             | Action::PowerOffAt(..)
             | Action::Corrupt(_)
+            | Action::CorruptStateFiles(_)
+            | Action::CorruptChunk(_)
             | Action::WipeDisk(_) => members(&|it| it.is_disk_damaged = true),
             Action::HangDisk(_) => members(&|it| it.is_disk_hung = true),
             Action::FreezeDisk(_) => members(&|it| it.is_disk_frozen = true),

@@ -144,7 +144,8 @@ pub fn guards() -> Result<Vec<Guard>, String> {
     let unread = |error| format!("cannot read {}: {error}", dir.display());
     let mut scenarios = Vec::new();
     let autopilots = fs::read_dir(dir.join("autopilot")).map_err(unread)?;
-    for entry in fs::read_dir(&dir).map_err(unread)?.chain(autopilots) {
+    let worlds = fs::read_dir(dir.join("world")).map_err(unread)?;
+    for entry in fs::read_dir(&dir).map_err(unread)?.chain(autopilots).chain(worlds) {
         let path = entry.map_err(unread)?.path();
         if !path.is_file() {
             continue;

@@ -29,7 +29,7 @@ pub use config::config;
 pub use runtime::why_not_glommio;
 pub use settings::{Invocation, Settings, help};
 
-use keel_host::{Logger, signals};
+use keel_host::{FailureKind, Logger, signals};
 use keel_runtime_tokio::StartupThread;
 use keel_server::api::VERSION;
 use keel_server::{Config, lifecycle_log};
@@ -93,11 +93,12 @@ fn serve_logged(
         lifecycle_log::remarks(logger, &config);
     }
     let restart = config.autopilot.as_ref().map(|autopilot| autopilot.restart.clone());
-    runtime.run(config, logger.clone(), pages.startup())?;
+    let ended = runtime.run(config, logger.clone(), pages.startup());
     drop(pages);
-    match restart {
-        Some(restart) if restart.is_triggered() => program.restart(logger),
-        _ => Ok(()),
+    match ended {
+        Err(failure) if failure.kind() == FailureKind::NeedsRepair => program.restart(logger),
+        Ok(()) if restart.is_some_and(|restart| restart.is_triggered()) => program.restart(logger),
+        ended => Ok(ended?),
     }
 }
 

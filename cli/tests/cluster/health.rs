@@ -50,7 +50,7 @@ impl Drop for Etcdctl {
     }
 }
 
-async fn shows(member: &Server, path: &str, text: &str) {
+pub(crate) async fn shows(member: &Server, path: &str, text: &str) {
     let has_it = || http_get(&member.addr, path).is_some_and(|page| page.contains(text));
     wait_until(&format!("{path} has {text}"), has_it).await;
 }

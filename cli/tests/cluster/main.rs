@@ -15,6 +15,7 @@ mod memory;
 mod net;
 mod partition;
 mod repair;
+mod scrub;
 mod slow;
 mod source_address;
 mod space;

@@ -84,9 +84,8 @@ async fn restore(peers: &Release) {
 
     let utl = Path::new(env!("CARGO_BIN_EXE_etcdutl"));
     let mut hashes = vec![hash(&pair.theirs.addr).await];
-    for (name, flags) in
-        [("plain", &[][..]), ("raised", &["--bump-revision=1000", "--mark-compacted"])]
-    {
+    let bump = &["--bump-revision=1000", "--mark-compacted"][..];
+    for (name, flags) in [("plain", &[][..]), ("raised", bump), ("raised-again", bump)] {
         let mut found = Vec::new();
         // keel reads the file first, since etcd's tool may change it.
         for (whose, tool, server) in [
@@ -100,10 +99,14 @@ async fn restore(peers: &Release) {
             run(tool, &[&["snapshot", "restore", file, "--data-dir", data], flags].concat());
             let server = start(&home, server, pair.dir.path(), &[]).await;
             found.push(hash(&server.addr).await);
+            if home == "raised-theirs" {
+                run(&peers.etcdctl, &["--endpoints", &server.addr, "snapshot", "save", file]);
+            }
         }
         assert_eq!(found[0], found[1], "{name}");
         hashes.extend(found);
     }
     assert_eq!(hashes[0], hashes[1], "a restored member holds what was saved");
     assert_eq!(hashes[3].1, hashes[0].1 + 1000, "the revision goes on higher");
+    assert_eq!(hashes[5].1, hashes[0].1 + 2000, "the second bump follows the first");
 }

@@ -29,10 +29,23 @@ impl PrefixChecksum {
     pub(crate) fn continue_from(self, crc: u32, records: &[Bytes]) -> (u32, &[Bytes]) {
         let (covered, rest) = records.split_at(self.records);
         let len = covered.iter().map(|record| record.len() as u64).sum();
-        let mut hasher = Hasher::new_with_initial(crc);
-        hasher.combine(&Hasher::new_with_initial_len(self.crc, len));
-        (hasher.finalize(), rest)
+        (combine(crc, self.crc, len), rest)
     }
+
+    /// The CRC-32 of a whole chunk. The records that this one covers have never left the heap, and are not read.
+    pub(crate) fn of_chunk(self, front: &[u8], records: &[Bytes]) -> u32 {
+        let (crc, rest) = self.continue_from(crc32fast::hash(front), records);
+        let mut hasher = Hasher::new_with_initial(crc);
+        rest.iter().for_each(|record| hasher.update(record));
+        hasher.finalize()
+    }
+}
+
+/// Continues a CRC-32 over `len` bytes whose own is `next`.
+pub(crate) fn combine(crc: u32, next: u32, len: u64) -> u32 {
+    let mut hasher = Hasher::new_with_initial(crc);
+    hasher.combine(&Hasher::new_with_initial_len(next, len));
+    hasher.finalize()
 }
 
 #[cfg(test)]

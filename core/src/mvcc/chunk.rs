@@ -47,12 +47,14 @@ pub(crate) struct ScatteredChunk {
     /// The records that follow it.
     pub(crate) records: Vec<Bytes>,
     pub(crate) checksum: PrefixChecksum,
+    /// The CRC-32 that all its bytes should have, if that is known.
+    pub(crate) crc: Option<u32>,
 }
 
 impl From<Chunk> for ScatteredChunk {
     fn from(Chunk { number, version, bytes }: Chunk) -> ScatteredChunk {
         let (records, checksum) = Default::default();
-        ScatteredChunk { number, version, front: bytes, records, checksum }
+        ScatteredChunk { number, version, front: bytes, records, checksum, crc: None }
     }
 }
 
@@ -169,9 +171,36 @@ pub(super) struct ChunkRecords {
     pub(super) base: i64,
     pub(super) present: u64,
     pub(super) body: ChunkBody,
+    /// The CRC-32 of the encoded chunk when it was made; `None` while it is being restored.
+    pub(super) crc: Option<u32>,
 }
 
 impl ChunkRecords {
+    /// A chunk of records that are known to be intact.
+    pub(super) fn new(base: i64, present: u64, body: ChunkBody) -> ChunkRecords {
+        let chunk = ChunkRecords { base, present, body, crc: None };
+        ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
+    }
+
+    pub(super) fn compute_crc(&self) -> u32 {
+        match &self.body {
+            ChunkBody::Packed(bytes) => crc32fast::hash(bytes),
+            ChunkBody::Unpacked(records, checksum) => {
+                let mut front = Vec::new();
+                append_front(self.base, self.present, records, &mut front);
+                checksum.of_chunk(&front, records)
+            }
+        }
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.expected_crc().is_none_or(|crc| crc == self.compute_crc())
+    }
+
+    fn expected_crc(&self) -> Option<u32> {
+        self.crc.filter(|_| !mutant!(CopiesUnverified))
+    }
+
     /// The record at a slot, including its header.
     pub(super) fn get(&self, slot: u32) -> Option<&[u8]> {
         let at = self.nth(slot)?;
@@ -227,7 +256,7 @@ impl ChunkRecords {
     pub(super) fn copy_live(&self, live: u64) -> ChunkRecords {
         let (present, kept) = self.select_live(live);
         let body = pack(self.base, present, kept, PrefixChecksum::default());
-        ChunkRecords { base: self.base, present, body }
+        ChunkRecords::new(self.base, present, body)
     }
 
     /// Like [`copy_live`](ChunkRecords::copy_live), but without copying: the remaining records share
@@ -235,11 +264,8 @@ impl ChunkRecords {
     pub(super) fn share_live(&self, live: u64) -> ChunkRecords {
         let taken = u64::from(mutant!(DefragmentationTakesLiving)) << live.trailing_zeros();
         let (present, kept) = self.select_live(live & !taken);
-        ChunkRecords {
-            base: self.base,
-            present,
-            body: ChunkBody::Unpacked(Arc::new(kept), PrefixChecksum::default()),
-        }
+        let body = ChunkBody::Unpacked(Arc::new(kept), PrefixChecksum::default());
+        ChunkRecords::new(self.base, present, body)
     }
 
     fn select_live(&self, live: u64) -> (u64, Vec<Bytes>) {
@@ -257,15 +283,15 @@ impl ChunkRecords {
 
     /// The same bytes as the chunk with this number; large records are shared.
     pub(super) fn scattered(&self, number: u64) -> ScatteredChunk {
-        let version = self.present;
+        let (version, crc) = (self.present, self.expected_crc());
         match &self.body {
             ChunkBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
                 let mut front = Vec::new();
                 append_front(self.base, self.present, records, &mut front);
                 let (front, records, checksum) = (front.into(), records.to_vec(), *checksum);
-                ScatteredChunk { number, version, front, records, checksum }
+                ScatteredChunk { number, version, front, records, checksum, crc }
             }
-            _ => Chunk { number, version, bytes: self.to_bytes() }.into(),
+            _ => ScatteredChunk { crc, ..Chunk { number, version, bytes: self.to_bytes() }.into() },
         }
     }
 
@@ -278,7 +304,7 @@ impl ChunkRecords {
     pub(super) fn from_front(bytes: Bytes) -> Option<ChunkRecords> {
         let base = i64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
         let present = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
-        let chunk = ChunkRecords { base, present, body: ChunkBody::Packed(bytes) };
+        let chunk = ChunkRecords { base, present, body: ChunkBody::Packed(bytes), crc: None };
         set_bits(present).all(|slot| chunk.get(slot).is_some()).then_some(chunk)
     }
 
@@ -434,7 +460,7 @@ impl ChunkBuilder {
             let end = u32::try_from(end - FULL_FRONT).expect("a record is far below 4 GiB");
             *to = end.to_le_bytes();
         }
-        ChunkRecords { base, present, body: ChunkBody::Packed(Bytes::from(bytes).slice(start..)) }
+        ChunkRecords::new(base, present, ChunkBody::Packed(Bytes::from(bytes).slice(start..)))
     }
 }
 
@@ -463,7 +489,7 @@ mod tests {
         for (size, shared) in [(PACKED_MAX / 3, 0), (PACKED_MAX / 3 + 1, 3)] {
             let records: Vec<Bytes> = (0..3).map(|fill| vec![fill; size].into()).collect();
             let body = ChunkBody::Unpacked(Arc::new(records.clone()), PrefixChecksum::default());
-            let chunk = ChunkRecords { base: 7, present: 0b1101, body };
+            let chunk = ChunkRecords::new(7, 0b1101, body);
             let scattered = chunk.scattered(9);
             let addresses = |all: &[Bytes]| all.iter().map(|one| one.as_ptr()).collect::<Vec<_>>();
             assert_eq!(addresses(&scattered.records), addresses(&records[..shared]));

@@ -12,7 +12,7 @@
 //! continues it and comes to the same hash as its peers.
 
 use super::hash::{Hash, Hasher};
-use super::history::History;
+use super::history::{History, STEP_REWRITE_BYTES};
 use super::record;
 use super::state::State;
 use super::store::Store;
@@ -180,6 +180,11 @@ impl Store {
         Ok(())
     }
 
+    /// Drops the pending compactions of a damaged store.
+    pub(crate) fn abandon_compactions(&mut self) {
+        self.compactions = CompactionQueue::default();
+    }
+
     /// Whether a compaction is pending.
     #[must_use]
     pub fn compacting(&self) -> bool {
@@ -218,8 +223,11 @@ impl Store {
             }
             CompactionStep::Hashing(hasher) => {
                 if hasher.step(max) {
-                    let hash = hasher.hash();
-                    job.step = trimming(state, job.previous, Some(hash));
+                    job.step = match hasher.has_met_damage() {
+                        // A wrong hash would raise CORRUPT, which stops the writes of all members.
+                        true => CompactionStep::Trimming { at: state.history.end(), hash: None },
+                        false => trimming(state, job.previous, Some(hasher.hash())),
+                    };
                 }
             }
             CompactionStep::Trimming { at, hash } => {
@@ -260,11 +268,15 @@ fn trim_versions(state: &mut State, at: &mut u64, revision: i64, max: usize) -> 
         let changes = state.history.scan(*at).take(max).take_while(|it| it.link.main <= revision);
         read_ahead(&mut changes.filter_map(|found| state.history.front_at(found.prev()?)));
     }
+    let limit = state.history.rewritten_bytes + STEP_REWRITE_BYTES;
     for _ in 0..max {
         let next = state.history.scan(*at).next().filter(|found| found.link.main <= revision);
         let Some(position) = next.map(|found| found.position) else { return false };
         trim(&mut state.tree, &mut state.history, position, revision);
         *at = position + 1;
+        if state.history.rewritten_bytes >= limit {
+            break;
+        }
     }
     true
 }

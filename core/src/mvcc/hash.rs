@@ -2,12 +2,13 @@
 
 use super::history::VersionRef;
 use super::sparse::Positions;
+use super::verify::VerifyingCursor;
 use super::view::KvView;
 use crc::{CRC_32_ISCSI, Crc, Digest, Table};
 
 static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
 
-/// A hashed version counts as one more visited record for each of these bytes, so that a step takes
+/// A verified version counts as one more visited record for each of these bytes, so that a step takes
 /// equally long whether values are small or large.
 const BYTES_PER_VISIT: usize = 4096;
 
@@ -43,7 +44,10 @@ pub struct Hasher {
     superseded: Positions,
     /// Whether this is the first pass.
     marking: bool,
+    /// Where the first pass is. It reads only headers, in chunks that the second one verifies.
     position: u64,
+    cursor: VerifyingCursor,
+    has_met_damage: bool,
     digest: Digest<'static, u32, Table<16>>,
 }
 
@@ -76,6 +80,8 @@ impl Hasher {
         let finished = view.unfinished_compaction().map_or(compacted, |it| it.previous);
         Hasher {
             position: if marking { view.state().history.position_of(finished) } else { 0 },
+            cursor: VerifyingCursor::at(0),
+            has_met_damage: false,
             view,
             revision,
             compacted,
@@ -88,15 +94,22 @@ impl Hasher {
     }
 
     /// Processes up to `max` records, fewer if their values are large. Returns `true` when the hash
-    /// is complete.
+    /// is complete, or at a [damaged chunk](KvView::damage), after which it must not be used.
     pub fn step(&mut self, max: usize) -> bool {
         let mut visits = 0;
         while visits < max {
             let history = &self.view.state().history;
             let last = if self.marking { self.current_at } else { self.revision };
             visits += 1;
-            let Some(found) = history.scan(self.position).next().filter(|it| it.link.main <= last)
-            else {
+            let next = match self.marking {
+                true => Ok(history.scan(self.position).next()),
+                false => self.cursor.next(history),
+            };
+            let Ok(next) = next else {
+                self.has_met_damage = true;
+                return true;
+            };
+            let Some(found) = next.filter(|it| it.link.main <= last) else {
                 if self.end_pass() {
                     return true;
                 }
@@ -113,8 +126,8 @@ impl Hasher {
             self.may_repeat &= !is_current;
             if is_current || found.link.main > self.compacted {
                 hash_version(&mut self.digest, &found);
-                visits += found.record.len() / BYTES_PER_VISIT;
             }
+            visits += found.record.len() / BYTES_PER_VISIT;
         }
         false
     }
@@ -122,13 +135,17 @@ impl Hasher {
     /// Starts the next pass. Returns `true` if there is none.
     fn end_pass(&mut self) -> bool {
         if self.marking {
-            (self.marking, self.position) = (false, 0);
+            self.marking = false;
         } else if self.may_repeat {
             *self = Hasher::start(self.view.clone(), self.compacted, self.revision, self.compacted);
         } else {
             return true;
         }
         false
+    }
+
+    pub(super) fn has_met_damage(&self) -> bool {
+        self.has_met_damage
     }
 
     /// The hash. It is complete only after `step` returned `true`.

@@ -23,6 +23,7 @@ use super::meter::VisitMeter;
 use super::read_ahead::ReadAhead;
 use super::record;
 use super::sparse::SparseMap;
+use super::verify::{DamageFlag, DamagedChunk};
 use crate::limits::{CHANGES_MAX, STEP_KEYS};
 use crate::types::Revision;
 use alloc::sync::Arc;
@@ -41,6 +42,9 @@ const DEAD: &[u8] = &[0; 6];
 
 /// A defragmentation rewrites a chunk only if at least one part in this many is dead.
 const DEFRAGMENT_FRACTION: u64 = 32;
+
+/// A step ends once it has rewritten chunks of this size, which it had to read.
+pub(super) const STEP_REWRITE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The chunks that are announced together while a restored history is read.
 const CHUNKS_AHEAD: usize = 32;
@@ -64,7 +68,9 @@ pub(super) struct History {
     pub(super) live_records: u64,
     pub(super) meter: VisitMeter,
     /// Shared by all histories that stem from the same one, and so agree on positions.
-    pub(super) origin: Arc<()>,
+    pub(super) origin: Arc<DamageFlag>,
+    /// The size of all chunks that were verified for a rewrite, by which steps bound their work.
+    pub(super) rewritten_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -171,8 +177,16 @@ impl History {
         live.is_some_and(|live| live & 1 << slot(at) != 0)
     }
 
+    /// Compares a chunk with its checksum. The tail has none: it is never mapped.
+    pub(super) fn verify(&self, chunk: u64) -> Result<(), DamagedChunk> {
+        match self.chunks.get(chunk).is_none_or(ChunkRecords::is_intact) {
+            true => Ok(()),
+            false => Err(self.origin.set()),
+        }
+    }
+
     /// The first live position from `from` on.
-    fn next_live(&self, from: u64) -> Option<u64> {
+    pub(super) fn next_live(&self, from: u64) -> Option<u64> {
         let first = from / CHUNK_POSITIONS;
         let lowest = |chunk: u64, live: u64| {
             let live = if chunk == first { live >> slot(from) << slot(from) } else { live };
@@ -254,7 +268,7 @@ impl History {
         let HistoryTail { base, records, checksum, live, .. } = core::mem::take(&mut self.tail);
         let present = u64::MAX >> (CHUNK_POSITIONS - records.len() as u64);
         let body = pack(base, present, Arc::unwrap_or_clone(records), checksum);
-        self.push_chunk(ChunkRecords { base, present, body }, live);
+        self.push_chunk(ChunkRecords::new(base, present, body), live);
         self.rewrite_chunk_if_dead(self.sealed - 1, 2, ChunkRecords::copy_live);
     }
 
@@ -291,8 +305,12 @@ impl History {
     /// the next chunk, or `None` after the last one.
     pub(super) fn rewrite_chunks_from(&mut self, first: u64, max: u64) -> Option<u64> {
         let mut next = self.live.first_from(first).map(|(chunk, _)| chunk);
+        let limit = self.rewritten_bytes + STEP_REWRITE_BYTES;
         for _ in 0..max {
             let chunk = next?;
+            if self.rewritten_bytes >= limit {
+                break;
+            }
             // Many chunks may be rewritten at once, so their records are not copied here. The
             // checkpoint that follows copies them anyway.
             self.rewrite_chunk_if_dead(chunk, DEFRAGMENT_FRACTION, ChunkRecords::share_live);
@@ -314,20 +332,27 @@ impl History {
         }
     }
 
-    /// Rewrites a sealed chunk with only its live records, or removes it if it has none.
+    /// Rewrites a sealed chunk with only its live records, or removes it if it has none. A damaged one
+    /// stays as it is, since its copy would get a valid checksum.
     fn rewrite_chunk(&mut self, chunk: u64, keep: fn(&ChunkRecords, u64) -> ChunkRecords) {
         let (Some(records), Some(&live)) = (self.chunks.get_mut(chunk), self.live.get(chunk))
         else {
             return;
         };
-        self.total_bytes -= chunk_record_bytes(records) as u64;
+        let before = chunk_record_bytes(records) as u64;
         if live == 0 {
+            self.total_bytes -= before;
             self.chunks.remove(chunk);
             self.live.remove(chunk);
             return;
         }
+        self.rewritten_bytes += before;
+        if !records.is_intact() {
+            self.origin.set();
+            return;
+        }
         *records = keep(records, live);
-        self.total_bytes += chunk_record_bytes(records) as u64;
+        self.total_bytes = self.total_bytes - before + chunk_record_bytes(records) as u64;
     }
 
     /// The newest version with a revision up to `main`, among the one at `at` and the key's earlier
@@ -396,18 +421,20 @@ impl History {
     }
 
     /// Passes on all live versions, the newest first. Each chunk is checked just before its versions, so
-    /// that a history which is larger than the memory is read only once.
+    /// that a history which is larger than the memory is read only once. Returns the checksums of the
+    /// chunks, for [`History::set_checksums`].
     pub(super) fn check_back<'a>(
         &'a self,
         read_ahead: Option<ReadAhead>,
         mut each: impl FnMut(VersionRef<'a>) -> Result<(), &'static str>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<Vec<(u64, u32)>, &'static str> {
         let mut versions = |chunk: u64| {
             let positions = chunk * CHUNK_POSITIONS..(chunk + 1) * CHUNK_POSITIONS;
             positions.rev().filter_map(|at| self.get(at)).try_for_each(&mut each)
         };
         versions(self.sealed)?;
         let chunks: Vec<_> = self.chunks.iter_from(0).collect();
+        let mut checksums = Vec::with_capacity(chunks.len());
         let mut batches = chunks.rchunks(CHUNKS_AHEAD).peekable();
         while let Some(batch) = batches.next() {
             if let Some((read_ahead, next)) = read_ahead.zip(batches.peek()) {
@@ -417,10 +444,18 @@ impl History {
                 if !records.has_valid_records() {
                     return Err(DAMAGED_CHUNK);
                 }
+                checksums.push((*number, records.compute_crc()));
                 versions(*number)?;
             }
         }
-        Ok(())
+        Ok(checksums)
+    }
+
+    /// Completes the chunks of a restored history, whose frames were just verified.
+    pub(super) fn set_checksums(&mut self, checksums: &[(u64, u32)]) {
+        for (number, crc) in checksums {
+            self.chunks.get_mut(*number).expect("it was just read").crc = Some(*crc);
+        }
     }
 
     pub(super) fn sealed(&self) -> u64 {

@@ -23,6 +23,8 @@ pub struct Import {
     /// yet. `untaken` is the size of the records since.
     next_chunk: u64,
     untaken_bytes: usize,
+    /// The revisions of the empty records that revision bumps have left.
+    bumps: Vec<Revision>,
 }
 
 impl Default for Import {
@@ -36,7 +38,14 @@ impl Import {
     #[must_use]
     pub fn new() -> Import {
         let store = Store::from_history(History::default(), 1, -1);
-        Import { store, last: Revision::default(), prepared: None, next_chunk: 0, untaken_bytes: 0 }
+        Import {
+            store,
+            last: Revision::default(),
+            prepared: None,
+            next_chunk: 0,
+            untaken_bytes: 0,
+            bumps: Vec::new(),
+        }
     }
 
     /// Starts with a look at all records, in revision order and with whether they are tombstones. Then
@@ -91,6 +100,7 @@ impl Import {
         }
         let before = core::mem::replace(&mut self.last, at);
         let fields = record::decode(bytes).ok_or("a record is damaged")?;
+        self.bumps.extend(bytes.is_empty().then_some(at));
         let state = &mut self.store.state;
         if let Some(prepared) = &mut self.prepared {
             self.untaken_bytes += bytes.len();
@@ -138,7 +148,18 @@ impl Import {
     /// The finished store, at revision `revision` or higher and compacted to `compacted`.
     #[must_use]
     pub fn finish(self, revision: i64, compacted: i64) -> Store {
-        let Import { mut store, last, prepared, .. } = self;
+        self.finish_compacting(revision, compacted, compacted)
+    }
+
+    /// The same for records from which only the compactions up to `finished` have removed their versions.
+    ///
+    /// To etcd the records of revision bumps are versions of one key, so the compaction that comes with a
+    /// bump removes the earlier ones. If that has finished and they are still there, as in a store that
+    /// keel 0.2.0 has restored, they stay: the hashes of its peers include them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn finish_compacting(self, revision: i64, finished: i64, compacted: i64) -> Store {
+        let Import { mut store, last, prepared, mut bumps, .. } = self;
         let state = &mut store.state;
         if let Some(PreparedRecords { end, open, .. }) = prepared {
             state.history.push_tail(&open);
@@ -151,6 +172,14 @@ impl Import {
         state.revision = revision.max(last.main).max(compacted).max(1);
         state.compacted = compacted;
         store.next_event = state.history.end();
+        if bumps.pop().is_some_and(|newest| finished < newest.main && newest.main <= compacted) {
+            for earlier in bumps {
+                let history = &mut state.history;
+                let found = history.scan(history.position_within(earlier)).next();
+                let position = found.expect("it was added").position;
+                history.mark_dead(position);
+            }
+        }
         store.trim_compacted(compacted);
         store
     }
@@ -276,6 +305,18 @@ mod tests {
             for nth in 0..5_000 {
                 assert_eq!(one.get(&key(nth)), other.get(&key(nth)));
             }
+        }
+    }
+
+    #[test]
+    fn the_compaction_of_a_bump_removes_earlier_bumps_unless_it_has_finished() {
+        for (finished, expected) in [(10, &[20][..]), (20, &[10, 20])] {
+            let mut import = Import::new();
+            for main in [10, 20] {
+                import.push(Revision { main, sub: 0 }, false, &[]).expect("they are in order");
+            }
+            let left = import.finish_compacting(1, finished, 20).view().records();
+            assert_eq!(left.map(|it| it.revision.main).collect::<Vec<_>>(), expected);
         }
     }
 

@@ -38,11 +38,12 @@ mod state;
 mod store;
 mod tree;
 mod txn;
+mod verify;
 mod view;
 mod visit;
 mod write;
 
-pub(crate) use checksum::PrefixChecksum;
+pub(crate) use checksum::{PrefixChecksum, combine};
 pub use chunk::Chunk;
 pub(crate) use chunk::ScatteredChunk;
 pub use compact::{Compaction, CompactionHash, UnfinishedCompaction};
@@ -58,6 +59,7 @@ pub use read_ahead::ReadAhead;
 pub use restore::RestoredStore;
 pub use state::Usage;
 pub use store::Store;
+pub use verify::DamagedChunk;
 pub use view::{KvView, Records, Stored};
 
 #[deprecated(note = "renamed to `RestoredStore`")]

@@ -44,6 +44,8 @@ pub(super) struct HistorySurvey {
     leased: Vec<(LeaseId, usize)>,
     /// The versions up to the compacted revision that make others or themselves dead, the newest first.
     pub(super) untrimmed: Vec<u64>,
+    /// The number and the checksum of each chunk.
+    pub(super) checksums: Vec<(u64, u32)>,
 }
 
 impl HistorySurvey {
@@ -58,7 +60,7 @@ impl HistorySurvey {
         // In reverse order, so that versions with a later one are skipped.
         let mut followed = Positions::default();
         let mut later = Revision { main: revision, sub: i64::MAX };
-        history.check_back(read_ahead, |found| {
+        survey.checksums = history.check_back(read_ahead, |found| {
             if found.revision() >= later || found.revision() <= Revision::default() {
                 return Err("the history is out of the order of revisions");
             }

@@ -88,6 +88,7 @@ impl Store {
     fn index(&mut self, compacted: i64) -> Result<(), &'static str> {
         let State { tree, history, revision, read_ahead, .. } = &mut self.state;
         let survey = HistorySurvey::of(history, *revision, compacted, *read_ahead)?;
+        history.set_checksums(&survey.checksums);
         let newest = survey.newest();
         *tree = Tree::of(&newest);
         if mutant!(RestoreLosesRevision) {

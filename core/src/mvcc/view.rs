@@ -4,6 +4,7 @@ use super::chunk::{Chunk, ScatteredChunk};
 use super::compact::UnfinishedCompaction;
 use super::events::Events;
 use super::hash::{Hash, Hasher};
+use super::history::{History, VersionRef};
 use super::operations::Operations;
 use super::range::Page;
 use super::record;
@@ -30,6 +31,13 @@ pub struct Stored {
     pub tombstone: bool,
     /// The encoded `KeyValue`, which is the database's value.
     pub record: Record,
+}
+
+impl Stored {
+    pub(super) fn of(history: &History, found: &VersionRef<'_>) -> Stored {
+        let (revision, tombstone) = (found.revision(), found.link.tombstone);
+        Stored { revision, tombstone, record: history.share(found) }
+    }
 }
 
 impl KvView {
@@ -137,7 +145,7 @@ impl KvView {
             Ok(hash) => Ok(hash),
             Err(mut hasher) => {
                 while !hasher.step(HASH_STEP) {}
-                Ok(hasher.hash())
+                if hasher.has_met_damage() { Err(Refusal::Corrupt) } else { Ok(hasher.hash()) }
             }
         }
     }
@@ -226,10 +234,6 @@ impl Iterator for Records {
         let history = &self.view.0.history;
         let found = history.scan(self.position).next();
         self.position = found.as_ref().map_or(history.end(), |found| found.position + 1);
-        found.map(|found| Stored {
-            revision: found.revision(),
-            tombstone: found.link.tombstone,
-            record: history.share(&found),
-        })
+        found.map(|found| Stored::of(history, &found))
     }
 }

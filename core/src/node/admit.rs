@@ -38,6 +38,9 @@ crate::code::code!(struct BehindRequest { ticket, request, after });
 
 impl Node {
     pub(super) fn process_input(&mut self, input: Input) {
+        if let Some(ticket) = self.refused_for_damage(&input) {
+            return self.replies.push((ticket, Err(Refusal::Corrupt)));
+        }
         match input {
             Input::Tick => self.raft.rest(),
             Input::Peer { from, message: Message { term, body: Body::Propose { payloads } } } => {
@@ -92,6 +95,8 @@ impl Node {
                 self.tickets.close(ticket);
                 self.retry.remove_in_flight(ticket);
             }
+            Input::FileDamaged => self.on_file_damaged(),
+            Input::StoreDamaged => self.on_store_damaged(),
             Input::Persisted { mark } => self.raft.persisted(self.now, mark),
             Input::Stored { mark, chunks } => self.on_checkpoint_stored(mark, &chunks),
         }

@@ -19,7 +19,7 @@ impl Node {
     /// due at once.
     pub(super) fn apply_committed_within(&mut self, large_bytes: usize) {
         self.backlog.complete(self.raft.cluster_commit());
-        if self.is_heap_full() {
+        if !self.may_apply() {
             return;
         }
         let most = if self.prepared.is_some() { 1 } else { APPLY_MAX };
@@ -54,6 +54,10 @@ impl Node {
             self.retry_before(self.applied.1);
         }
         self.checkpoint_if_due();
+    }
+
+    pub(super) fn may_apply(&self) -> bool {
+        !self.is_heap_full() && !self.raft.is_damaged()
     }
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {

@@ -4,7 +4,7 @@
 //! rewritten. The rest is released on request, or when the quota needs the space.
 
 use super::Node;
-use crate::command::Reply;
+use crate::command::{Refusal, Reply};
 use crate::limits::DEFRAGMENT_MAX;
 use crate::output::Output;
 use crate::types::{Index, Ticket};
@@ -23,6 +23,9 @@ impl Node {
     /// Starts a defragmentation. If one is in progress, a request restarts it, since more versions
     /// may have been removed meanwhile.
     pub(super) fn defragment(&mut self, asker: Option<Ticket>) {
+        if self.raft.is_damaged() {
+            return;
+        }
         let under_way = self.defragmentation.get_or_insert_default();
         if let Some(asker) = asker {
             under_way.chunk = 0;
@@ -41,14 +44,19 @@ impl Node {
             under_way.chunk = next;
             return;
         }
-        let askers = self.defragmentation.take().map(|ended| ended.waiting_tickets);
         self.changed = true;
         // A member that has applied no entry has no state to store.
         if self.applied.0 > Index(0) {
             self.outputs.push_back(Output::Defragment);
             self.checkpoint_now();
         }
-        let done = |asker| (asker, Ok(Reply::Done));
+        self.end_defragmentation(None);
+    }
+
+    /// Answers the requests that wait for it.
+    pub(super) fn end_defragmentation(&mut self, refusal: Option<Refusal>) {
+        let askers = self.defragmentation.take().map(|ended| ended.waiting_tickets);
+        let done = |asker| (asker, refusal.map_or(Ok(Reply::Done), Err));
         self.replies.extend(askers.into_iter().flatten().map(done));
     }
 }

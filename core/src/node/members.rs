@@ -196,7 +196,7 @@ impl Node {
         self.cluster.voters().filter(|(id, _)| self.is_connected(*id)).count()
     }
 
-    fn is_connected(&self, id: NodeId) -> bool {
+    pub(super) fn is_connected(&self, id: NodeId) -> bool {
         id == self.config.id || self.links.connected(self.now, id)
     }
 

@@ -17,6 +17,7 @@ mod checkpoints;
 mod compaction;
 mod compactor;
 mod config;
+mod damage;
 mod defragment;
 mod digest;
 mod forwarded;
@@ -265,6 +266,9 @@ impl Node {
         self.run_background_step(&input, is_first);
         self.is_apply_behind &= !matches!(input, Input::Tick);
         self.process_input(input);
+        if self.raft.is_damaged() {
+            self.raft.resign();
+        }
         if !self.is_apply_behind {
             self.apply_committed_within(APPLY_LARGE_BYTES);
         }
@@ -292,7 +296,7 @@ impl Node {
     /// The deadline of the next timer: the driver must call `step` with [`Input::Tick`] by then.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let can_apply = self.raft.has_committed() && !self.is_heap_full();
+        let can_apply = self.raft.has_committed() && self.may_apply();
         if can_apply || self.can_release_held() || self.defragmentation.is_some() {
             return Some(self.now);
         }

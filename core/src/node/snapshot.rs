@@ -93,6 +93,7 @@ impl Node {
         let read_ahead = self.store.read_ahead();
         self.store = start.store;
         self.store.set_read_ahead(read_ahead);
+        self.raft.set_damaged(false);
         self.lessor = start.lessor;
         self.alarms = start.alarms;
         self.cluster = Arc::new(start.cluster);

@@ -25,11 +25,28 @@ pub struct Salvaged {
 /// Reads the newest checkpoint that is whole, and the log after it up to the first entry that is lost.
 #[must_use]
 pub fn salvage(files: &BTreeMap<File, Bytes>) -> Salvaged {
+    salvage_files(files, false)
+}
+
+/// The same from the newest checkpoint that can be read without its damaged frames. This is not a state that the
+/// member has had: what those frames held is missing, or has an older value.
+#[doc(hidden)]
+#[must_use]
+pub fn salvage_skipping_damage(files: &BTreeMap<File, Bytes>) -> Salvaged {
+    salvage_files(files, true)
+}
+
+fn salvage_files(files: &BTreeMap<File, Bytes>, skips_damage: bool) -> Salvaged {
     let (mut segments, mut states) = (BTreeMap::new(), BTreeMap::new());
     let (mut scans, mut damage) = (Vec::new(), Vec::new());
     for (file, bytes) in files {
         match *file {
             File::Segment(number) => drop(segments.insert(number, bytes.clone())),
+            File::State(number) if skips_damage => {
+                let why = "a bad frame, whose data is left out";
+                let skipped = |at| damage.push(Damage { file: *file, at, why });
+                states.insert(number, ScannedFile::skipping_damage(bytes, skipped));
+            }
             File::State(number) => drop(states.insert(number, ScannedFile::of(bytes))),
             File::Manifest => match read_manifest(bytes, 0) {
                 Ok(ManifestSlots::Valid(all)) => scans = all,

@@ -84,7 +84,7 @@ impl Raft {
     pub(super) fn begin_campaign(&mut self, pre: bool, transfer: bool) {
         // A committed change that is not applied yet may have removed this member's vote.
         let stale = self.log.has_unapplied_change(self.log.applied);
-        if !self.config.votes(self.options.id) || stale || self.unsettled {
+        if !self.config.votes(self.options.id) || stale || self.unsettled || self.is_damaged() {
             return;
         }
         self.leader = NodeId::NONE;

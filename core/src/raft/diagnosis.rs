@@ -48,7 +48,7 @@ impl Raft {
         if !self.do_others_serve_better() || mutant!(NeverRedirects) {
             self.monitor.diagnosis.outdone = 0;
         }
-        let redirects = self.monitor.diagnosis.outdone >= REDIRECT_REVIEWS;
+        let redirects = self.monitor.diagnosis.outdone >= REDIRECT_REVIEWS || self.is_damaged();
         let cause = match redirects {
             true => self.outage_cause().or(Some(HealthCause::SlowNetwork)),
             false => self.worst_cause(),
@@ -74,6 +74,12 @@ impl Raft {
                     && best.is_some_and(|best| best * BETTER_FACTOR <= delay)
             }
         }
+    }
+
+    /// Whether a peer serves its clients. One that sends no reports is taken to.
+    pub(crate) fn is_peer_serving(&self, peer: NodeId) -> bool {
+        let link = self.monitor.links.get(&peer);
+        link.is_none_or(|link| link.report().is_some_and(|report| report.delay.is_some()))
     }
 
     /// Whether a majority is out of reach. A firewall that rejects connections looks like the end of a process.
@@ -109,6 +115,7 @@ impl Raft {
             || self.proposal_allowance() == 0 || self.log.has_unapplied_change(self.log.applied);
         let is_path_down = self.is_path(ReportedLink::is_down);
         first_of([
+            (self.is_damaged(), HealthCause::DataDamaged),
             (self.monitor.is_disk_full, HealthCause::DiskFull),
             (self.leader == NodeId::NONE || self.leads() && is_path_down, HealthCause::NoLeader),
             (is_path_down, HealthCause::LeaderUnreachable),
@@ -122,6 +129,7 @@ impl Raft {
         let wait = self.disk_wait().max(self.checkpoint_wait() / 2);
         let is_stalled = wait >= REQUEST_TIMEOUT_BASE && !mutant!(StalledDiskIsHealthy);
         first_of([
+            (self.is_damaged(), HealthCause::DataDamaged),
             (self.monitor.is_disk_full, HealthCause::DiskFull),
             (is_stalled, HealthCause::DiskStalled),
         ])

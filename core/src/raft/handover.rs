@@ -57,6 +57,27 @@ impl Raft {
         }
     }
 
+    /// Gives up the leadership: to the fit voter with the longest log, and if that fails to nobody.
+    pub(crate) fn resign(&mut self) {
+        let RaftRole::Leader(leader) = &self.role else { return };
+        if self.hands_over() {
+            return;
+        }
+        let has_tried = self.monitor.handover.resigns.is_some_and(|(term, _)| term == self.term);
+        let voters = leader
+            .peers
+            .iter()
+            .filter(|(id, _)| **id != self.options.id && self.config.votes(**id));
+        match voters.map(|(id, peer)| (!self.is_unfit(*id), peer.matched, *id)).max() {
+            Some((.., heir)) if !has_tried => {
+                self.monitor.handover.resigns =
+                    Some((self.term, self.now.after(self.options.election)));
+                self.on_transfer(heir);
+            }
+            _ => self.become_follower(self.term, NodeId::NONE),
+        }
+    }
+
     fn hand_over_if_outdone(&mut self) {
         let disk = self.disk_stall();
         let replication = self.slow_replication().filter(|_| self.may_try_another());
@@ -133,6 +154,7 @@ impl Raft {
         if self.leads()
             || self.monitor.is_disk_full
             || self.unsettled
+            || self.is_damaged()
             || self.is_full()
             || self.is_lagging()
         {

@@ -99,7 +99,7 @@ impl Configuration {
 
     /// Whether the members with this property are a quorum, in both halves of a joint
     /// configuration.
-    pub(super) fn is_majority(&self, one_of_them: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_majority(&self, one_of_them: impl Fn(NodeId) -> bool) -> bool {
         self.tally(|id| one_of_them(id).then_some(true)) == Tally::Won
     }
 

@@ -43,6 +43,8 @@ pub(super) struct HealthMonitor {
     pub(super) caught_up: Pursuit,
     pub(super) is_disk_full: bool,
     quota: QuotaReport,
+    /// Whether the store is damaged. The member then votes and takes entries, but does not lead.
+    pub(super) is_damaged: bool,
     pub(super) relay: RelayState,
     pub(super) diagnosis: Diagnosis,
     pub(super) handover: HandoverState,
@@ -58,6 +60,7 @@ crate::code::code!(struct HealthMonitor {
     caught_up,
     is_disk_full,
     quota,
+    is_damaged,
     relay,
     diagnosis,
     handover,
@@ -95,6 +98,16 @@ impl Raft {
     pub(crate) fn set_disk_full(&mut self, is_full: bool) {
         self.monitor.is_disk_full = is_full;
         self.update_health();
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.monitor.is_damaged
+    }
+
+    pub(crate) fn set_damaged(&mut self, is_damaged: bool) {
+        if core::mem::replace(&mut self.monitor.is_damaged, is_damaged) != is_damaged {
+            self.update_health();
+        }
     }
 
     /// A process of a peer has connected. Measurements from before say nothing about it.

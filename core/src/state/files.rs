@@ -9,13 +9,14 @@ use super::frame::{Frame, FrameKind};
 use super::image::{CheckpointImage, Chunks};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
 use super::retention::RetainedCheckpoints;
-use super::search::ChunkSearch;
+use super::scrub::{Scrub, ScrubRead};
+use super::search::{ChunkSearch, removals_in_damaged_files};
 use super::usage::SpaceUsage;
-use crate::disk::{DiskOp, File};
+use crate::disk::{Damage, DiskOp, File};
 use crate::limits::{PAGE, SECTOR};
-use crate::mvcc::Chunk;
+use crate::mvcc::{Chunk, DamagedChunk};
 use crate::planner::layout::{FileOptions, Placed};
-use crate::types::{Index, Mark};
+use crate::types::{Index, Instant, Mark};
 use crate::wal::{StoredState, round_up, zeros};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec;
@@ -113,6 +114,9 @@ pub(crate) struct StateFiles {
     retained: RetainedCheckpoints,
     /// The files of received states, until the first checkpoint of their lineage or a later one.
     received: Vec<(u64, StateFiles)>,
+    scrub: Scrub,
+    /// Why the last job was abandoned.
+    pub(crate) damage: Option<DamagedChunk>,
 }
 
 impl StateFiles {
@@ -136,6 +140,8 @@ impl StateFiles {
             flight: None,
             dropped: Vec::new(),
             received: Vec::new(),
+            scrub: Scrub::default(),
+            damage: None,
         }
     }
 
@@ -165,6 +171,7 @@ impl StateFiles {
         let manifest_made = true;
         let created = StateFiles::create(options);
         StateFiles {
+            scrub: Scrub::of(ledger.listed()),
             usage: ledger,
             open,
             sequence,
@@ -187,6 +194,18 @@ impl StateFiles {
     /// Makes the next queued checkpoint start a defragmentation.
     pub(crate) fn defragment(&mut self) {
         self.defragments = true;
+    }
+
+    pub(crate) fn poll_scrub(&mut self, now: Instant) -> Option<ScrubRead> {
+        self.scrub.poll(now)
+    }
+
+    /// Returns damage in a file that was not known to have any.
+    pub(crate) fn scrubbed(&mut self, now: Instant, bytes: &[u8]) -> Option<Damage> {
+        let (number, at) = self.scrub.verify(now, bytes)?;
+        let usage = self.usage.files.get_mut(&number).filter(|usage| !usage.is_damaged)?;
+        usage.is_damaged = true;
+        Some(Damage { file: File::State(number), at, why: "a bad frame" })
     }
 
     /// The operations of the next bounded step.
@@ -236,7 +255,8 @@ impl StateFiles {
     }
 
     fn start_job(&mut self, of: StagedCheckpoint, search: ChunkSearch, victims: Option<Vec<u64>>) {
-        let (todo, placed) = Default::default();
+        self.open.take_if(|open| self.usage.is_damaged(open.number));
+        let (todo, placed) = (removals_in_damaged_files(&self.usage), Vec::new());
         self.job = Some(FileJob {
             source_checkpoint: of,
             search,
@@ -254,6 +274,10 @@ impl StateFiles {
                 return Some(self.write_pieces(piece));
             }
             let job = self.job.as_mut()?;
+            self.damage = job.source_checkpoint.chunks.damage();
+            if self.damage.is_some() {
+                return Some(self.abandon_job());
+            }
             if job.todo.is_empty() && !job.search.is_complete() {
                 let StagedCheckpoint { image, chunks, .. } = &job.source_checkpoint;
                 job.search.search_step(image, chunks, &self.usage, &mut job.todo);
@@ -275,6 +299,10 @@ impl StateFiles {
             match &self.open {
                 Some(open) if open.has_room(needed) => {
                     let mut frame = job.todo.pop_front().expect("there is a next frame");
+                    if !frame.is_intact() {
+                        job.source_checkpoint.chunks.report_damage();
+                        continue;
+                    }
                     if frame.kind == FrameKind::Listing {
                         frame = self.listing();
                     }
@@ -286,6 +314,12 @@ impl StateFiles {
                 _ => return Some(self.open_file(needed)),
             }
         }
+    }
+
+    /// Ends the job of a damaged store without a manifest, so the last checkpoint and the log after it stay.
+    fn abandon_job(&mut self) -> Vec<DiskOp> {
+        (self.job, self.flight) = (None, Some(JobInFlight::Append));
+        self.write_all_pending()
     }
 
     /// Appends chunks of the next checkpoint before that is complete, and returns where they are. The
@@ -527,6 +561,7 @@ impl StateFiles {
         }
         self.retained.add(index, self.usage.files.keys().copied().collect());
         self.drop_older_checkpoints();
+        self.scrub.set_files(self.usage.listed());
         let dropped = self.dropped.extract_if(.., |(file, _)| !self.retained.has_file(*file));
         let dropped = dropped.map(|(file, _)| File::State(file)).collect();
         let fallback = match self.retained.fallback() {

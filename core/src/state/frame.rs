@@ -10,7 +10,7 @@
 //! starts after them. Zeros are skipped by sectors, which is where data format 1 ends them.
 
 use crate::limits::SECTOR;
-use crate::mvcc::{PrefixChecksum, ScatteredChunk};
+use crate::mvcc::{PrefixChecksum, ScatteredChunk, combine};
 use crate::state::codec::FieldReader;
 use crate::wal::checksum;
 use alloc::vec::Vec;
@@ -76,13 +76,15 @@ pub(super) struct Frame {
     pub records: Vec<Bytes>,
     /// What is known of their checksum.
     pub checksum: PrefixChecksum,
+    /// The CRC-32 that the whole body should have, if it has come with one.
+    pub body_crc: Option<u32>,
 }
 
 impl Frame {
     /// A frame whose body is in one piece.
     pub(super) fn new(kind: FrameKind, number: u64, version: u64, body: Bytes) -> Frame {
         let (records, checksum) = Default::default();
-        Frame { kind, number, version, body, records, checksum }
+        Frame { kind, number, version, body, records, checksum, body_crc: None }
     }
 
     /// A frame of a kind whose newest frame replaces all earlier ones.
@@ -92,8 +94,8 @@ impl Frame {
 
     /// The frame of a chunk.
     pub(super) fn chunk(chunk: ScatteredChunk) -> Frame {
-        let ScatteredChunk { number, version, front: body, records, checksum } = chunk;
-        Frame { kind: FrameKind::Chunk, number, version, body, records, checksum }
+        let ScatteredChunk { number, version, front: body, records, checksum, crc } = chunk;
+        Frame { kind: FrameKind::Chunk, number, version, body, records, checksum, body_crc: crc }
     }
 
     /// The first frame of a file.
@@ -112,10 +114,29 @@ impl Frame {
         (FRAME_BYTES + self.body_bytes()).next_multiple_of(8) as u64
     }
 
+    pub(super) fn compute_body_crc(&self) -> u32 {
+        self.checksum.of_chunk(&self.body, &self.records)
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.body_crc.is_none_or(|crc| crc == self.compute_body_crc())
+    }
+
+    /// The chain after this frame. It is derived from the checksum that has come with the body, so a body that
+    /// has changed since never gets a valid one.
+    pub(super) fn chain_after(&self, chain: u32) -> u32 {
+        let header = checksum(chain, &[&self.header(0)[4..]]);
+        let body = self.body_crc.unwrap_or_else(|| self.compute_body_crc());
+        if mutant!(ChecksumsAgree) {
+            header
+        } else {
+            combine(header, body, self.body_bytes() as u64)
+        }
+    }
+
     /// The encoded parts, and the chain after them. The body is shared, not copied.
     pub(super) fn encode(&self, chain: u32) -> (impl Iterator<Item = Bytes> + use<>, u32) {
-        let (crc, unread) = self.begin_checksum(chain);
-        let crc = checksum(crc, &unread.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        let crc = self.chain_after(chain);
         (self.parts(crc), crc)
     }
 
@@ -197,6 +218,16 @@ impl<'a> Frames<'a> {
             self.offset += usize::try_from(found.frame.bytes()).map_err(|_| bad)?;
             return Ok(Some(found));
         }
+    }
+
+    /// After an invalid frame, the next one that can be verified. That takes the header of the one before it.
+    pub(super) fn next_after_damage(&mut self) -> Option<FrameRef> {
+        (self.offset..self.end).step_by(8).find_map(|at| {
+            let (crc, _, len) = read_header(&self.bytes[at..self.end])?;
+            self.offset = (at + FRAME_BYTES).checked_add(len)?.checked_next_multiple_of(8)?;
+            self.chain = crc;
+            self.next().ok()?
+        })
     }
 
     fn frame(&self, rest: &[u8]) -> Option<FrameRef> {

@@ -1,6 +1,6 @@
 //! A checkpoint in encoded form.
 
-use crate::mvcc::{Chunk, KvView, ScatteredChunk, UnfinishedCompaction};
+use crate::mvcc::{Chunk, DamagedChunk, KvView, ScatteredChunk, UnfinishedCompaction};
 use crate::state::Checkpoint;
 use crate::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
@@ -62,6 +62,16 @@ impl Chunks {
             Chunks::FromView(kv) => kv.unfinished_compaction(),
             Chunks::Listed(_) => None,
         }
+    }
+
+    pub(crate) fn damage(&self) -> Option<DamagedChunk> {
+        let Chunks::FromView(kv) = self else { return None };
+        kv.damage()
+    }
+
+    pub(crate) fn report_damage(&self) {
+        let Chunks::FromView(kv) = self else { unreachable!("listed chunks have no checksums") };
+        kv.report_damage();
     }
 
     /// The first chunk whose number is at least `number`.

@@ -15,6 +15,7 @@ mod reception;
 mod recovery;
 mod retention;
 mod scan;
+mod scrub;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub(crate) use recovery::{
     CheckpointScan, ManifestSlots, ReadCheckpoint, read_manifest, repair_manifest, resume,
 };
 pub(crate) use scan::{ScannedFile, ScannedFiles};
+pub use scrub::ScrubRead;
 pub use transfer::{ReceivedChunk, StateDecoder, StateEncoder, TRANSFER_VERSION};
 
 use crate::auth::Auth;

@@ -24,11 +24,23 @@ pub(crate) struct ScannedFile {
 
 impl ScannedFile {
     pub(crate) fn of(bytes: &Bytes) -> ScannedFile {
+        ScannedFile::scan(bytes, |_, _| None)
+    }
+
+    /// The same without the damaged frames that intact ones follow. `skipped` gets the offset of each gap.
+    pub(crate) fn skipping_damage(bytes: &Bytes, mut skipped: impl FnMut(u64)) -> ScannedFile {
+        ScannedFile::scan(bytes, |reader, at| reader.next_after_damage().inspect(|_| skipped(at)))
+    }
+
+    fn scan(
+        bytes: &Bytes,
+        mut on_damage: impl FnMut(&mut Frames<'_>, u64) -> Option<FrameRef>,
+    ) -> ScannedFile {
         let len = bytes.len() as u64;
         let mut reader = Frames::new(bytes, len).expect("it is as long as itself");
         let mut frames = Vec::new();
         loop {
-            match reader.next() {
+            match reader.next().or_else(|at| on_damage(&mut reader, at).map(Some).ok_or(at)) {
                 Ok(Some(found)) => frames.push((found, reader.chain())),
                 end => return ScannedFile { len, frames, invalid_at: end.err() },
             }

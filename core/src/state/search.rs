@@ -91,7 +91,9 @@ impl ChunkSearch {
                 *next = end + 1;
                 let known = ledger.chunk_position(end);
                 let anew = |version| version != chunk.version && !mutant!(ThinnedChunkStays);
-                let is_new = *replaced || known.is_none_or(|place| anew(place.version));
+                let is_new = *replaced
+                    || known
+                        .is_none_or(|place| anew(place.version) || ledger.is_damaged(place.file));
                 is_new.then_some(chunk)
             }
             ChunkSearch::Rewriting { chunks: numbers, .. } => {
@@ -121,13 +123,28 @@ impl ChunkSearch {
                 push_singles(todo, image, ledger);
             }
             ChunkSearch::Rewriting { file, .. } => {
-                let (gone, singles) = ledger.other_live_contents(*file);
-                push_removed_chunks(todo, &gone);
-                todo.extend(singles);
+                push_removed_chunks(todo, &ledger.removals_in(*file));
+                // From the image: the ledger's bodies may be mapped, and have no checksum.
+                let mut moved = singles(image).to_vec();
+                moved.retain(|(kind, _)| ledger.file_of_single(*kind) == Some(*file));
+                moved.sort_unstable_by_key(|(kind, _)| *kind);
+                todo.extend(
+                    moved.into_iter().map(|(kind, body)| Frame::single(kind, body.clone())),
+                );
             }
             ChunkSearch::Complete => {}
         }
     }
+}
+
+/// The frames that repeat the removals which damaged files record. They must precede the chunks of a
+/// checkpoint, which may use those numbers again.
+pub(super) fn removals_in_damaged_files(ledger: &SpaceUsage) -> VecDeque<Frame> {
+    let mut frames = VecDeque::new();
+    for (file, _) in ledger.files.iter().filter(|(_, usage)| usage.is_damaged) {
+        push_removed_chunks(&mut frames, &ledger.removals_in(*file));
+    }
+    frames
 }
 
 fn push_removed_chunks(todo: &mut VecDeque<Frame>, numbers: &[u64]) {
@@ -138,7 +155,8 @@ fn push_removed_chunks(todo: &mut VecDeque<Frame>, numbers: &[u64]) {
 
 fn push_singles(todo: &mut VecDeque<Frame>, image: &CheckpointImage, ledger: &SpaceUsage) {
     for (kind, body) in singles(image) {
-        if ledger.single(kind) != Some(body) {
+        let is_lost = ledger.file_of_single(kind).is_some_and(|file| ledger.is_damaged(file));
+        if is_lost || ledger.single(kind) != Some(body) {
             todo.push_back(Frame::single(kind, body.clone()));
         }
     }

@@ -27,7 +27,8 @@ pub const TRANSFER_VERSION: u64 = VERSION;
 const STEP_BYTES: usize = 1024 * 1024;
 
 /// Encodes a state, frame by frame. Each item is the consecutive pieces of one, or a single empty piece: a step
-/// towards the checksum of a large one, after which other work should have its turn.
+/// towards the checksum of a large one, after which other work should have its turn. It ends early at a
+/// [damaged chunk](KvView::damage), and the decoder then refuses the state.
 #[derive(Debug)]
 pub struct StateEncoder {
     front: Option<Bytes>,
@@ -37,6 +38,8 @@ pub struct StateEncoder {
     others: VecDeque<Frame>,
     /// The frame that is next, and what `chain` lacks of it.
     begun: Option<(Frame, Unread)>,
+    /// The chain before that frame.
+    chain_before: u32,
     chain: u32,
 }
 
@@ -64,6 +67,7 @@ impl StateEncoder {
             next_chunk: 0,
             others: singles(&image).map(|(kind, body)| Frame::single(kind, body.clone())).into(),
             begun: None,
+            chain_before: 0,
             chain: 0,
         }
     }
@@ -73,7 +77,7 @@ impl StateEncoder {
         let (frame, mut unread) = (frame.or_else(|| self.others.pop_front())?, Unread::default());
         let (chain, records) = frame.begin_checksum(self.chain);
         records.iter().for_each(|record| unread.push(record.clone()));
-        self.chain = chain;
+        self.chain_before = core::mem::replace(&mut self.chain, chain);
         Some((frame, unread))
     }
 
@@ -88,6 +92,9 @@ impl Iterator for StateEncoder {
     type Item = Vec<Bytes>;
 
     fn next(&mut self) -> Option<Vec<Bytes>> {
+        if self.kv.damage().is_some() {
+            return None;
+        }
         if let Some(front) = self.front.take() {
             return Some(vec![front]);
         }
@@ -97,6 +104,10 @@ impl Iterator for StateEncoder {
         if unread.len > 0 {
             self.begun = Some((frame, unread));
             return Some(vec![Bytes::new()]);
+        }
+        if frame.body_crc.is_some() && self.chain != frame.chain_after(self.chain_before) {
+            self.kv.report_damage();
+            return None;
         }
         Some(frame.parts(self.chain).filter(|piece| !piece.is_empty()).collect())
     }
@@ -130,6 +141,8 @@ pub struct StateDecoder {
     header: Option<Bytes>,
     has_head: bool,
     next_chunk: u64,
+    /// The checksum of each chunk so far.
+    checksums: Vec<u32>,
     others: BTreeMap<FrameKind, Bytes>,
     chain: u32,
 }
@@ -173,7 +186,8 @@ impl StateDecoder {
         frame.records = self.unread.take(len).expect("they are there");
         self.unread.take(padded - len);
         self.header = None;
-        self.chain = frame.encode(self.chain).1;
+        frame.body_crc = Some(frame.compute_body_crc());
+        self.chain = frame.chain_after(self.chain);
         if self.chain == crc { Ok(Some(frame)) } else { Err("a frame has a wrong checksum") }
     }
 
@@ -187,6 +201,7 @@ impl StateDecoder {
             }
             FrameKind::Chunk if (self.next_chunk..u64::MAX).contains(&frame.number) => {
                 self.next_chunk = frame.number + 1;
+                self.checksums.extend(frame.body_crc);
                 return Ok(Some(ReceivedChunk(frame)));
             }
             FrameKind::Chunk => return Err("chunks of the history are out of order"),
@@ -195,8 +210,11 @@ impl StateDecoder {
         Ok(None)
     }
 
-    /// The state after the last byte, given its chunks where they are stored.
+    /// The state after the last byte, given its chunks where they are stored. It reads them all.
     pub fn finish(self, chunks: Vec<Chunk>) -> Result<RestoredImage, &'static str> {
+        if !chunks.iter().map(|chunk| crc32fast::hash(&chunk.bytes)).eq(self.checksums) {
+            return Err("the disk has not stored it as it was received");
+        }
         let is_whole = self.unread.len == 0 && self.header.is_none();
         let chunks = chunks.into_iter().map(ImageChunk::from).collect();
         let manifest = self.manifest.as_ref().filter(|_| is_whole);

@@ -54,6 +54,8 @@ pub(super) struct FileUsage {
     /// The offset where its frames end.
     pub end: u64,
     pub chain: u32,
+    /// Whether the scrub has found damage. The next checkpoint takes nothing for stored that is in this file.
+    pub is_damaged: bool,
     /// The size of its live frames.
     live: u64,
     /// The numbers of all chunks in the file.
@@ -176,13 +178,18 @@ impl SpaceUsage {
         self.singles.get(&kind).map(|single| &single.body)
     }
 
-    /// The other live contents of `file`, which must be written elsewhere before the file can be
-    /// removed: the numbers of removed chunks, and single frames.
-    pub(super) fn other_live_contents(&self, file: u64) -> (Vec<u64>, Vec<Frame>) {
-        let dead = self.dead.iter().filter(|(_, dead)| dead.file == file);
-        let singles = self.singles.iter().filter(|(_, single)| single.file == file);
-        let frames = singles.map(|(&kind, single)| Frame::single(kind, single.body.clone()));
-        (dead.map(|(&number, _)| number).collect(), frames.collect())
+    /// The file with that frame.
+    pub(super) fn file_of_single(&self, kind: FrameKind) -> Option<u64> {
+        self.singles.get(&kind).map(|single| single.file)
+    }
+
+    /// The chunks whose removal is recorded in `file`.
+    pub(super) fn removals_in(&self, file: u64) -> Vec<u64> {
+        self.dead.iter().filter(|(_, dead)| dead.file == file).map(|(&number, _)| number).collect()
+    }
+
+    pub(super) fn is_damaged(&self, file: u64) -> bool {
+        self.files.get(&file).is_some_and(|usage| usage.is_damaged)
     }
 
     /// Drops the files without live data, except `current`. Returns their numbers and lengths.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// The error number of a device that failed, for which there is no `ErrorKind`.
 const EIO: i32 = 5;
@@ -26,6 +26,10 @@ const EIO: i32 = 5;
 /// Work with a spill, which blocks on the disk. It needs no particular executor.
 #[doc(hidden)]
 pub type SpillJob = Box<dyn FnOnce(io::Result<Box<dyn Spill>>) -> BoxedTask + Send>;
+
+/// The result of [`Disk::read_uncached`], once it is there.
+#[doc(hidden)]
+pub type UncachedRead = oneshot::Receiver<io::Result<Bytes>>;
 
 /// A completed plan.
 #[derive(Debug)]
@@ -84,6 +88,15 @@ pub trait Disk: 'static {
     ///
     /// Names the file that cannot be read, or that is shorter.
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure>;
+
+    /// Begins to read a part of a file from the device itself, without a change to any cache. What the device
+    /// has lost is missing from the bytes; an error says nothing about the file.
+    #[doc(hidden)]
+    fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead {
+        let (done, read) = oneshot::channel();
+        let _ = done.send(self.read(file, part).map_err(|failure| failure.source));
+        read
+    }
 
     /// What to tell of bytes from [`read`](Disk::read) that are needed soon, if they may have left memory.
     fn read_ahead(&self) -> Option<ReadAhead> {
@@ -228,6 +241,10 @@ impl Disk for Box<dyn PolledDisk> {
         (**self).read(file, part)
     }
 
+    fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead {
+        (**self).read_uncached(file, part)
+    }
+
     fn read_ahead(&self) -> Option<ReadAhead> {
         (**self).read_ahead()
     }
@@ -304,13 +321,20 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
             }
         }
         if plans == 0 {
-            return Ok(());
+            return check_complete(planner);
         }
         let end = disk.done().await;
         end.result?;
         plans -= 1;
         planner.done(end.plan);
     }
+}
+
+/// Fails if an idle planner has abandoned its checkpoint.
+#[doc(hidden)]
+pub fn check_complete(planner: &Planner) -> Result<(), DiskFailure> {
+    let Some(source) = planner.damage().map(io::Error::other) else { return Ok(()) };
+    Err(DiskFailure { action: "write", path: String::from("a checkpoint"), source })
 }
 
 /// How log records reach the page cache before `fdatasync`, unless io_uring writes them past it. Each is

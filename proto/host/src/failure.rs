@@ -37,6 +37,8 @@ pub enum FailureKind {
     Stopped,
     /// Anything else, such as an error of the disk.
     Other,
+    /// A running member with self-repair or the autopilot has found damage. Its next start repairs it.
+    NeedsRepair,
 }
 
 impl Failure {

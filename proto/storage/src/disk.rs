@@ -23,6 +23,7 @@ mod presence;
 mod recycled;
 mod removed;
 mod spill_threads;
+mod uncached;
 mod worker;
 
 use crate::data_dir::{DataDir, MEMBER_DIR};
@@ -33,10 +34,11 @@ use etcd_files::EtcdFilesOnDisk;
 pub(crate) use fault::NamedMapping;
 pub use fault::name_unreadable_files;
 use files::Files;
+use job_thread::JobThread;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
-use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob};
+use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob, UncachedRead};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::{BoxedTask, Failure};
@@ -52,8 +54,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use worker::Worker;
+
+/// Nothing waits for the scrub.
+const SCRUB_NICENESS: i32 = 10;
 
 /// The production disk: a directory, helper threads, and the log's tail mapped into memory. It does
 /// not depend on an executor: another runtime may supply the lane that makes commits durable.
@@ -70,6 +75,7 @@ pub struct MapDisk {
     /// Plans of the log lane that are not completed.
     log_plans_in_flight: usize,
     spills: SpillThreads,
+    scrub: JobThread,
 }
 
 impl MapDisk {
@@ -111,6 +117,7 @@ impl MapDisk {
             completions: ends,
             log_plans_in_flight: 0,
             spills: SpillThreads::default(),
+            scrub: JobThread::new("keel-scrub", SCRUB_NICENESS),
         })
     }
 
@@ -171,6 +178,12 @@ impl Disk for MapDisk {
             self.mapped.insert(file, source);
         }
         Ok(bytes)
+    }
+
+    fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead {
+        let (path, (done, read)) = (self.files.dir().path_of(&file.name()), oneshot::channel());
+        self.scrub.run(Box::new(move || drop(done.send(uncached::read(&path, &part)))));
+        read
     }
 
     fn submit(&mut self, plan: Plan) {

@@ -142,6 +142,10 @@ actions! {
     Corrupt(these: Target) = "corrupt _" | "rot _", on CORE | WORLD;
     /// Flip a bit at once, even if nobody can repair it.
     CorruptNow(these: Target) = "corrupt-now _" | "spoil _", on CORE | WORLD;
+    /// Flip a bit in each state file on the device, while the page cache keeps the intact data.
+    CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
+    /// Flip a bit in the next chunk of keys that the member stores, also in the page cache.
+    CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
     /// Kill the process and empty its disk.
     WipeDisk(these: Target) = "wipe-disk _" | "forget _", on EVERYWHERE;
     /// Copy the disk, for `revert-disk`.

@@ -98,6 +98,9 @@ impl Walk {
                     self.step_member(at, None)?;
                 }
             }
+            Action::CorruptStateFiles(_) | Action::CorruptChunk(_) => {
+                unreachable!("only whole servers scrub")
+            }
             Action::SetDateBack(..) | Action::SetDateAhead(..) => {
                 unreachable!("a core has no date")
             }

@@ -10,6 +10,7 @@ use crate::invariants::Violation;
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_host::disk::UncachedRead;
 use keel_host::etcd_files::EtcdFiles;
 use keel_storage::disk::{Completion, Disk, DiskFailure};
 use std::cell::Cell;
@@ -58,6 +59,14 @@ impl WorldDisk {
         match lane {
             Lane::Log => &mut self.log,
             Lane::Bulk => &mut self.bulk,
+        }
+    }
+
+    fn read_device(&self, file: File, part: Range<u64>) -> io::Result<Bytes> {
+        let device = self.machine.device.borrow();
+        match device.list().iter().any(|(listed, len)| *listed == file && *len >= part.end) {
+            true => Ok(device.read(file, part.start, part.end - part.start)),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
 
@@ -169,16 +178,24 @@ impl Disk for WorldDisk {
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
-        let device = self.machine.device.borrow();
-        match device.list().iter().find(|(listed, _)| *listed == file) {
-            Some((_, there)) if *there >= part.end => {
-                Ok(device.read(file, part.start, part.end - part.start))
-            }
-            _ => {
-                let source = io::ErrorKind::UnexpectedEof.into();
-                Err(DiskFailure { action: "read", path: file.name(), source })
-            }
+        // A start reads whole files, and a running member the chunks that it has stored.
+        if matches!(file, File::State(_))
+            && part.start > 0
+            && self.machine.corrupts_next_chunk.take()
+        {
+            self.machine.corrupt_chunk(self.context.now.get(), file, &part);
         }
+        self.read_device(file, part).map_err(|source| DiskFailure {
+            action: "read",
+            path: file.name(),
+            source,
+        })
+    }
+
+    fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead {
+        let (done, read) = tokio::sync::oneshot::channel();
+        let _ = done.send(self.read_device(file, part));
+        read
     }
 
     fn submit(&mut self, plan: Plan) {

@@ -108,6 +108,11 @@ impl World {
             Action::CorruptNow(these) => self.each(these, |_, machine| {
                 machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
             }),
+            Action::CorruptStateFiles(these) => self
+                .each(these, |world, machine| machine.corrupt_state_files(world.context.now.get())),
+            Action::CorruptChunk(these) => {
+                self.each(these, |_, machine| machine.corrupts_next_chunk.set(true))
+            }
             Action::ClockSpeed(these, rate) => self.each(these, |_, machine| machine.drift(rate)),
             Action::SetDateBack(these, long) => {
                 self.each(these, |_, machine| machine.turn_date(|date| date.saturating_sub(long)));

@@ -13,8 +13,8 @@ use crate::scenario::Knobs;
 use crate::walk::MembershipState;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::{Instant, NodeId, View};
-use keel_host::Logger;
 use keel_host::logger::{Level, LogFormat};
+use keel_host::{FailureKind, Logger};
 use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::{World, start};
@@ -58,6 +58,10 @@ pub(super) struct Machine {
     pub(super) rot_due: Cell<bool>,
     /// A bit was flipped, and any start may find it.
     pub(super) rotten: Cell<bool>,
+    /// A bit will be flipped in the next chunk that is stored.
+    pub(super) corrupts_next_chunk: Cell<bool>,
+    /// When the running process must have found a flipped bit.
+    pub(super) scrub_deadline: Cell<Option<Instant>>,
     /// Whether its disk was lost and its state is not restored yet.
     pub(super) lost: Cell<bool>,
     /// The number of voters in the last state that it has applied.
@@ -112,6 +116,8 @@ impl Machine {
             tripped: Cell::new(false),
             rot_due: Cell::new(false),
             rotten: Cell::new(false),
+            corrupts_next_chunk: Cell::new(false),
+            scrub_deadline: Cell::default(),
             lost: Cell::new(false),
             known_voters: Cell::new(0),
             should_run: Cell::new(first && late.is_none()),
@@ -155,6 +161,7 @@ impl Machine {
     pub(super) fn on_process_end(&self, power: bool) {
         self.handle.take();
         self.looked.take();
+        self.scrub_deadline.take();
         self.active_peers.take();
         self.ended.take();
         self.tripped.set(false);
@@ -251,6 +258,10 @@ impl Machine {
             running.ended().await
         };
         let ended = life.await;
+        // The program replaces its process then.
+        if ended.as_ref().is_err_and(|why| why.kind() == FailureKind::NeedsRepair) {
+            self.restart_at.set(Some(context.now.get()));
+        }
         // The simulation notices this and kills the remaining tasks, which closes all connections.
         self.ended.replace(Some(ended.map_err(|why| why.to_string())));
     }

@@ -19,6 +19,7 @@ mod backup;
 mod capture;
 mod clock;
 mod context;
+mod corruption;
 mod disk;
 mod faults;
 mod flags;

@@ -20,6 +20,7 @@ impl World {
                 self.read(&machine, line)?;
             }
             self.applied(&machine)?;
+            machine.check_scrub(&self.context)?;
             self.film(&machine);
             self.check_power(&machine);
             let ended = machine.ended.borrow().clone();
@@ -121,6 +122,9 @@ impl World {
                 let why = fields["error"].as_str().unwrap_or_default();
                 self.context
                     .log_event(&format!("{} finds its disk damaged: {why}", machine.name()));
+            }
+            "a state file is damaged and will be rewritten; check the disk" => {
+                self.context.log_event(&format!("{} finds a damaged state file", machine.name()));
             }
             "imported etcd's data directory" => {
                 self.context.log_event(&format!("{} imports etcd's files", machine.name()));

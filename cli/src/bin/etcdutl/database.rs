@@ -229,7 +229,7 @@ fn write_pages(
     // If it cannot be removed, it cannot be created either.
     let _ = fs::remove_file(path);
     let mut file = private_file().write(true).create_new(true).open(path)?;
-    while let Some(piece) = export.next_piece(PIECE) {
+    while let Some(piece) = export.try_next_piece(PIECE).map_err(io::Error::other)? {
         file.write_all(&piece)?;
         written(&piece);
         bar.inc(piece.len() as u64);

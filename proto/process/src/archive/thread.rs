@@ -156,8 +156,11 @@ impl ArchiveThread {
             }
             ArchiveTask::TakeSnapshot => self.take_snapshot().await,
             ArchiveTask::ReadPiece { bytes } => {
-                let piece = self.snapshot.as_mut().and_then(|file| file.next_piece(bytes));
-                TaskResult::Piece(piece.unwrap_or_default())
+                let piece = self.snapshot.as_mut().map_or(Ok(None), |it| it.try_next_piece(bytes));
+                let piece =
+                    piece.inspect_err(|why| self.failed(RequestKind::Write, &why.to_string()));
+                // An empty piece abandons the checkpoint.
+                TaskResult::Piece(piece.ok().flatten().unwrap_or_default())
             }
             ArchiveTask::Objects { folder, after, before } => {
                 return self.list(&folder, &after, &before).await;
@@ -227,7 +230,7 @@ impl ArchiveThread {
     }
 
     async fn take_snapshot(&mut self) -> TaskResult {
-        // It fails only while the member has too many requests, or stops.
+        // It fails only while the member has too many requests, is damaged, or stops.
         let Ok(Reply::Export(state)) = self.parts.handle.admin(Order::Export).await else {
             return TaskResult::Failed;
         };
@@ -242,6 +245,10 @@ impl ArchiveThread {
         });
         // Without the SHA-256 of etcd's snapshots, which would be half the cost: each piece has a checksum.
         let file = export(Contents::of(&state));
+        if let Some(damage) = state.kv.damage() {
+            self.failed(RequestKind::Write, &damage.to_string());
+            return TaskResult::Failed;
+        }
         let info = SnapshotInfo {
             index: state.index,
             term: state.term,

@@ -57,7 +57,10 @@ impl Services {
     ) -> Result<KeepAliveCall, Status> {
         let context = &self.context;
         let begun = self.begin(Some(rpc), request, client);
-        context.check_call(request, Some(false)).inspect_err(|status| begun.done.end(status))?;
+        context
+            .check_call(request, Some(false))
+            .and_then(|()| context.refuse_if_damaged(&RPCS[rpc]))
+            .inspect_err(|status| begun.done.end(status))?;
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
         let metadata = MetadataMap::from_headers(request.headers().clone());

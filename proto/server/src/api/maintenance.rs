@@ -5,6 +5,7 @@ use crate::telemetry::audit::CallRecord;
 use crate::telemetry::health;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
+use keel_core::mvcc::{DamagedChunk, KvView};
 use keel_core::state::Checkpoint;
 use keel_core::{HealthCause, NodeId, Order, Reply};
 use keel_host::yield_now;
@@ -115,6 +116,7 @@ impl pb::MaintenanceService for ServiceContext {
         let begun = self.info.timing.now();
         let _under_way = self.metrics.defragments();
         self.handle.defragment().await.map_err(refusal::status)?;
+        check_intact(&self.handle.latest().kv)?;
         self.metrics.defragmented(self.info.timing.since(begun));
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
@@ -212,6 +214,7 @@ impl ServiceContext {
     pub(crate) async fn hash_kv_at(&self, revision: i64) -> Result<keel_core::mvcc::Hash, Status> {
         let begun = self.info.timing.now();
         let view = self.handle.latest();
+        check_intact(&view.kv)?;
         let mut hasher = match view.kv.hasher(revision).map_err(refusal::status)? {
             Ok(hash) => return Ok(hash),
             Err(hasher) => hasher,
@@ -220,9 +223,18 @@ impl ServiceContext {
         while !hasher.step(HASH_STEP) {
             yield_now().await;
         }
+        check_intact(&view.kv)?;
         self.metrics.hash_of_revision(self.info.timing.since(begun));
         Ok(hasher.hash())
     }
+}
+
+fn check_intact(kv: &KvView) -> Result<(), Status> {
+    kv.damage().map(data_loss).map_or(Ok(()), Err)
+}
+
+fn data_loss(damage: DamagedChunk) -> Status {
+    Status::data_loss(format!("etcdserver: {damage}; use another member, and repair this one"))
 }
 
 fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
@@ -260,7 +272,7 @@ impl SnapshotStream {
 
     /// Does a bounded piece of work. Returns a message once it is complete, and `None` after the
     /// last.
-    fn step(&mut self) -> Poll<Option<Bytes>> {
+    fn step(&mut self) -> Poll<Option<Result<Bytes, DamagedChunk>>> {
         match &mut self.piece {
             Some((piece, summed)) if *summed < piece.len() => {
                 let end = piece.len().min(*summed + SUM_STEP);
@@ -272,16 +284,16 @@ impl SnapshotStream {
             Some(_) => {
                 let (piece, _) = self.piece.take().expect("there is a next part");
                 self.remaining -= piece.len() as u64;
-                Poll::Ready(Some(piece))
+                Poll::Ready(Some(Ok(piece)))
             }
-            None => match self.export.next_piece(SNAPSHOT_PIECE) {
+            None => match self.export.try_next_piece(SNAPSHOT_PIECE)? {
                 Some(piece) => {
                     self.piece = Some((piece, 0));
                     Poll::Pending
                 }
                 None => Poll::Ready(self.trailer.take().map(|trailer| {
                     (self.sent)();
-                    trailer.finish()
+                    Ok(trailer.finish())
                 })),
             },
         }
@@ -300,7 +312,9 @@ impl tokio_stream::Stream for SnapshotStream {
         }
         step.map(|blob| {
             let (remaining_bytes, version) = (self.remaining, self.version.to_owned());
-            Some(Ok(pb::SnapshotResponse { header: None, remaining_bytes, blob: blob?, version }))
+            let response =
+                |blob| pb::SnapshotResponse { header: None, remaining_bytes, blob, version };
+            Some(blob?.map(response).map_err(data_loss))
         })
     }
 }

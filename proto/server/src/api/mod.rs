@@ -348,8 +348,11 @@ impl Services {
         }
         let timing = &context.info.timing;
         let checked = context.check_call(&request, done.is_unary()).and_then(|()| {
-            let rpc = rpc.map(|at| &RPCS[at]).filter(|rpc| redirect::is_always_redirected(rpc));
-            rpc.map_or(Ok(()), |rpc| context.redirect(rpc, &request, &[]))
+            let Some(rpc) = rpc.map(|at| &RPCS[at]) else { return Ok(()) };
+            if redirect::is_always_redirected(rpc) {
+                context.redirect(rpc, &request, &[])?;
+            }
+            context.refuse_if_damaged(rpc)
         });
         let is_resumable_login =
             method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());

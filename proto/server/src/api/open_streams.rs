@@ -99,6 +99,11 @@ impl OpenStreams {
         streams.filter_map(|stream| stream.end.send(why.clone()).ok()).count()
     }
 
+    /// Ends the streams of all clients.
+    pub(super) fn end_all(&self, why: &Status) {
+        self.lock().streams.drain(..).for_each(|stream| drop(stream.end.send(why.clone())));
+    }
+
     /// Records whether there is a leader; the third check in a row without one ends streams.
     pub(super) fn record_leader_check(&self, led: bool) {
         let mut inner = self.lock();

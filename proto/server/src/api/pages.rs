@@ -5,8 +5,8 @@ use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::health;
 use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
 use http::{Method, Request, Response, StatusCode};
-use keel_core::NodeId;
 use keel_core::command::{AlarmKind, Keys, Range};
+use keel_core::{HealthCause, NodeId};
 use keel_wire::files::bbolt::storage_version;
 use keel_wire::messages::autopilot::STATUS_PATH;
 use percent_encoding::percent_decode_str;
@@ -220,7 +220,8 @@ impl ServiceContext {
             }
         }
         let serializable = query.is_serializable();
-        if !serializable && self.handle.status().leader == NodeId::NONE {
+        if !serializable && self.handle.status().leader == NodeId::NONE && !self.handle.is_damaged()
+        {
             return Some(String::from("RAFT NO LEADER"));
         }
         if !serializable && let Some(cause) = health::failure(self.handle.health()) {
@@ -268,6 +269,9 @@ impl ServiceContext {
                 let corrupt = |(_, kind): &(NodeId, AlarmKind)| *kind == AlarmKind::Corrupt;
                 if self.handle.latest().alarms.iter().any(corrupt) {
                     return Err(String::from("alarm activated: CORRUPT"));
+                }
+                if self.handle.is_damaged() {
+                    return Err(HealthCause::DataDamaged.to_string());
                 }
                 Ok(())
             }

@@ -120,6 +120,15 @@ impl ServiceContext {
         Err(Status::unavailable(NEVER_SENT))
     }
 
+    /// A damaged member only says how it is and who its peers are, whether or not the client can go elsewhere.
+    pub(super) fn refuse_if_damaged(&self, rpc: &Rpc) -> Result<(), Status> {
+        match (rpc.service, rpc.name) {
+            _ if !self.handle.is_damaged() => Ok(()),
+            (rpcs::HEALTH | rpcs::LOAD, _) | (_, "Status" | "MemberList") => Ok(()),
+            _ => Err(cannot_serve(self.handle.health())),
+        }
+    }
+
     pub(super) fn is_redirecting(&self) -> bool {
         self.redirects_clients && self.handle.redirects()
     }
@@ -141,15 +150,18 @@ impl Services {
     /// again, at growing intervals: their clients may have had bad luck, or have no other endpoint.
     pub(crate) async fn redirect_streams(&self, clock: impl Time, election: Duration) {
         let context = &self.context;
-        if !context.redirects_clients {
-            return;
-        }
         loop {
             context.handle.until_streams_must_end().await;
             let since = clock.now();
             while context.handle.health().ends_streams() {
-                let ended = context.open_streams.redirect(&cannot_serve(context.handle.health()));
-                context.metrics.redirected("stream", ended);
+                let health = context.handle.health();
+                if context.redirects_clients {
+                    let ended = context.open_streams.redirect(&cannot_serve(health));
+                    context.metrics.redirected("stream", ended);
+                }
+                if health.is_damaged() {
+                    context.open_streams.end_all(&cannot_serve(health));
+                }
                 clock
                     .sleep((clock.now().since(since) / 4).clamp(election / 10, election * 2))
                     .await;

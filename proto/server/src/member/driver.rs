@@ -6,7 +6,10 @@
 //! before it waits, and ends the process when a disk operation fails.
 
 mod files;
+mod scrub;
 mod snapshots;
+
+pub(super) use scrub::Scrubber;
 
 use super::archive::ArchiveTurn;
 use super::autopilot::PeerHost;
@@ -67,6 +70,8 @@ pub(super) struct Driver<H, D> {
     pub(super) notes: Notes,
     /// Logs changes of the node's health.
     pub(super) health_log: HealthLog,
+    /// Looks for damage in the state files.
+    pub(super) scrubber: Scrubber,
     /// Requests of services.
     pub(super) inbox: mpsc::Receiver<DriverCall>,
     /// Requests that need no log entry, and so do not wait behind writes.
@@ -170,6 +175,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// Carries out the node's outputs. Returns when the loop must continue at the latest, or
     /// `Break` at its end.
     fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
+        self.look_for_damage();
         self.drain();
         while self.admit_waiting_writes() {
             self.drain();

@@ -5,7 +5,7 @@ use super::autopilot::{PeerHost, Pilot};
 use super::collector::Collector;
 use super::config::CompactionPace;
 use super::deferred::DeferredInputs;
-use super::driver::{Driver, ShutdownPhase};
+use super::driver::{Driver, Scrubber, ShutdownPhase};
 use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::peers::PeerServices;
@@ -158,6 +158,7 @@ impl Engine {
         )
         .with_logger(logger.clone());
         let driver = Driver {
+            scrubber: Scrubber::new(config, logger, &metrics),
             deferred: DeferredInputs::default(),
             receptions: Receptions::new(config.authentication.passwords),
             publisher: StatePublisher::new(shared, node.status(), hubs),

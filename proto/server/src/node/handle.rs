@@ -208,6 +208,11 @@ impl Handle {
         self.shared.health.redirects()
     }
 
+    /// [`MemberHealth::is_damaged`], without a lock while the member is healthy.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.redirects() && self.health().is_damaged()
+    }
+
     /// Waits for [`MemberHealth::ends_streams`].
     pub(crate) async fn until_streams_must_end(&self) {
         let _closed = self.shared.health.end_of_streams().await;

@@ -4,6 +4,7 @@
 use super::headers::PeerIdentity;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use keel_core::mvcc::{DamagedChunk, KvView};
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
 use keel_core::state::{Checkpoint, StateEncoder, TRANSFER_VERSION};
@@ -18,7 +19,7 @@ use prost::Message as _;
 use std::convert::Infallible;
 use std::iter::Flatten;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
@@ -41,7 +42,7 @@ const NATIVE_TURN: usize = 256 * 1024;
 /// Records that are read between two yields: see `runtime/yielding.rs`.
 const STEP: usize = 64;
 
-/// A snapshot to be sent, as the body of a request.
+/// A snapshot to be sent, as the body of a request. It ends early if its store is [damaged](KvView::damage).
 #[derive(Debug)]
 pub struct SnapshotBody {
     head: Option<Bytes>,
@@ -133,6 +134,28 @@ impl HttpBody for SnapshotBody {
     fn size_hint(&self) -> SizeHint {
         // etcd sends it chunked, without a length.
         SizeHint::default()
+    }
+}
+
+/// A snapshot that fails, and so breaks its connection, if its store turns out to be damaged. etcd would
+/// install a database that merely ends early.
+pub(crate) struct VerifiedSnapshot {
+    pub(crate) body: SnapshotBody,
+    pub(crate) source: KvView,
+}
+
+impl HttpBody for VerifiedSnapshot {
+    type Data = Bytes;
+    type Error = DamagedChunk;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, DamagedChunk>>> {
+        Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            Some(Ok(frame)) => Some(Ok(frame)),
+            None => self.source.damage().map(Err),
+        })
     }
 }
 

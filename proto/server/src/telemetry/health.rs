@@ -26,6 +26,9 @@ pub(crate) fn summary(health: MemberHealth) -> String {
 
 fn advice(cause: HealthCause) -> &'static str {
     match cause {
+        HealthCause::DataDamaged => {
+            "check the disk, and restart it with --self-repair; without peers use `etcdutl snapshot salvage`"
+        }
         HealthCause::DiskFull => "free space on it or enlarge it, which needs no restart",
         HealthCause::DiskStalled => "check the volume, and stop no other member meanwhile",
         HealthCause::NoLeader => "check that the other members run and can be reached",
@@ -64,7 +67,7 @@ pub(crate) mod tests {
     fn neither_slowness_nor_an_election_fails_a_check() {
         let failing = HealthCause::ALL.iter().filter_map(|it| failure(health(Some(*it), false)));
         let failing: Vec<_> = failing.map(HealthCause::name).collect();
-        assert_eq!(failing, ["disk_full", "disk_stalled", "leader_unreachable"]);
+        assert_eq!(failing, ["data_damaged", "disk_full", "disk_stalled", "leader_unreachable"]);
         let fails_with_redirects = |cause| failure(health(Some(cause), true)).is_some();
         assert!(fails_with_redirects(HealthCause::Lagging));
         assert!(fails_with_redirects(HealthCause::NoLeader));

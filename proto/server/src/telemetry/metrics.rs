@@ -433,6 +433,14 @@ impl Metrics {
         self.0.maintenance.defragmented(took);
     }
 
+    pub(crate) fn scrubbed(&self, bytes: usize) {
+        self.0.maintenance.scrubbed(bytes);
+    }
+
+    pub(crate) fn found_damaged_file(&self) {
+        self.0.maintenance.found_damaged_file();
+    }
+
     /// Reports a defragmentation until the returned value is dropped.
     #[must_use]
     pub(crate) fn defragments(&self) -> InProgress {

@@ -98,7 +98,8 @@ async fn restore(
     import: (Import, Pace),
 ) -> Result<Restored, FileError> {
     let records = backend.records()?.map(|record| Ok(record?));
-    let store = add(import, records, (0, backend.compacted()?), raise, spill).await?;
+    let revisions = (0, backend.finished_compaction()?.unwrap_or(-1), backend.compacted()?);
+    let store = add(import, records, revisions, raise, spill).await?;
     Ok(Restored {
         index: backend.index()?,
         term: backend.term()?,
@@ -138,9 +139,12 @@ pub async fn raised(
     raise: u64,
     spill: &mut dyn Spill,
 ) -> Result<Checkpoint, FileError> {
-    let records = state.kv.records().map(|it| Ok((it.revision, it.tombstone, it.record)));
+    let records = state.kv.verified_records().map(|stored| {
+        let stored = stored.map_err(|damage| damage.to_string())?;
+        Ok((stored.revision, stored.tombstone, stored.record))
+    });
     let (revision, compacted) = (state.kv.revision(), state.kv.compacted());
-    let revisions = (revision, compacted);
+    let revisions = (revision, compacted, compacted);
     let store = add((Import::new(), ALONE), records, revisions, raise, spill).await?;
     Ok(Checkpoint { kv: store.view(), ..state.clone() })
 }
@@ -149,7 +153,7 @@ pub async fn raised(
 async fn add(
     (mut import, pace): (Import, Pace),
     records: impl Iterator<Item = Result<(Revision, bool, impl AsRef<[u8]>), FileError>>,
-    (mut last, mut compacted): (i64, i64),
+    (mut last, finished, mut compacted): (i64, i64, i64),
     raise: u64,
     spill: &mut dyn Spill,
 ) -> Result<Store, FileError> {
@@ -172,7 +176,7 @@ async fn add(
         let mark = Revision { main: compacted, sub: 0 };
         import.push(mark, false, &[])?;
     }
-    Ok(import.finish(1, compacted))
+    Ok(import.finish_compacting(1, finished, compacted))
 }
 
 /// Moves full chunks from the heap into the spill.

@@ -2,7 +2,7 @@
 
 use super::{LinkContext, SILENCE_TIMEOUT};
 use crate::Metrics;
-use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, restored};
+use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, VerifiedSnapshot, restored};
 use crate::peer::{DatabasePart, PeerInput, headers};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -47,12 +47,13 @@ async fn post<H: Host>(
     let mut connection =
         way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??;
     let is_native = way.time().within(SILENCE_TIMEOUT, takes_native(&mut connection)).await??;
-    let sending = if is_native {
+    let body = if is_native {
         SnapshotBody::native(&way.me, way.peer, message, state)
     } else {
         check_names(&state.auth).map_err(io::Error::other)?;
         SnapshotBody::prepare(&way.me, way.peer, message, state).await
     };
+    let sending = VerifiedSnapshot { body, source: state.kv.clone() };
     let mut headers = way.me.request_headers(way.peer);
     let kind = HeaderValue::from_static("application/octet-stream");
     headers.insert(header::CONTENT_TYPE, kind);

@@ -1,7 +1,7 @@
-//! How long maintenance of the whole state takes.
+//! How long maintenance of the whole state takes, and what the scrub finds.
 
 use super::{InProgress, histogram};
-use prometheus::{Histogram, IntGauge, Opts, Registry};
+use prometheus::{Histogram, IntCounter, IntGauge, Opts, Registry};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -11,6 +11,8 @@ pub(super) struct MaintenanceDurations {
     snapshot: Histogram,
     defragmentation: Histogram,
     defragmenting: IntGauge,
+    scrubbed_bytes: IntCounter,
+    damaged_files: IntCounter,
 }
 
 impl MaintenanceDurations {
@@ -50,6 +52,18 @@ impl MaintenanceDurations {
                 "etcd_disk_defrag_inflight",
                 "1 while this member defragments on request. It goes on serving meanwhile."
             ),
+            scrubbed_bytes: metric!(
+                registry,
+                IntCounter,
+                "keel_scrub_read_bytes_total",
+                "Bytes of state files that the scrub has verified."
+            ),
+            damaged_files: metric!(
+                registry,
+                IntCounter,
+                "keel_scrub_damaged_files_total",
+                "State files in which the scrub has found damage."
+            ),
         }
     }
 
@@ -67,6 +81,14 @@ impl MaintenanceDurations {
 
     pub(super) fn defragmented(&self, took: Duration) {
         self.defragmentation.observe(took.as_secs_f64());
+    }
+
+    pub(super) fn scrubbed(&self, bytes: usize) {
+        self.scrubbed_bytes.inc_by(bytes as u64);
+    }
+
+    pub(super) fn found_damaged_file(&self) {
+        self.damaged_files.inc();
     }
 
     pub(super) fn defragments(&self) -> InProgress {

@@ -118,9 +118,21 @@ impl Contents {
         }
     }
 
-    /// All of etcd's buckets, ordered by name. Empty ones are included.
+    /// All of etcd's buckets, ordered by name. Empty ones are included. Unlike an [export](super::export), they
+    /// do not verify the store's checksums.
     #[must_use]
     pub fn into_buckets(self) -> Vec<Bucket> {
+        let kv = self.kv.clone();
+        self.buckets_with(history(move || kv.records()))
+    }
+
+    /// The same, but the keys end before a damaged chunk. The caller has to ask the store whether they have.
+    pub(super) fn into_verified_buckets(self) -> Vec<Bucket> {
+        let kv = self.kv.clone();
+        self.buckets_with(history(move || kv.verified_records().map_while(Result::ok)))
+    }
+
+    fn buckets_with(self, history: Bucket) -> Vec<Bucket> {
         let meta = self.meta();
         let alarms = self.alarms.iter().map(|(member, kind)| (alarm_key(*member, *kind), EMPTY));
         let members = self.cluster.members.iter();
@@ -132,7 +144,7 @@ impl Contents {
             listed("authRoles", self.auth.roles().iter().map(role_item).collect()),
             listed("authUsers", self.auth.users().iter().map(user_item).collect()),
             listed("cluster", cluster(&self.cluster.version, self.downgrade.as_ref())),
-            history(self.kv),
+            history,
             leases(self.leases),
             listed("members", members.collect()),
             listed("members_removed", removed.collect()),
@@ -198,10 +210,12 @@ fn listed(name: &'static str, mut items: Vec<(Bytes, Bytes)>) -> Bucket {
     Bucket { name: Bytes::from_static(name.as_bytes()), items: Box::new(run) }
 }
 
-fn history(kv: mvcc::KvView) -> Bucket {
+fn history<I>(records: impl Fn() -> I + Send + 'static) -> Bucket
+where
+    I: Iterator<Item = mvcc::Stored> + Send + 'static,
+{
     let run = move || -> Items {
-        let records = kv.records();
-        Box::new(records.map(|one| (revision_key(one.revision, one.tombstone), one.record)))
+        Box::new(records().map(|one| (revision_key(one.revision, one.tombstone), one.record)))
     };
     Bucket { name: Bytes::from_static(b"key"), items: Box::new(run) }
 }

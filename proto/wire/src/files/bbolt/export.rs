@@ -11,6 +11,7 @@ use super::contents::{Bucket, Contents, Items};
 use super::load::{FinishedTree, PageSink, TreeBuilder};
 use super::page::{ELEMENT, FREELIST, HEADER, Header, META, Meta, PAGE};
 use bytes::{BufMut, Bytes, BytesMut};
+use keel_core::mvcc::{DamagedChunk, KvView};
 
 /// The first page of the buckets: two metas and the freelist precede it.
 const FIRST: u64 = 3;
@@ -20,7 +21,8 @@ const FREE: u64 = 2;
 /// Begins to write a member's state as an etcd database.
 #[must_use]
 pub fn survey(contents: Contents) -> Survey {
-    Survey::new(contents.into_buckets())
+    let source = Some(contents.kv.clone());
+    Survey { source, ..Survey::new(contents.into_verified_buckets()) }
 }
 
 /// Writes a member's state as an etcd database; the survey is done at once.
@@ -36,19 +38,23 @@ pub fn export(contents: Contents) -> Export {
 pub struct Survey {
     run: Run,
     root: Option<u64>,
+    /// The store from which the keys come, if they do.
+    source: Option<KvView>,
 }
 
 impl Survey {
     /// Begins with buckets ordered by name.
     #[must_use]
     pub fn new(buckets: Vec<Bucket>) -> Survey {
-        Survey { run: Run::new(buckets, PageSink::counted(FIRST)), root: None }
+        Survey { run: Run::new(buckets, PageSink::counted(FIRST)), root: None, source: None }
     }
 
-    /// Measures up to `items` more items. Returns whether the survey is complete.
+    /// Measures up to `items` more items, fewer if they are large. Returns whether the survey is complete.
     pub fn step(&mut self, items: usize) -> bool {
+        // The values of a store are read, to verify them.
+        let last_page = self.run.sheets.next().saturating_add(items as u64);
         for _ in 0..items {
-            if self.root.is_some() {
+            if self.root.is_some() || self.run.sheets.next() > last_page {
                 break;
             }
             self.root = self.run.step();
@@ -64,7 +70,7 @@ impl Survey {
         let run = Run::new(self.run.buckets, PageSink::kept(FIRST));
         let head = head(root, high_water);
         let (head, left, buffer) = (head.freeze(), Bytes::new(), BytesMut::new());
-        Export { run, root, high_water, done: false, head, left, buffer }
+        Export { run, source: self.source, root, high_water, done: false, head, left, buffer }
     }
 }
 
@@ -72,6 +78,7 @@ impl Survey {
 #[derive(Debug)]
 pub struct Export {
     run: Run,
+    source: Option<KvView>,
     root: u64,
     high_water: u64,
     done: bool,
@@ -93,38 +100,53 @@ impl Export {
 
     /// The next `max` bytes of the file, fewer only at its end, and then `None`. The work of a call
     /// is bounded by `max` and one page, whatever the size of the file.
-    pub fn next_piece(&mut self, max: usize) -> Option<Bytes> {
+    ///
+    /// # Errors
+    /// The store is damaged. The file is then incomplete, and must not be used.
+    pub fn try_next_piece(&mut self, max: usize) -> Result<Option<Bytes>, DamagedChunk> {
+        self.check_source()?;
         assert!(max > 0, "a piece holds at least a byte");
         if !self.buffer.try_reclaim(max) {
             self.buffer = BytesMut::with_capacity(max);
         }
         while self.buffer.len() < max {
-            let Some(mut slice) = self.next_slice() else { break };
+            let Some(mut slice) = self.next_slice()? else { break };
             let room = max - self.buffer.len();
             if slice.len() > room {
                 self.left = slice.split_off(room);
             }
             self.buffer.put_slice(&slice);
         }
-        (!self.buffer.is_empty()).then(|| self.buffer.split().freeze())
+        Ok((!self.buffer.is_empty()).then(|| self.buffer.split().freeze()))
+    }
+
+    /// Like [`try_next_piece`](Export::try_next_piece), but damage only ends the file before its length.
+    pub fn next_piece(&mut self, max: usize) -> Option<Bytes> {
+        self.try_next_piece(max).ok()?
+    }
+
+    fn check_source(&self) -> Result<(), DamagedChunk> {
+        self.source.as_ref().and_then(KvView::damage).map_or(Ok(()), Err)
     }
 
     /// The next bytes, of any number.
-    fn next_slice(&mut self) -> Option<Bytes> {
+    fn next_slice(&mut self) -> Result<Option<Bytes>, DamagedChunk> {
         if !self.head.is_empty() {
-            return Some(std::mem::take(&mut self.head));
+            return Ok(Some(std::mem::take(&mut self.head)));
         }
         if !self.left.is_empty() {
-            return Some(std::mem::take(&mut self.left));
+            return Ok(Some(std::mem::take(&mut self.left)));
         }
         loop {
             if let Some(slice) = self.run.sheets.take() {
-                return Some(slice);
+                return Ok(Some(slice));
             }
             if self.done {
-                return None;
+                return Ok(None);
             }
-            if let Some(root) = self.run.step() {
+            let root = self.run.step();
+            self.check_source()?;
+            if let Some(root) = root {
                 let same = (root, self.run.sheets.next()) == (self.root, self.high_water);
                 assert!(same, "the second run through the buckets gave other items");
                 self.done = true;

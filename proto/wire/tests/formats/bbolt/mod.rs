@@ -7,6 +7,7 @@ use bytes::Bytes;
 use check::check;
 use keel_core::command::{AlarmKind, Keys};
 use keel_core::members::Cluster;
+use keel_core::mvcc::{Chunk, Store};
 use keel_core::{Index, LeaseId, NodeId, Revision, Term};
 use keel_wire::files::bbolt::{
     Backend, Bucket, Contents, Db, Export, Items, Survey, Trailer, export, strip,
@@ -407,4 +408,14 @@ fn a_name_that_no_database_can_hold_is_found_before_the_export() {
     let auth = Arc::new(with_role(32_768));
     assert_eq!(check_names(&auth), Ok(()));
     check(&file(export(Contents { auth, ..sample::contents(0, -1) }), 32_768));
+}
+
+#[test]
+fn an_export_fails_at_a_damaged_chunk_without_decoding_it() {
+    let mut store = Store::from_records(sample::records(200), 1, -1).unwrap();
+    let chunk = store.chunk(1).unwrap();
+    store.adopt(&Chunk { bytes: vec![0; chunk.bytes.len()].into(), ..chunk });
+    let mut file = export(Contents { kv: store.view(), ..sample::contents(0, -1) });
+    assert!(file.try_next_piece(4096).is_err());
+    assert!(store.view().damage().is_some());
 }
