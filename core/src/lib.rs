@@ -52,6 +52,8 @@ pub mod planner;
 pub mod raft;
 pub mod recording;
 pub mod rng;
+#[doc(hidden)]
+pub mod startup;
 pub mod state;
 pub mod steps;
 pub mod types;

@@ -40,8 +40,8 @@ use keel_host::{Failure, FailureKind, Logger, Stop};
 use keel_process::executor;
 use keel_server::telemetry::metrics::Process;
 use keel_server::{self, Handle, Metrics, Ready, ServerParts, lifecycle_log};
+use keel_storage::claim_etcd_files;
 use keel_storage::disk::MapDisk;
-use keel_storage::take_over_etcd_files;
 use keel_storage::{DataDir, LockWait};
 use rustix::process::{Resource, getrlimit};
 use std::sync::Arc;
@@ -265,7 +265,7 @@ impl EmbeddedParts {
     async fn serve(self, config: &Arc<keel_server::Config>) -> Result<(), Failure> {
         let EmbeddedParts { logger, stop, cut, ready, started } = self;
         let dir = DataDir::for_server(&config.data_dir, LockWait::Short, &logger)?;
-        take_over_etcd_files(dir.path(), None, LockWait::Short, &logger, true).await?;
+        claim_etcd_files(dir.path(), None, LockWait::Short, &logger)?;
         let metrics = Metrics::new();
         metrics.register(Process::default());
         let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());

@@ -98,9 +98,8 @@ fn a_restored_state_does_not_take_the_old_log() {
         assert!(error.contains("a log lies in the data directory"), "{error}");
         assert!(files_in(&logs) == old, "the old log was changed");
 
-        // What the message says.
+        // An empty directory gets the restored log.
         fs::remove_dir_all(&logs).expect("it is there");
-        fs::rename(logs.with_file_name("data/member/log"), &logs).expect("it is there");
         server.revive().await.expect("it has its own log");
         assert!(has_the_key(&server));
     });

@@ -5,6 +5,7 @@ mod damage;
 mod flags;
 mod foreign_programs;
 mod full_disk;
+mod import_space;
 mod limits;
 mod locks;
 mod pages;

@@ -5,6 +5,7 @@ use crate::restore::{get, hash, hashkv, run};
 use crate::{fixtures, utl};
 use bytes::Bytes;
 use keel_load::process::{Launch, Server, free_addr};
+use keel_storage::{EtcdDir, LockWait, import_etcd_files};
 use keel_testing::calls::{put_request, retry};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -90,6 +91,31 @@ fn without_the_way_back_it_goes_on_where_etcd_stopped_and_keeps_the_originals() 
         let kept = listing(&dir.join("data/member.etcd-1"));
         assert_eq!(strip(kept, "member.etcd-1"), strip(originals, "member"));
         assert!(!dir.join("data/import.tmp").exists());
+    });
+}
+
+#[test]
+fn a_program_may_import_before_a_server_starts() {
+    run(async |dir| {
+        let (data, logger) = (dir.join("data"), keel_host::Logger::silent());
+        fixtures::data_dir_with(&data, &plain(), &puts(20), 20);
+        let expected = hashkv(dir, "data");
+        import_etcd_files(&data, None, LockWait::Short, &logger).await.expect("it is intact");
+        assert!(data.join("member.etcd-1/snap/db").exists());
+        let server = started(dir).await;
+        assert_eq!(hash(&server.addr).await, expected);
+        assert!(!EtcdDir::of(&data, None).is_there());
+    });
+}
+
+#[test]
+fn an_import_that_fails_leaves_nothing() {
+    run(async |dir| {
+        fixtures::data_dir_with(&dir.join("data"), &plain(), &[Bytes::from_static(&[0xff; 9])], 1);
+        let before = listing(&dir.join("data/member"));
+        let error = refused(dir).await;
+        assert!(error.contains("in the log"), "{error}");
+        assert!(listing(&dir.join("data/member")) == before, "{error}");
     });
 }
 

@@ -8,6 +8,7 @@
 
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
+use crate::startup::{Evidence, Past};
 use crate::types::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -81,16 +82,15 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
         it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
     });
     // The leader has enough to do.
-    if let Some((url, source)) = sources.max_by_key(|(_, it)| (it.leader != it.id, it.applied)) {
-        return Admission::Join {
-            from: url.clone(),
-            source: source.id,
-            cluster: source.cluster.id,
-        };
-    }
-    let decided = match survey.running().next() {
-        Some(_) => repair(survey),
-        None => founding(survey, may_found_alone).map(Admission::Found),
+    let source = sources.max_by_key(|(_, it)| (it.leader != it.id, it.applied));
+    let decided = match (Evidence::of_survey(survey, source.is_some()).past(), source) {
+        (Past::New, Some((url, it))) => {
+            Ok(Admission::Join { from: url.clone(), source: it.id, cluster: it.cluster.id })
+        }
+        (Past::Wiped, _) => repair(survey),
+        _ if !survey.own().declared.contains(&survey.me) => Err(Wait::Undeclared),
+        (Past::Unknown(silent), _) => Err(Wait::Silent(silent)),
+        (Past::New, None) => founding(survey, may_found_alone).map(Admission::Found),
     };
     decided.unwrap_or_else(Admission::Wait)
 }
@@ -119,14 +119,6 @@ fn repair(survey: &Survey) -> Result<Admission, Wait> {
 
 fn founding(survey: &Survey, may_found_alone: bool) -> Result<Founding, Wait> {
     let declared = &survey.own().declared;
-    if !declared.contains(&survey.me) {
-        return Err(Wait::Undeclared);
-    }
-    let silent = declared.iter().filter(|url| !survey.reports.contains_key(*url));
-    let silent: Vec<String> = silent.cloned().collect();
-    if !silent.is_empty() && !mutant!(SilenceMeansNew) {
-        return Err(Wait::Silent(silent));
-    }
     let mut founding = Founding { members: BTreeMap::new(), served: None };
     for (url, report) in &survey.reports {
         let MemberStage::Empty { id, has_served, is_fetching: false } = report.stage else {

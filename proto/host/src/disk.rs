@@ -6,7 +6,9 @@ use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
 use keel_core::mvcc::ReadAhead;
-use keel_core::{Plan, Planner};
+use keel_core::startup::Transition;
+use keel_core::state::Checkpoint;
+use keel_core::{Mark, Plan, Planner, Write};
 use keel_wire::files::{MemorySpill, Spill};
 use std::fmt;
 use std::fs;
@@ -181,6 +183,12 @@ pub trait Disk: 'static {
         Err(DiskFailure { action: "write", path: String::from("the autopilot's note"), source })
     }
 
+    /// A failpoint before each action of a start, at which a simulated machine can lose its power.
+    #[doc(hidden)]
+    fn before_transition(&mut self, _transition: Transition) -> Result<(), DiskFailure> {
+        Ok(())
+    }
+
     /// etcd's files in the same directory; `None` if the disk has no place for them.
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
         None
@@ -289,6 +297,10 @@ impl Disk for Box<dyn PolledDisk> {
         (**self).set_autopilot_note(text)
     }
 
+    fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure> {
+        (**self).before_transition(transition)
+    }
+
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
         (**self).etcd_files()
     }
@@ -324,8 +336,12 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
             return check_complete(planner);
         }
         let end = disk.done().await;
-        end.result?;
         plans -= 1;
+        if end.result.is_err() && plans > 0 {
+            // The caller may remove the files, so the other lane must be idle.
+            disk.done().await;
+        }
+        end.result?;
         planner.done(end.plan);
     }
 }
@@ -335,6 +351,22 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
 pub fn check_complete(planner: &Planner) -> Result<(), DiskFailure> {
     let Some(source) = planner.damage().map(io::Error::other) else { return Ok(()) };
     Err(DiskFailure { action: "write", path: String::from("a checkpoint"), source })
+}
+
+/// Writes a member's first state and log, with the planner of an empty disk.
+#[doc(hidden)]
+pub async fn install<D: Disk>(
+    disk: &mut D,
+    mut planner: Planner,
+    write: Write,
+    state: Option<Arc<Checkpoint>>,
+) -> Result<(), DiskFailure> {
+    // The entries of the write follow the checkpoint.
+    if let Some(state) = state {
+        planner.store(Mark(1), state);
+    }
+    planner.persist(Mark(1), write);
+    carry_out(disk, &mut planner).await
 }
 
 /// How log records reach the page cache before `fdatasync`, unless io_uring writes them past it. Each is

@@ -46,6 +46,12 @@ pub trait EtcdFiles: fmt::Debug + Send + Sync {
     /// Whether that stand-in is there.
     fn is_barred(&self) -> bool;
 
+    /// Keeps the files, which are about to be removed, under other names. Returns where, if there is such a place.
+    #[doc(hidden)]
+    fn back_up(&self) -> Result<Option<String>, DiskFailure> {
+        Ok(None)
+    }
+
     /// Runs a job beside the caller. The jobs of one lane run in order.
     fn spawn(&self, lane: Lane, job: DiskJob);
 }

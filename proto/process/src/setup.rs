@@ -10,7 +10,6 @@ mod rotation;
 pub use audit_log::start_audit_log;
 
 use crate::clock::SystemClock;
-use crate::clock::executor;
 use crate::memory_lock::stay_resident;
 use crate::ports;
 use crate::{InitDaemon, entropy};
@@ -19,8 +18,8 @@ use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
 use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput};
 use keel_server::{Config, lifecycle_log};
+use keel_storage::claim_etcd_files;
 use keel_storage::disk::name_unreadable_files;
-use keel_storage::take_over_etcd_files;
 use keel_storage::{DataDir, LockWait};
 use queue::QueuedSink;
 use rotation::{RotatingFile, RotatingSink};
@@ -89,13 +88,7 @@ impl ServerSetup {
         // no timeout.
         wait_for_ports(ports, &logger)?;
         let mut dir = DataDir::wait_for(&config.data_dir, &logger)?;
-        executor()?.block_on(take_over_etcd_files(
-            dir.path(),
-            config.wal_dir.as_deref(),
-            LockWait::Unlimited,
-            &logger,
-            config.way_back != Some(keel_server::config::WayBackSetting::Off),
-        ))?;
+        claim_etcd_files(dir.path(), config.wal_dir.as_deref(), LockWait::Unlimited, &logger)?;
         if let Some(logs) = &config.wal_dir {
             dir = dir.with_server_logs(logs)?;
         }

@@ -2,7 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod autopilot_note;
-mod change;
+pub(crate) mod change;
 mod identity;
 mod layout;
 #[cfg(target_os = "linux")]
@@ -10,6 +10,7 @@ mod server;
 mod stand_ins;
 #[cfg(all(test, target_os = "linux"))]
 mod tests;
+pub(crate) mod volume;
 
 #[cfg(target_os = "linux")]
 pub(crate) use layout::segments_in;
@@ -75,6 +76,15 @@ impl DataDir {
         self.locks.push(lock("--wal-dir", path)?);
         self.log_dir = Some(path.to_path_buf());
         Ok(self)
+    }
+
+    /// A directory whose locks the caller holds.
+    pub(crate) fn borrowed(path: &Path, logs: Option<&Path>) -> DataDir {
+        DataDir {
+            path: path.to_path_buf(),
+            log_dir: logs.map(Path::to_path_buf),
+            locks: Vec::new(),
+        }
     }
 
     /// The log's directory, if it is a separate one.

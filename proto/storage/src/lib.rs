@@ -33,10 +33,13 @@ pub use etcd_dir::EtcdDir;
 
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
+        mod compat;
         pub mod disk;
         mod import;
 
         pub use data_dir::LockWait;
-        pub use import::{import_etcd_files, take_over_etcd_files};
+        #[doc(hidden)]
+        pub use import::claim_etcd_files;
+        pub use compat::{import_etcd_files, take_over_etcd_files};
     }
 }

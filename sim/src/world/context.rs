@@ -4,6 +4,7 @@ use super::Leak;
 use super::addresses::Addresses;
 use super::capture::Captures;
 use super::links::Links;
+use super::machine::Machine;
 use super::tcp::Network;
 use crate::availability::Monitor;
 use crate::coverage::{Coverage, CoveragePoint};
@@ -19,6 +20,7 @@ use crate::trace::Trace;
 use crate::walk::Timeline;
 use keel_core::command::AlarmKind;
 use keel_core::members::Cluster;
+use keel_core::startup::Transition;
 use keel_core::{Batch, Instant, NodeId, View};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -28,6 +30,9 @@ use std::time::Duration;
 const STEPS: u32 = 50;
 /// The same with the autopilot, whose runs are long and have few requests.
 const AUTOPILOT_STEPS: u32 = 10;
+
+/// Decides whether a machine loses its power at a transition of its start. It is switched on again at once.
+type StartProbe = Box<dyn FnMut(&Machine, Transition) -> bool>;
 
 /// The data of one run, which has a single thread.
 pub(super) struct RunContext {
@@ -55,6 +60,7 @@ pub(super) struct RunContext {
     pub(super) captures: Option<RefCell<Captures>>,
     pub(super) network: RefCell<Network>,
     pub(super) addresses: RefCell<Addresses>,
+    pub(super) start_probe: RefCell<Option<StartProbe>>,
     event_log: RefCell<Vec<String>>,
     reached_points: RefCell<Coverage>,
     trace: Cell<Trace>,
@@ -89,6 +95,7 @@ impl RunContext {
             captures: filmed.then(RefCell::default),
             network: RefCell::new(Network::new(Links::new(&scenario.knobs, step(scenario)))),
             addresses: RefCell::new(Addresses::new(scenario.knobs.machines() + 1)),
+            start_probe: RefCell::default(),
             event_log: RefCell::default(),
             reached_points: RefCell::default(),
             trace: Cell::default(),

@@ -10,6 +10,7 @@ use crate::invariants::Violation;
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::startup::Transition;
 use keel_host::disk::UncachedRead;
 use keel_host::etcd_files::EtcdFiles;
 use keel_storage::disk::{Completion, Disk, DiskFailure};
@@ -252,6 +253,16 @@ impl Disk for WorldDisk {
             return Err(DiskFailure { action: "write", path: String::from("note"), source });
         }
         Ok(())
+    }
+
+    fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure> {
+        let mut probe = self.context.start_probe.borrow_mut();
+        if !probe.as_mut().is_some_and(|kills| kills(&self.machine, transition)) {
+            return Ok(());
+        }
+        self.context.log_event(&format!("{} gets to {transition:?}", self.machine.name()));
+        self.machine.tripped.set(true);
+        Err(keel_host::disk::after_a_failure())
     }
 
     fn queued(&self) -> Duration {

@@ -342,3 +342,6 @@ impl World {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

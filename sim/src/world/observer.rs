@@ -38,6 +38,9 @@ impl World {
             self.context.count_reached(CoveragePoint::PowerLostAtWork);
             self.context.log_event(&format!("{} loses its power", machine.name()));
             self.end_process(machine, true);
+            if self.context.start_probe.borrow().is_some() {
+                self.start(machine);
+            }
         }
     }
 

@@ -14,8 +14,7 @@ use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
 use super::write_gate::WriteGate;
 use super::{
-    Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, initial_state,
-    lifecycle_log,
+    Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, boot, lifecycle_log,
 };
 use crate::node::LeaderClient;
 use crate::peer::headers::PeerIdentity;
@@ -74,12 +73,8 @@ impl Engine {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
-        let (state, way_back) = match pilot {
-            Some(pilot) => Box::pin(pilot.load(config, &mut disk)).await?,
-            None => {
-                initial_state::load(config, &host.runtime, &host.runtime, &mut disk, logger).await?
-            }
-        };
+        let load = boot::load(config, &host, pilot, &host.runtime, &mut disk, logger);
+        let (state, way_back) = Box::pin(load).await?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
             state;
         let way_back = way_back.map(|way_back| way_back.with_metrics(&metrics));

@@ -16,6 +16,12 @@ pub(super) enum AttemptError {
     Permanent(#[from] Failure),
 }
 
+impl From<String> for AttemptError {
+    fn from(why: String) -> AttemptError {
+        AttemptError::Transient(why)
+    }
+}
+
 impl From<io::Error> for AttemptError {
     fn from(error: io::Error) -> AttemptError {
         AttemptError::Transient(error.to_string())

@@ -1,15 +1,14 @@
 //! What a member must learn from the others before its first start.
 
-use super::config::{Config, InitialMembership};
+use super::config::Config;
 use super::failure::Failure;
-use super::peer_reports::MEMBERS_PATH;
-use crate::peer::headers;
+use super::peer_reports::ask_at;
 use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
+use keel_core::startup::same_urls;
 use keel_host::logger::Logger;
-use keel_host::{Host, Time, advertised_as_listed, check_same_urls, http1};
-use keel_wire::messages::members;
-use std::collections::{BTreeMap, BTreeSet};
+use keel_host::{Host, Time, advertised_as_listed, check_same_urls};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The timeout of a request to one member, as in etcd.
@@ -18,68 +17,15 @@ const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// between: the responding member may not know yet that this one was added.
 const TRIES: u32 = 10;
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The largest list of members, in bytes.
-pub(super) const LIST_MAX: usize = 4 * 1024 * 1024;
-
-/// A member's response about its cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct ClusterAnswer {
-    pub(crate) cluster: u64,
-    pub(crate) members: BTreeMap<NodeId, Member>,
-}
-
-/// What the flags say about the cluster of a member without data.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct InitialFlags<'a> {
-    pub(super) initial: InitialMembership,
-    pub(super) cluster: &'a Cluster,
-    /// This member's id in `cluster`. The running cluster may know it by another one.
-    pub(super) me: NodeId,
-    pub(super) advertised: &'a [String],
-}
-
-impl InitialFlags<'_> {
-    pub(super) fn of(config: &Config) -> InitialFlags<'_> {
-        let (initial, me) = (config.initial, config.node.id);
-        InitialFlags {
-            initial,
-            cluster: &config.cluster,
-            me,
-            advertised: &config.advertise_peer_urls,
-        }
-    }
-
-    /// Whether a member has the peer URLs that this one advertises, or has in `--initial-cluster`.
-    pub(super) fn is_me(&self, member: &Member) -> bool {
-        let listed = self.cluster.members.get(&self.me);
-        same_urls(&member.peer_urls, self.advertised)
-            || listed.is_some_and(|me| same_urls(&member.peer_urls, &me.peer_urls))
-    }
-}
-
-/// Whether two lists have the same URLs, in any order.
-pub(super) fn same_urls(one: &[String], other: &[String]) -> bool {
-    BTreeSet::from_iter(one) == BTreeSet::from_iter(other)
-}
 
 /// Queries the other initial members in turn until one responds.
-async fn fetch_members<H: Host>(
-    host: &H,
-    config: &Config,
-    patience: Duration,
-) -> Option<ClusterAnswer> {
+async fn fetch_members<H: Host>(host: &H, config: &Config, patience: Duration) -> Option<Cluster> {
     let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
     let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
     for url in others {
-        let Ok((headers, body)) = http1::get(host, url, MEMBERS_PATH, LIST_MAX, patience).await
-        else {
-            continue;
-        };
-        if let (Some(cluster), Some(members)) =
-            (headers::cluster(&headers), members::parse_list(&body))
-        {
-            return Some(ClusterAnswer { cluster, members });
+        if let Some(list) = ask_at(host, url, patience).await.and_then(|report| report.list) {
+            return Some(list);
         }
     }
     None
@@ -92,23 +38,22 @@ pub(crate) async fn check_advertised<H: Host>(host: &H, config: &Config) -> Resu
         .await
 }
 
-/// Checks the start of a new cluster: refuses it if the other members know this one as one that has
-/// run before, since its votes are lost with its disk.
+/// This member's entry in a peer's list of the cluster that it would bootstrap.
 ///
 /// If members of another cluster are there, this one waits for them to be replaced, as when a cluster
 /// is restored on its own hosts. Otherwise the log says what to mend.
-pub(crate) async fn check_new<H: Host>(
+pub(crate) async fn entry_in_new<H: Host>(
     host: &H,
     config: &Config,
     logger: &Logger,
-) -> Result<(), Failure> {
+) -> Option<Member> {
     let patience = config.node.election + Duration::from_secs(1);
-    let Some(remote) = fetch_members(host, config, patience).await else { return Ok(()) };
+    let mut remote = fetch_members(host, config, patience).await?;
     // A member that does not serve yet may be the misconfigured one.
     let serves = remote.members.values().any(|member| !member.client_urls.is_empty());
-    if serves && remote.cluster != config.cluster.id {
+    if serves && remote.id != config.cluster.id {
         let fields = [
-            ("remote-cluster-id", format!("{:x}", remote.cluster).into()),
+            ("remote-cluster-id", format!("{:x}", remote.id).into()),
             ("cluster-id", format!("{:x}", config.cluster.id).into()),
         ];
         let message = "the members at the URLs of --initial-cluster belong to another cluster; \
@@ -116,25 +61,9 @@ pub(crate) async fn check_new<H: Host>(
                        members; use --initial-cluster-state=existing for a cluster that was changed \
                        since";
         logger.error(message, &fields);
-        return Ok(());
+        return None;
     }
-    let me = config.node.id;
-    remote.members.get(&me).map_or(Ok(()), |member| check_lost(me, member, config))
-}
-
-/// Refuses a member with an empty disk that has run before: its votes and the entries that it
-/// acknowledged are lost. Client URLs prove that, since a member publishes them when it begins to
-/// serve.
-fn check_lost(me: NodeId, member: &Member, config: &Config) -> Result<(), Failure> {
-    if member.client_urls.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(format!(
-        "member {me} has already been bootstrapped: its cluster knows it, but the data directory {} is \
-         empty; start it with --self-repair, and it takes its state from the other members, or remove \
-         the member and add it again with --initial-cluster-state=existing",
-        config.data_dir.display()
-    )))
+    remote.members.remove(&config.node.id)
 }
 
 /// Returns this member's id and the members of an existing cluster. This member was added to it
@@ -161,7 +90,7 @@ pub(crate) async fn existing<H: Host>(
 async fn match_members<H: Host>(
     host: &H,
     config: &Config,
-    remote: ClusterAnswer,
+    remote: Cluster,
 ) -> Result<(NodeId, Cluster), Failure> {
     if remote.members.len() != config.cluster.members.len() {
         return Err(Failure::new(format!(
@@ -171,10 +100,9 @@ async fn match_members<H: Host>(
             remote.members.len()
         )));
     }
-    let mut cluster = Cluster { id: remote.cluster, ..Cluster::default() };
     let mut me = None;
-    for (id, member) in remote.members {
-        let Some(meant) = find_configured_member(host, config, &member).await else {
+    for (&id, member) in &remote.members {
+        let Some(meant) = find_configured_member(host, config, member).await else {
             return Err(Failure::new(format!(
                 "error validating peerURLs: member {id} of the cluster has the peer URLs {:?}, \
                  which --initial-cluster does not list",
@@ -182,10 +110,8 @@ async fn match_members<H: Host>(
             )));
         };
         if meant.name == config.node.name {
-            check_lost(id, &member, config)?;
             me = Some(id);
         }
-        cluster.members.insert(id, member);
     }
     let Some(me) = me else {
         return Err(Failure::new(format!(
@@ -193,7 +119,7 @@ async fn match_members<H: Host>(
             config.node.name
         )));
     };
-    Ok((me, cluster))
+    Ok((me, remote))
 }
 
 /// The member in `--initial-cluster` that has the peer URLs of one of the cluster, compared as text

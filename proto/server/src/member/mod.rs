@@ -2,7 +2,7 @@
 //! driver's loop, links to the peers, listeners, and log lines for operators.
 //!
 //! ```text
-//!   Config ─► initial_state (recovery | join | repair) ─► engine ─► driver ─► core::Node
+//!   Config ─► boot (recovery | import | join | repair) ─► engine ─► driver ─► core::Node
 //!                     │                                              │  │
 //!                     ▼                                              │  └─► links ─► Host
 //!                    Disk ◄──────────────────────────────────────────┘
@@ -12,6 +12,7 @@ mod acceptor;
 pub mod archive;
 mod autopilot;
 mod balancer;
+mod boot;
 mod certificate_expiry;
 mod client_budget;
 mod collector;
@@ -20,7 +21,6 @@ mod corruption;
 mod deferred;
 mod divergence;
 mod driver;
-mod empty_start;
 mod engine;
 mod failure;
 mod health_log;
@@ -28,7 +28,6 @@ mod heartbeats;
 mod http2;
 mod http_server;
 mod hub;
-mod initial_state;
 mod join;
 pub mod lifecycle_log;
 pub mod links;
@@ -55,12 +54,12 @@ mod write_batch;
 mod write_gate;
 
 pub use acceptor::serve_alone;
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use boot::{InitialState, load_initial_state};
 pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
 pub use config::Config;
 use corruption::Corruption;
 pub use http_server::{Answer, BoxedService, HttpServer};
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use initial_state::{InitialState, load_initial_state};
 pub use listener::Traffic;
 pub use notes::Notes;
 pub use publisher::StatePublisher;

@@ -5,7 +5,7 @@ use super::acceptor::serve_alone;
 use super::autopilot::{Exchange, PeerHost};
 use super::config::{LISTEN_PEER, Limits, Listen};
 use super::links::serve_leader_calls;
-use super::peer_reports::{LogState, MEMBERS_PATH};
+use super::peer_reports::{MEMBERS_PATH, log_state, write_log_state};
 use super::runtime::ServerRuntime;
 use super::{BoxedService, Config, HttpServer};
 use crate::node::LeaderCall;
@@ -58,12 +58,12 @@ impl PeerServices {
         let (host, handle) = (&peer_host.runtime, self.handle.clone());
         let answers = self.answer(peer_host, config, services);
         let service = BoxedService::new(move |request| {
-            let log = (request.uri().path() == MEMBERS_PATH).then(|| LogState::of(&handle));
+            let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
             let answers = answers.clone();
             async move {
                 let mut response = answers.answer(request).await;
                 if let Some(log) = log {
-                    log.write(response.headers_mut());
+                    write_log_state(log, response.headers_mut());
                 }
                 response
             }
@@ -100,13 +100,12 @@ impl PeerServices {
 
 /// The peer ports of a member that has no log yet.
 pub(super) trait EarlyPorts {
-    /// Does the member's work, and says meanwhile at the ports that it has no log. They are closed when this
-    /// returns.
-    async fn while_answering<T>(
+    /// Does the member's work while a service has the ports. They are closed when this returns.
+    async fn while_serving<T>(
         &self,
         config: &Config,
         logger: &Logger,
-        log: LogState,
+        service: BoxedService,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure>;
 }
@@ -115,11 +114,11 @@ pub(super) trait EarlyPorts {
 pub(super) struct NoPorts;
 
 impl EarlyPorts for NoPorts {
-    async fn while_answering<T>(
+    async fn while_serving<T>(
         &self,
         _: &Config,
         _: &Logger,
-        _: LogState,
+        _: BoxedService,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
         Ok(work.await)
@@ -127,38 +126,27 @@ impl EarlyPorts for NoPorts {
 }
 
 impl<R: ServerRuntime> EarlyPorts for R {
-    async fn while_answering<T>(
+    async fn while_serving<T>(
         &self,
         config: &Config,
         logger: &Logger,
-        log: LogState,
+        service: BoxedService,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
-        while_serving(self, config, logger, log.service(), work).await
+        let (closed, mut ports) = (Stop::new(), Vec::new());
+        for listen in &config.listen_peer {
+            ports.push(open_port(self, config, listen, &service, logger, &closed).await?);
+        }
+        let mut work = pin!(work);
+        let both = poll_fn(|cx| {
+            ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
+            work.as_mut().poll(cx)
+        });
+        let done = both.await;
+        // Peers keep their connections, and must not get this service's answers there for ever.
+        closed.trigger();
+        Ok(done)
     }
-}
-
-/// Does a member's work while a service has its peer ports. They are closed when this returns.
-pub(super) async fn while_serving<R: ServerRuntime, T>(
-    host: &R,
-    config: &Config,
-    logger: &Logger,
-    service: BoxedService,
-    work: impl Future<Output = T>,
-) -> Result<T, Failure> {
-    let (closed, mut ports) = (Stop::new(), Vec::new());
-    for listen in &config.listen_peer {
-        ports.push(open_port(host, config, listen, &service, logger, &closed).await?);
-    }
-    let mut work = pin!(work);
-    let both = poll_fn(|cx| {
-        ports.retain_mut(|port| port.as_mut().poll(cx).is_pending());
-        work.as_mut().poll(cx)
-    });
-    let done = both.await;
-    // Peers keep their connections, and must not get this service's answers there for ever.
-    closed.trigger();
-    Ok(done)
 }
 
 /// Listens on an address for peers. Returns the task that serves it.

@@ -103,13 +103,18 @@ impl ReceptionTask {
         self,
         time: impl Time,
         announced: SnapshotAnnouncement,
-        pieces: (Bytes, mpsc::Receiver<DatabasePart>),
+        (first, mut pieces): (Bytes, mpsc::Receiver<DatabasePart>),
         answer: oneshot::Sender<Result<(), String>>,
     ) {
         let SnapshotAnnouncement { from, term, .. } = announced;
         let (transfer, begun) = (self.metrics.receives_state(from), time.now());
         let received = async {
-            let (decoder, chunks) = self.store_all(&time, pieces).await?;
+            let mut first = Some(first);
+            let next = async || match first.take() {
+                None => next_piece(&time, &mut pieces).await,
+                first => Ok(first),
+            };
+            let (decoder, chunks) = receive_state(next, |batch| self.store(batch)).await?;
             self.metrics.snapshot_stored(time.now().since(begun));
             let _applying = self.metrics.applies_snapshot();
             let restored = self.threads.run_on_thread(|| Restored::of(decoder.finish(chunks)?));
@@ -130,46 +135,44 @@ impl ReceptionTask {
         self.call(ReceptionCall::End(self.reception, result));
     }
 
-    async fn store_all(
-        &self,
-        time: &impl Time,
-        (first, mut pieces): (Bytes, mpsc::Receiver<DatabasePart>),
-    ) -> Result<(StateDecoder, Vec<Chunk>), String> {
-        let mut decoder = StateDecoder::default();
-        let (mut batch, mut writing, mut stored) = (Vec::new(), VecDeque::new(), Vec::new());
-        let mut piece = Some(first);
-        while let Some(bytes) = piece {
-            batch.extend(decoder.feed(bytes)?);
-            let batch_bytes: usize = batch.iter().map(ReceivedChunk::bytes).sum();
-            if batch_bytes >= BATCH_BYTES {
-                writing.push_back(self.store(std::mem::take(&mut batch)));
-            }
-            // A chunk that was imported may have 64 large values.
-            let batches_max = if batch_bytes > 4 * BATCH_BYTES { 0 } else { BATCHES_MAX };
-            while writing.len() > batches_max {
-                let oldest = writing.pop_front().expect("there are some");
-                stored.extend(oldest.await.unwrap_or(Err(REPLACED))?);
-            }
-            piece = next_piece(time, &mut pieces).await?;
-        }
-        writing.push_back(self.store(batch));
-        for batch in writing {
-            stored.extend(batch.await.unwrap_or(Err(REPLACED))?);
-        }
-        Ok((decoder, stored))
-    }
-
     fn store(
         &self,
         chunks: Vec<ReceivedChunk>,
-    ) -> oneshot::Receiver<Result<Vec<Chunk>, &'static str>> {
+    ) -> impl Future<Output = Result<Vec<Chunk>, String>> {
         let (reply, stored) = oneshot::channel();
         self.call(ReceptionCall::Store(self.reception, chunks, reply));
-        stored
+        async { Ok(stored.await.unwrap_or(Err(REPLACED))?) }
     }
 
     fn call(&self, call: ReceptionCall) {
         // If the driver is gone, the server is about to end.
         let _ = self.driver.send(call);
     }
+}
+
+/// Decodes a state, for raft or for a start. `store` begins to write a batch, and yields it as it lies on the disk.
+pub(super) async fn receive_state<F: Future<Output = Result<Vec<Chunk>, String>>>(
+    mut next_piece: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
+    mut store: impl FnMut(Vec<ReceivedChunk>) -> F,
+) -> Result<(StateDecoder, Vec<Chunk>), String> {
+    let mut decoder = StateDecoder::default();
+    let (mut batch, mut writing, mut stored) = (Vec::new(), VecDeque::new(), Vec::new());
+    while let Some(bytes) = next_piece().await? {
+        batch.extend(decoder.feed(bytes)?);
+        let batch_bytes: usize = batch.iter().map(ReceivedChunk::bytes).sum();
+        if batch_bytes >= BATCH_BYTES {
+            writing.push_back(store(std::mem::take(&mut batch)));
+        }
+        // A chunk that was imported may have 64 large values.
+        let batches_max = if batch_bytes > 4 * BATCH_BYTES { 0 } else { BATCHES_MAX };
+        while writing.len() > batches_max {
+            let oldest = writing.pop_front().expect("there are some");
+            stored.extend(oldest.await?);
+        }
+    }
+    writing.push_back(store(batch));
+    for batch in writing {
+        stored.extend(batch.await?);
+    }
+    Ok((decoder, stored))
 }

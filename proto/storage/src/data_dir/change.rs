@@ -7,12 +7,17 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// One step. A kill leaves all but [`DirChange::Write`] either made or not begun.
+/// One step. A kill leaves all but a write or a copy either made or not begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum DirChange {
+pub(crate) enum DirChange {
     CreateDir(PathBuf),
     /// Writes a file that nothing reads under this name.
     Write(PathBuf, String),
+    /// The same with the bytes of another file.
+    Copy {
+        from: PathBuf,
+        to: PathBuf,
+    },
     Rename {
         from: PathBuf,
         to: PathBuf,
@@ -22,15 +27,18 @@ pub(super) enum DirChange {
 
 impl DirChange {
     /// The steps that create or replace a file as a whole.
-    pub(super) fn replace(path: PathBuf, text: String) -> [DirChange; 2] {
+    pub(crate) fn replace(path: PathBuf, text: String) -> [DirChange; 2] {
         let temporary = path.with_added_extension("tmp");
         [DirChange::Write(temporary.clone(), text), DirChange::Rename { from: temporary, to: path }]
     }
 
-    pub(super) fn make(&self) -> Result<(), DiskFailure> {
+    pub(crate) fn make(&self) -> Result<(), DiskFailure> {
         let (action, path, made) = match self {
             DirChange::CreateDir(path) => ("make", path, create_private_dir(path)),
             DirChange::Write(path, text) => ("write", path, write(path, text)),
+            DirChange::Copy { from, to } => {
+                ("write", to, fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all()))
+            }
             DirChange::Rename { from, to } => ("rename", to, fs::rename(from, to)),
             DirChange::Remove(path) => ("remove", path, fs::remove_file(path)),
         };
@@ -39,7 +47,7 @@ impl DirChange {
     }
 }
 
-pub(super) fn make_all(changes: &[DirChange]) -> Result<(), DiskFailure> {
+pub(crate) fn make_all(changes: &[DirChange]) -> Result<(), DiskFailure> {
     changes.iter().try_for_each(DirChange::make)
 }
 

@@ -23,7 +23,7 @@ pub(super) enum DirStage {
     New,
     /// A server converts it from format 1.
     Upgrading,
-    /// A tool writes it.
+    /// A tool writes it, or a server copies its log there.
     Restoring,
     /// It holds a member.
     Used,
@@ -36,7 +36,7 @@ const STAGES: [(DirStage, &str); 4] = [
     (DirStage::Used, "used"),
 ];
 
-/// The content of the file. Of the one beside the log only the id and the segment count.
+/// The content of the file. Of the one beside the log `log_dir` does not count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DirIdentity {
     pub(super) id: u128,

@@ -98,7 +98,7 @@ impl Layout<'_> {
         let state = read_identity(&self.state_home())?;
         self.check_no_log_inside()?;
         let log = read_identity(&logs)?;
-        let log_id = log.as_ref().map(|log| log.id);
+        let log_id = log.as_ref().filter(|log| log.stage != DirStage::Restoring).map(|log| log.id);
         let segments = segments_in(&logs).map_err(LayoutError::Unreadable)?;
         let of_format_1 = segments.iter().filter(|(file, path)| !is_named(*file, path)).count();
         let is_all_format_1 = log_id.is_none() && of_format_1 == segments.len();
@@ -151,6 +151,44 @@ impl Layout<'_> {
             return Ok(());
         }
         Err(LayoutError::LogInside { inside, logs: logs.to_path_buf() })
+    }
+
+    /// The changes that move such a log into an empty `--wal-dir`, or finish that. The copy is `restoring`
+    /// until the original is gone, and counts as soon as that has lost its identity.
+    pub(super) fn log_relocation(self) -> Result<Vec<DirChange>, DiskFailure> {
+        let (Some(logs), Some(state)) = (self.logs, self.identity()) else { return Ok(Vec::new()) };
+        let (inside, mut changes) = (Layout { logs: None, ..self }, Vec::new());
+        let (originals, copies) = (segments_in(&inside.log_home())?, segments_in(logs)?);
+        let mut begun = match DirIdentity::read(logs) {
+            Ok(Some(it)) if it.id == state.id && it.stage == DirStage::Restoring => Some(it),
+            Ok(None) if copies.is_empty() => None,
+            _ => return Ok(changes),
+        };
+        if let Some(original) = DirIdentity::read(&inside.log_home()).transpose() {
+            // In rollback mode, etcd's log would stay behind.
+            let is_movable = state.stage == DirStage::Used
+                && inside.check().is_ok()
+                && !EtcdDir::of(self.dir, None).is_way_back();
+            let Some(original) = original.ok().filter(|_| is_movable) else { return Ok(changes) };
+            changes.extend(
+                begun.insert(DirIdentity { stage: DirStage::Restoring, ..original }).write(logs),
+            );
+            changes.extend(copies.into_iter().map(|(_, path)| DirChange::Remove(path)));
+            for (file, from) in originals.iter().cloned() {
+                changes.push(DirChange::Copy { from, to: logs.join(file_name(file)) });
+            }
+            let state = DirIdentity { log_dir: Some(absolute(logs)), ..state };
+            changes.extend(state.write(&self.state_home()));
+            changes.push(DirChange::Remove(inside.log_home().join(IDENTITY_FILE)));
+        } else if state.log_dir.is_none() {
+            // The original was lost before its copy was complete.
+            return Ok(changes);
+        }
+        if let Some(copy) = begun {
+            changes.extend(originals.into_iter().map(|(_, path)| DirChange::Remove(path)));
+            changes.extend(DirIdentity { stage: DirStage::Used, ..copy }.write(logs));
+        }
+        Ok(changes)
     }
 
     /// Whether a log that the [`check`](Layout::check) calls foreign may only have lost its id, or a part.

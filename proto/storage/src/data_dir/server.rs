@@ -5,6 +5,7 @@
 //! which needs no file, and, as etcd does with its files, a record lock on a file inside it. On NFS
 //! the first one is local to each host, and the second one is visible to all hosts.
 
+use super::change::make_all;
 use super::{DataDir, lock_failure, lock_record, lock_with_retries, open, open_lock_file, tried};
 use keel_host::{Failure, Logger};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
@@ -73,12 +74,17 @@ impl DataDir {
     }
 
     /// Refuses files that may be whole, but not as they were named. Damage is left to the recovery, where
-    /// `--self-repair` can take over.
+    /// `--self-repair` can take over. An empty `--wal-dir` gets the log of the data directory first.
     ///
     /// # Errors
     ///
     /// Names the flag that is missing or wrong.
     pub fn check_layout(&self, logger: &Logger) -> Result<(), Failure> {
+        let relocation = self.layout().log_relocation()?;
+        if !relocation.is_empty() {
+            logger.info("moving the log from the data directory to --wal-dir", &[]);
+            make_all(&relocation)?;
+        }
         match self.layout().check() {
             Err(error) if !error.is_damage() => return Err(error.into()),
             Ok(()) if self.layout().has_format_1() => logger.warn(

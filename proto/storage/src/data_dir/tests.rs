@@ -355,3 +355,49 @@ fn what_was_set_aside_last_is_taken_back_wherever_the_log_is() {
         assert!(dir.join("member.damaged-2").exists() && !dir.join("member.damaged-3").exists());
     }
 }
+
+#[test]
+fn the_move_of_a_log_into_an_empty_wal_dir_may_be_killed_after_each_step() {
+    for steps in 0.. {
+        let home = tempfile::tempdir().expect("there is room");
+        let (before, logs) = (inside(home.path()), home.path().join("logs"));
+        fs::create_dir(&logs).expect("there is room");
+        let member = TestMember { dir: before.dir.clone(), logs: Some(logs) };
+        let rest = || member.layout().log_relocation().expect("it can be listed");
+        let changes = rest();
+        let Some(made) = changes.get(..steps) else { break };
+        make_all(made).expect("there is room");
+        assert!(!before.layout().check().is_err_and(|error| error.is_damage()), "{made:?}");
+
+        make_all(&rest()).expect("there is room");
+        member.start().check().expect("it has its log");
+        assert!(rest().is_empty() && before.segments().is_empty(), "{made:?}");
+        assert_eq!(member.read_offline(), VOTE, "{made:?}");
+    }
+}
+
+#[test]
+fn a_quarantine_stays_on_the_volume_of_a_linked_member_also_after_a_kill() {
+    let home = tempfile::tempdir().expect("there is room");
+    let (member, volume) = (inside(home.path()), home.path().join("volume"));
+    let link = member.dir.join("member");
+    fs::rename(&link, &volume).expect("it is there");
+    std::os::unix::fs::symlink(&volume, &link).expect("there is room");
+    let move_log_to = |name: &str| {
+        fs::create_dir(volume.join(name)).expect("there is room");
+        fs::rename(volume.join("log"), volume.join(name).join("log")).expect("it is there");
+    };
+    for is_killed in [false, true] {
+        match is_killed {
+            true => move_log_to("member.damaged-1.leaving"),
+            false => drop(member.start().set_aside().expect("it can be moved")),
+        }
+        member.start().check().expect("what is left is new");
+        assert!(member.segments().is_empty() && volume.join("member.damaged-1/snap/db").exists());
+        member.start().take_back().expect("it can be moved");
+        assert!(link.is_symlink() && member.read_offline() == VOTE);
+    }
+    move_log_to("member.damaged-1.returning");
+    member.start().check().expect("the rest has returned");
+    assert_eq!(member.read_offline(), VOTE);
+}

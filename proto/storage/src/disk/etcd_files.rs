@@ -235,6 +235,12 @@ impl EtcdFiles for EtcdFilesOnDisk {
         Ok(())
     }
 
+    fn back_up(&self) -> Result<Option<String>, DiskFailure> {
+        let dir = self.own.dir();
+        let path = crate::import::back_up(dir.path(), dir.log_dir(), &self.list()?)?;
+        Ok(Some(path.display().to_string()))
+    }
+
     fn is_barred(&self) -> bool {
         is_stand_in_file(&self.dir.database_path())
     }

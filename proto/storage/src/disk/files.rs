@@ -9,7 +9,7 @@ use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
 use super::recycled::RecycledSegments;
 use super::removed::UnlinkedFiles;
-use crate::data_dir::{DataDir, LOG_DIR, STATE_DIR, sync_dir};
+use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir, volume};
 use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use bytes::Bytes;
@@ -79,6 +79,7 @@ impl Files {
     /// Creates the directories that are missing, and brings a member's files to the current format. Files
     /// that do not belong together stay as they are.
     pub(super) fn open(dir: DataDir, asked: CommitMethod) -> Result<Files, DiskFailure> {
+        volume::finish_move(&dir.path().join(MEMBER_DIR))?;
         let logs = Some(dir.layout().log_home()).filter(|logs| logs.exists());
         let method = match asked {
             CommitMethod::Auto if !suits_mapping(logs.as_deref().unwrap_or(dir.path())) => {

@@ -6,7 +6,7 @@ use crate::invariants::Violation;
 use crate::invariants::autopilot::Disk;
 use crate::member::name;
 use crate::world::machine::Machine;
-use keel_core::NodeId;
+use keel_core::startup::StartStage;
 use serde_json::Value;
 
 impl Fleet<'_> {
@@ -119,7 +119,9 @@ impl Fleet<'_> {
 /// What a machine's disk has.
 fn disk(machine: &Machine) -> Disk {
     let device = machine.device.borrow();
-    let drawn = device.note.as_deref().and_then(|note| note.strip_prefix("id ")?.lines().next());
-    let drawn = drawn.map(|id| NodeId(u64::from_str_radix(id, 16).expect("a note has an id")));
+    let drawn = match StartStage::decode(device.note.as_deref(), false) {
+        Some(StartStage::Vacant(it)) if it.has_void_files || !device.has_files() => Some(it.id),
+        _ => None,
+    };
     Disk { drawn, has_files: device.has_files(), is_in_use: machine.should_run.get() }
 }

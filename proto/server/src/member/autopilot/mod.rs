@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   peer port ─► Exchange ◄─ Pilot ─► survey ─► the others' peer ports
-//!                              ├─ start      before the driver runs: the disk gets a state
+//!                              ├─ start      before the driver runs: reports for the start-up
 //!                              ├─ running    beside the driver: the leader changes the membership
 //!                              └─ page       what operators see
 //! ```
@@ -10,7 +10,6 @@
 mod addresses;
 pub(super) mod config;
 mod exchange;
-mod note;
 mod page;
 mod report;
 mod running;
@@ -23,10 +22,8 @@ pub(super) use running::PilotEnd;
 
 use super::Config;
 use config::AutopilotConfig;
-use keel_core::NodeId;
 use keel_core::autopilot::{Autopilot, Declaration, Peers, Survey};
 use keel_core::members::Cluster;
-use keel_core::rng::Rng;
 use keel_host::{Host, Logger, Time};
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,7 +38,10 @@ pub(super) struct Pilot<H> {
     autopilot: Autopilot,
     /// The pause between two surveys.
     interval: Duration,
-    ids: Rng,
+    /// For the ids of members and clusters.
+    pub(super) seed: u64,
+    /// That of the start.
+    last_survey: Option<Survey>,
     logger: Logger,
 }
 
@@ -64,7 +64,8 @@ impl<H: Host> Pilot<H> {
             autopilot: Autopilot::new(election),
             interval: election / 2,
             // The node draws from the same seed.
-            ids: Rng::new(!seed),
+            seed: !seed,
+            last_survey: None,
             logger: logger.clone(),
             settings,
         })
@@ -111,12 +112,7 @@ impl<H: Host> Pilot<H> {
         self.exchange.timeout + self.interval * 2
     }
 
-    async fn pause(&self) {
+    pub(super) async fn pause(&self) {
         self.host.time().sleep(self.interval).await;
-    }
-
-    /// A new id of a member or a cluster.
-    fn draw_id(&mut self) -> NodeId {
-        NodeId(self.ids.next_u64().max(1))
     }
 }

@@ -1,13 +1,15 @@
 //! The autopilot of a member that runs: it watches the others, and as the leader changes the membership.
 
 use super::exchange::ReportSource;
-use super::note::{DiskNote, Vacancy};
 use super::{Exchange, Pilot};
 use crate::Handle;
+use crate::member::boot::record;
 use keel_core::autopilot::{Removal, Step, Survey, best_survivor, wait_for_leader};
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_declaration;
 use keel_core::raft::ChangeStep;
+use keel_core::rng::Rng;
+use keel_core::startup::{StartStage, Vacancy, removal_warning};
 use keel_core::{NodeId, Order, Refusal, View};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
@@ -39,8 +41,9 @@ impl<H: Host> Pilot<H> {
     ) -> PilotEnd<H> {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
         let (removed, restart) = (Stop::new(), self.settings.restart.clone());
-        let (exchange, next_id) = (self.exchange(), self.draw_id());
-        let logger = self.logger.clone();
+        // The start has drawn from the seed itself.
+        let next_id = NodeId(Rng::new(self.seed.wrapping_add(1)).next_u64().max(1));
+        let (exchange, logger) = (self.exchange(), self.logger.clone());
         let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id, logger };
         self.host.clone().spawn(async move {
             let must_drain = tokio::select! {
@@ -99,7 +102,8 @@ impl<H: Host> Pilot<H> {
         self.follow_state(&cluster, auth.declaration());
         let survey = self.survey(auth.declaration()).await;
         let Some(witness) = survey.knows_removed(handle.status().id) else { return Some(survey) };
-        self.log_removal(&survey, witness);
+        let fields = [("reported-by", witness.as_str().into())];
+        self.logger.warn(removal_warning(&survey, witness), &fields);
         None
     }
 
@@ -120,19 +124,6 @@ impl<H: Host> Pilot<H> {
             let why = refusal::status(why);
             self.show(survey, committed, format!("{activity}: not yet ({})", why.message()));
         }
-    }
-
-    /// Says that this member's data is not wanted any more, and why.
-    pub(super) fn log_removal(&self, survey: &Survey, witness: &str) {
-        let cluster = |url: &str| survey.reports[url].running().map(|it| it.cluster.id);
-        let message = match cluster(&survey.me) == cluster(witness) {
-            true => "this member was removed from its cluster: it puts its files aside",
-            false => {
-                "this member's cluster was replaced by a recovery or restore: it puts its files aside, \
-                 which may hold writes that the new cluster lacks"
-            }
-        };
-        self.logger.warn(message, &[("reported-by", witness.into())]);
     }
 }
 
@@ -196,13 +187,13 @@ impl<H: Host> PilotEnd<H> {
         disk: &mut impl Disk,
         is_void: bool,
     ) -> Result<(), Failure> {
-        let note = match (is_void || self.removed.is_triggered(), self.exchange.must_recover.get())
+        let stage = match (is_void || self.removed.is_triggered(), self.exchange.must_recover.get())
         {
-            (true, _) => DiskNote::Empty(Vacancy::after_member(self.next_id)),
-            (false, true) => DiskNote::Recover { at: self.exchange.host.time().unix().as_secs() },
+            (true, _) => StartStage::Vacant(Vacancy::after_member(self.next_id)),
+            (false, true) => StartStage::Consent { at: self.exchange.host.time().unix().as_secs() },
             (false, false) => return Ok(()),
         };
-        note.write(disk)?;
+        record(disk, stage)?;
         self.restart.trigger();
         Ok(())
     }

@@ -2,16 +2,14 @@
 
 use super::Exchange;
 use super::report::{REPORT_PATH, ReportJson};
-use crate::member::join::LIST_MAX;
-use crate::member::peer_reports::MEMBERS_PATH;
-use crate::peer::headers;
+use crate::member::peer_reports::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::autopilot::{Declaration, MemberStage, Peers, Report, Running, Survey};
-use keel_core::members::{Cluster, Member};
+use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
-use keel_wire::messages::{members, urls};
+use keel_wire::messages::urls;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -144,13 +142,9 @@ fn parse(body: &[u8], url: &str) -> Option<SurveyAnswer> {
 
 /// What etcd's list of members tells.
 async fn ask_without_autopilot(connection: &mut Connection, url: &str) -> Option<Report> {
-    let response = connection.send(Method::GET, MEMBERS_PATH, HeaderMap::new(), Body::empty());
-    let response = response.await.ok()?;
-    let cluster = headers::cluster(response.headers())?;
-    let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
-    let (id, _) = members.iter().find(|(_, member)| member.peer_urls.iter().any(|it| it == url))?;
-    let id = *id;
-    let cluster = Cluster { id: cluster, members, ..Cluster::default() };
+    let cluster = ask_on(connection).await?.list?;
+    let (&id, _) =
+        cluster.members.iter().find(|(_, it)| it.peer_urls.iter().any(|it| it == url))?;
     let stage = MemberStage::Running(Running { id, cluster, ..Running::default() });
     Some(Report { declared: Peers::new(), stage })
 }

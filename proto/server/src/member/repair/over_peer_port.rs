@@ -1,21 +1,21 @@
 //! Takes the state from a member of ours at its peer port, where the member's own credentials count.
 
 use super::REPAIR_REQUEST_TIMEOUT;
+use crate::member::reception::receive_state;
 use crate::peer::headers::PeerIdentity;
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use keel_core::NodeId;
 use keel_core::node::Restored;
-use keel_core::state::StateDecoder;
+use keel_core::state::ReceivedChunk;
 use keel_host::disk::Disk;
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use std::error::Error;
+use std::future::ready;
 use tonic::body::Body;
 
-/// The bytes of chunks that are mapped together: a process may have about 65,000 mappings.
-const MAPPED_BYTES: usize = 8 * 1024 * 1024;
 /// The longest reason for a refusal.
 const REASON_MAX: usize = 4096;
 
@@ -59,21 +59,17 @@ async fn receive<D: Disk>(
         let reason = time.within(REPAIR_REQUEST_TIMEOUT, read_response_body(response, REASON_MAX));
         return Err(String::from_utf8_lossy(&reason.await.map_err(|_| SILENT)??).trim().into());
     }
-    let (mut body, mut decoder, mut spill) =
-        (response.into_body(), StateDecoder::default(), disk.spill()?);
-    let (mut stored, mut appended, mut bytes) = (Vec::new(), Vec::new(), 0);
-    while let Some(frame) =
-        time.within(REPAIR_REQUEST_TIMEOUT, body.frame()).await.map_err(|_| SILENT)?
-    {
-        for chunk in decoder.feed(frame?.into_data().unwrap_or_default())? {
-            bytes += chunk.bytes();
-            spill.append_chunk(appended.push_mut(chunk.into_chunk()))?;
-        }
-        if bytes >= MAPPED_BYTES {
-            stored.extend(spill.share_chunks(std::mem::take(&mut appended))?);
-            bytes = 0;
-        }
-    }
-    stored.extend(spill.share_chunks(appended)?);
+    let (mut body, mut spill) = (response.into_body(), disk.spill()?);
+    let next = async || {
+        let frame = time.within(REPAIR_REQUEST_TIMEOUT, body.frame()).await.map_err(|_| SILENT)?;
+        let frame = frame.transpose().map_err(|error| error.to_string())?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    };
+    let store = |batch: Vec<ReceivedChunk>| {
+        let chunks: Vec<_> = batch.into_iter().map(ReceivedChunk::into_chunk).collect();
+        let appended = chunks.iter().try_for_each(|chunk| spill.append_chunk(chunk));
+        ready(appended.and_then(|()| spill.share_chunks(chunks)).map_err(|error| error.to_string()))
+    };
+    let (decoder, stored) = receive_state(next, store).await?;
     Ok(Restored::of(decoder.finish(stored)?)?)
 }

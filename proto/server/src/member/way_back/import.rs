@@ -1,15 +1,24 @@
-//! Replaces the member's own files by what etcd's hold.
+//! Replaces the member's own files by what etcd's hold. Those count until the marker names their database.
 
-use super::marker::{EtcdVersion, Marker};
+use super::direct_spill::spill_into;
+use super::marker::{EtcdVersion, Marker, WayBackSetting};
 use crate::member::config::Config;
+use keel_core::disk::File;
+use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
 use keel_core::planner::FileOptions;
-use keel_core::{HardState, Mark, Planner, Write};
-use keel_host::disk::{Disk, carry_out};
+use keel_core::way_back::EtcdFile;
+use keel_core::{HardState, Index, Planner, Write};
+use keel_host::disk::{Disk, install};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::EtcdCopy;
 use keel_host::{Failure, Logger};
+use keel_wire::files::Spill;
+use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::Imported;
 use std::sync::Arc;
+
+/// About what a chunk adds to each of its records.
+const RECORD_OVERHEAD: u64 = 24;
 
 /// An import that loses nothing: both copies were compared.
 pub(in crate::member) struct PendingImport {
@@ -28,13 +37,63 @@ impl PendingImport {
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {
-        let PendingImport { files, etcds, hard, version, options } = self;
+        let (files, version) = (&*self.files, self.version);
         let shown = config.data_dir.display().to_string();
-        logger.info("importing etcd's data directory", &[("data-dir", shown.as_str().into())]);
-        let unwritable = |error| Failure::new(format!("cannot write to {shown}: {error}"));
-        let mut spill = disk.spill().map_err(unwritable)?;
-        let Imported { cluster, node, state, write } =
-            etcds.import(&mut *spill, Some(&config.node)).await?;
+        self.check_room(disk, &shown)?;
+        logger.info("importing etcd's data directory", &[("data-dir", shown.into())]);
+        let had_marker = files.list()?.contains(&EtcdFile::Marker);
+        let is_first = !had_marker || Marker::read(files)?.imported.is_none();
+        Marker { version, imported: None }.write(files)?;
+        disk.remove_own_files()?;
+        if let Err(failure) = self.write(disk, config, logger).await {
+            // etcd may need the space. What cannot be removed now goes at the next start.
+            if disk.remove_own_files().is_ok() && !had_marker {
+                let _ = files.remove(EtcdFile::Marker);
+            }
+            return Err(failure);
+        }
+        if is_first
+            && config.way_back == Some(WayBackSetting::Off)
+            && let Some(path) = files.back_up()?
+        {
+            logger.info("kept etcd's files as they were", &[("etcd-files", path.into())]);
+        }
+        let imported = self.etcds.database.as_ref().map(|it| (it.transaction, it.last.0.0));
+        Ok(Marker { version, imported }.write(files)?)
+    }
+
+    fn check_room(&self, disk: &mut impl Disk, dir: &str) -> Result<(), Failure> {
+        let database = self.etcds.database.as_ref();
+        // Damage is for the import to name.
+        let backend = database.and_then(|it| Backend::open(&it.bytes).ok());
+        let records = backend.iter().flat_map(Backend::records).flatten().map_while(Result::ok);
+        let stored: u64 = records.map(|(_, _, record)| record.len() as u64 + RECORD_OVERHEAD).sum();
+        let entries = self.etcds.log.entries_after(database.map_or(Index(0), |it| it.last.0));
+        let data = stored + entries.map(|entry| entry.bytes.len() as u64).sum::<u64>();
+        let replaced = disk.list()?.into_iter().filter(|(file, _)| matches!(file, File::State(_)));
+        // The last state file may stay nearly empty.
+        let needed = data + data.min(self.options.state_bytes);
+        let demand = Demand::state(needed.saturating_sub(replaced.map(|(_, len)| len).sum()));
+        let budget = DiskBudget::new(&self.options, disk.free_space());
+        budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
+            Failure::new(format!(
+                "cannot import etcd's files in {dir}: {shortfall}; nothing was changed: free space, or \
+                 compact with etcd first"
+            ))
+        })
+    }
+
+    async fn write<D: Disk>(
+        &self,
+        disk: &mut D,
+        config: &Config,
+        logger: &Logger,
+    ) -> Result<(), Failure> {
+        let (cluster, node) = self.etcds.log.owner().expect("an intact log names its member");
+        let mut planner = Planner::create(FileOptions { cluster, node, ..self.options });
+        let import =
+            async |spill: &mut dyn Spill| self.etcds.import(spill, Some(&config.node)).await;
+        let Imported { state, write, .. } = spill_into(disk, &mut planner, import).await?;
         let (index, revision) =
             state.as_ref().map_or((0, 1), |it| (it.index.0, it.store.revision()));
         let fields = [
@@ -42,16 +101,8 @@ impl PendingImport {
             ("revision", revision.into()),
             ("entries", write.entries.len().into()),
         ];
-        Marker { version, imported: None }.write(&*files)?;
-        disk.remove_own_files()?;
-        let mut planner = Planner::create(FileOptions { cluster, node, ..options });
-        if let Some(state) = state {
-            planner.store(Mark(1), Arc::new(state.checkpoint()));
-        }
-        planner.persist(Mark(1), Write { hard: Some(hard), ..write });
-        carry_out(disk, &mut planner).await?;
-        let imported = etcds.database.as_ref().map(|it| (it.transaction, it.last.0.0));
-        Marker { version, imported }.write(&*files)?;
+        let state = state.map(|state| Arc::new(state.checkpoint()));
+        install(disk, planner, Write { hard: Some(self.hard), ..write }, state).await?;
         logger.info("imported etcd's data directory", &fields);
         Ok(())
     }

@@ -5,14 +5,16 @@
 //! | etcd's database | etcd's files |
 //! | its stand-in | the member's own files; with the marker, the way back is opened at the start |
 
+mod direct_spill;
 mod import;
 mod marker;
 mod settle;
 mod start;
 mod writer;
 
+pub(super) use import::PendingImport;
 pub use marker::{EtcdVersion, WayBackSetting};
-pub(super) use start::{Reading, has_etcd_files, recover};
+pub(super) use start::{FoundWayBack, Reading, has_etcd_files, recover};
 
 use crate::Metrics;
 use keel_core::disk::Lane;

@@ -1,15 +1,17 @@
 //! Puts a member's files aside, so that another state can take their place, and takes them back.
 
 use super::Files;
+use crate::data_dir::change::{DirChange, make_all};
+use crate::data_dir::volume::{cannot, copies_home, move_back, move_into, move_out};
 use crate::data_dir::{MEMBER_DIR, is_stand_in_file, segments_in, sync_dir};
 use crate::etcd_dir::EtcdDir;
 use crate::portable::private_file;
 use keel_host::disk::DiskFailure;
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
-use std::{fs, io};
 
 /// A marker file: it exists while a repair is unfinished, so that the member has no state to
 /// restart from.
@@ -19,7 +21,7 @@ const REPAIR_MARKER: &str = "repair-unfinished";
 const ASIDE: &str = "damaged-";
 
 impl Files {
-    /// Renames the member's directory and creates an empty one. Returns the new name of the old one.
+    /// Moves the member's files into quarantine, and returns its path.
     pub(in crate::disk) fn set_aside(&self) -> Result<String, DiskFailure> {
         let root = self.dir.path();
         self.mark_unsettled()?;
@@ -29,8 +31,7 @@ impl Files {
         let number = self.last_aside()? + 1;
         let aside = self.member_aside(number);
         self.forget_files();
-        rename(&root.join(MEMBER_DIR), &aside)?;
-        sync_dir(root)?;
+        move_out(&root.join(MEMBER_DIR), &aside)?;
         if let Some(logs) = logs_in_member {
             self.dir.create_inside(Path::new(MEMBER_DIR).join(logs))?;
         }
@@ -59,11 +60,7 @@ impl Files {
         if let Some(logs) = self.logs_apart() {
             self.take_log_back(logs, &logs.join(format!("{ASIDE}{number}")))?;
         }
-        if member.exists() {
-            fs::remove_dir_all(&member).map_err(cannot("remove", &member))?;
-        }
-        rename(&aside, &member)?;
-        sync_dir(self.dir.path())?;
+        move_back(&member, &aside)?;
         self.begin_use()
     }
 
@@ -107,14 +104,15 @@ impl Files {
     /// Marks the repair as finished.
     pub(in crate::disk) fn settled(&self) -> Result<(), DiskFailure> {
         let mark = self.dir.path().join(REPAIR_MARKER);
-        let fail =
-            |source| DiskFailure { action: "remove", path: mark.display().to_string(), source };
-        let way_back = self.dir.layout().way_back_marker();
-        match fs::metadata(&mark).map_err(fail)?.len() {
-            0 => fs::remove_file(&mark).map_err(fail)?,
-            _ => fs::rename(&mark, way_back).map_err(fail)?,
+        let setting = fs::read(&mark).map_err(cannot("read", &mark))?;
+        if !setting.is_empty() {
+            // No rename: `member` may be another file system.
+            make_all(&DirChange::replace(
+                self.dir.layout().way_back_marker(),
+                String::from_utf8_lossy(&setting).into(),
+            ))?;
         }
-        sync_dir(&self.dir.path().join(MEMBER_DIR))?;
+        fs::remove_file(&mark).map_err(cannot("remove", &mark))?;
         sync_dir(self.dir.path())
     }
 
@@ -143,13 +141,13 @@ impl Files {
     }
 
     fn member_aside(&self, number: u64) -> PathBuf {
-        self.dir.path().join(format!("{MEMBER_DIR}.{ASIDE}{number}"))
+        copies_home(self.dir.path()).join(format!("{MEMBER_DIR}.{ASIDE}{number}"))
     }
 
     /// The highest number of anything that was put aside; 0 if there is nothing.
     fn last_aside(&self) -> Result<u64, DiskFailure> {
-        let mut last = 0;
-        for home in self.logs_apart().into_iter().chain([self.dir.path()]) {
+        let (mut last, copies) = (0, copies_home(self.dir.path()));
+        for home in self.logs_apart().into_iter().chain([copies.as_path()]) {
             for entry in fs::read_dir(home).map_err(cannot("list", home))?.flatten() {
                 let name = entry.file_name();
                 let number = name.to_str().and_then(|it| it.split_once(ASIDE)?.1.parse().ok());
@@ -158,20 +156,4 @@ impl Files {
         }
         Ok(last)
     }
-}
-
-fn move_into(dir: &Path, files: Vec<PathBuf>) -> Result<(), DiskFailure> {
-    for from in files {
-        rename(&from, &dir.join(from.file_name().expect("a file has a name")))?;
-    }
-    sync_dir(dir)
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), DiskFailure> {
-    fs::rename(from, to).map_err(cannot("move", from))
-}
-
-fn cannot(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskFailure {
-    let path = path.display().to_string();
-    move |source| DiskFailure { action, path, source }
 }

@@ -1,0 +1,198 @@
+//! The inputs, outputs and transitions of the machine.
+
+use super::{AskedPeer, StartStage};
+use crate::autopilot::{MemberStage, Survey};
+use crate::members::{Cluster, Member};
+use crate::types::{NodeId, Term};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// What the driver does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartAction {
+    /// List the directory, and read its stage.
+    Inspect,
+    /// Read the member's files.
+    Read,
+    /// Write the member's own files from etcd's.
+    Import,
+    /// Ask all peers for their reports, once.
+    Ask,
+    /// Take the ids of a new cluster from the flags, or those of an existing one from a peer, as etcd does.
+    Enroll,
+    /// Find out whether the archive holds anything.
+    CheckArchive,
+    /// Get a state, without changing the member's files.
+    Fetch(StateSource),
+    /// Write that state.
+    Install,
+    /// Replace the stage record.
+    Record(StartStage),
+    /// Move all files into quarantine. A settled directory becomes [`StartStage::Repairing`] first.
+    Quarantine,
+    /// Bring the files of the last quarantine back.
+    Unquarantine,
+    /// Delete an incomplete state.
+    Discard,
+    /// Tell this to peers from now on; `None` closes the peer ports.
+    Announce(Option<MemberStage>),
+    /// Log a warning, and a field of it.
+    Warn(&'static str, Option<(&'static str, String)>),
+    /// Tell the operator what is missing, and pause.
+    Wait(String),
+    /// Run on what was read. A member that bootstraps counts as having voted up to this term.
+    Run(Term),
+    /// End the process.
+    Refuse(StartRefusal),
+}
+
+/// Where a state comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StateSource {
+    /// A new, empty cluster.
+    Bootstrap { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member> },
+    /// A new cluster with the newest state of the archive.
+    Restore { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member> },
+    /// A new cluster of this member alone, with its whole log: all of that may have been acknowledged.
+    Recover { id: NodeId, cluster: u64 },
+    /// Any committed state of one peer, for a member that has never run.
+    Join { id: NodeId, cluster: u64, peer: NodeId, url: String },
+    /// The state and the terms that a [repair](crate::node::repaired) needs.
+    Repair { id: NodeId, cluster: Cluster },
+}
+
+/// Why a member does not start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartRefusal {
+    /// Its files are damaged, and it may not or cannot be repaired.
+    Damaged(String),
+    /// A repair was interrupted, and may not be resumed.
+    RepairUnfinished,
+    /// It has lost its directory, and may not be repaired.
+    Wiped(NodeId),
+    /// The flags name no peer for a repair.
+    NoPeers,
+    /// No peer lists it.
+    NotListed,
+    /// `--force-new-cluster` without a member.
+    NothingToForce,
+    /// `--force-new-cluster` on a removed member, whose id can never be added again.
+    Removed,
+}
+
+/// The result of an action.
+#[derive(Clone, Debug)]
+pub enum StartEvent {
+    /// It has succeeded, and has nothing to tell. This also begins a start.
+    Done,
+    /// It may succeed later.
+    Failed(String),
+    /// The directory, at a Unix time in seconds.
+    Inspected { stage: StartStage, contents: DirContents, now: u64 },
+    /// The files are intact.
+    Intact(FoundMember),
+    /// etcd's files count, and the member's own do not have their state.
+    NeedsImport,
+    /// The files do not hold what was written.
+    Damaged(String),
+    /// The answers to etcd's request for the member list.
+    Reports(Vec<AskedPeer>),
+    /// The autopilots' reports, and whether every peer that knows this member has had time to call it.
+    Surveyed { survey: Survey, has_listened: bool },
+    /// The member's id, and its entry in a peer's list.
+    Enrolled(NodeId, Option<Member>),
+    /// Whether the archive holds anything.
+    Archive(bool),
+}
+
+/// What the names in a directory tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirContents {
+    Empty,
+    /// Traces of a member, but no log.
+    Remnants,
+    /// A log, or etcd's files.
+    Member,
+}
+
+/// What intact files say about their member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FoundMember {
+    pub id: NodeId,
+    /// Whether the cluster has raised the alarm `CORRUPT` for it.
+    pub is_corrupt: bool,
+    /// Whether it was removed. Only `--force-new-cluster` needs to know.
+    pub is_removed: bool,
+}
+
+/// The states of the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StartPhase {
+    /// It looks at the directory.
+    Opening,
+    /// It uses up the consent to a recovery, or undoes an interrupted one.
+    Resuming,
+    /// It asks whether an empty member is new or wiped.
+    Probing,
+    /// It waits for a cluster that can replace its files, which may be the best that are left.
+    Repairing,
+    /// It asks once whether its files are still wanted, so that it never runs beside its cluster's successor.
+    Vetting,
+    /// It has a drawn id, and waits for a cluster.
+    Vacant,
+    /// It makes a new cluster of its own state.
+    Recovering,
+    /// It has decided.
+    Ending,
+}
+
+/// A state, and the name of an action in it.
+pub type Transition = (StartPhase, &'static str);
+
+/// The actions of each state, except warnings. The simulator kills a member at each.
+#[rustfmt::skip]
+pub const TRANSITIONS: [(StartPhase, &[&str]); 8] = [
+    (StartPhase::Opening, &["inspect", "read", "import"]),
+    (StartPhase::Resuming, &["discard", "record", "unquarantine", "settle", "inspect"]),
+    (StartPhase::Probing, &["announce", "ask", "wait", "enroll"]),
+    (StartPhase::Repairing, &["announce", "ask", "wait", "repair", "quarantine", "install", "settle", "read"]),
+    (StartPhase::Vetting, &["ask"]),
+    (StartPhase::Vacant, &[
+        "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join", "repair",
+        "install", "settle", "read",
+    ]),
+    (StartPhase::Recovering, &["announce", "recover", "record", "quarantine", "install", "settle", "read"]),
+    (StartPhase::Ending, &["settle", "run", "refuse"]),
+];
+
+impl StartAction {
+    /// Its name in [`TRANSITIONS`].
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            StartAction::Inspect => "inspect",
+            StartAction::Read => "read",
+            StartAction::Import => "import",
+            StartAction::Ask => "ask",
+            StartAction::Enroll => "enroll",
+            StartAction::CheckArchive => "check-archive",
+            StartAction::Fetch(StateSource::Bootstrap { .. }) => "bootstrap",
+            StartAction::Fetch(StateSource::Restore { .. }) => "restore",
+            StartAction::Fetch(StateSource::Recover { .. }) => "recover",
+            StartAction::Fetch(StateSource::Join { .. }) => "join",
+            StartAction::Fetch(StateSource::Repair { .. }) => "repair",
+            StartAction::Install => "install",
+            StartAction::Record(StartStage::Settled) => "settle",
+            StartAction::Record(_) => "record",
+            StartAction::Quarantine => "quarantine",
+            StartAction::Unquarantine => "unquarantine",
+            StartAction::Discard => "discard",
+            StartAction::Announce(_) => "announce",
+            StartAction::Warn(..) => "warn",
+            StartAction::Wait(_) => "wait",
+            StartAction::Run(_) => "run",
+            StartAction::Refuse(_) => "refuse",
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! The decisions. Each one plans the actions up to the next question; a failure drops the rest of the plan.
+
+use super::StartAction::{
+    Announce, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect, Install, Quarantine,
+    Read, Record, Refuse, Run, Unquarantine, Wait, Warn,
+};
+use super::StartPhase::{
+    Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
+};
+use super::{
+    AskedPeer, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past, StartAction,
+    StartEvent, StartPhase, StartRefusal, StartStage, StateSource, TRANSITIONS, Vacancy,
+};
+use crate::autopilot::{
+    self, Admission, Founding, MemberStage, Origin, Report, Survey, admission, best_survivor,
+    wait_for_leader,
+};
+use crate::rng::Rng;
+use crate::types::{NodeId, Term};
+use alloc::collections::VecDeque;
+use alloc::string::{String, ToString};
+
+/// For how many seconds after its stop a member may begin a recovery. Later the majority may have been back, and
+/// be silent only now.
+const CONSENT_SECONDS: u64 = 10;
+
+/// How every state is installed.
+const INSTALLATION: [StartAction; 4] = [Install, Record(StartStage::Settled), Announce(None), Read];
+
+const CORRUPT: &str = "the cluster found this member's state corrupt";
+const UNREADABLE: &str = "the imported files do not read back: check the data directory's disk";
+const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
+
+/// What the operator has told a member.
+#[derive(Clone, Debug)]
+pub struct StartFlags {
+    pub initial: InitialFlags,
+    pub has_autopilot: bool,
+    /// Whether the flags name any other member.
+    pub has_peers: bool,
+    /// `--self-repair`. The autopilot needs no such opt-in.
+    pub may_repair: bool,
+    /// `--autopilot-found-alone`.
+    pub may_bootstrap_alone: bool,
+    /// `--autopilot-restore`.
+    pub may_restore: bool,
+}
+
+/// One start of a member.
+#[derive(Clone, Debug)]
+pub struct StartMachine {
+    flags: StartFlags,
+    ids: Rng,
+    phase: StartPhase,
+    plan: VecDeque<StartAction>,
+    /// The directory, after the actions that were handed out.
+    stage: StartStage,
+    contents: DirContents,
+    has_imported: bool,
+    has_installed: bool,
+    has_consent: bool,
+    member: FoundMember,
+    voted_until: Term,
+    /// The peers' agreement to bootstrap, while the archive is checked.
+    agreement: Option<Founding>,
+}
+
+impl StartMachine {
+    /// The ids of members and clusters are drawn from the seed.
+    #[must_use]
+    pub fn new(flags: StartFlags, seed: u64) -> StartMachine {
+        StartMachine {
+            flags,
+            ids: Rng::new(seed),
+            phase: Opening,
+            plan: [Inspect].into(),
+            stage: StartStage::Settled,
+            contents: DirContents::Empty,
+            has_imported: false,
+            has_installed: false,
+            has_consent: false,
+            member: FoundMember::default(),
+            voted_until: Term::default(),
+            agreement: None,
+        }
+    }
+
+    /// Takes the result of the last action. Returns the next one, until that is to run or to refuse.
+    pub fn step(&mut self, event: StartEvent) -> (StartPhase, StartAction) {
+        if !matches!(event, StartEvent::Done) {
+            self.plan.clear();
+        }
+        match event {
+            StartEvent::Done => {}
+            StartEvent::Failed(why) => self.wait(why),
+            StartEvent::Inspected { stage, contents, now } => self.open(stage, contents, now),
+            StartEvent::Intact(member) => self.on_intact(member),
+            StartEvent::NeedsImport if self.has_imported => self.on_damage(UNREADABLE.into()),
+            StartEvent::NeedsImport => self.enter(Opening, [Import, Read]),
+            StartEvent::Damaged(why) => self.on_damage(why),
+            StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
+            StartEvent::Reports(peers) => self.repair_from(&peers),
+            StartEvent::Surveyed { survey, has_listened } => match self.phase {
+                Vetting => self.vet(&survey),
+                Repairing if survey.reports.values().any(Report::may_be_led) => self.retire(),
+                Repairing => self.wait(wait_for_leader(&survey)),
+                _ => self.seek_admission(&survey, has_listened),
+            },
+            StartEvent::Enrolled(id, entry) => match Evidence::of_entry(entry.as_ref()).past() {
+                Past::New => self.enter(Opening, [Read]),
+                Past::Wiped | Past::Unknown(_) => self.repair_or(StartRefusal::Wiped(id)),
+            },
+            StartEvent::Archive(holds_data) => self.bootstrap(holds_data),
+        }
+        let action = self.plan.pop_front().expect("each plan ends with a question or a verdict");
+        self.track(&action);
+        (self.phase, action)
+    }
+
+    /// Follows the directory, and asserts what makes a kill harmless at any point.
+    fn track(&mut self, action: &StartAction) {
+        let lists =
+            |(phase, names): &(_, &[_])| *phase == self.phase && names.contains(&action.name());
+        debug_assert!(matches!(action, Warn(..)) || TRANSITIONS.iter().any(lists), "{action:?}");
+        let is_void = match self.stage {
+            StartStage::Settled | StartStage::Consent { .. } => false,
+            StartStage::Repairing => true,
+            StartStage::Vacant(Vacancy { has_void_files, .. })
+            | StartStage::Recovering { has_void_files } => has_void_files,
+        };
+        match action {
+            Record(stage) => self.stage = *stage,
+            Quarantine if self.stage == StartStage::Settled => {
+                (self.stage, self.contents) = (StartStage::Repairing, DirContents::Empty);
+            }
+            Quarantine => self.contents = DirContents::Empty,
+            Install => {
+                assert!(is_void, "an incomplete state must not count");
+                assert_eq!(self.contents, DirContents::Empty, "a state overwrites nothing");
+                (self.contents, self.has_installed) = (DirContents::Member, true);
+            }
+            Discard => assert!(is_void, "files that count are never deleted"),
+            Import => self.has_imported = true,
+            Read => assert!(!is_void, "only files that count are read"),
+            Run(_) => assert_eq!(self.stage, StartStage::Settled, "a member runs without a record"),
+            _ => {}
+        }
+    }
+
+    fn open(&mut self, stage: StartStage, contents: DirContents, now: u64) {
+        (self.stage, self.contents) = (stage, contents);
+        let (is_empty, has_autopilot) = (contents == DirContents::Empty, self.flags.has_autopilot);
+        match stage {
+            StartStage::Consent { at } => {
+                self.has_consent = now.abs_diff(at) <= CONSENT_SECONDS;
+                self.plan.extend((!self.has_consent).then_some(Warn(INTERRUPTED, None)));
+                self.enter(Resuming, [Record(StartStage::Settled), Inspect]);
+            }
+            // The former files are the best that the cluster has left.
+            StartStage::Recovering { has_void_files } => {
+                self.plan.push_back(Warn(INTERRUPTED, None));
+                if has_void_files {
+                    self.plan.extend([Discard, record_recovery(false)]);
+                }
+                self.enter(Resuming, [Unquarantine, Record(StartStage::Settled), Inspect]);
+            }
+            StartStage::Repairing if has_autopilot => self.retire(),
+            StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
+            StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it),
+            StartStage::Settled if has_autopilot && is_empty => {
+                let id = self.draw_id();
+                self.vacate(Vacancy { id, has_served: false, has_void_files: false });
+            }
+            StartStage::Settled if !has_autopilot && contents != DirContents::Member => {
+                self.open_without_log()
+            }
+            // An operator may have put files into a vacant directory.
+            StartStage::Settled | StartStage::Vacant(_) => self.enter(Opening, [Read]),
+        }
+    }
+
+    fn open_without_log(&mut self) {
+        let id = self.flags.initial.me;
+        if self.flags.initial.mode == InitialMode::Forced {
+            self.refuse(StartRefusal::NothingToForce);
+        } else if !self.may_repair() {
+            self.enter(Probing, [Enroll]);
+        } else if self.contents == DirContents::Remnants {
+            // It has run, so it must not tell the others that it may be new.
+            self.repair();
+        } else {
+            let empty = MemberStage::Empty { id, has_served: false, is_fetching: false };
+            self.enter(Probing, [Announce(Some(empty)), Ask]);
+        }
+    }
+
+    fn probe(&mut self, peers: &[AskedPeer]) {
+        match Evidence::of_reports(&self.flags.initial, peers).past() {
+            Past::Unknown(missing) => self.wait(missing.join(", ")),
+            Past::Wiped => self.repair(),
+            Past::New => {
+                self.voted_until = self.flags.initial.highest_term(peers);
+                self.plan.extend([Announce(None), Enroll]);
+            }
+        }
+    }
+
+    fn on_intact(&mut self, member: FoundMember) {
+        self.member = member;
+        if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
+            self.refuse(StartRefusal::Removed);
+        } else if self.flags.has_autopilot && !self.has_installed {
+            self.enter(Vetting, [Ask]);
+        } else if member.is_corrupt && self.may_repair() {
+            self.on_damage(CORRUPT.into());
+        } else {
+            self.run();
+        }
+    }
+
+    fn vet(&mut self, survey: &Survey) {
+        if let Some(witness) = survey.knows_removed(self.member.id) {
+            self.warn(removal_warning(survey, witness), "reported-by", witness);
+            self.retire();
+        } else if self.member.is_corrupt && self.may_repair() {
+            self.on_damage(CORRUPT.into());
+        } else if let Some(original) = survey.original() {
+            self.warn("this data directory is a copy of another member's", "original", original);
+            self.retire();
+        } else if !self.has_consent {
+            self.run();
+        } else if best_survivor(survey) == Some(&survey.me) {
+            let source = StateSource::Recover { id: self.draw_id(), cluster: self.draw_id().0 };
+            self.enter(Recovering, [Announce(Some(MemberStage::Recovering)), Fetch(source)]);
+            self.plan.extend([record_recovery(false), Quarantine, record_recovery(true)]);
+            self.plan.extend(INSTALLATION);
+        } else {
+            self.plan.push_back(Warn("not recovering: the survivors have changed", None));
+            self.run();
+        }
+    }
+
+    fn on_damage(&mut self, why: String) {
+        if self.may_repair() {
+            self.warn("this member's data is damaged", "error", &why);
+        }
+        self.repair_or(StartRefusal::Damaged(why));
+    }
+
+    /// At most once in a start: a disk that damages what it gets would fill up with quarantined copies.
+    fn may_repair(&self) -> bool {
+        let StartFlags { has_autopilot, has_peers, may_repair, .. } = self.flags;
+        !self.has_installed && if has_autopilot { has_peers } else { may_repair }
+    }
+
+    fn repair_or(&mut self, refusal: StartRefusal) {
+        if self.may_repair() { self.repair() } else { self.refuse(refusal) }
+    }
+
+    fn repair(&mut self) {
+        if !self.flags.has_peers {
+            return self.refuse(StartRefusal::NoPeers);
+        }
+        self.plan.push_back(Warn("taking the state from the other members", None));
+        self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);
+    }
+
+    fn repair_from(&mut self, peers: &[AskedPeer]) {
+        let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
+        if let Some((id, cluster)) = self.flags.initial.find_me(lists()) {
+            let source = StateSource::Repair { id, cluster: cluster.clone() };
+            self.plan.extend([Fetch(source), Quarantine].into_iter().chain(INSTALLATION));
+        } else if lists().all(|list| list.members.is_empty()) {
+            self.wait("no other initial member answers");
+        } else if peers.iter().all(|(_, report)| report.is_some()) {
+            self.refuse(StartRefusal::NotListed);
+        } else {
+            self.wait("those that answer list no member with this one's peer URLs");
+        }
+    }
+
+    /// Gives up the member in the directory.
+    fn retire(&mut self) {
+        let id = self.draw_id();
+        self.vacate(Vacancy::after_member(id));
+    }
+
+    /// The id is durable before any peer hears of it.
+    fn vacate(&mut self, vacancy: Vacancy) {
+        if self.contents != DirContents::Empty {
+            assert!(vacancy.has_void_files, "files that count stay in their place");
+            self.plan.extend([record_vacancy(vacancy, true), Quarantine]);
+        }
+        self.enter(Vacant, [record_vacancy(vacancy, false), announce(vacancy, false), Ask]);
+    }
+
+    fn seek_admission(&mut self, survey: &Survey, has_listened: bool) {
+        let vacancy = self.vacancy();
+        match admission(vacancy.id, survey, self.flags.may_bootstrap_alone) {
+            Admission::Wait(wait) => self.wait(wait),
+            Admission::DrawId => {
+                let id = self.draw_id();
+                self.vacate(Vacancy { id, ..vacancy });
+            }
+            // Members that are not declared here may have the data, and are only known once they have called.
+            Admission::Found(_) if !has_listened => self.wait(autopilot::Wait::Callers),
+            Admission::Found(agreement) => {
+                self.agreement = Some(agreement);
+                self.plan.push_back(CheckArchive);
+            }
+            Admission::Join { from: url, source: peer, cluster } => {
+                self.fill(StateSource::Join { id: vacancy.id, cluster, peer, url });
+            }
+            Admission::Repair { id, cluster } => self.fill(StateSource::Repair { id, cluster }),
+        }
+    }
+
+    fn bootstrap(&mut self, is_archived: bool) {
+        let agreement = self.agreement.take().expect("the archive is checked after an agreement");
+        let origin = match agreement.origin(is_archived, self.flags.may_restore) {
+            Ok(origin) => origin,
+            Err(wait) => return self.wait(wait),
+        };
+        if self.flags.may_restore && origin == Origin::Empty {
+            self.plan.push_back(Warn("the archive is empty: there is nothing to restore", None));
+        }
+        let (id, cluster, members) = (self.vacancy().id, self.draw_id().0, agreement.members);
+        self.fill(match origin {
+            Origin::Empty => StateSource::Bootstrap { id, cluster, members },
+            Origin::Archive => StateSource::Restore { id, cluster, members },
+        });
+    }
+
+    fn fill(&mut self, source: StateSource) {
+        let vacancy = self.vacancy();
+        self.plan.extend([announce(vacancy, true), Fetch(source), record_vacancy(vacancy, true)]);
+        self.plan.extend(INSTALLATION);
+    }
+
+    fn wait(&mut self, reason: impl ToString) {
+        if self.phase == Vacant {
+            self.plan.push_back(announce(self.vacancy(), false));
+        }
+        self.plan.extend([Wait(reason.to_string()), Ask]);
+    }
+
+    fn run(&mut self) {
+        if self.stage != StartStage::Settled {
+            self.plan.push_back(Record(StartStage::Settled));
+        }
+        self.enter(Ending, [Run(self.voted_until)]);
+    }
+
+    fn refuse(&mut self, refusal: StartRefusal) {
+        self.enter(Ending, [Refuse(refusal)]);
+    }
+
+    fn warn(&mut self, text: &'static str, field: &'static str, value: &str) {
+        self.plan.push_back(Warn(text, Some((field, value.into()))));
+    }
+
+    fn enter(&mut self, phase: StartPhase, actions: impl IntoIterator<Item = StartAction>) {
+        self.phase = phase;
+        self.plan.extend(actions);
+    }
+
+    fn vacancy(&self) -> Vacancy {
+        let StartStage::Vacant(vacancy) = self.stage else { panic!("no id was recorded") };
+        vacancy
+    }
+
+    fn draw_id(&mut self) -> NodeId {
+        NodeId(self.ids.next_u64().max(1))
+    }
+}
+
+fn announce(Vacancy { id, has_served, .. }: Vacancy, is_fetching: bool) -> StartAction {
+    Announce(Some(MemberStage::Empty { id, has_served, is_fetching }))
+}
+
+fn record_vacancy(vacancy: Vacancy, has_void_files: bool) -> StartAction {
+    Record(StartStage::Vacant(Vacancy { has_void_files, ..vacancy }))
+}
+
+fn record_recovery(has_void_files: bool) -> StartAction {
+    Record(StartStage::Recovering { has_void_files })
+}
+
+/// Why a member's data is not wanted any more, according to the peer at this URL.
+#[must_use]
+pub fn removal_warning(survey: &Survey, witness: &str) -> &'static str {
+    let cluster = |url: &str| survey.reports[url].running().map(|it| it.cluster.id);
+    if cluster(&survey.me) == cluster(witness) {
+        return "this member was removed from its cluster: it puts its files aside";
+    }
+    "this member's cluster was replaced by a recovery or restore: it puts its files aside, which may hold \
+     writes that the new cluster lacks"
+}

@@ -1,0 +1,29 @@
+//! The start-up state machine: from what a directory holds, the flags and the peers' reports to a running
+//! member or a refusal.
+//!
+//! ```text
+//!   inspect ─┬─ a member ─► read ─┬─ intact ────────────────────────────────────────────► run
+//!            │               ▲    ├─ etcd's files are newer ─► import ─► read
+//!            │               │    └─ damaged, removed ─┐
+//!            └─ nothing ─────┼─────────────────────────┴─► ask the peers ─► wait, or refuse
+//!                            └─ bootstrap, join, repair, restore ◄─┘
+//! ```
+//!
+//! The driver executes each [`StartAction`] durably and answers with a [`StartEvent`]. The process may be killed
+//! between any two actions: the [`StartStage`] on the disk tells the next start which files count.
+
+mod action;
+mod evidence;
+mod machine;
+mod stage;
+#[cfg(test)]
+mod tests;
+
+pub use action::{
+    DirContents, FoundMember, StartAction, StartEvent, StartPhase, StartRefusal, StateSource,
+    TRANSITIONS, Transition,
+};
+pub use evidence::{AskedPeer, InitialFlags, InitialMode, LogState, PeerReport, same_urls};
+pub(crate) use evidence::{Evidence, Past};
+pub use machine::{StartFlags, StartMachine, removal_warning};
+pub use stage::{StartStage, Vacancy};

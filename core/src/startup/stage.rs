@@ -1,0 +1,77 @@
+//! The stage record: what one start must tell the next. A running member has none.
+
+use crate::types::NodeId;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Which files of a directory count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartStage {
+    /// Those that are there.
+    Settled,
+    /// None: a quarantine has begun, and no complete state has followed.
+    Repairing,
+    /// The member has no state, and has drawn an id.
+    Vacant(Vacancy),
+    /// The member stopped `at` this Unix time, since an operator asked it to recover its cluster.
+    Consent { at: u64 },
+    /// Those from before the recovery, which may be in quarantine, with a part of the new state in their place.
+    Recovering { has_void_files: bool },
+}
+
+/// A directory without a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Vacancy {
+    /// No process has ever run under this id.
+    pub id: NodeId,
+    /// Whether it has held a member before.
+    pub has_served: bool,
+    /// Whether it may have files that do not count: a former member's, or an incomplete state.
+    pub has_void_files: bool,
+}
+
+impl Vacancy {
+    /// That of a directory whose member is gone.
+    #[must_use]
+    pub fn after_member(id: NodeId) -> Vacancy {
+        Vacancy { id, has_served: true, has_void_files: true }
+    }
+}
+
+impl StartStage {
+    /// Its text in data format 2. Without a text, the mark that a quarantine leaves tells the stage.
+    #[must_use]
+    pub fn encode(self) -> Option<String> {
+        Some(match self {
+            StartStage::Settled | StartStage::Repairing => return None,
+            StartStage::Vacant(Vacancy { id, has_served, has_void_files }) => {
+                format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
+            }
+            StartStage::Consent { at } => format!("recover at {at} s\n"),
+            StartStage::Recovering { has_void_files } => {
+                format!("recovering\nvoid-files {has_void_files}\n")
+            }
+        })
+    }
+
+    /// `None` if the text is damaged.
+    #[must_use]
+    pub fn decode(text: Option<&str>, is_marked: bool) -> Option<StartStage> {
+        let Some(text) = text else {
+            return Some(if is_marked { StartStage::Repairing } else { StartStage::Settled });
+        };
+        Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["id", id, "served", served, "void-files", void] => StartStage::Vacant(Vacancy {
+                id: NodeId(u64::from_str_radix(id, 16).ok()?),
+                has_served: served.parse().ok()?,
+                has_void_files: void.parse().ok()?,
+            }),
+            ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()? },
+            ["recovering", "void-files", void] => {
+                StartStage::Recovering { has_void_files: void.parse().ok()? }
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,285 @@
+//! Whole starts as tables: the flags, what the driver finds in turn, and what the machine does.
+
+use super::*;
+use crate::autopilot::{MemberStage, Report, Running, Survey};
+use crate::members::{Cluster, Member};
+use crate::types::{Index, NodeId, Term};
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+const CLUSTER: u64 = 7;
+const ME: NodeId = NodeId(1);
+const DRAWN: Vacancy = Vacancy { id: NodeId(99), has_served: false, has_void_files: false };
+
+fn has(words: &str, word: &str) -> bool {
+    words.split([' ', '+']).any(|one| one == word)
+}
+
+fn url(id: u64) -> String {
+    format!("http://m{id}")
+}
+
+/// The members from 1 to `size`, as a peer with these properties lists them.
+fn cluster(words: &str, size: u64) -> Cluster {
+    let is = |what: &str, id: u64| has(words, &format!("{what}{id}"));
+    let members = (1..=size).filter(|id| !is("without", *id)).map(|id| {
+        let client_urls = Vec::from_iter(is("served", id).then(|| url(id)));
+        let (name, peer_urls, learner) = (format!("m{id}"), vec![url(id)], is("learner", id));
+        (
+            if is("drawn", id) { DRAWN.id } else { NodeId(id) },
+            Member { name, peer_urls, client_urls, learner },
+        )
+    });
+    let removed = is("removed", 1).then_some(ME).into_iter().collect();
+    let id = CLUSTER + u64::from(has(words, "foreign"));
+    Cluster { id, members: members.collect(), removed, ..Cluster::default() }
+}
+
+fn initial(words: &str, size: u64) -> InitialFlags {
+    let mode = match words {
+        _ if has(words, "existing") => InitialMode::Existing,
+        _ if has(words, "force") => InitialMode::Forced,
+        _ => InitialMode::New,
+    };
+    InitialFlags { mode, cluster: cluster("", size), me: ME, advertised: vec![url(1)] }
+}
+
+/// The answers of the members from 2 on, in etcd's protocol.
+fn reports(peers: &str) -> Vec<AskedPeer> {
+    let size = peers.split(' ').count() as u64 + 1;
+    let report = |words| match words {
+        "silent" => None,
+        "empty" => Some(PeerReport { log: Some(LogState::Empty), list: None }),
+        "repairing" => Some(PeerReport { log: Some(LogState::Repairing), list: None }),
+        _ => {
+            let log = (!has(words, "etcd")).then_some(LogState::Running {
+                term: Term(if has(words, "campaigned") { 4 } else { 1 }),
+                commit: Index(size + u64::from(has(words, "committed"))),
+                was_led: has(words, "led"),
+            });
+            Some(PeerReport { log, list: Some(cluster(words, size)) })
+        }
+    };
+    cluster("", size).members.into_values().skip(1).zip(peers.split(' ').map(report)).collect()
+}
+
+/// The reports of three autopilots, this member's first.
+fn survey(members: &str) -> Survey {
+    let reports = members.split(' ').zip(1..).filter_map(|(words, nth)| {
+        let (id, leader) = (NodeId(nth), if has(words, "led") { NodeId(2) } else { NodeId::NONE });
+        let stage = match words {
+            "silent" => return None,
+            "damaged" => MemberStage::Damaged,
+            "empty" | "emptied" => {
+                MemberStage::Empty { id, has_served: words == "emptied", is_fetching: false }
+            }
+            _ => MemberStage::Running(Running {
+                id,
+                leader,
+                cluster: cluster(words, 3),
+                ..Running::default()
+            }),
+        };
+        Some((url(nth), Report { declared: (1..=3).map(url).collect(), stage }))
+    });
+    Survey { me: url(1), reports: reports.collect() }
+}
+
+fn directory(words: &str) -> StartEvent {
+    let has_void_files = has(words, "void");
+    let stage = match words {
+        _ if has(words, "repairing") => StartStage::Repairing,
+        _ if has(words, "vacant") => StartStage::Vacant(Vacancy { has_void_files, ..DRAWN }),
+        _ if has(words, "consent") => StartStage::Consent { at: 100 },
+        _ if has(words, "recovering") => StartStage::Recovering { has_void_files },
+        _ => StartStage::Settled,
+    };
+    let contents = match words {
+        _ if has(words, "member") => DirContents::Member,
+        _ if has(words, "remnants") => DirContents::Remnants,
+        _ => DirContents::Empty,
+    };
+    StartEvent::Inspected { stage, contents, now: if has(words, "late") { 111 } else { 110 } }
+}
+
+fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent {
+    match (action, words) {
+        (_, "fails") => StartEvent::Failed(String::new()),
+        (_, "damaged") => StartEvent::Damaged(String::new()),
+        (StartAction::Inspect, _) => directory(words),
+        (StartAction::Read, "etcd's") => StartEvent::NeedsImport,
+        (StartAction::Read, _) => StartEvent::Intact(FoundMember {
+            id: ME,
+            is_corrupt: words == "corrupt",
+            is_removed: words == "removed",
+        }),
+        (StartAction::Ask, _) if has_autopilot => {
+            StartEvent::Surveyed { survey: survey(words), has_listened: true }
+        }
+        (StartAction::Ask, _) => StartEvent::Reports(reports(words)),
+        (StartAction::Enroll, _) => StartEvent::Enrolled(ME, cluster(words, 3).members.remove(&ME)),
+        (StartAction::CheckArchive, _) => StartEvent::Archive(words == "data"),
+        _ => panic!("{action:?} finds nothing"),
+    }
+}
+
+/// Checks lines of the form `FLAGS | ACTION(WHAT IT FINDS), ...`, which leave out warnings and announcements.
+fn check(table: &str) {
+    for line in table.trim().replace(",\n", ",").lines() {
+        let (flags, steps) = line.split_once('|').expect("two columns");
+        let has_autopilot = has(flags, "autopilot");
+        let flags = StartFlags {
+            initial: initial(flags, 3),
+            has_autopilot,
+            has_peers: !has(flags, "lone"),
+            may_repair: has(flags, "repair"),
+            may_bootstrap_alone: false,
+            may_restore: has(flags, "restore"),
+        };
+        let (mut machine, mut event) = (StartMachine::new(flags, 1), StartEvent::Done);
+        for step in steps.split(',').map(|step| step.trim().trim_end_matches(')')) {
+            let (name, words) = step.split_once('(').unwrap_or((step, ""));
+            let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
+            while matches!(action, StartAction::Warn(..) | StartAction::Announce(_)) {
+                (_, action) = machine.step(StartEvent::Done);
+            }
+            assert_eq!(action.name(), name, "{line}");
+            if matches!(action, StartAction::Run(_) | StartAction::Refuse(_)) {
+                assert!(format!("{action:?}").contains(words), "{action:?}: {line}");
+            } else if !words.is_empty() {
+                event = answer(&action, words, has_autopilot);
+            }
+        }
+    }
+}
+
+#[test]
+fn with_etcds_flags_a_member_starts_as_etcd_does() {
+    check(
+        "
+        new      | inspect(member), read(intact), run
+        new      | inspect(member), read(corrupt), run
+        new      | inspect(member), read(etcd's), import, read(intact), run
+        new      | inspect(member), read(etcd's), import, read(etcd's), refuse(Damaged)
+        new      | inspect(member), read(damaged), refuse(Damaged)
+        new      | inspect(member repairing), refuse(RepairUnfinished)
+        new      | inspect(empty), enroll(without1), read(intact), run
+        existing | inspect(empty), enroll(served2), read(intact), run
+        existing | inspect(empty), enroll(served1), refuse(Wiped)
+        force    | inspect(member), read(intact), run
+        force    | inspect(member), read(removed), refuse(Removed)
+        force    | inspect(empty), refuse(NothingToForce)
+        ",
+    );
+}
+
+#[test]
+fn a_repair_replaces_files_once_and_only_when_it_has_a_state() {
+    check("
+        repair      | inspect(empty), ask(empty silent), wait, ask(empty campaigned), enroll(listed),
+                      read(intact), run(4)
+        repair      | inspect(empty), ask(led silent), ask(led led), repair
+        repair      | inspect(remnants), ask(empty empty), wait
+        repair      | inspect(member), read(damaged), ask(led led), repair(fails), wait, ask(led led),
+                      repair, quarantine, install, settle, read(damaged), refuse(Damaged)
+        repair      | inspect(member), read(corrupt), ask(led led), repair, quarantine, install, settle,
+                      read(corrupt), run
+        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), repair
+        repair      | inspect(repairing), ask(without1 silent), wait, ask(without1 without1), refuse(NotListed)
+        repair lone | inspect(member), read(damaged), refuse(NoPeers)
+        ");
+}
+
+#[test]
+fn the_autopilot_fills_an_empty_directory() {
+    check("
+        autopilot         | inspect(empty), record, ask(empty empty silent), wait, ask(empty empty empty),
+                            check-archive(none), bootstrap, record, install, settle, read(intact), run
+        autopilot         | inspect(empty), record, ask(empty empty emptied), check-archive(none), wait
+        autopilot         | inspect(empty), record, ask(empty empty empty), check-archive(fails), wait
+        autopilot         | inspect(empty), record, ask(empty empty empty), check-archive(data), wait
+        autopilot restore | inspect(empty), record, ask(empty empty empty), check-archive(data), restore
+        autopilot         | inspect(vacant), record, ask(empty drawn1 silent), join(fails), wait
+        autopilot         | inspect(vacant), record, ask(empty led silent), wait, ask(empty led led), repair
+        autopilot         | inspect(vacant void member), record, quarantine, record, ask
+        autopilot         | inspect(repairing member), record, quarantine, record, ask
+        ");
+}
+
+#[test]
+fn the_autopilot_keeps_files_until_a_peer_knows_better() {
+    check("
+        autopilot      | inspect(member), read(intact), ask(runs silent silent), run
+        autopilot      | inspect(vacant member), read(intact), ask(runs led led), settle, run
+        autopilot      | inspect(member), read(intact), ask(runs removed1 led), record, quarantine
+        autopilot      | inspect(member), read(corrupt), ask(runs led led), ask(damaged led led), record, quarantine
+        autopilot      | inspect(member), read(damaged), ask(damaged runs silent), wait
+        autopilot lone | inspect(member), read(damaged), refuse(Damaged)
+        ");
+}
+
+#[test]
+fn a_recovery_needs_fresh_consent_and_is_undone_after_a_kill() {
+    check("
+        autopilot | inspect(consent member), settle, inspect(member), read(intact), ask(runs silent silent),
+                    recover, record, quarantine, record, install, settle, read(intact), run
+        autopilot | inspect(consent member), settle, inspect(member), read(intact), ask(runs led led), run
+        autopilot | inspect(consent late member), settle, inspect(member), read(intact), ask(runs silent silent), run
+        autopilot | inspect(recovering), unquarantine, settle, inspect
+        autopilot | inspect(recovering void member), discard, record, unquarantine, settle, inspect(member),
+                    read(intact), ask(runs silent silent), run
+        ");
+}
+
+#[test]
+fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
+    let silent = "m3 at http://m3 does not answer";
+    let foreign = "m2 at http://m2 has another --initial-cluster or --initial-cluster-token";
+    for (mode, peers, expected) in [
+        ("new", "empty empty", "new after term 0"),
+        ("new", "runs empty", "new after term 1"),
+        ("new", "campaigned", "new after term 4"),
+        ("new", "etcd etcd", "new after term 0"),
+        ("new", "runs silent", silent),
+        ("new", "empty silent", silent),
+        ("new", "foreign empty", foreign),
+        ("new", "runs led", "wiped"),
+        ("new", "silent committed", "wiped"),
+        ("new", "repairing empty", "wiped"),
+        ("new", "etcd+served2 silent", "wiped"),
+        ("new", "foreign+led+served1 silent", "wiped"),
+        ("existing", "led", "new after term 1"),
+        ("existing", "led+learner1 led+learner1", "new after term 1"),
+        ("existing", "led+learner3 silent", "new after term 1"),
+        ("existing", "led+without3 silent", "new after term 1"),
+        ("existing", "led+without1+without3 silent", silent),
+        ("existing", "led+learner1 silent", silent),
+        ("existing", "led+learner1 led", "wiped"),
+        ("existing", "led led", "wiped"),
+        ("existing", "led+served1 silent", "wiped"),
+    ] {
+        let reports = reports(peers);
+        let flags = initial(mode, reports.len() as u64 + 1);
+        let found = match Evidence::of_reports(&flags, &reports).past() {
+            Past::New => format!("new after term {}", flags.highest_term(&reports).0),
+            Past::Wiped => String::from("wiped"),
+            Past::Unknown(missing) => missing.join(", "),
+        };
+        assert_eq!(found, expected, "{mode}: {peers}");
+    }
+}
+
+#[test]
+fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
+    for (stage, text) in [
+        (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
+        (StartStage::Consent { at: 17 }, "recover at 17 s\n"),
+        (StartStage::Recovering { has_void_files: true }, "recovering\nvoid-files true\n"),
+    ] {
+        assert_eq!(stage.encode().as_deref(), Some(text));
+        assert_eq!(StartStage::decode(Some(text), true), Some(stage));
+        assert_eq!(StartStage::decode(Some(&text[..text.len() - 2]), true), None);
+    }
+    assert_eq!(StartStage::decode(None, true), Some(StartStage::Repairing));
+}

@@ -1,0 +1,379 @@
+//! Executes the actions of the start-up state machine, which is in `core/src/startup`.
+
+mod read;
+mod refusal;
+
+pub use read::InitialState;
+
+use super::autopilot::{PeerHost, Pilot};
+use super::config::{Config, InitialMembership};
+use super::failure::{AttemptError, Failure};
+use super::peers::{EarlyPorts, NoPorts};
+use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
+use super::{join, peer_reports, repair};
+use keel_core::autopilot::{MemberStage, REVISION_BUMP, empty_state, founded, successor};
+use keel_core::disk::File;
+use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
+use keel_core::members::Cluster;
+use keel_core::planner::FileOptions;
+use keel_core::startup::{
+    DirContents, LogState, StartAction, StartEvent, StartFlags, StartMachine, StartPhase,
+    StartStage, StateSource,
+};
+use keel_core::state::Checkpoint;
+use keel_core::{Instant, NodeId, Planner, Term, Write};
+use keel_host::disk::{Disk, install};
+use keel_host::{Host, Logger, Time};
+use keel_wire::files::restore::raised;
+use keel_wire::messages::convert::after_whole_log;
+use read::ReadMember;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two attempts at a repair.
+const REPAIR_PAUSE: Duration = Duration::from_secs(1);
+
+/// A member's first log write and checkpoint.
+pub(super) type FirstState = (Write, Arc<Checkpoint>);
+
+/// Reads the disk as a start does, without answering at the peer ports meanwhile.
+#[deprecated(note = "use `start`: with `--self-repair`, new members wait for each other's answers")]
+pub async fn load_initial_state<H: Host, D: Disk>(
+    config: &Config,
+    host: &H,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<InitialState, Failure> {
+    match load(config, &PeerHost::new(host.clone()), None, &NoPorts, disk, logger).await? {
+        (state, None) => Ok(state),
+        (_, Some(_)) => {
+            Err(Failure::new("only `start` keeps the way back to etcd open: close it first"))
+        }
+    }
+}
+
+/// Runs the machine to its end.
+pub(super) async fn load<H: Host, D: Disk>(
+    config: &Config,
+    host: &PeerHost<H>,
+    pilot: Option<&mut Pilot<H>>,
+    ports: &impl EarlyPorts,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<(InitialState, Option<WayBack>), Failure> {
+    let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
+    let mut machine = StartMachine::new(flags(config, pilot.is_some()), seed);
+    let exchange = pilot.as_ref().map(|pilot| pilot.exchange());
+    let mut starter = Starter { config, host, pilot, disk, logger, kept: Kept::default() };
+    let mut announced = None;
+    let voted_until = loop {
+        let service = announced.map(peer_reports::service).map(|service| match exchange.clone() {
+            Some(exchange) => exchange.before(service),
+            None => service,
+        });
+        let steps = Box::pin(starter.drive(&mut machine, announced));
+        let flow = match service {
+            Some(service) => ports.while_serving(config, logger, service, steps).await?,
+            None => steps.await,
+        };
+        match flow? {
+            ControlFlow::Continue(next) => announced = next,
+            ControlFlow::Break(term) => break term,
+        }
+    };
+    let Kept { member, introduced, .. } = starter.kept;
+    member.expect("a member is read before it runs").finish(config, introduced, voted_until, logger)
+}
+
+fn flags(config: &Config, has_autopilot: bool) -> StartFlags {
+    let autopilot = config.autopilot.as_ref().filter(|_| has_autopilot);
+    StartFlags {
+        initial: peer_reports::initial_flags(config),
+        has_autopilot,
+        has_peers: match autopilot {
+            Some(it) => it.peers.iter().any(|url| !config.advertise_peer_urls.contains(url)),
+            None => config.cluster.members.len() > 1 || !config.repair_from.is_empty(),
+        },
+        may_repair: config.self_repair,
+        may_bootstrap_alone: autopilot.is_some_and(|it| it.may_found_alone),
+        may_restore: autopilot.is_some_and(|it| it.may_restore),
+    }
+}
+
+/// Replaces the stage record, durably.
+pub(super) fn record(disk: &mut impl Disk, stage: StartStage) -> Result<(), Failure> {
+    if stage == StartStage::Settled && disk.is_unsettled() {
+        disk.settled()?;
+    }
+    let text = stage.encode();
+    if text.is_some() || disk.autopilot_note()?.is_some() {
+        disk.set_autopilot_note(text.as_deref())?;
+    }
+    Ok(())
+}
+
+struct Starter<'a, H, D> {
+    config: &'a Config,
+    host: &'a PeerHost<H>,
+    pilot: Option<&'a mut Pilot<H>>,
+    disk: &'a mut D,
+    logger: &'a Logger,
+    kept: Kept,
+}
+
+/// What one action leaves for a later one.
+#[derive(Default)]
+struct Kept {
+    /// This member's id in the existing cluster that it joins.
+    introduced: Option<(NodeId, Cluster)>,
+    import: Option<Box<PendingImport>>,
+    member: Option<ReadMember>,
+    fetched: Option<(NodeId, FirstState)>,
+    quarantine: String,
+    logged_wait: String,
+}
+
+impl<H: Host, D: Disk> Starter<'_, H, D> {
+    /// Executes actions until the member runs, or its peer ports must say something else.
+    async fn drive(
+        &mut self,
+        machine: &mut StartMachine,
+        announced: Option<LogState>,
+    ) -> Result<ControlFlow<Term, Option<LogState>>, Failure> {
+        let (began, mut event) = (self.host.time().now(), StartEvent::Done);
+        loop {
+            let (phase, action) = machine.step(std::mem::replace(&mut event, StartEvent::Done));
+            self.disk.before_transition((phase, action.name()))?;
+            match action {
+                StartAction::Inspect => event = self.inspect().await?,
+                StartAction::Read => event = self.read().await.or_else(damage)?,
+                StartAction::Import => event = self.import().await.or_else(damage)?,
+                StartAction::Ask => event = self.ask(phase, began).await,
+                StartAction::Enroll => event = self.enroll().await?,
+                StartAction::CheckArchive => event = self.check_archive().await,
+                StartAction::Fetch(source) => match self.fetch(source).await {
+                    Ok(fetched) => self.keep_if_it_fits(fetched)?,
+                    Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
+                    Err(AttemptError::Permanent(failure)) => return Err(failure),
+                },
+                StartAction::Install => self.install(phase).await?,
+                StartAction::Record(stage) => record(self.disk, stage)?,
+                StartAction::Quarantine => self.quarantine()?,
+                StartAction::Unquarantine => self.disk.take_back()?,
+                StartAction::Discard => self.disk.remove_own_files()?,
+                StartAction::Announce(stage) => {
+                    let next = stage.map(|stage| self.announce(stage));
+                    if next != announced {
+                        return Ok(ControlFlow::Continue(next));
+                    }
+                }
+                StartAction::Warn(text, field) => {
+                    self.logger.warn(text, field.map(|(name, it)| (name, it.into())).as_slice());
+                }
+                StartAction::Wait(reason) => self.wait(phase, reason).await,
+                StartAction::Run(voted_until) => return Ok(ControlFlow::Break(voted_until)),
+                StartAction::Refuse(why) => return Err(refusal::failure(why, self.config)),
+            }
+        }
+    }
+
+    async fn inspect(&mut self) -> Result<StartEvent, Failure> {
+        // Without the autopilot, version 0.2.0 ran beside the text and let it go stale.
+        let text = if self.pilot.is_some() { self.disk.autopilot_note()? } else { None };
+        let stage = StartStage::decode(text.as_deref(), self.disk.is_unsettled());
+        let stage = stage.ok_or_else(|| Failure::new(refusal::DAMAGED_RECORD))?;
+        let files = self.disk.list()?;
+        let has_log = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
+        let contents = if has_log || has_etcd_files(self.disk)? {
+            DirContents::Member
+        } else {
+            match self.disk.check() {
+                Err(failure) if !failure.is_damage() => return Err(failure),
+                Ok(()) if files.is_empty() => DirContents::Empty,
+                Ok(()) | Err(_) => DirContents::Remnants,
+            }
+        };
+        let uses_flags = self.pilot.is_none() && self.config.initial != InitialMembership::Alone;
+        if uses_flags && (stage, contents) == (StartStage::Settled, DirContents::Empty) {
+            join::check_advertised(&self.host.runtime, self.config).await?;
+        }
+        Ok(StartEvent::Inspected { stage, contents, now: self.host.time().unix().as_secs() })
+    }
+
+    async fn read(&mut self) -> Result<StartEvent, Failure> {
+        let (config, logger) = (self.config, self.logger);
+        let (cluster, node) = match &self.kept.introduced {
+            Some((id, cluster)) => (cluster.id, *id),
+            None => (config.node.cluster_id, config.node.id),
+        };
+        let options = FileOptions { cluster, node, ..config.files };
+        let files = match way_back::recover(self.disk, options, config, logger).await? {
+            Reading::Ready(files) => *files,
+            Reading::NeedsImport(import) => {
+                self.kept.import = Some(import);
+                return Ok(StartEvent::NeedsImport);
+            }
+        };
+        let member = ReadMember::new(files, (cluster, node), self.disk, config, logger)?;
+        member.compare_with_peers(&self.host.runtime, config, logger).await?;
+        Ok(StartEvent::Intact(self.kept.member.insert(member).summary(config)))
+    }
+
+    async fn import(&mut self) -> Result<StartEvent, Failure> {
+        let import = self.kept.import.take().expect("a read has asked for it");
+        import.run(self.disk, self.config, self.logger).await.map(|()| StartEvent::Done)
+    }
+
+    async fn ask(&mut self, phase: StartPhase, began: Instant) -> StartEvent {
+        let Some(pilot) = &mut self.pilot else {
+            return StartEvent::Reports(peer_reports::ask_all(self.host, self.config).await);
+        };
+        if let (StartPhase::Vetting, Some(member)) = (phase, &self.kept.member) {
+            pilot.announce_member(member.owner, &member.boot);
+        }
+        pilot.ask(began).await
+    }
+
+    async fn enroll(&mut self) -> Result<StartEvent, Failure> {
+        let (host, config) = (&self.host.runtime, self.config);
+        if config.initial == InitialMembership::New {
+            let entry = join::entry_in_new(host, config, self.logger).await;
+            return Ok(StartEvent::Enrolled(config.node.id, entry));
+        }
+        let (id, cluster) = self.kept.introduced.insert(join::existing(host, config).await?);
+        Ok(StartEvent::Enrolled(*id, cluster.members.get(id).cloned()))
+    }
+
+    async fn check_archive(&self) -> StartEvent {
+        let archive = self.config.autopilot.as_ref().and_then(|it| it.archive.as_ref());
+        let Some(archive) = archive else { return StartEvent::Archive(false) };
+        let holds_data = archive.holds_data().await.map_err(archive_unread);
+        holds_data.map_or_else(StartEvent::Failed, StartEvent::Archive)
+    }
+
+    async fn fetch(&mut self, source: StateSource) -> Result<(NodeId, FirstState), AttemptError> {
+        let (host, config) = (self.host, self.config);
+        // Its memory is needed for the new state.
+        let former =
+            self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
+        let (id, cluster, members, state) = match source {
+            StateSource::Join { id, cluster, peer, url } => {
+                self.show(format!("joining, with the state of {url}"));
+                let state = repair::copy(host, self.disk, config, (cluster, id), peer, &url).await;
+                let unread = |why| format!("waiting for the state of {url}: {why}");
+                return Ok((id, state.map_err(unread)?));
+            }
+            StateSource::Repair { id, cluster } => {
+                self.show(format!("being repaired as member {id}"));
+                let state = repair::fetch(host, self.disk, config, id, &cluster).await;
+                return Ok((id, state.map_err(|why| format!("waiting to be repaired: {why}"))?));
+            }
+            StateSource::Bootstrap { id, cluster, members } => {
+                (id, cluster, members, empty_state())
+            }
+            StateSource::Restore { id, cluster, members } => {
+                self.show(String::from("restoring the archive"));
+                let archive = config.autopilot.as_ref().and_then(|it| it.archive.as_ref());
+                let state = archive.expect("it holds data").newest_state().await;
+                let state = bumped(self.disk, &*state.map_err(archive_unread)?).await;
+                (id, cluster, members, state.map_err(archive_unread)?)
+            }
+            StateSource::Recover { id, cluster } => {
+                let ReadMember { boot, owner, .. } = former.expect("the survivor was read");
+                let state = bumped(self.disk, &after_whole_log(&boot, owner.1)).await;
+                let members = successor(id, &config.advertise_peer_urls[0]);
+                (id, cluster, members, state.map_err(Failure::new)?)
+            }
+        };
+        let fields = [
+            ("cluster-id", NodeId(cluster).to_string().into()),
+            ("members", members.len().into()),
+            ("revision", state.kv.revision().into()),
+        ];
+        self.logger.info("founding a cluster", &fields);
+        Ok((id, founded(&state, cluster, members)))
+    }
+
+    /// Otherwise each start would quarantine another incomplete state.
+    fn keep_if_it_fits(&mut self, fetched: (NodeId, FirstState)) -> Result<(), Failure> {
+        let (_, (_, state)) = self.kept.fetched.insert(fetched);
+        let demand = Demand::state(state.kv.usage().in_use.cast_unsigned());
+        let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
+        budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
+            let at = self.config.data_dir.display();
+            Failure::new(format!(
+                "{at}: cannot write the member's new state: {shortfall}; free space"
+            ))
+        })
+    }
+
+    async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
+        let (node, (write, state)) = self.kept.fetched.take().expect("a state was fetched");
+        let aside = self.kept.quarantine.as_str();
+        let fields = [("index", state.index.0.into()), ("damaged-data", aside.into())];
+        let options = FileOptions { cluster: state.cluster.id, node, ..self.config.files };
+        install(self.disk, Planner::create(options), write, Some(state)).await?;
+        if phase == StartPhase::Repairing {
+            self.logger.info("took the state from the other members", &fields);
+        }
+        Ok(())
+    }
+
+    fn quarantine(&mut self) -> Result<(), Failure> {
+        self.kept.member = None;
+        self.kept.quarantine = self.disk.set_aside()?;
+        let fields = [("path", self.kept.quarantine.as_str().into())];
+        self.logger.warn("put the files of this member aside", &fields);
+        Ok(())
+    }
+
+    /// Returns what peers without the autopilot are told.
+    fn announce(&self, stage: MemberStage) -> LogState {
+        let is_empty = matches!(stage, MemberStage::Empty { .. });
+        if let Some(pilot) = &self.pilot {
+            pilot.announce(stage);
+        }
+        if is_empty { LogState::Empty } else { LogState::Repairing }
+    }
+
+    fn show(&self, activity: String) {
+        if let Some(pilot) = &self.pilot {
+            pilot.show_starting(activity);
+        }
+    }
+
+    async fn wait(&mut self, phase: StartPhase, reason: String) {
+        if let Some(pilot) = &self.pilot {
+            pilot.show_starting(reason);
+            return pilot.pause().await;
+        }
+        if phase == StartPhase::Repairing {
+            let fields = [("error", reason.into())];
+            self.logger.warn("the other members cannot give their state yet", &fields);
+            return self.host.time().sleep(REPAIR_PAUSE).await;
+        }
+        if reason != self.kept.logged_wait {
+            let message = "the data directory is empty: waiting for all other members to tell \
+                           whether this one has run before; start them, or leave out \
+                           --self-repair if this member is new";
+            self.logger.warn(message, &[("waiting-for", reason.as_str().into())]);
+            self.kept.logged_wait = reason;
+        }
+        self.host.time().sleep(self.config.node.heartbeat).await;
+    }
+}
+
+/// Damage is for the machine to judge. Any other failure ends the start, and no file is replaced.
+fn damage(failure: Failure) -> Result<StartEvent, Failure> {
+    if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
+}
+
+fn archive_unread(why: String) -> String {
+    format!("waiting for the archive: {why}")
+}
+
+async fn bumped(disk: &mut impl Disk, state: &Checkpoint) -> Result<Checkpoint, String> {
+    let bump = async { raised(state, REVISION_BUMP, &mut *disk.spill()?).await };
+    bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
+}
