@@ -85,7 +85,7 @@ fn no_acknowledged_write_is_lost_to_kill_9() {
 }
 
 #[test]
-fn a_full_disk_ends_the_server_and_costs_no_acknowledged_write() {
+fn a_full_disk_refuses_puts_and_costs_no_acknowledged_write() {
     commit_methods().into_iter().for_each(fill_the_disk);
 }
 
@@ -97,12 +97,10 @@ fn fill_the_disk(flag: &str) {
         let mut server =
             Process::launch(Launch { under: small.enter(), ..launch }).expect("it can be run");
         server.ready().await.expect("the server starts");
-        let acknowledged = put_until_it_dies(&server.addr).await;
+        let acknowledged = put_until_refused(&server.addr).await;
         assert!(acknowledged > 0, "the disk had room for some");
-        server.stop().expect("its end can be waited for");
-        let stderr = std::fs::read_to_string(dir.path().join("stderr")).expect("its words");
-        let line = stderr.lines().last().unwrap_or_default();
-        assert!(line.contains("No space left") && line.contains("free space"), "{stderr}");
+        assert!(!server.has_ended().expect("it can be asked"), "{}", server.last_words());
+        server.kill().expect("it runs");
         small.resize(Some(1 << 30)).expect("it can grow");
         server.revive().await.expect("it starts again where there is room");
         let all = pb::RangeRequest {
@@ -329,8 +327,8 @@ fn the_log_lies_where_it_is_told_to() {
     });
 }
 
-/// Makes one put after the other until the server is gone; returns how many were acknowledged.
-async fn put_until_it_dies(addr: &str) -> i64 {
+/// Makes one put after the other until one fails; returns how many were acknowledged.
+async fn put_until_refused(addr: &str) -> i64 {
     let mut conn = Conn::connect(addr).await.expect("a connection");
     let method = Method::new("/etcdserverpb.KV/Put");
     for number in 0.. {

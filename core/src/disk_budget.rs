@@ -8,6 +8,9 @@ use crate::limits::FIRST_SEGMENT_BYTES;
 use crate::planner::layout::FileOptions;
 use core::fmt;
 
+/// A new file takes at most one part in so many of the room, so that none holds unused space that others lack.
+pub(crate) const FILES_PER_ROOM: u64 = 8;
+
 /// The free bytes of a member's file systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreeSpace {
@@ -33,6 +36,12 @@ impl FreeSpace {
     #[must_use]
     pub fn least(self) -> u64 {
         self.log.min(self.state)
+    }
+
+    /// The free bytes of the one with the state.
+    #[must_use]
+    pub fn state(self) -> u64 {
+        self.state
     }
 
     /// What is left after an allocation.

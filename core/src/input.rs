@@ -159,6 +159,13 @@ pub enum Input {
     },
     /// A disk that was [full](crate::Resources::is_disk_full) has room again.
     DiskFreed,
+    /// The disk has no room for more data.
+    DiskFull,
+    /// The disk is short of space that a checkpoint would free.
+    ReclaimDisk {
+        /// Whether dead versions take much of it.
+        defragments: bool,
+    },
 }
 
 crate::code::code!(enum Input {
@@ -186,6 +193,8 @@ crate::code::code!(enum Input {
     20 CompactionPace { versions, pause },
     21 PeerTakesExtensions { peer, takes },
     22 DiskFreed,
+    23 DiskFull,
+    24 ReclaimDisk { defragments },
 });
 
 /// Requests to the node itself.

@@ -298,6 +298,12 @@ mutants! {
     CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",
     ScrubIgnoresDamage: "The scrub does not report a damaged state file.",
 
+    // Rollback.
+    BarsBeforeDurable: "etcd's files are given up before the member's own have every acknowledged write.",
+    AcksWhileResuming: "A write is acknowledged from etcd's log while etcd is still barred.",
+    ResumesWithoutLog: "Resumed files of etcd lack the entries that were not applied yet.",
+    NoFinalDatabase: "A clean stop leaves etcd's database as it is.",
+
     // Sick members.
     StalledDiskIsHealthy: "A write that never ends does not show in the member's health.",
     SlowLeaderStays: "A leader stays although a peer is shown to be better.",

@@ -2,7 +2,8 @@
 //!
 //! It turns [`Output::Persist`](crate::Output) and [`Output::Store`](crate::Output) into [`Plan`]s
 //! of [`DiskOp`]s. After each call, its driver polls both lanes, executes the operations of each
-//! plan in order and reports [`Planner::done`]. If an operation fails, the driver ends the process.
+//! plan in order and reports [`Planner::done`]. If an operation fails, the driver ends the process,
+//! unless it can [postpone](Planner::postpone) the plan.
 //! Each lane has one plan in flight, and neither waits for the other. The log's plans are urgent.
 //! The plans of the bulk lane are small; the driver pauses between them and starts the write-back
 //! of each, because flushing much data at once stalls every commit.
@@ -12,13 +13,16 @@
 pub(crate) mod layout;
 mod recovery;
 mod salvage;
+mod space;
 
 pub use layout::{FileOptions, Placed};
 pub use recovery::{Recovered, Recovery};
 pub use salvage::{Salvaged, salvage, salvage_skipping_damage};
+pub use space::RollbackClaim;
 
 use crate::command::{Command, Refusal};
 use crate::disk::{Damage, DiskOp, File, Lane};
+use crate::disk_budget::{Demand, FreeSpace, SpacePriority};
 use crate::entry::Write;
 use crate::mvcc::{Chunk, DamagedChunk};
 use crate::state::image::{CheckpointImage, Chunks};
@@ -29,6 +33,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use space::SpaceLedger;
 
 #[deprecated(note = "renamed to `FileOptions`")]
 #[doc(hidden)]
@@ -62,6 +67,7 @@ enum BulkJob {
     State,
     Reception,
     Remove,
+    RemoveSpare,
 }
 
 /// The planner. After a recovery, the first operations must be executed before the node starts:
@@ -80,8 +86,8 @@ pub struct Planner {
     bulk_flight: Option<(u64, BulkJob)>,
     /// The free space that a start and its first checkpoint may need, in bytes.
     startup_bytes: u64,
-    /// Whether there was less at the start, and still is.
     is_disk_full: bool,
+    space: SpaceLedger,
 }
 
 impl Planner {
@@ -95,6 +101,7 @@ impl Planner {
     fn with(log: LogPlanner, files: StateFiles, removals: VecDeque<File>) -> Planner {
         let spent = VecDeque::new();
         Planner {
+            space: SpaceLedger::new(log.options().clone()),
             log,
             files,
             receptions: Receptions::default(),
@@ -110,6 +117,8 @@ impl Planner {
 
     /// Queues a write to the log.
     pub fn persist(&mut self, mark: Mark, write: Write) {
+        let bytes = write.entries.iter().map(|entry| entry.payload.bytes().len() as u64);
+        self.space.logged += bytes.sum::<u64>();
         self.log.persist(mark, write);
     }
 
@@ -131,8 +140,8 @@ impl Planner {
         self.log.seal();
     }
 
-    /// Takes the free space on the disk, in bytes: before the first poll after a recovery, and then for
-    /// as long as [`is_disk_full`](Planner::is_disk_full).
+    /// Takes the free space on the disk, in bytes: before the first poll after a recovery. A driver that does not
+    /// [review the space](Planner::review_space) repeats it while [`is_disk_full`](Planner::is_disk_full).
     pub fn set_free_space(&mut self, bytes: u64) {
         if bytes >= self.startup_bytes {
             self.is_disk_full = false;
@@ -141,8 +150,8 @@ impl Planner {
         }
     }
 
-    /// Whether the member has started without room for new files, and still has none. Meanwhile the log
-    /// continues in the segments that exist, and checkpoints wait.
+    /// Whether the disk has no room for more data. After a start on such a disk the log continues in the segments
+    /// that exist.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full
@@ -152,9 +161,7 @@ impl Planner {
     /// kept for what reads need, such as elections, so commands that add data are refused.
     #[must_use]
     pub fn refusal(&self, command: &Command) -> Option<Refusal> {
-        let adds_data =
-            matches!(command, Command::Put(_) | Command::Txn(_) | Command::Grant { .. });
-        (self.is_disk_full && adds_data).then_some(Refusal::NoSpace)
+        (self.is_disk_full && crate::node::adds_data(command)).then_some(Refusal::NoSpace)
     }
 
     /// Keeps the log's entries after `after` for an archive, even those that a checkpoint covers,
@@ -178,6 +185,12 @@ impl Planner {
     /// Queues a checkpoint. It replaces a queued one whose writing has not started.
     pub fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
         let image = CheckpointImage::without_chunks(&checkpoint);
+        self.space.storing += core::mem::take(&mut self.space.logged);
+        if let Some(is_written) = self.files.replacement(checkpoint.lineage) {
+            self.space.installing = Some(mark);
+            self.space.storing =
+                if is_written { 0 } else { checkpoint.kv.usage().total.cast_unsigned() };
+        }
         self.log.store(image.index, image.term);
         self.files.store(mark, image, Chunks::FromView(checkpoint.kv.clone()));
     }
@@ -216,10 +229,18 @@ impl Planner {
     }
 
     /// Whether a disk with this free space takes more chunks of the open reception. If not, the reception has
-    /// to end: an operation that fails would end the member.
+    /// to end.
     #[must_use]
     pub fn has_room_for(&self, chunks: &[ReceivedChunk], free_bytes: u64) -> bool {
-        !self.is_disk_full && free_bytes >= self.receptions.room_for(chunks)
+        let demand = Demand::state(self.receptions.room_for(chunks));
+        // The reserve includes an open reception, so rollback has given way before this refuses.
+        let budget = self.budget_of(FreeSpace::shared(free_bytes));
+        self.may_allocate() && budget.fits(SpacePriority::Essential, demand)
+    }
+
+    /// Without reports of the free space, nothing tells what a full disk still takes.
+    fn may_allocate(&self) -> bool {
+        !self.is_disk_full || self.space.is_measured()
     }
 
     /// Ends a reception. If the node has installed its state as a [lineage](Checkpoint::lineage), whose
@@ -235,7 +256,7 @@ impl Planner {
     /// Makes the next queued checkpoint remove nearly all dead bytes from the state files, and
     /// shortens the log.
     pub fn defragment(&mut self) {
-        if !self.is_disk_full {
+        if self.may_allocate() {
             self.log.defragment();
         }
         self.files.defragment();
@@ -269,11 +290,12 @@ impl Planner {
     /// The lane's next plan; `None` while one is in flight or if there is nothing to do.
     pub fn poll(&mut self, lane: Lane) -> Option<Plan> {
         let id = self.next_id;
+        self.share_room();
         let ops = match lane {
             Lane::Log if self.log_flight.is_some() => return None,
             Lane::Bulk if self.bulk_flight.is_some() => return None,
             Lane::Log => {
-                let ops = self.log.poll()?;
+                let ops = self.poll_log()?;
                 self.log_flight = Some(id);
                 ops
             }
@@ -284,6 +306,7 @@ impl Planner {
             }
         };
         self.next_id += 1;
+        self.space.begin_plan(id, &ops);
         Some(Plan { id, lane, ops })
     }
 
@@ -305,17 +328,24 @@ impl Planner {
         if let Some(file) = self.removals.pop_front() {
             return Some(remove(file));
         }
-        if self.is_disk_full || !self.log.has_begun() {
+        if !self.may_allocate() || !self.log.has_begun() {
             return None;
         }
-        if let Some(ops) = self.files.poll() {
+        if let Some(ops) = self.poll_state() {
             return Some((BulkJob::State, ops));
+        }
+        if let Some(file) = self.poll_spare_removal() {
+            return Some((BulkJob::RemoveSpare, vec![DiskOp::Remove { file }]));
         }
         Some((BulkJob::Reception, self.receptions.poll(&mut self.files)?))
     }
 
     /// Reports that all operations of a plan were executed and its syncs succeeded.
     pub fn done(&mut self, id: u64) -> Done {
+        if self.space.end_plan(id).is_some() {
+            self.space.has_failed = false;
+            self.expire_space();
+        }
         if self.log_flight == Some(id) {
             self.log_flight = None;
             let (persisted, spent) = self.log.done();
@@ -327,7 +357,8 @@ impl Planner {
         match bulk {
             BulkJob::Spare => self.log.spare_done(),
             BulkJob::Reception => self.receptions.done(),
-            BulkJob::Remove => {}
+            BulkJob::Remove => self.expire_space(),
+            BulkJob::RemoveSpare => self.log.spare_gone(),
             BulkJob::State => return self.state_done(),
         }
         Done::default()
@@ -339,6 +370,11 @@ impl Planner {
         };
         self.removals.extend(finished.dropped);
         self.removals.extend(self.log.release(finished.stored));
+        self.space.installing.take_if(|mark| *mark <= finished.mark);
+        if !self.files.has_queued() {
+            self.space.storing = 0;
+        }
+        self.shed();
         Done { persisted: None, stored: Some((finished.mark, finished.placed)) }
     }
 }

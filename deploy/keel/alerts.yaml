@@ -34,6 +34,13 @@
   annotations:
     summary: "{{ $labels.namespace }}/{{ $labels.pod }} is slow."
     description: "`etcdctl endpoint status --cluster` names the cause."
+- alert: EtcdRollbackSuspended
+  expr: max by (namespace, job, pod) (keel_rollback_suspended{MEMBERS}) > 0
+  for: 1m
+  labels: {severity: warning}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} is short of disk space, and etcd cannot start on its volume."
+    description: Enlarge the volume, or delete keys and compact. Rollback resumes by itself.
 - alert: EtcdOverloaded
   expr: sum by (namespace, job, pod) (rate(keel_held_back_total{MEMBERS,outcome="refused"}[5m])) > 0
   for: 10m

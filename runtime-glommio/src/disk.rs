@@ -84,7 +84,7 @@ impl CommitTask {
                 Ok(ops) => self.carry_out(&files, ops).await,
                 Err(failure) => Err(failure),
             };
-            failed |= result.is_err();
+            failed |= result.as_ref().is_err_and(DiskFailure::ends_lane);
             if report.send(Completion { plan, lane: Lane::Log, result }).is_err() {
                 return;
             }

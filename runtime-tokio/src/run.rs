@@ -64,6 +64,13 @@ impl Running {
         self.stop.trigger();
     }
 
+    /// What stops the server while another task waits for its end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopper(&self) -> Stop {
+        self.stop.clone()
+    }
+
     /// Waits until the server has ended.
     ///
     /// # Errors

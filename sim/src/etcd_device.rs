@@ -231,6 +231,10 @@ impl EtcdFiles for SharedFiles {
         })
     }
 
+    fn discard(&self, file: EtcdFile) {
+        self.files().temporary.remove(&file);
+    }
+
     fn publish(&self, file: EtcdFile) -> Result<(), DiskFailure> {
         self.change(file, |files| {
             let image = files.temporary.remove(&file).expect("the file was created");

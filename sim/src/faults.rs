@@ -171,7 +171,9 @@ impl Faults {
             }
         };
         match resolved.action {
-            Action::Kill(_) | Action::PowerOff(_) => members(&|it| it.may_be_down = true),
+            Action::Kill(_) | Action::Stop(_) | Action::PowerOff(_) => {
+                members(&|it| it.may_be_down = true)
+            }
             Action::Start(_) => members(&|it| {
                 (it.may_be_down, it.least_disk_size) = (it.is_disk_full, it.disk_size)
             }),

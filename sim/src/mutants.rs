@@ -59,6 +59,10 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         Mutation::FoundsWithoutAnswers
         | Mutation::ReceivedUnsynced
         | Mutation::EtcdLogTooShort
+        | Mutation::BarsBeforeDurable
+        | Mutation::AcksWhileResuming
+        | Mutation::ResumesWithoutLog
+        | Mutation::NoFinalDatabase
         | Mutation::EtcdLogUnsynced => Level::World,
         Mutation::SilenceMeansNew
         | Mutation::OverruledSizeCounts

@@ -52,6 +52,40 @@ fn the_way_back_survives_a_power_failure_at_every_step() {
     }
 }
 
+/// The events of a lone member in rollback mode, in a run that keeps all invariants.
+fn events_in_rollback(text: &str) -> String {
+    let knobs =
+        "level world; members 1; clients 2; watchers 0; leases 0; rollback 1000; segment 16KiB";
+    let report =
+        Scenario::parse(&format!("{knobs}; {text}").replace("; ", "\n")).expect(text).run();
+    assert_eq!(report.violation, None, "{text}: {:#?}", report.event_log);
+    report.event_log.join("\n")
+}
+
+/// A stop resumes rollback at once, and writes the final database.
+#[test]
+fn suspension_and_the_final_database_survive_a_power_failure_at_every_step() {
+    for nth in 1..=20 {
+        for steps in [
+            "at 400ms fill-disk n1",
+            "at 400ms stop n1",
+            "at 200ms fill-disk n1; at 390ms free-disk n1; at 400ms stop n1",
+        ] {
+            let power = format!("at 400ms power-off n1 at-disk-operation {nth}");
+            events_in_rollback(&format!("seed {nth}; think 50ms; run 800ms; {steps}; {power}"));
+        }
+    }
+}
+
+#[test]
+fn rollback_resumes_only_when_room_lasts() {
+    let events = events_in_rollback(
+        "think 300ms; run 13s; at 1s fill-disk n1; at 2s free-disk n1; at 5s fill-disk n1; at 6s free-disk n1",
+    );
+    let count = |words| events.matches(words).count();
+    assert_eq!((count("suspends rollback"), count("resumes rollback")), (1, 1), "{events}");
+}
+
 /// Runs the same plan in two processes and compares the transferred bytes: if they differ, no other
 /// result is reliable.
 #[test]

@@ -297,7 +297,7 @@ fn a_member_whose_disk_is_full_leaves_the_others_alone() {
         others.truncate(2);
         let history = History::begin(others.clone(), CLIENTS);
         for nth in 0.. {
-            if cluster.members[2].has_ended().expect("it can be waited for") {
+            if cluster.members[2].last_words().contains("the disk is full") {
                 break;
             }
             assert!(nth < 2000, "a disk of 200 MB holds 1 GB");
@@ -308,11 +308,9 @@ fn a_member_whose_disk_is_full_leaves_the_others_alone() {
             };
             let _: pb::PutResponse = retry(&others[nth % 2], "/etcdserverpb.KV/Put", &put).await;
         }
-        let log = cluster.members[2].last_words();
-        assert!(log.contains("No space left"), "{log}");
         history.wait_for_more(100).await;
         small.resize(Some(2 << 30)).expect("it can grow");
-        cluster.members[2].revive().await.expect("it starts again where there is room");
+        cluster.members[2].ready().await.expect("it notices the room by itself");
         history.wait_for_more(50).await;
         history.check(&others[0]).await;
         wait_until_equal(&cluster).await;

@@ -57,7 +57,7 @@ fn a_full_disk_refuses_writes() {
     let sandbox = Sandbox::new("members 1\nrun 10m\nat 0s fill-disk n1");
     let fill = r#"for _ in $(seq 100); do
         printf %1000000s | "$0" put key --command-timeout=2s
-        if grep -q 'No space left' logs/n1.log; then exit 7; fi
+        if grep -q 'the disk is full' logs/n1.log; then exit 7; fi
     done"#;
     let mut exec = sandbox.command("exec");
     exec.args(["--logs=logs", "--", "sh", "-c", fill]).arg(keel_testing::program("etcdctl"));

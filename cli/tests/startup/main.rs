@@ -10,6 +10,7 @@ mod limits;
 mod locks;
 mod pages;
 mod released;
+mod rollback;
 mod signals;
 
 use keel_load::process::{Launch, Server, free_addr};

@@ -56,6 +56,9 @@ impl Node {
                 self.raft.peer_takes_extensions(peer, takes)
             }
             Input::DiskFreed => self.raft.set_disk_full(false),
+            Input::DiskFull => self.raft.set_disk_full(true),
+            Input::ReclaimDisk { defragments: true } => self.defragment(None),
+            Input::ReclaimDisk { defragments: false } => self.checkpoint_early(),
             Input::LinkDown { peer } => self.link_down(peer),
             Input::CompactionPace { versions, pause } => {
                 self.compaction_pace = CompactionPace::new(versions, pause);
@@ -108,6 +111,10 @@ impl Node {
         self.tickets.open(self.now, ticket);
         if !is_storable(&proposal.command) || self.is_too_large(&proposal) {
             self.send_reply(ticket, Err(Refusal::TooLarge));
+            return;
+        }
+        if self.raft.quorum_lacks_disk_space() && quota::adds_data(&proposal.command) {
+            self.send_reply(ticket, Err(Refusal::NoSpace));
             return;
         }
         if self.lacks_space(quota::cost(&proposal.command))

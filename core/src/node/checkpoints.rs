@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::command::Reply;
+use crate::entry::{Entry, HardState};
 use crate::mvcc::Chunk;
 use crate::note::Note;
 use crate::output::Output;
@@ -100,6 +101,18 @@ impl Node {
             auth: Arc::clone(&self.auth),
             config: self.raft.config().clone(),
         })
+    }
+
+    /// The hard state and the entries after the applied state; `None` unless the disk was given just those.
+    pub(crate) fn unapplied_log(&self) -> Option<(HardState, Vec<Entry>)> {
+        self.raft.written_after(self.applied.0).filter(|_| self.outputs.is_empty())
+    }
+
+    /// Starts a checkpoint however little has changed, unless one is under way.
+    pub(super) fn checkpoint_early(&mut self) {
+        if self.checkpoints.under_way.is_none() && self.applied.0 > Index(0) {
+            self.checkpoint_now();
+        }
     }
 
     /// Requests a checkpoint now.

@@ -46,6 +46,7 @@ pub use config::{AutoCompaction, Boot, Config, Restored, Status};
 #[doc(hidden)]
 pub use offline::idle_config;
 pub use offline::{EntryReplay, begin_anew, reborn, still};
+pub(crate) use quota::adds_data;
 pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
 
@@ -293,11 +294,16 @@ impl Node {
         Some(output)
     }
 
+    /// Whether the next [`Input::Tick`] applies committed entries.
+    #[must_use]
+    pub fn can_apply(&self) -> bool {
+        self.raft.has_committed() && self.may_apply()
+    }
+
     /// The deadline of the next timer: the driver must call `step` with [`Input::Tick`] by then.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let can_apply = self.raft.has_committed() && self.may_apply();
-        if can_apply || self.can_release_held() || self.defragmentation.is_some() {
+        if self.can_apply() || self.can_release_held() || self.defragmentation.is_some() {
             return Some(self.now);
         }
         [

@@ -7,6 +7,7 @@
 
 use super::Node;
 use super::proposals::InternalProposal;
+use super::quota_recovery::begins_compaction;
 use crate::command::{AlarmAction, AlarmKind, Command, Op, Txn};
 use crate::limits::LEASE_BYTES;
 use crate::mvcc::Usage;
@@ -137,6 +138,11 @@ pub fn cost(command: &Command) -> i64 {
         Command::Grant { .. } => LEASE_BYTES,
         _ => 0,
     }
+}
+
+/// Whether a full disk refuses a command. It takes the write with which Kubernetes begins a compaction.
+pub(crate) fn adds_data(command: &Command) -> bool {
+    cost(command) > 0 && !begins_compaction(command)
 }
 
 /// The bytes that a put may add to the database, given the lengths of its key and value.

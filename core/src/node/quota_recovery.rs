@@ -112,7 +112,7 @@ impl Node {
     }
 }
 
-fn begins_compaction(command: &Command) -> bool {
+pub(super) fn begins_compaction(command: &Command) -> bool {
     let Command::Txn(txn) = command else { return false };
     let ([Op::Put(put)], [] | [Op::Range(_)]) = (&txn.success[..], &txn.failure[..]) else {
         return false;

@@ -160,7 +160,9 @@ impl Recovery {
         let startup_bytes = resumed.startup_bytes() + checkpoint_bytes;
         let (hard, entries, unfinished) = (log.hard, log.entries.into(), log.unfinished);
         let recovered = Recovered { owner, hard, checkpoint, passed_over, unfinished, entries };
-        Ok((Planner { startup_bytes, ..Planner::with(resumed, state, removals) }, recovered))
+        let mut planner = Planner { startup_bytes, ..Planner::with(resumed, state, removals) };
+        planner.space.logged = recovered.entries.iter().map(|it| it.bytes.len() as u64).sum();
+        Ok((planner, recovered))
     }
 }
 

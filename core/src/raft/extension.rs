@@ -61,6 +61,7 @@ pub(crate) struct PeerReport {
     /// The time between its reviews.
     pub(super) interval: Duration,
     pub(super) quota: QuotaReport,
+    pub(super) is_disk_full: bool,
 }
 
 crate::code::code!(struct PeerReport {
@@ -79,6 +80,7 @@ crate::code::code!(struct PeerReport {
     was_slow_leader,
     interval,
     quota,
+    is_disk_full,
 });
 
 /// How a member's store fits its quota.
@@ -132,6 +134,11 @@ impl Extension {
                 Some(Extension::Committed { term, prev, entries, commit })
             }
             Body::ReadReply { context, .. } => {
+                // Earlier versions end a report before `is_disk_full`.
+                let context = match context.first() {
+                    Some(&REPORT) => [&context[..], &[0]].concat().into(),
+                    _ => context,
+                };
                 let fields = &mut Reader::with_context(context, ());
                 match fields.u8()? {
                     REPORT => PeerReport::decode(fields)
@@ -192,21 +199,27 @@ mod tests {
             was_slow_leader: false,
             interval: seconds(13),
             quota: QuotaReport { has_room: false, has_headroom: true, owns_alarm: false },
+            is_disk_full: false,
         };
         let times = LeaseTimes { term: Term(3), remaining: alloc::vec![(LeaseId(4), seconds(5))] };
-        let table: [(Extension, &[u8]); 2] = [
+        let table: [(Extension, &[u8], &[u8]); 2] = [
             (
                 Extension::Report(report),
                 &[
                     1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 13, 0, 0,
                     1, 0,
                 ],
+                &[0],
             ),
-            (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0]),
+            (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0], &[]),
         ];
-        for (extension, bytes) in table {
-            assert_eq!(extension.clone().encode(), message(bytes));
-            assert_eq!(Extension::decode(message(&[bytes, &[9, 9]].concat())), Some(extension));
+        for (extension, bytes, added) in table {
+            assert_eq!(extension.clone().encode(), message(&[bytes, added].concat()));
+            assert_eq!(Extension::decode(message(bytes)).as_ref(), Some(&extension));
+            assert_eq!(
+                Extension::decode(message(&[bytes, added, &[9, 9]].concat())),
+                Some(extension)
+            );
             assert!(
                 (0..bytes.len()).all(|cut| Extension::decode(message(&bytes[..cut])).is_none())
             );

@@ -110,6 +110,18 @@ impl Raft {
         }
     }
 
+    /// Whether a commit needs a member whose disk is full. More data would then use up the reserve that deletions
+    /// need. A peer that never reports, such as etcd, is taken to have a disk like this one.
+    pub(crate) fn quorum_lacks_disk_space(&self) -> bool {
+        let has_room = |id| match self.monitor.links.get(&id) {
+            Some(link) => link.report().is_some_and(|report| !report.is_disk_full),
+            None => !self.monitor.is_disk_full,
+        };
+        let is_any_full =
+            self.monitor.is_disk_full || self.reports().any(|(_, it)| it.is_disk_full);
+        is_any_full && !self.config.is_majority(has_room)
+    }
+
     /// A process of a peer has connected. Measurements from before say nothing about it.
     pub(crate) fn peer_takes_extensions(&mut self, peer: NodeId, takes: bool) {
         match takes && self.monitor.due.is_some() {
@@ -171,6 +183,7 @@ impl Raft {
             was_slow_leader: self.now < self.monitor.handover.reports_until,
             interval: self.review_interval(),
             quota: self.monitor.quota,
+            is_disk_full: self.monitor.is_disk_full,
             ..PeerReport::default()
         }
     }

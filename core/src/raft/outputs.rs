@@ -2,9 +2,10 @@
 //! is durable.
 
 use super::{Body, Message, Raft, RaftRole, Ready};
-use crate::entry::{HardState, Payload, Write};
+use crate::entry::{Entry, HardState, Payload, Write};
 use crate::limits::FORWARDED_MAX;
 use crate::types::{Index, Instant, Mark, NodeId, Term};
+use alloc::vec::Vec;
 
 impl Raft {
     /// Reports that all writes up to this mark are durable.
@@ -76,6 +77,12 @@ impl Raft {
         }
         let write = Write { hard: changed.then_some(hard), cut_from, entries };
         self.out.push_back(Ready::Persist { mark, write });
+    }
+
+    /// The hard state and the entries after an index, if all are in memory and were handed out as writes.
+    pub(crate) fn written_after(&self, index: Index) -> Option<(HardState, Vec<Entry>)> {
+        let is_whole = !self.is_dirty() && self.is_polled() && self.log.first() <= index.next();
+        is_whole.then(|| (self.saved, self.log.slice(index.next(), usize::MAX)))
     }
 
     /// Whether messages must wait for a write. The commit index mostly needs none: a quorum knows it.

@@ -5,6 +5,8 @@
 //! and writes the same image. A file is removed once a manifest without it is durable. The search
 //! for changes is done in steps, since the history may have millions of chunks.
 
+mod space;
+
 use super::frame::{Frame, FrameKind};
 use super::image::{CheckpointImage, Chunks};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
@@ -13,6 +15,7 @@ use super::scrub::{Scrub, ScrubRead};
 use super::search::{ChunkSearch, removals_in_damaged_files};
 use super::usage::SpaceUsage;
 use crate::disk::{Damage, DiskOp, File};
+use crate::disk_budget::FILES_PER_ROOM;
 use crate::limits::{PAGE, SECTOR};
 use crate::mvcc::{Chunk, DamagedChunk};
 use crate::planner::layout::{FileOptions, Placed};
@@ -23,6 +26,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::swap;
+use space::StateRoom;
 
 /// The most pieces of a large frame in one plan. With a turn of the event loop for each piece, the state
 /// files would fall behind a log of large values.
@@ -68,6 +72,8 @@ struct FileJob {
     placed: Vec<Placed>,
     /// Whether the frame that lists the files was appended, if one is needed.
     listed: bool,
+    /// Whether it overwrites the chunks of another lineage, which no later search would tell from its own.
+    replaces_lineage: bool,
 }
 
 /// The kind of the plan in flight.
@@ -117,6 +123,7 @@ pub(crate) struct StateFiles {
     scrub: Scrub,
     /// Why the last job was abandoned.
     pub(crate) damage: Option<DamagedChunk>,
+    room: StateRoom,
 }
 
 impl StateFiles {
@@ -142,6 +149,7 @@ impl StateFiles {
             received: Vec::new(),
             scrub: Scrub::default(),
             damage: None,
+            room: StateRoom::UNLIMITED,
         }
     }
 
@@ -211,6 +219,7 @@ impl StateFiles {
     /// The operations of the next bounded step.
     pub(crate) fn poll(&mut self) -> Option<Vec<DiskOp>> {
         assert!(self.flight.is_none(), "the bulk lane has one plan in flight");
+        self.supersede_starved_job();
         if self.job.is_none() {
             self.start_next_job()?;
         }
@@ -221,6 +230,7 @@ impl StateFiles {
         if let Some(of) = self.staged.take() {
             let replaced = of.image.lineage != self.lineage && !mutant!(OldLineageStays);
             self.lineage = of.image.lineage;
+            self.room.begin_checkpoint();
             let replaced = !self.take_over_received() && replaced;
             self.start_job(of, ChunkSearch::for_changes(replaced), None);
             return Some(());
@@ -232,6 +242,9 @@ impl StateFiles {
                 break victim;
             }
         };
+        if !self.admit_rewrite(victim) {
+            return None;
+        }
         self.start_job(of, ChunkSearch::rewriting(victim, &self.usage), Some(victims));
         Some(())
     }
@@ -259,6 +272,7 @@ impl StateFiles {
         let (todo, placed) = (removals_in_damaged_files(&self.usage), Vec::new());
         self.job = Some(FileJob {
             source_checkpoint: of,
+            replaces_lineage: matches!(search, ChunkSearch::Changes { replaced: true, .. }),
             search,
             todo,
             files_to_rewrite: victims,
@@ -311,7 +325,7 @@ impl StateFiles {
                     job.placed.extend((frame.kind == FrameKind::Chunk).then_some(placed));
                 }
                 Some(open) if open.pending_bytes > 0 => return Some(self.write_all_pending()),
-                _ => return Some(self.open_file(needed)),
+                _ => return self.admit_file(needed).then(|| self.open_file(needed)),
             }
         }
     }
@@ -449,9 +463,10 @@ impl StateFiles {
         let head = Frame::head(number, self.options.cluster, self.options.node.0);
         let needed = round_up(needed + head.bytes(), PAGE);
         // An eighth more than the live data, so that a complete rewrite fits into one file.
-        let live = self.usage.live() * 9 / 8;
+        let live = (self.usage.live() * 9 / 8).min(self.room.bytes / FILES_PER_ROOM);
         let len = round_up(live.min(self.options.state_bytes), PAGE);
-        let len = len.max(self.file_bytes_min()).max(needed);
+        let len =
+            len.max(self.file_bytes_min()).min(round_up(self.room.bytes / 2, PAGE)).max(needed);
         let pending = VecDeque::new();
         self.open = Some(OpenFile { number, len, written: 0, pending, pending_bytes: 0 });
         self.usage.files.entry(number).or_default().len = len;

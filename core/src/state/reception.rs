@@ -41,6 +41,16 @@ impl Receptions {
         reception == self.newest && self.files.is_some()
     }
 
+    pub(crate) fn has_open(&self) -> bool {
+        self.files.is_some()
+    }
+
+    /// The plan in flight has failed. Ends its reception and returns the files, unless it has ended before.
+    pub(crate) fn fail(&mut self) -> Option<Vec<File>> {
+        self.in_flight.take()?;
+        self.end(self.newest).map(|files| files.all())
+    }
+
     pub(crate) fn queue(&mut self, chunks: Vec<ReceivedChunk>) {
         self.bytes += bytes_of(&chunks);
         self.queued.push_back(chunks);

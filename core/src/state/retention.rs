@@ -78,6 +78,15 @@ impl RetainedCheckpoints {
         may
     }
 
+    /// Drops all checkpoints but the newest. Returns the files that only they referred to.
+    pub(super) fn keep_newest(&mut self) -> BTreeSet<u64> {
+        let older = self.retained_checkpoints.len().saturating_sub(1);
+        let mut files: BTreeSet<u64> =
+            self.retained_checkpoints.drain(..older).flat_map(|it| it.files).collect();
+        files.retain(|file| !self.has_file(*file));
+        files
+    }
+
     /// Whether a retained checkpoint refers to this file.
     pub(super) fn has_file(&self, file: u64) -> bool {
         self.retained_checkpoints.iter().any(|stays| stays.files.contains(&file))

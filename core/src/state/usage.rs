@@ -232,6 +232,11 @@ impl SpaceUsage {
         }
     }
 
+    /// The size of the live data in one file.
+    pub(super) fn live_bytes_in(&self, file: u64) -> u64 {
+        self.files.get(&file).map_or(0, |usage| usage.live)
+    }
+
     /// The size of the live data in all files.
     pub(super) fn live(&self) -> u64 {
         self.files.values().map(|usage| usage.live).sum()

@@ -43,6 +43,7 @@ mod record;
 mod recovery;
 mod salvage;
 mod seal;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -54,6 +55,7 @@ pub(crate) use recovery::{MISSING, RecoveredLog, replay};
 pub(crate) use salvage::salvage_log;
 
 use crate::disk::{DiskOp, File, SEGMENT_ZEROS};
+use crate::disk_budget::FILES_PER_ROOM;
 use crate::entry::{Entry, HardState, Payload, RawEntry, Write};
 use crate::limits::{FIRST_SEGMENT_BYTES, PAGE, SECTOR};
 use crate::planner::layout::FileOptions;
@@ -119,6 +121,8 @@ enum SpareSegment {
     Creating(u64),
     /// It exists, with this length.
     Ready(u64),
+    /// The bulk lane is removing it.
+    Removing,
 }
 
 #[derive(Debug)]
@@ -197,6 +201,8 @@ pub(crate) struct LogPlanner {
     ends_with_commit: bool,
     /// After a start: how the log can continue without a new file.
     in_place: Option<InPlaceStart>,
+    /// The bytes that new segments may take.
+    room: u64,
 }
 
 /// The part of the log that an archive still needs.
@@ -242,6 +248,7 @@ impl LogPlanner {
             seal: Seal::Present,
             ends_with_commit: false,
             in_place: None,
+            room: u64::MAX,
         }
     }
 
@@ -396,8 +403,8 @@ impl LogPlanner {
         let bytes = bytes + self.restated.iter().map(LogRecord::bytes).sum::<u64>();
         let full = self.needs_segment
             || self.tail.is_none_or(|tail| tail.offset + batch_bytes(bytes) > tail.len);
-        if full && matches!(self.spare, SpareSegment::Creating(_)) {
-            return None; // The bulk lane will create the segment soon.
+        if full && !self.can_begin_segment(bytes) {
+            return None;
         }
         let mut ops = core::mem::take(&mut self.startup_ops);
         if full {
@@ -446,9 +453,11 @@ impl LogPlanner {
         let shrinks = core::mem::take(&mut self.shrinks);
         let (len, published) = match core::mem::replace(&mut self.spare, SpareSegment::None) {
             SpareSegment::Ready(len) if len >= needed && !shrinks => (len, true),
-            SpareSegment::Creating(_) => unreachable!("the caller waits for the bulk lane"),
+            SpareSegment::Creating(_) | SpareSegment::Removing => {
+                unreachable!("the caller waits for the bulk lane")
+            }
             SpareSegment::Ready(_) | SpareSegment::None => {
-                let len = round_up(self.next_bytes(0).max(needed), PAGE);
+                let len = round_up(self.next_bytes(0).min(self.room / 2).max(needed), PAGE);
                 ops.push(DiskOp::Allocate { file, len });
                 (len, false)
             }
@@ -542,6 +551,9 @@ impl LogPlanner {
         }
         let file = File::Segment(newest + 1);
         let len = round_up(self.next_bytes(len), PAGE);
+        if len > self.room {
+            return None;
+        }
         self.spare = SpareSegment::Creating(len);
         Some(vec![DiskOp::Allocate { file, len }, DiskOp::Publish { file }])
     }
@@ -574,7 +586,8 @@ impl LogPlanner {
     /// but not much longer than a small state.
     fn next_bytes(&self, len: u64) -> u64 {
         let longest = SEGMENT_FACTOR_MAX * self.stored.bytes.max(FIRST_SEGMENT_BYTES);
-        self.options.segment_bytes.min(longest).min(FIRST_SEGMENT_BYTES.max(len * 2))
+        let grown = (len * 2).min(self.room / FILES_PER_ROOM);
+        self.options.segment_bytes.min(longest).min(FIRST_SEGMENT_BYTES.max(grown))
     }
 
     /// A checkpoint is durable. Returns the segments that are no longer needed.

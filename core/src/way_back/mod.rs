@@ -20,8 +20,11 @@
 mod choice;
 mod compat;
 mod files;
+mod job;
 mod overlap;
 mod planner;
+mod renewal;
+mod rollback;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -31,6 +34,10 @@ pub use choice::{CopyChoice, EtcdOutline, NewestCopy, choose_copy};
 pub use compat::{CatchUp, EtcdLog, catch_up};
 pub use files::{EtcdFile, EtcdOp, EtcdRecord, WayBackOptions};
 #[doc(hidden)]
+pub use job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
+#[doc(hidden)]
 pub use overlap::{DatabaseOutline, Divergence, compare_overlap};
 pub use planner::{EtcdFilesEnd, WayBackPlanner};
+#[doc(hidden)]
+pub use rollback::Rollback;
 pub use start::opening;

@@ -59,6 +59,8 @@ struct NewDatabase {
     state: Arc<Checkpoint>,
     /// Whether it is a received snapshot, which the log does not lead to.
     is_received: bool,
+    /// The bytes of the log that it covers.
+    log_bytes: u64,
     stage: DatabaseStage,
 }
 
@@ -81,13 +83,17 @@ enum LogFlight {
 /// passes on what is [released](WayBackPlanner::release).
 #[derive(Debug)]
 pub struct WayBackPlanner {
-    options: WayBackOptions,
+    pub(super) options: WayBackOptions,
+    /// Whether files of the log stay although the database covers them.
+    pub(super) keeps_logs: bool,
     /// The files as of the last plan.
-    end: EtcdFilesEnd,
+    pub(super) end: EtcdFilesEnd,
+    /// The highest entry that the files hold although it was replaced; `None` while that is unknown.
+    replaced_until: Option<Index>,
     queue: VecDeque<Queued>,
     released: VecDeque<Output>,
     /// That of the state that the log leads to.
-    lineage: u64,
+    pub(super) lineage: u64,
     database: Option<NewDatabase>,
     /// Whether a state for the next one is queued.
     is_database_queued: bool,
@@ -110,6 +116,8 @@ impl WayBackPlanner {
         WayBackPlanner {
             options,
             end,
+            keeps_logs: false,
+            replaced_until: None,
             queue: VecDeque::new(),
             released: VecDeque::new(),
             lineage: 0,
@@ -193,7 +201,34 @@ impl WayBackPlanner {
         self.queue.is_empty() && self.log_flight.is_none()
     }
 
-    fn has_database_under_way(&self) -> bool {
+    /// The database that is to be written or being written, and whether it is a received snapshot.
+    pub(super) fn unwritten_database(&self) -> Option<(&Checkpoint, bool)> {
+        let database = self.database.as_ref().filter(|it| it.stage == DatabaseStage::Write)?;
+        Some((&database.state, database.is_received))
+    }
+
+    /// Gives up a database whose writing has failed. The old one and the log are still whole.
+    pub(super) fn abandon_database(&mut self) {
+        let database = self.database.take().expect("a database was being written");
+        assert!(database.stage == DatabaseStage::Write && !database.is_received);
+        self.end.log_bytes += database.log_bytes;
+        (self.is_bulk_in_flight, self.database_due) = (false, Some(self.now));
+        self.advance();
+    }
+
+    /// All outputs that it still holds, in the node's order.
+    pub(super) fn into_outputs(self) -> impl Iterator<Item = Output> {
+        self.released.into_iter().chain(self.queue.into_iter().filter_map(|queued| match queued {
+            Queued::Output(output) => Some(output),
+            Queued::Database(_) => None,
+        }))
+    }
+
+    pub(super) fn has_released(&self) -> bool {
+        !self.released.is_empty()
+    }
+
+    pub(super) fn has_database_under_way(&self) -> bool {
         self.is_database_queued || self.database.is_some()
     }
 
@@ -226,8 +261,9 @@ impl WayBackPlanner {
     }
 
     fn begin_database(&mut self, state: Arc<Checkpoint>, is_received: bool) {
-        (self.end.log_bytes, self.database_due) = (0, None);
-        self.database = Some(NewDatabase { state, is_received, stage: DatabaseStage::Write });
+        let (log_bytes, stage) = (core::mem::take(&mut self.end.log_bytes), DatabaseStage::Write);
+        self.database_due = None;
+        self.database = Some(NewDatabase { state, is_received, log_bytes, stage });
     }
 
     /// The lane's next operations; `None` while some are in flight or if there is nothing to do.
@@ -251,6 +287,9 @@ impl WayBackPlanner {
             && bytes < GROUP_BYTES
         {
             let known = records.len();
+            if write.entries.first().is_some_and(|first| first.index <= self.end.last) {
+                self.replaced_until = self.replaced_until.map(|until| until.max(self.end.last));
+            }
             append_write(write, &mut hard, &mut self.end.last, &mut records);
             bytes += records[known..].iter().map(EtcdRecord::bytes).sum::<u64>();
             count += 1;
@@ -295,13 +334,14 @@ impl WayBackPlanner {
         }
         let records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
         self.log_flight = Some(LogFlight::SnapshotRecord);
-        if !database.is_received && self.end.last > *index {
+        let ends_here = self.replaced_until.is_some_and(|until| until <= *index);
+        if !database.is_received && (self.end.last > *index || ends_here) {
             return Some(vec![EtcdOp::Append(records)]);
         }
         // etcd skips the entries up to a snapshot, so they replace nothing: without one after it, the end of a
         // longer log that they have replaced would count again. And of a received snapshot each record is wrong
         // without the other. A new file has both or neither, and etcd reads no file before it.
-        self.end.last = *index;
+        (self.end.last, self.replaced_until) = (*index, Some(*index));
         Some(vec![self.begin_log(self.end.last, records)])
     }
 
@@ -315,7 +355,7 @@ impl WayBackPlanner {
                 (self.end.database, self.end.cluster) = (index, Arc::clone(&state.cluster));
                 self.end.alarms = Arc::clone(&state.alarms);
                 let first = self.logs().rfind(|(_, first)| *first <= index);
-                let first = first.map_or(0, |(sequence, _)| sequence);
+                let first = first.filter(|_| !self.keeps_logs).map_or(0, |(sequence, _)| sequence);
                 let is_obsolete = |file: &EtcdFile| match *file {
                     EtcdFile::Log { sequence, .. } => {
                         sequence < first + u64::from(mutant!(EtcdLogTooShort))

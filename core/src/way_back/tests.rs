@@ -144,6 +144,29 @@ fn a_database_at_the_end_of_the_log_leaves_replaced_entries_behind() {
 }
 
 #[test]
+fn later_databases_need_no_new_file_and_may_keep_the_old_ones() {
+    let mut planner = planner(WayBackOptions::default());
+    planner.keeps_logs = true;
+    let rounds = [
+        (1, 1..=2, "begin log 1-2: t1c2 s2"),
+        (1, 3..=4, "append t1c4 s4"),
+        (2, 5..=6, "begin log 2-6: t2c6 s6"),
+    ];
+    for (term, indexes, record) in rounds {
+        if term == 2 {
+            planner.queue(write(5, 1, 4, 5..=9));
+        }
+        let last = *indexes.end();
+        planner.queue(write(last, term, last, indexes));
+        run(&mut planner);
+        planner.write_database(state(last, term, 0));
+        let steps = run(&mut planner);
+        assert_eq!(steps[1], record);
+        assert!(!steps.iter().any(|step| step.starts_with("remove log")), "{steps:?}");
+    }
+}
+
+#[test]
 fn an_idle_log_gets_the_commit_index() {
     let mut planner = planner(WayBackOptions::default());
     planner.queue(write(1, 1, 0, 1..=5));

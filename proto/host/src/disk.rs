@@ -49,7 +49,7 @@ pub struct Completion {
 /// Every disk guarantees the following, which the tests of runtime-tokio in tests/disk.rs check:
 /// plans of one lane are executed in the order of their submission, and the lanes do not wait for
 /// each other; a plan is complete once its last operation is; after a failed operation nothing
-/// later in that lane succeeds.
+/// later in that lane succeeds, unless it was an allocation that found no space.
 pub trait Disk: 'static {
     /// The published files and their lengths, in ascending order. Files that were never published
     /// are gone.
@@ -83,6 +83,9 @@ pub trait Disk: 'static {
     fn free_space(&self) -> FreeSpace {
         FreeSpace::shared(self.free_bytes())
     }
+
+    /// Frees, in the background, the space of removed files that the disk still holds.
+    fn reclaim(&self) {}
 
     /// A part of a file, which must not be changed any more. Reading many parts is cheap.
     ///
@@ -243,6 +246,10 @@ impl Disk for Box<dyn PolledDisk> {
 
     fn free_space(&self) -> FreeSpace {
         (**self).free_space()
+    }
+
+    fn reclaim(&self) {
+        (**self).reclaim();
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
@@ -459,12 +466,23 @@ impl DiskFailure {
         DiskFailure { action: "find", path: path.display().to_string(), source }
     }
 
+    /// Whether the file system or a quota had no space left.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    }
+
+    /// Whether data may be lost, so that nothing later in the lane may succeed. None is if a
+    /// [`DiskOp::Allocate`] has found no space.
+    #[must_use]
+    pub fn ends_lane(&self) -> bool {
+        self.action != "allocate" || !self.is_out_of_space()
+    }
+
     /// What the operator can do.
     fn advice(&self) -> &'static str {
         match self.source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                "free space on that disk, then start the member again"
-            }
+            _ if self.is_out_of_space() => "free space on that disk, then start the member again",
             io::ErrorKind::ReadOnlyFilesystem => {
                 "the file system is read-only: check it, then start the member again"
             }

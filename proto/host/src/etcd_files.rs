@@ -31,6 +31,10 @@ pub trait EtcdFiles: fmt::Debug + Send + Sync {
     /// Makes a file's data durable.
     fn sync(&self, file: EtcdFile) -> Result<(), DiskFailure>;
 
+    /// Removes a file that was created and not published, if there is one. [`list`](EtcdFiles::list) removes what
+    /// this leaves.
+    fn discard(&self, _file: EtcdFile) {}
+
     /// Gives a file that was created its name.
     fn publish(&self, file: EtcdFile) -> Result<(), DiskFailure>;
 

@@ -76,6 +76,9 @@ pub struct MapDisk {
     log_plans_in_flight: usize,
     spills: SpillThreads,
     scrub: JobThread,
+    reclaimer: JobThread,
+    /// Its job holds a clone, so that none pile up at a stalled disk.
+    reclaiming: Arc<()>,
 }
 
 impl MapDisk {
@@ -118,6 +121,8 @@ impl MapDisk {
             log_plans_in_flight: 0,
             spills: SpillThreads::default(),
             scrub: JobThread::new("keel-scrub", SCRUB_NICENESS),
+            reclaimer: JobThread::new("keel-reclaim", 0),
+            reclaiming: Arc::default(),
         })
     }
 
@@ -131,6 +136,7 @@ impl MapDisk {
 impl Drop for MapDisk {
     fn drop(&mut self) {
         self.etcd_files.close();
+        self.reclaimer.join();
     }
 }
 
@@ -153,6 +159,16 @@ impl Disk for MapDisk {
 
     fn free_space(&self) -> FreeSpace {
         self.files.free_space()
+    }
+
+    fn reclaim(&self) {
+        if Arc::strong_count(&self.reclaiming) == 1 {
+            let (files, running) = (Arc::clone(&self.files), Arc::clone(&self.reclaiming));
+            self.reclaimer.run(Box::new(move || {
+                files.reclaim();
+                drop(running);
+            }));
+        }
     }
 
     fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {
@@ -207,7 +223,11 @@ impl Disk for MapDisk {
     }
 
     fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
-        self.spills.start(self.files.dir().path().join(MEMBER_DIR), job);
+        self.spills.start(
+            Arc::downgrade(&self.files),
+            self.files.dir().path().join(MEMBER_DIR),
+            job,
+        );
         Box::pin(std::future::ready(()))
     }
 
@@ -269,10 +289,10 @@ impl PolledDisk for MapDisk {
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion> {
         let end = ready!(self.completions.poll_recv(cx));
         let end = end.expect("a disk's threads live as long as it");
-        match (end.lane, &end.result) {
-            (Lane::Log, Ok(())) => self.log_plans_in_flight -= 1,
-            (Lane::Bulk, Ok(())) => self.bulk.plan_succeeded(),
-            (_, Err(_)) => {}
+        match end.lane {
+            Lane::Log => self.log_plans_in_flight -= 1,
+            Lane::Bulk if end.result.as_ref().is_err_and(DiskFailure::ends_lane) => {}
+            Lane::Bulk => self.bulk.plan_succeeded(),
         }
         Poll::Ready(end)
     }

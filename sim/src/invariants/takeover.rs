@@ -22,6 +22,21 @@ pub fn check(name: &str, files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Violat
         .map_err(|why| Violation::new("way-back", format!("etcd does not start on {name}: {why}")))
 }
 
+/// Checks that a member in rollback mode has stopped with every applied entry in etcd's database.
+pub(crate) fn check_current(
+    name: &str,
+    files: &BTreeMap<EtcdFile, Bytes>,
+    applied: Index,
+) -> Result<(), Violation> {
+    let database = files.get(&EtcdFile::Database);
+    let stored = database.and_then(|bytes| Backend::open(bytes).and_then(|it| it.index()).ok());
+    if stored >= Some(applied) || !files.contains_key(&EtcdFile::Marker) {
+        return Ok(());
+    }
+    let what = format!("{name} has stopped at {applied:?}, and etcd's database is at {stored:?}");
+    Err(Violation::new("final-database", what))
+}
+
 fn start(files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Box<dyn Error>> {
     let wal = Wal::read(files.iter().map(|(file, bytes)| (file_name(*file), bytes.clone())))?;
     let snapshot = wal.snapshots().last().ok_or("the log has no snapshot record")?;

@@ -7,9 +7,11 @@ use crate::device::Fault;
 use crate::invariants::Violation;
 use crate::mutants::{Mutation, is_active};
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
 use keel_core::limits::PAGE;
 use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
+use keel_core::planner::RollbackClaim;
 use keel_core::wal::held;
 use keel_core::{Input, Instant};
 use std::time::Duration;
@@ -28,15 +30,7 @@ pub(super) struct LastCommit {
 impl Walk {
     /// Gives idle lanes their next plans. Returns whether one was completed at once.
     pub(super) fn start_plans(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
-        let mut completed = false;
-        if life.planner.is_disk_full() {
-            life.planner.set_free_space(self.members[at].device.free_bytes());
-            life.planner_has_input = true;
-            if !life.planner.is_disk_full() {
-                life.node.step(clock, Input::DiskFreed);
-                completed = true;
-            }
-        }
+        let mut completed = self.review_space(at, life, clock);
         life.planner.tick(clock);
         life.planner.set_time(self.date());
         // Time alone gives only the log something to do.
@@ -60,6 +54,24 @@ impl Walk {
             }
         }
         completed
+    }
+
+    /// Tells the planner the free space, if that is due. Returns whether the node has got an input.
+    fn review_space(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
+        if clock < life.planner.space_review_due() {
+            return false;
+        }
+        let free = FreeSpace::shared(self.members[at].device.free_bytes());
+        let store_bytes = life.node.view().kv.database_usage().in_use.cast_unsigned();
+        let inputs = life.planner.review_space(clock, free, store_bytes, RollbackClaim::default());
+        life.planner_has_input = true;
+        if inputs.iter().any(|input| matches!(input, Input::DiskFull)) {
+            self.reached_points.count_reached(CoveragePoint::DiskFull);
+            self.log_event(&format!("{} finds its disk full", Walk::name(at)));
+        }
+        let has_inputs = !inputs.is_empty();
+        inputs.into_iter().for_each(|input| life.node.step(clock, input));
+        has_inputs
     }
 
     /// Carries out operations that take no time, and starts the next one that does. Returns whether
@@ -126,7 +138,7 @@ impl Walk {
         life: &mut Process,
         clock: Instant,
     ) -> Result<(), Violation> {
-        let is_idle = life.log.is_none() && life.bulk.is_none();
+        let is_idle = life.log.is_none() && life.bulk.is_none() && !life.planner.is_disk_short();
         let is_due =
             |commit: &mut LastCommit| is_idle && clock.since(commit.durable_at) >= SEALED_WITHIN;
         let Some(LastCommit { file, offset, .. }) = life.last_commit.take_if(is_due) else {
@@ -172,6 +184,12 @@ impl Walk {
         let op = flight.ops.pop_front().expect("it was begun");
         match member.device.execute_op(&op) {
             Err(Fault::Broken) if is_active(Mutation::FailedSyncForgotten) => {}
+            Err(Fault::Full) => {
+                let plan = life.flight(lane).take().expect("the disk is at a plan").plan;
+                life.planner.postpone(member.clock.reading_at(self.now), plan);
+                member.running_process = Some(life);
+                return self.step_member(at, None);
+            }
             Err(fault) => {
                 self.disk_fails(at, fault);
                 return Ok(());

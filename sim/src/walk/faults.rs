@@ -109,6 +109,7 @@ impl Walk {
             | Action::ChangeAddress(_)
             | Action::BreakDns(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
+            Action::Stop(_) => unreachable!("only whole servers stop gracefully"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),
             Action::TearWrite(these) => {
                 self.each(these, |world, at| world.members[at].device.truncates_next_write = true);

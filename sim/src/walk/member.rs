@@ -29,8 +29,7 @@ use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::raft::Body;
 use keel_core::watch::{self, Hub, HubInput};
 use keel_core::{
-    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Refusal, Resources, Term, Ticket,
-    View,
+    Index, Input, Instant, Node, NodeId, Note, Output, Planner, Resources, Term, Ticket, View,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -322,20 +321,6 @@ impl Walk {
         }
         life.is_in_turn = false;
         self.step_member(at, None)
-    }
-
-    /// Answers a request that the driver keeps from the node.
-    pub(super) fn refuse(
-        &mut self,
-        at: usize,
-        ticket: Ticket,
-        refusal: Refusal,
-    ) -> Result<(), Violation> {
-        let clock = self.members[at].clock.reading_at(self.now);
-        let mut life = self.members[at].running_process.take().expect("the member runs");
-        self.handle_output(at, &mut life, clock, Output::Reply { ticket, reply: Err(refusal) })?;
-        self.members[at].running_process = Some(life);
-        Ok(())
     }
 
     /// Adds a node's state to the trace: a summary at each turn, a full digest at some.

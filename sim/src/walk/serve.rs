@@ -104,9 +104,6 @@ impl Walk {
             self.members[at].running_process.as_mut().expect("requests only reach running members");
         life.pending_requests.add_request(ticket, asked);
         if let Input::Propose { proposal } = &input {
-            if let Some(refusal) = life.planner.refusal(&proposal.command) {
-                return self.refuse(at, ticket, refusal);
-            }
             life.space.largest_cost = life.space.largest_cost.max(cost(&proposal.command));
         }
         self.step_member(at, Some(input))

@@ -111,7 +111,7 @@ impl WorldDisk {
         };
         machine.begins(lane, None);
         let over = result.is_err() || ops.is_empty();
-        work.failed |= result.is_err();
+        work.failed |= result.as_ref().is_err_and(DiskFailure::ends_lane);
         if over {
             work.plans.pop_front();
         }

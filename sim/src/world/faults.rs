@@ -65,6 +65,7 @@ impl World {
             Action::PowerOff(these) => {
                 self.each(these, |world, machine| world.end_process(machine, true))
             }
+            Action::Stop(these) => self.each(these, World::stop),
             Action::WipeDisk(these) => self.each(these, World::forget),
             Action::Start(these) => self.each(these, World::start),
             Action::FailDisk(these) => {
@@ -241,9 +242,34 @@ impl World {
         }
     }
 
+    /// Asks a process to stop. One that is still starting ends at once.
+    fn stop(&mut self, machine: &Machine) {
+        let stop = machine.stop.borrow().clone();
+        let Some(stop) = stop else { return self.end_process(machine, false) };
+        machine.is_stopping.set(true);
+        stop.trigger();
+    }
+
+    /// Checks that a clean stop on a healthy disk has left etcd nothing to execute again.
+    pub(super) fn check_final_database(&self, machine: &Machine) {
+        let faults = self.context.faults_of(machine.at);
+        let is_slow = faults.is_disk_hung || !faults.sync_delay.is_zero();
+        if is_slow || faults.is_disk_full || faults.disk_size.is_some() {
+            return;
+        }
+        let applied = machine.looked.borrow().as_ref().map(|view| view.index).unwrap_or_default();
+        let files = machine.device.borrow().etcds.contents();
+        if let Err(violation) = takeover::check_current(&machine.name(), &files, applied) {
+            self.context.record_violation(violation);
+        }
+    }
+
     /// Starts a process, if it does not run. A broken disk was replaced by one with the same
     /// content; a full one stays full.
     pub(super) fn start(&mut self, machine: &Machine) {
+        if machine.is_stopping.get() {
+            self.end_process(machine, false);
+        }
         if machine.should_run.get() || machine.membership.get() != MembershipState::In {
             return;
         }

@@ -14,7 +14,7 @@ use crate::walk::MembershipState;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::{Instant, NodeId, View};
 use keel_host::logger::{Level, LogFormat};
-use keel_host::{FailureKind, Logger};
+use keel_host::{FailureKind, Logger, Stop};
 use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::{World, start};
@@ -74,6 +74,10 @@ pub(super) struct Machine {
     pub(super) boots: Cell<u64>,
     /// Access to the running server, once it is up.
     pub(super) handle: RefCell<Option<Handle>>,
+    /// Stops that server gracefully.
+    pub(super) stop: RefCell<Option<Stop>>,
+    /// Whether the scenario has asked for that.
+    pub(super) is_stopping: Cell<bool>,
     /// The result of the process, if it ended by itself.
     pub(super) ended: RefCell<Option<Result<(), String>>>,
     /// The last state that was checked.
@@ -124,6 +128,8 @@ impl Machine {
             autopilot: RefCell::default(),
             boots: Cell::new(0),
             handle: RefCell::default(),
+            stop: RefCell::default(),
+            is_stopping: Cell::new(false),
             ended: RefCell::default(),
             looked: RefCell::default(),
             active_peers: RefCell::default(),
@@ -160,6 +166,8 @@ impl Machine {
     /// The process has ended, with or without a power failure.
     pub(super) fn on_process_end(&self, power: bool) {
         self.handle.take();
+        self.stop.take();
+        self.is_stopping.set(false);
         self.looked.take();
         self.scrub_deadline.take();
         self.active_peers.take();
@@ -255,6 +263,7 @@ impl Machine {
         let life = async {
             let running = start(config, world).await?;
             self.handle.replace(Some(running.handle().clone()));
+            self.stop.replace(Some(running.stopper()));
             running.ended().await
         };
         let ended = life.await;

@@ -136,6 +136,15 @@ impl World {
                 self.context.count_reached(CoveragePoint::CameBack);
                 self.context.log_event(&format!("{} took the others' state", machine.name()));
             }
+            "resumed rollback" => {
+                self.context.log_event(&format!("{} resumes rollback", machine.name()));
+            }
+            _ if message.starts_with("suspended rollback") => {
+                self.context.log_event(&format!("{} suspends rollback", machine.name()));
+            }
+            _ if line.contains("the disk is full") => {
+                self.context.count_reached(CoveragePoint::DiskFull)
+            }
             _ => {}
         }
         Ok(())

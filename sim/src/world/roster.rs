@@ -6,6 +6,7 @@ use super::machine::Machine;
 use crate::coverage::CoveragePoint;
 use crate::grpc_client::Connection;
 use crate::grpc_client::bounded;
+use crate::invariants::Violation;
 use crate::member::url;
 use crate::scenario::Target;
 use crate::walk::{MembershipChange, MembershipState};
@@ -194,6 +195,10 @@ impl World {
     /// is started again, since its member list may have been outdated.
     pub(super) fn ended(&mut self, machine: &Machine, how: Result<(), String>) {
         match how {
+            Ok(()) if machine.is_stopping.get() => {
+                self.context.log_event(&format!("{} has stopped", machine.name()));
+                self.check_final_database(machine);
+            }
             Ok(()) => {
                 self.context.log_event(&format!("{} leaves", machine.name()));
                 self.context.count_reached(CoveragePoint::Left);
@@ -206,6 +211,11 @@ impl World {
             }
             Err(why) => {
                 self.context.log_event(&format!("{} ends: {why}", machine.name()));
+                let no_space = std::io::ErrorKind::StorageFull.to_string();
+                if machine.handle.borrow().is_some() && why.contains(&no_space) {
+                    let what = format!("{} has exited for lack of disk space", machine.name());
+                    self.context.record_violation(Violation::new("disk-budget", what));
+                }
                 if machine.is_newcomer() {
                     machine.restart_at.set(Some(self.context.now.get().after(AGAIN)));
                 }

@@ -10,8 +10,7 @@ use keel_core::state::Checkpoint;
 use keel_core::{HealthCause, NodeId, Order, Reply};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{
-    Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, storage_version,
-    survey,
+    Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, survey,
 };
 use keel_wire::messages::convert::request;
 use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY};
@@ -95,7 +94,7 @@ impl pb::MaintenanceService for ServiceContext {
             errors,
             db_size_in_use: usage.in_use,
             is_learner: learner,
-            storage_version: storage_version(&view.cluster).to_owned(),
+            storage_version: self.handle.storage_version(&view).to_owned(),
             db_size_quota: self.info.quota_bytes,
             downgrade_info: Some(downgrade::info(&view.cluster)),
         });

@@ -7,7 +7,6 @@ use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
 use http::{Method, Request, Response, StatusCode};
 use keel_core::command::{AlarmKind, Keys, Range};
 use keel_core::{HealthCause, NodeId};
-use keel_wire::files::bbolt::storage_version;
 use keel_wire::messages::autopilot::STATUS_PATH;
 use percent_encoding::percent_decode_str;
 use tonic::body::Body;
@@ -195,7 +194,8 @@ impl ServiceContext {
         let view = self.handle.latest();
         let decided = &view.cluster.version;
         let cluster = if decided.is_empty() { "not_decided" } else { decided };
-        let storage = if decided.is_empty() { "unknown" } else { storage_version(&view.cluster) };
+        let storage =
+            if decided.is_empty() { "unknown" } else { self.handle.storage_version(&view) };
         let body = format!(
             "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
         );

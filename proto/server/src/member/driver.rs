@@ -6,6 +6,7 @@
 //! before it waits, and ends the process when a disk operation fails.
 
 mod files;
+mod final_database;
 mod scrub;
 mod snapshots;
 
@@ -26,7 +27,7 @@ use crate::peer::{Channel, PeerInput};
 use crate::{DriverCall, PendingRequests};
 use keel_core::raft::Body;
 use keel_core::wal::GroupCommit;
-use keel_core::{Index, Input, Instant, NodeId, Note, Order, Output, Planner, Term, Ticket};
+use keel_core::{Index, Input, Instant, Mark, NodeId, Note, Order, Output, Planner, Term, Ticket};
 use keel_host::disk::{Completion, Disk};
 use keel_host::{Failure, Host, Stop, Time};
 use std::iter;
@@ -58,6 +59,8 @@ pub(super) struct Driver<H, D> {
     pub(super) way_back: Option<WayBack>,
     /// Until when the member's own log waits for more writes meanwhile.
     pub(super) own_log_due: Instant,
+    /// The last write that the node knows to be durable.
+    pub(super) persisted: Mark,
     /// Executes the planner's plans.
     pub(super) disk: D,
     /// The requests that wait for a reply.
@@ -144,6 +147,8 @@ pub(super) enum ShutdownPhase {
     CheckpointRequested,
     /// It is durable, or has timed out: the driver ends as soon as no plan is in flight.
     Done,
+    /// The node takes no more inputs, while etcd's final database is written.
+    Frozen,
 }
 
 impl<H: Host, D: Disk> Driver<H, D> {
@@ -169,6 +174,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
             };
             self.turn(wake)?;
         }
+        if self.way_back.is_some() {
+            self.write_final_database().await?;
+        }
         Ok(())
     }
 
@@ -176,6 +184,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// `Break` at its end.
     fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
         self.look_for_damage();
+        self.review_space(self.now());
         self.drain();
         while self.admit_waiting_writes() {
             self.drain();
@@ -195,7 +204,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
         let at_once = self.failure.is_some().then_some(now);
         let (node, refuses) = (self.node.deadline(), self.writes.expire(now));
         let due = [node, self.shutdown_deadline, gathers, seals, renews, stays, refuses, at_once];
-        ControlFlow::Continue(due.into_iter().flatten().min())
+        let measures = self.planner.is_disk_short().then(|| self.planner.space_review_due());
+        ControlFlow::Continue(due.into_iter().flatten().chain(measures).min())
     }
 
     /// Waits for the next event other than the time; dropping the future loses nothing.
@@ -223,7 +233,6 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        self.look_for_space();
         let begun = self.now();
         match wake {
             WakeReason::Disk(completion) => self.completed(completion)?,
@@ -248,7 +257,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 self.step_calls(None, |driver| driver.inbox.try_recv().ok());
             }
             WakeReason::Time => self.node.step(self.now(), Input::Tick),
-            // No checkpoint can be written.
+            // A checkpoint may not fit.
             WakeReason::Finish if self.planner.is_disk_full() => {
                 self.shutdown = ShutdownPhase::Done;
                 self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
@@ -262,16 +271,6 @@ impl<H: Host, D: Disk> Driver<H, D> {
         }
         self.notes.stepped(self.now().since(begun));
         Ok(())
-    }
-
-    /// Tells a planner that lacks space how much there is by now.
-    fn look_for_space(&mut self) {
-        if self.planner.is_disk_full() {
-            self.planner.set_free_space(self.disk.free_bytes());
-            if !self.planner.is_disk_full() {
-                self.node.step(self.now(), Input::DiskFreed);
-            }
-        }
     }
 
     fn now(&self) -> Instant {
@@ -297,13 +296,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
 
     fn step_call(&mut self, now: Instant, call: DriverCall) {
         let input = self.pending.admit(call);
-        if let Input::Propose { proposal } = &input
-            && let Some(refusal) = self.planner.refusal(&proposal.command)
-        {
-            self.pending.deliver_reply(proposal.ticket, Err(refusal));
-        } else {
-            self.node.step(now, input);
-        }
+        self.node.step(now, input);
     }
 
     /// Passes the waiting writes to the node as far as there is room. Returns whether there were any.
@@ -442,7 +435,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Output::Leave => self.leave(),
                 Output::Persist { .. } | Output::Store { .. } | Output::Defragment => {
                     match &mut self.way_back {
-                        Some(way_back) => way_back.planner.queue(output),
+                        Some(way_back) => way_back.rollback.queue(output),
                         None => self.plan(output),
                     }
                 }

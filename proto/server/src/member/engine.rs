@@ -24,7 +24,7 @@ use crate::{Handle, HubHandle, MemberInfo, Metrics, PendingRequests, PublishedSt
 use keel_core::auth::Tokens;
 use keel_core::mvcc::Usage;
 use keel_core::wal::GroupCommit;
-use keel_core::{Input, NodeId, Resources, Ticket};
+use keel_core::{Input, Mark, NodeId, Resources, Ticket};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use std::pin::Pin;
@@ -174,6 +174,7 @@ impl Engine {
             planner,
             way_back,
             own_log_due: now,
+            persisted: Mark(0),
             disk,
             inbox,
             priority_inbox: ahead,

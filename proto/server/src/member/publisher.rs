@@ -62,6 +62,11 @@ impl StatePublisher {
         self.shared.set_last_entry(last);
     }
 
+    /// Publishes the storage version that etcd's database states, if there is one.
+    pub(super) fn set_database_version(&self, version: Option<&'static str>) {
+        self.shared.set_database_version(version);
+    }
+
     /// Publishes the node's health and its relay, if they have changed.
     pub(super) fn publish_health(&mut self, health: MemberHealth, relay: Option<NodeId>) {
         if (health, relay) != self.health {

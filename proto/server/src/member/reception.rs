@@ -80,6 +80,11 @@ impl Receptions {
             return planner.receive(reception, chunks);
         }
         planner.end_reception(reception, None);
+        self.refuse();
+    }
+
+    /// Tells the task of a reception that the disk has no room for it.
+    pub(super) fn refuse(&mut self) {
         self.waiting.drain(..).for_each(|reply| drop(reply.send(Err(NO_ROOM))));
     }
 

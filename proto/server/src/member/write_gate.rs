@@ -29,10 +29,12 @@ impl Pipeline {
             || self.in_flight == 0 && !self.is_lagging()
     }
 
-    /// Deletions are never stopped: the lag may be that of a full disk.
+    /// Deletions and compactions are never stopped: the lag may be that of a full disk.
     fn allowance_for(self, write: &ClientWrite) -> usize {
         match *write.proposal.command {
-            Command::Delete(_) => self.allowance.max(PROPOSED_BYTES_LAGGING),
+            Command::Delete(_) | Command::Compact { .. } => {
+                self.allowance.max(PROPOSED_BYTES_LAGGING)
+            }
             _ => self.allowance,
         }
     }

@@ -11,6 +11,7 @@ use keel_core::{
     Index, Input, Instant, LeaseId, MemberHealth, NodeId, Order, Proposal, Refusal, Reply, Status,
     Term, Ticket, View,
 };
+use keel_wire::files::bbolt::storage_version;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -64,6 +65,8 @@ pub struct PublishedState {
     listed: AtomicBool,
     /// Where the log ended when the member last knew no leader.
     last_entry: Mutex<(Term, Index)>,
+    /// In rollback mode: the storage version that etcd's database states.
+    database_version: Mutex<Option<&'static str>>,
     pub(crate) health: PublishedHealth,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
@@ -86,6 +89,7 @@ impl PublishedState {
             auth_enabled: judged,
             listed: AtomicBool::new(false),
             last_entry: Mutex::default(),
+            database_version: Mutex::default(),
             health: PublishedHealth::default(),
             extension_takers: Mutex::default(),
             tokens,
@@ -143,6 +147,10 @@ impl PublishedState {
 
     pub(crate) fn set_last_entry(&self, last: (Term, Index)) {
         *self.last_entry.lock().unwrap_or_else(PoisonError::into_inner) = last;
+    }
+
+    pub(crate) fn set_database_version(&self, version: Option<&'static str>) {
+        *self.database_version.lock().unwrap_or_else(PoisonError::into_inner) = version;
     }
 
     /// Publishes the node's status where the state itself has not changed.
@@ -241,6 +249,12 @@ impl Handle {
     /// The term and index of the log's last entry, while the member knows no leader.
     pub(crate) fn last_entry(&self) -> (Term, Index) {
         *self.shared.last_entry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The storage version. A downgrade lowers it only once the older etcd can open the database.
+    pub(crate) fn storage_version(&self, view: &View) -> &'static str {
+        let stored = *self.shared.database_version.lock().unwrap_or_else(PoisonError::into_inner);
+        storage_version(&view.cluster).max(stored.unwrap_or_default())
     }
 
     /// Whether this member is a learner.

@@ -287,8 +287,14 @@ impl Layout<'_> {
 
     /// Makes a directory one on which no etcd starts, with the first change that it makes to etcd's files.
     pub(crate) fn bar_etcd(self) -> Result<(), DiskFailure> {
-        make_all(&stand_ins::replace_database(self.dir))?;
-        self.begin()
+        stand_ins::replace_database(self.dir)?;
+        match self.begin() {
+            // The database's stand-in alone stops an etcd.
+            Err(failure) if failure.is_out_of_space() && stand_ins::has_database(self.dir) => {
+                Ok(())
+            }
+            begun => begun,
+        }
     }
 
     /// The file that says that the way back to etcd is open.

@@ -8,9 +8,10 @@
 //! While the way back to etcd is open, the real files are there instead.
 
 use super::MEMBER_DIR;
-use super::change::DirChange;
+use super::change::{DirChange, make_all};
+use keel_host::disk::DiskFailure;
 use std::fs;
-use std::io::Read;
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// The name of the stand-in for a segment of etcd's log.
@@ -30,6 +31,8 @@ the directory above `member` and 3.5 or 3.6 may stand for 3.7:
 
 Then start the other server with --data-dir NEW_DIR. Or start this keel once with --way-back=3.7: from
 then on etcd can start on this directory.
+
+If rollback was suspended for lack of disk space, free some: the server then writes etcd's files again.
 
 To make a backup while the server runs, and while it does not:
 
@@ -52,7 +55,12 @@ pub fn is_stand_in_file(path: &Path) -> bool {
 /// Whether a data directory has one.
 pub(super) fn any_in(dir: &Path) -> bool {
     let member = dir.join(MEMBER_DIR);
-    member.join("wal").join(WAL_STAND_IN).exists() || is_stand_in_file(&member.join("snap/db"))
+    member.join("wal").join(WAL_STAND_IN).exists() || has_database(dir)
+}
+
+/// Whether it has the database's.
+pub(super) fn has_database(dir: &Path) -> bool {
+    is_stand_in_file(&dir.join(MEMBER_DIR).join("snap/db"))
 }
 
 /// Whether a data directory has the file that stops etcd in data format 1.
@@ -73,11 +81,42 @@ pub(super) fn missing_in(dir: &Path) -> Vec<DirChange> {
     changes
 }
 
-/// The change that takes etcd's database away, if that is there.
-pub(super) fn replace_database(dir: &Path) -> Vec<DirChange> {
+/// Takes etcd's database away, if that is there, also on a full disk.
+pub(super) fn replace_database(dir: &Path) -> Result<(), DiskFailure> {
     let database = dir.join(MEMBER_DIR).join("snap/db");
-    let is_real = database.exists() && !is_stand_in_file(&database);
-    is_real.then(|| DirChange::replace(database, text())).into_iter().flatten().collect()
+    let Ok(about) = database.metadata() else { return Ok(()) };
+    // A longer one is an interrupted `overwrite`.
+    if is_stand_in_file(&database) && about.len() <= text().len() as u64 {
+        return Ok(());
+    }
+    match make_all(&DirChange::replace(database.clone(), text())) {
+        Err(failure) if failure.is_out_of_space() && !has_other_names(&about) => {
+            let path = database.display().to_string();
+            overwrite(&database).map_err(|source| DiskFailure { action: "write", path, source })
+        }
+        replaced => replaced,
+    }
+}
+
+/// Turns a database into its stand-in within its own blocks. In between, keel already takes it for the stand-in
+/// while etcd would use its second meta page, and either finds all data.
+fn overwrite(database: &Path) -> io::Result<()> {
+    let (mut file, text) = (fs::File::options().write(true).open(database)?, text());
+    file.write_all(text.as_bytes())?;
+    file.sync_data()?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()
+}
+
+/// A hard link may be a backup.
+#[cfg(unix)]
+fn has_other_names(about: &fs::Metadata) -> bool {
+    std::os::unix::fs::MetadataExt::nlink(about) > 1
+}
+
+#[cfg(not(unix))]
+fn has_other_names(_: &fs::Metadata) -> bool {
+    true
 }
 
 /// The same as [`missing_in`] for a separate directory of the log, which an etcd would remove when it finds no log there.

@@ -174,8 +174,17 @@ impl EtcdFiles for EtcdFilesOnDisk {
             options.read(true).write(true).create(true).truncate(true).open(self.temporary(file));
         let handle = self.keep_open(file, handle.map_err(self.failure("create", file))?)?;
         // Where a file system cannot reserve blocks, writing them works or names the cause.
-        let _ = reserve(&handle, len);
-        Ok(())
+        match reserve(&handle, len).map_err(|error| self.failure("allocate", file)(error.into())) {
+            Err(failure) if failure.is_out_of_space() => Err(failure),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    fn discard(&self, file: EtcdFile) {
+        if fs::remove_file(self.temporary(file)).is_ok() {
+            let closed = self.open().remove(&file);
+            drop(closed);
+        }
     }
 
     fn write(&self, file: EtcdFile, at: u64, bytes: &[u8]) -> Result<(), DiskFailure> {

@@ -156,6 +156,13 @@ impl Files {
         }
     }
 
+    /// Frees the blocks of removed files.
+    pub(super) fn reclaim(&self) {
+        self.recycled.clear();
+        // Closing a file frees what an error leaves.
+        let _ = self.unlinked.free_unused(|_| {});
+    }
+
     /// The method for commits, on this file system.
     pub(super) fn method(&self) -> CommitMethod {
         self.method
@@ -342,8 +349,11 @@ impl Files {
     /// Creates a file under its temporary name.
     fn allocate(&self, file: File, len: u64) -> Result<(), DiskFailure> {
         let path = self.dir.path_of(&file.temporary());
-        let fail =
-            |source| DiskFailure { action: "allocate", path: path.display().to_string(), source };
+        let fail = |source| {
+            // A part of the file may hold the last free blocks. The next start removes what is left.
+            let _ = fs::remove_file(&path);
+            DiskFailure { action: "allocate", path: path.display().to_string(), source }
+        };
         let is_segment = matches!(file, File::Segment(_));
         let is_mapped = is_segment && self.expects_mapped_commits();
         let recycled =
@@ -438,7 +448,11 @@ impl Files {
     /// Records the segment that is being written, once the one after it exists: no commit waits for that.
     fn record_segment(&self, number: u64) -> Result<(), DiskFailure> {
         let [_, identity] = self.dir.layout().identity_files();
-        self.expected.replace(identity, || self.dir.layout().record_segment(number))
+        self.expected.replace(identity, || match self.dir.layout().record_segment(number) {
+            // The older number stays true.
+            Err(failure) if failure.is_out_of_space() => Ok(()),
+            recorded => recorded,
+        })
     }
 
     /// Removes a file. Its blocks may be freed later, or become those of a later segment.

@@ -63,6 +63,12 @@ impl RecycledSegments {
         Ok(Some((handle, is_mappable)))
     }
 
+    /// Removes the files that wait.
+    pub(super) fn clear(&self) {
+        let waiting = std::mem::take(&mut *self.lock());
+        drop(waiting);
+    }
+
     fn lock(&self) -> MutexGuard<'_, RecycledFiles> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -83,7 +83,13 @@ pub(super) async fn load<H: Host, D: Disk>(
         }
     };
     let Kept { member, introduced, .. } = starter.kept;
-    member.expect("a member is read before it runs").finish(config, introduced, voted_until, logger)
+    member.expect("a member is read before it runs").finish(
+        config,
+        introduced,
+        voted_until,
+        &*starter.disk,
+        logger,
+    )
 }
 
 fn flags(config: &Config, has_autopilot: bool) -> StartFlags {

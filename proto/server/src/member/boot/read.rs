@@ -97,11 +97,13 @@ impl ReadMember {
         config: &Config,
         introduced: Option<(NodeId, Cluster)>,
         voted_until: Term,
+        disk: &impl Disk,
         logger: &Logger,
     ) -> Result<(InitialState, Option<WayBack>), Failure> {
         let ReadMember { owner: (cluster_id, id), mut boot, planner, way_back } = self;
         let mut node_config = keel_core::Config { cluster_id, id, ..config.node.clone() };
-        let way_back = way_back.settle(config, (cluster_id, id), &boot, logger)?;
+        let way_back =
+            way_back.settle(config, (cluster_id, id), &boot, || disk.free_space(), logger)?;
         if let Some(way_back) = &way_back {
             node_config.version = node_config.version.min(format!("{}.0", way_back.version));
         }

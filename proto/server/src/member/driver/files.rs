@@ -3,11 +3,10 @@
 use super::{Driver, ShutdownPhase};
 use crate::member::way_back::EtcdCompletion;
 use keel_core::disk::{DiskOp, Lane};
-use keel_core::limits::GROUP_BYTES;
 use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
 use keel_core::wal::GroupCommit;
-use keel_core::{Input, Instant, Output, Plan};
+use keel_core::{Input, Instant, Mark, Output, Plan};
 use keel_host::disk::{Completion, Disk};
 use keel_host::{Failure, Host, Time};
 use std::time::Duration;
@@ -33,36 +32,59 @@ impl<H: Host, D: Disk> Driver<H, D> {
 
     /// Lets the way back work. Returns when it is due again.
     pub(super) fn submit_to_etcd_files(&mut self, now: Instant) -> Option<Instant> {
-        while let Some(output) = self.way_back.as_mut()?.planner.release() {
+        while let Some(output) = self.way_back.as_mut()?.rollback.release() {
             self.plan(output);
         }
         let way_back = self.way_back.as_mut()?;
-        let due = way_back.tick(now, &self.node, || self.disk.free_bytes());
-        if self.shutdown == ShutdownPhase::Done {
-            way_back.planner.seal();
-        }
-        // What the member's own log has not taken yet stays in memory.
-        if self.planner.staged_bytes() < GROUP_BYTES / 2 {
-            way_back.submit(now, Lane::Log);
-        }
-        way_back.submit(now, Lane::Bulk);
+        let due = way_back.rollback.tick(now, &self.node, &self.planner);
+        way_back.submit(now, &self.planner);
+        way_back.publish(&self.publisher);
         due
     }
 
     pub(super) fn etcd_files_completed(&mut self, end: EtcdCompletion) -> Result<(), Failure> {
         let now = self.now();
         let way_back = self.way_back.as_mut().expect("it has submitted the operations");
-        if let Some((mark, took)) = way_back.completed(now, end)? {
+        if let Some((mark, took)) = way_back.completed(now, end, &mut self.planner)? {
             self.notes.synced(took);
-            self.publisher.prepare();
-            self.node.step(now, Input::Persisted { mark });
+            self.report_persisted(now, mark);
         }
         Ok(())
     }
 
+    /// Tells the node that writes are durable, unless the other log has been faster.
+    fn report_persisted(&mut self, now: Instant, mark: Mark) {
+        if mark > self.persisted && self.shutdown != ShutdownPhase::Frozen {
+            self.persisted = mark;
+            self.publisher.prepare();
+            self.node.step(now, Input::Persisted { mark });
+        }
+    }
+
+    /// Whether commits wait for etcd's log, and not for the member's own.
+    fn commits_in_etcd_log(&self) -> bool {
+        self.way_back.as_ref().is_some_and(|it| it.rollback.is_active())
+    }
+
+    /// Measures the free space, if that is due.
+    pub(super) fn review_space(&mut self, now: Instant) {
+        if now < self.planner.space_review_due() {
+            return;
+        }
+        let store_bytes = self.node.view().kv.database_usage().in_use.cast_unsigned();
+        let claim = self.way_back.as_ref().map(|it| it.rollback.claim()).unwrap_or_default();
+        let inputs = self.planner.review_space(now, self.disk.free_space(), store_bytes, claim);
+        if self.planner.is_disk_short() {
+            self.disk.reclaim();
+        }
+        if self.shutdown == ShutdownPhase::NotRequested {
+            inputs.into_iter().for_each(|input| self.node.step(now, input));
+        }
+    }
+
     /// Whether nothing is in flight that the end of the process has to wait for.
     pub(super) fn is_disk_idle(&self) -> bool {
-        self.plans == 0 && self.way_back.as_ref().is_none_or(|it| it.planner.is_settled())
+        self.plans == 0 && self.way_back.as_ref().is_none_or(|it| it.rollback.is_settled())
     }
 
     /// Until when the log's next plan waits for more writes.
@@ -70,9 +92,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
         // At the end no more writes are expected.
         let staged =
             self.planner.staged().filter(|_| self.shutdown == ShutdownPhase::NotRequested)?;
-        let until = match self.way_back {
-            Some(_) => Some(self.own_log_due).filter(|due| *due > self.now()),
-            None => self.group_commit.until(self.now(), staged),
+        let until = match self.commits_in_etcd_log() {
+            true => Some(self.own_log_due).filter(|due| *due > self.now()),
+            false => self.group_commit.until(self.now(), staged),
         };
         until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
     }
@@ -116,14 +138,17 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// Reports to the node what is durable. A failure ends the driver: no message that relies on
     /// the lost bytes was sent, since the node waits for this report.
     pub(super) fn completed(&mut self, end: Completion) -> Result<(), Failure> {
-        end.result?;
+        let found_no_space = match end.result {
+            Err(failure) if failure.ends_lane() => return Err(failure.into()),
+            result => result.is_err(),
+        };
         self.plans -= 1;
         let now = self.now();
         match end.lane {
             Lane::Log => {
                 let staged = self.planner.staged().unwrap_or(0);
                 let took = self.group_commit.end(now, staged, || self.disk.queued());
-                if self.way_back.is_none() {
+                if !self.commits_in_etcd_log() {
                     self.notes.synced(took);
                 }
                 if !self.disk.writes_on_submit() {
@@ -135,7 +160,16 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if let Some((turn, log_bytes_max)) = &self.archive {
             self.planner.hold_log(turn.needed_after(), *log_bytes_max);
         }
+        if found_no_space {
+            if self.planner.postpone(now, end.plan) {
+                self.receptions.refuse();
+            }
+            return Ok(());
+        }
         let done = self.planner.done(end.plan);
+        if self.shutdown == ShutdownPhase::Frozen {
+            return Ok(());
+        }
         if let Some(placed) = self.planner.take_received() {
             let chunks = self.chunks(placed)?;
             self.receptions.stored(chunks);
@@ -145,13 +179,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
             let chunks = self.chunks(placed)?;
             self.node.step(now, Input::Stored { mark, chunks });
         }
-        if let Some(mark) = done.persisted.filter(|_| self.way_back.is_none()) {
+        if let Some(mark) = done.persisted.filter(|mark| *mark > self.persisted) {
             // The disk writes a large commit while the one before it is applied.
             if GroupCommit::is_large(self.planner.staged_bytes()) {
                 self.submit_plans();
             }
-            self.publisher.prepare();
-            self.node.step(now, Input::Persisted { mark });
+            self.report_persisted(now, mark);
         }
         Ok(())
     }

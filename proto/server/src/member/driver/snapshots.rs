@@ -42,7 +42,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                     &mut self.planner,
                     (reception, chunks),
                     reply,
-                    self.disk.free_bytes(),
+                    self.disk.free_space().state(),
                 );
             }
             ReceptionCall::End(reception, result) => {

@@ -1,9 +1,9 @@
-//! The way back to etcd: carries out the plans of [`WayBackPlanner`], beside those for the member's own files.
+//! The way back to etcd: carries out the jobs of [`Rollback`], beside the plans for the member's own files.
 //!
 //! | in the directory | what counts |
 //! |---|---|
 //! | etcd's database | etcd's files |
-//! | its stand-in | the member's own files; with the marker, the way back is opened at the start |
+//! | its stand-in | the member's own files; with the marker, rollback resumes when there is room |
 
 mod direct_spill;
 mod import;
@@ -16,60 +16,57 @@ pub(super) use import::PendingImport;
 pub use marker::{EtcdVersion, WayBackSetting};
 pub(super) use start::{FoundWayBack, Reading, has_etcd_files, recover};
 
+use super::StatePublisher;
 use crate::Metrics;
 use keel_core::disk::Lane;
-use keel_core::way_back::WayBackPlanner;
-use keel_core::{Instant, Mark, Node};
+use keel_core::members::Cluster;
+use keel_core::way_back::{JobOutcome, Rollback, RollbackEvent};
+use keel_core::{Instant, Mark, Planner};
 use keel_host::Logger;
 use keel_host::disk::DiskFailure;
+use keel_wire::files::bbolt::stated_version;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use writer::EtcdWriter;
 
-/// The room that a new database must leave on the disk, for the logs: as much as the store takes, within these
-/// bounds. Only a new database frees etcd's log, so a small one must not wait for much.
-const RESERVE_BYTES_MIN: u64 = 4 * 1024 * 1024;
-const RESERVE_BYTES_MAX: u64 = 256 * 1024 * 1024;
-
-/// The end of a lane's operations.
+/// The end of a lane's job.
 #[derive(Debug)]
-pub(super) struct EtcdCompletion(Lane, Result<(), DiskFailure>);
+pub(super) struct EtcdCompletion(Lane, Result<JobOutcome, DiskFailure>);
 
 /// The way back of a running member.
 pub(super) struct WayBack {
-    pub(super) planner: WayBackPlanner,
+    pub(super) rollback: Rollback,
     /// The version that the member reports to its peers.
     pub(super) version: EtcdVersion,
     writer: Arc<EtcdWriter>,
     report: mpsc::UnboundedSender<EtcdCompletion>,
     completions: mpsc::UnboundedReceiver<EtcdCompletion>,
-    /// When the log's operations were submitted.
+    /// When the log's job was submitted.
     submitted: Instant,
+    /// The members and versions of the database that was last published.
+    published: Option<Arc<Cluster>>,
     /// The oldest version that was said to start on the directory.
     announced: Option<EtcdVersion>,
-    lacks_room: bool,
+    is_finishing: bool,
     logger: Logger,
     metrics: Option<Metrics>,
 }
 
 impl WayBack {
-    fn new(
-        planner: WayBackPlanner,
-        writer: EtcdWriter,
-        version: EtcdVersion,
-        logger: &Logger,
-    ) -> WayBack {
+    fn new(rollback: Rollback, writer: EtcdWriter, logger: &Logger) -> WayBack {
         let (report, completions) = mpsc::unbounded_channel();
         WayBack {
-            planner,
-            version,
+            rollback,
+            version: writer.version,
             writer: Arc::new(writer),
             report,
             completions,
             submitted: Instant(0),
+            published: None,
             announced: None,
-            lacks_room: false,
+            is_finishing: false,
             logger: logger.clone(),
             metrics: None,
         }
@@ -79,55 +76,23 @@ impl WayBack {
         WayBack { metrics: Some(metrics.clone()), ..self }
     }
 
-    /// Gives the planner the time, and the node's state if it wants that. Returns when this is due again.
-    pub(super) fn tick(
-        &mut self,
-        now: Instant,
-        node: &Node,
-        free_bytes: impl Fn() -> u64,
-    ) -> Option<Instant> {
-        let view = node.view();
-        self.announce(EtcdVersion::of_cluster(&view.cluster.version).unwrap_or(self.version));
-        self.planner.tick(now, view.index);
-        if self.planner.wants_database(&view) {
-            // etcd's pages take up to twice the bytes of their records.
-            let store = view.kv.usage().in_use.cast_unsigned();
-            let needed = 2 * store + store.clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-            let had_room = !std::mem::replace(&mut self.lacks_room, free_bytes() < needed);
-            if !self.lacks_room {
-                self.planner.write_database(node.checkpoint());
-            } else {
-                self.planner.postpone();
-                if had_room {
-                    let text = "no room to renew etcd's database, so its log grows: free space on the \
-                                disk, or start with --way-back=off";
-                    self.logger.warn(text, &[("needed-bytes", needed.into())]);
-                }
+    /// Submits the next job of each idle lane.
+    pub(super) fn submit(&mut self, now: Instant, own: &Planner) {
+        self.writer.is_cancelled.store(self.rollback.cancels_database(), Relaxed);
+        for lane in [Lane::Log, Lane::Bulk] {
+            let Some(job) = self.rollback.poll(lane, own) else { continue };
+            if lane == Lane::Log {
+                self.submitted = now;
             }
+            let (writer, report) = (Arc::clone(&self.writer), self.report.clone());
+            let run = move || {
+                // The driver may have ended since.
+                let _ = report.send(EtcdCompletion(lane, writer.run(job)));
+            };
+            // The bulk lane's thread has a low priority, and a stop has a deadline.
+            let thread = if self.is_finishing { Lane::Log } else { lane };
+            self.writer.files.spawn(thread, Box::new(run));
         }
-        self.planner.tick(now, view.index)
-    }
-
-    fn announce(&mut self, version: EtcdVersion) {
-        if self.announced.replace(version) != Some(version) {
-            let text = "the way back to etcd is open: it can start on this directory at any moment";
-            self.logger.info(text, &[("etcd-version", version.to_string().into())]);
-            self.metrics.iter().for_each(|metrics| metrics.way_back_open(&version.to_string()));
-        }
-    }
-
-    /// Submits a lane's next operations, if it is idle and has any.
-    pub(super) fn submit(&mut self, now: Instant, lane: Lane) {
-        let Some(ops) = self.planner.poll(lane) else { return };
-        if lane == Lane::Log {
-            self.submitted = now;
-        }
-        let (writer, report) = (Arc::clone(&self.writer), self.report.clone());
-        let job = move || {
-            // The driver may have ended since.
-            let _ = report.send(EtcdCompletion(lane, writer.carry_out(ops)));
-        };
-        self.writer.files.spawn(lane, Box::new(job));
     }
 
     /// Waits for the next completion; dropping the future loses none.
@@ -140,8 +105,74 @@ impl WayBack {
         &mut self,
         now: Instant,
         EtcdCompletion(lane, result): EtcdCompletion,
+        own: &mut Planner,
     ) -> Result<Option<(Mark, Duration)>, DiskFailure> {
-        result?;
-        Ok(self.planner.done(lane).map(|mark| (mark, now.since(self.submitted))))
+        let mark = self.rollback.done(now, lane, result?, own);
+        Ok(mark.map(|mark| (mark, now.since(self.submitted))))
+    }
+
+    /// Brings the log, the metrics and the storage version up to date.
+    pub(super) fn publish(&mut self, publisher: &StatePublisher) {
+        while let Some(event) = self.rollback.next_event() {
+            self.log(event);
+        }
+        let stored = self.rollback.stored_cluster();
+        if let Some(metrics) = &self.metrics {
+            metrics.rollback_state(stored.is_none(), self.rollback.database_lag());
+        }
+        if stored.map(Arc::as_ptr) == self.published.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        self.published = stored.cloned();
+        publisher.set_database_version(stored.and_then(|it| stated_version(it)));
+        self.announce(
+            stored.map(|it| EtcdVersion::of_cluster(&it.version).unwrap_or(self.version)),
+        );
+    }
+
+    fn announce(&mut self, version: Option<EtcdVersion>) {
+        if std::mem::replace(&mut self.announced, version) == version {
+            return;
+        }
+        let version = version.map(|version| version.to_string());
+        self.metrics.iter().for_each(|metrics| metrics.way_back_open(version.as_deref()));
+        if let Some(version) = version {
+            let text = "the way back to etcd is open: it can start on this directory at any moment";
+            self.logger.info(text, &[("etcd-version", version.into())]);
+        }
+    }
+
+    fn log(&self, event: RollbackEvent) {
+        match event {
+            RollbackEvent::Postponed(shortfall) => {
+                let text = "no room to renew etcd's database, so it falls behind: free disk space";
+                self.logger.warn(text, &[("needed-free-bytes", shortfall.needed.into())]);
+            }
+            RollbackEvent::Suspended(shortfall) => {
+                let text = "suspended rollback: etcd cannot start on this directory until disk space is freed";
+                let needed = shortfall.map(|it| ("needed-free-bytes", it.needed.into()));
+                self.logger.error(text, needed.as_slice());
+            }
+            RollbackEvent::Resumed => self.logger.info("resumed rollback", &[]),
+        }
+    }
+
+    /// Asks for the final database.
+    pub(super) fn finish(&mut self) {
+        self.is_finishing = true;
+        self.rollback.finish();
+    }
+
+    /// Says what an etcd would find after this process.
+    pub(super) fn log_end(&self) {
+        if !self.rollback.is_active() {
+            let text = "rollback is suspended: to go back to etcd, use `etcdutl migrate`";
+            self.logger.warn(text, &[]);
+        } else if self.rollback.database_lag().is_some() {
+            let text = "etcd's database is stale: etcd replays its log, but a copy of the file lacks writes";
+            self.logger.warn(text, &[]);
+        } else {
+            self.logger.info("etcd's database is current", &[]);
+        }
     }
 }

@@ -3,14 +3,15 @@
 use super::WayBack;
 use super::marker::{EtcdVersion, Marker, WayBackSetting};
 use super::start::FoundWayBack;
-use super::writer::EtcdWriter;
+use super::writer::{EtcdWriter, clear};
 use crate::member::config::Config;
 use keel_core::command::Command;
+use keel_core::disk_budget::{DiskBudget, FreeSpace};
 use keel_core::node::still;
-use keel_core::way_back::{EtcdFile, EtcdFilesEnd, WayBackOptions, WayBackPlanner, opening};
+use keel_core::planner::FileOptions;
+use keel_core::way_back::{EtcdFile, JobOutcome, Rollback, RollbackJob, opening};
 use keel_core::{Boot, NodeId, Payload};
 use keel_host::etcd_files::EtcdFiles;
-use keel_host::reader::OWN_TRANSACTION;
 use keel_host::{Failure, FailureKind, Logger};
 use std::sync::{Arc, Mutex};
 
@@ -21,6 +22,7 @@ impl FoundWayBack {
         config: &Config,
         owner: (u64, NodeId),
         boot: &Boot,
+        free_space: impl Fn() -> FreeSpace,
         logger: &Logger,
     ) -> Result<Option<WayBack>, Failure> {
         let FoundWayBack { files, marker, end } = self;
@@ -43,20 +45,17 @@ impl FoundWayBack {
         };
         let files = files
             .ok_or_else(|| Failure::new("--way-back: this disk has no place for etcd's files"))?;
-        let usual = WayBackOptions::default();
-        let file_bytes = usual.file_bytes.min(config.files.segment_bytes);
         let tail = Mutex::new(end.as_ref().map(|(_, file, tail)| (*file, *tail)));
-        let writer = EtcdWriter { files, owner, file_bytes, tail };
-        let end = match end.zip(marker) {
-            Some(((end, ..), marker)) if marker.version == Some(version) => end,
+        let writer = EtcdWriter { files, owner, version, tail, is_cancelled: false.into() };
+        let rollback = match end.zip(marker) {
             Some(((end, ..), marker)) => {
-                Marker { version: Some(version), ..marker }.write(&*writer.files)?;
-                end
+                store_version(&writer, marker)?;
+                let database_bytes = writer.files.read(EtcdFile::Database)?.len() as u64;
+                Rollback::active(&config.files, end, database_bytes)
             }
-            None => open(&writer, version, boot)?,
+            None => open(&writer, &config.files, boot, free_space)?,
         };
-        let planner = WayBackPlanner::new(WayBackOptions { file_bytes, ..usual }, end);
-        Ok(Some(WayBack::new(planner, writer, version, logger)))
+        Ok(Some(WayBack::new(rollback, writer, logger)))
     }
 }
 
@@ -86,11 +85,26 @@ fn check_version(asked: EtcdVersion, boot: &Boot) -> Result<EtcdVersion, Failure
     Err(Failure::new(line).with_kind(FailureKind::InvalidConfig))
 }
 
-fn open(writer: &EtcdWriter, version: EtcdVersion, boot: &Boot) -> Result<EtcdFilesEnd, Failure> {
-    let files = &*writer.files;
-    files.bar()?;
-    Marker { version: Some(version), imported: Some((OWN_TRANSACTION, 0)) }.write(files)?;
-    remove_rest(files)?;
+fn store_version(writer: &EtcdWriter, marker: Marker) -> Result<(), Failure> {
+    let version = Some(writer.version);
+    if marker.version == version {
+        return Ok(());
+    }
+    match (Marker { version, ..marker }).write(&*writer.files) {
+        // Rollback is about to be suspended, and writes the marker when it resumes.
+        Err(failure) if failure.is_out_of_space() => Ok(()),
+        written => Ok(written?),
+    }
+}
+
+/// Writes etcd's files. Without room for them, rollback begins suspended.
+fn open(
+    writer: &EtcdWriter,
+    options: &FileOptions,
+    boot: &Boot,
+    free_space: impl Fn() -> FreeSpace,
+) -> Result<Rollback, Failure> {
+    clear(&*writer.files)?;
     // The first entries of a new cluster come with the node's first write.
     let (blank, (cluster, me)) = (Boot::default(), writer.owner);
     let boot = if boot.unwritten.is_some() { &blank } else { boot };
@@ -99,20 +113,17 @@ fn open(writer: &EtcdWriter, version: EtcdVersion, boot: &Boot) -> Result<EtcdFi
         None => still(me, cluster, Boot::default()),
     };
     let (ops, end) = opening(state, boot.hard, &boot.entries);
-    writer.carry_out(ops)?;
-    Ok(end)
+    let limits = Rollback::limits(options, &DiskBudget::new(options, free_space()));
+    if let JobOutcome::Wrote(database_bytes) = writer.run(RollbackJob::Open(ops, limits))? {
+        return Ok(Rollback::active(options, end, database_bytes));
+    }
+    clear(&*writer.files)?;
+    Ok(Rollback::suspended(options))
 }
 
 fn close(files: &dyn EtcdFiles, logger: &Logger) -> Result<(), Failure> {
-    files.bar()?;
-    remove_rest(files)?;
+    clear(files)?;
     files.remove(EtcdFile::Marker)?;
     logger.warn("closed the way back to etcd: it cannot start on this directory any more", &[]);
     Ok(())
-}
-
-/// Removes what is left of etcd's files behind the stand-in.
-fn remove_rest(files: &dyn EtcdFiles) -> Result<(), Failure> {
-    let mut rest = files.list()?.into_iter().filter(|file| *file != EtcdFile::Marker);
-    Ok(rest.try_for_each(|file| files.remove(file))?)
 }

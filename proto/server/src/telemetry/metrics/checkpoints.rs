@@ -2,7 +2,7 @@
 //! leader. They have etcd's names for its snapshot files.
 
 use super::{InProgress, histogram};
-use prometheus::{Histogram, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{Gauge, Histogram, IntGauge, IntGaugeVec, Opts, Registry};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -14,6 +14,8 @@ pub(super) struct Checkpoints {
     received_sync: Histogram,
     applying: IntGauge,
     way_back: IntGaugeVec,
+    rollback_suspended: IntGauge,
+    rollback_lag: Gauge,
 }
 
 impl Checkpoints {
@@ -67,15 +69,34 @@ impl Checkpoints {
                 "1 while etcd of this version or a later one can start on this member's directory.",
                 ["etcd_version"]
             ),
+            rollback_suspended: metric!(
+                registry,
+                IntGauge,
+                "keel_rollback_suspended",
+                "1 while rollback to etcd is suspended for lack of disk space."
+            ),
+            rollback_lag: metric!(
+                registry,
+                Gauge,
+                "keel_rollback_database_lag_seconds",
+                "In rollback mode, the age of the oldest applied write that member/snap/db lacks."
+            ),
         }
     }
 }
 
 impl super::Metrics {
-    /// Says to which version of etcd the way back is open.
-    pub(crate) fn way_back_open(&self, version: &str) {
+    /// Says to which version of etcd the way back is open, if to any.
+    pub(crate) fn way_back_open(&self, version: Option<&str>) {
         self.0.checkpoints.way_back.reset();
-        self.0.checkpoints.way_back.with_label_values(&[version]).set(1);
+        if let Some(version) = version {
+            self.0.checkpoints.way_back.with_label_values(&[version]).set(1);
+        }
+    }
+
+    pub(crate) fn rollback_state(&self, is_suspended: bool, database_lag: Option<Duration>) {
+        self.0.checkpoints.rollback_suspended.set(is_suspended.into());
+        self.0.checkpoints.rollback_lag.set(database_lag.unwrap_or_default().as_secs_f64());
     }
 
     /// Records how long a checkpoint took to encode.

@@ -1,0 +1,111 @@
+//! The state files on a disk that is short of space.
+
+use super::{Frame, JobInFlight, StateFiles};
+use crate::disk::File;
+use crate::limits::PAGE;
+use crate::wal::round_up;
+use alloc::vec::Vec;
+
+/// What the disk allows, and what waits for it.
+#[derive(Debug)]
+pub(super) struct StateRoom {
+    /// The bytes that new files may take.
+    pub bytes: u64,
+    is_short: bool,
+    /// Whether the job needs a file that does not fit.
+    is_starved: bool,
+    /// The bytes that rewrites have copied since the last checkpoint.
+    copied: u64,
+    /// What the rewrite needs that was left for a later checkpoint.
+    postponed: Option<u64>,
+}
+
+impl StateRoom {
+    pub(super) const UNLIMITED: StateRoom = StateRoom {
+        bytes: u64::MAX,
+        is_short: false,
+        is_starved: false,
+        copied: 0,
+        postponed: None,
+    };
+
+    pub(super) fn begin_checkpoint(&mut self) {
+        (self.copied, self.postponed) = (0, None);
+    }
+}
+
+impl StateFiles {
+    pub(crate) fn set_room(&mut self, bytes: u64, is_short: bool) {
+        (self.room.bytes, self.room.is_short) = (bytes, is_short);
+    }
+
+    /// The bytes of all frames, live or dead.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.usage.files.values().map(|usage| usage.end).sum()
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        self.staged.is_some()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.job.is_none() && self.staged.is_none() && self.finished.is_none()
+    }
+
+    /// If a checkpoint of this lineage replaces the state: whether a reception has written its chunks.
+    pub(crate) fn replacement(&self, lineage: u64) -> Option<bool> {
+        (lineage != self.lineage).then(|| self.received.iter().any(|(it, _)| *it == lineage))
+    }
+
+    pub(crate) fn can_resume_rewrites(&self, room: u64) -> bool {
+        self.room.postponed.is_some_and(|needed| needed <= room)
+    }
+
+    pub(crate) fn is_defragmentation_starved(&self) -> bool {
+        self.room.is_starved && self.job.as_ref().is_some_and(|it| it.source_checkpoint.defragments)
+    }
+
+    /// Gives up all checkpoints but the newest. Returns the files that only they used.
+    pub(crate) fn shed(&mut self) -> Vec<File> {
+        // The manifest in flight has chosen its slot by the retained ones.
+        if self.flight == Some(JobInFlight::Manifest) {
+            return Vec::new();
+        }
+        let unused = self.retained.keep_newest();
+        let dropped = self.dropped.extract_if(.., |(file, _)| unused.contains(file));
+        dropped.map(|(file, _)| File::State(file)).collect()
+    }
+
+    /// Whether a file for a frame of this size fits. If not, the job waits.
+    pub(super) fn admit_file(&mut self, frame_bytes: u64) -> bool {
+        let head = Frame::head(self.next_file, self.options.cluster, self.options.node.0);
+        self.room.is_starved = round_up(frame_bytes + head.bytes(), PAGE) > self.room.bytes;
+        !self.room.is_starved
+    }
+
+    /// Whether a file is rewritten now. The checkpoint that rewrites copy from keeps their old files mapped, and
+    /// so on the disk. On a short disk it therefore serves only a few, and a later one goes on.
+    pub(super) fn admit_rewrite(&mut self, file: u64) -> bool {
+        let live = self.usage.live_bytes_in(file);
+        let needed = live + self.file_bytes_min();
+        let has_copied_enough =
+            self.room.is_short && self.room.copied >= self.options.state_bytes / 2;
+        self.room.postponed = (needed > self.room.bytes || has_copied_enough).then_some(needed);
+        self.room.copied += live;
+        self.room.postponed.is_none()
+    }
+
+    /// Lets a queued checkpoint take over from a job that waits for room: after a compaction it has less to
+    /// write. Its search finds what the job has written.
+    pub(super) fn supersede_starved_job(&mut self) {
+        let Some(staged) = &mut self.staged else { return };
+        let may = self.room.is_starved && staged.image.lineage == self.lineage;
+        let Some(job) = self.job.take_if(|job| may && !job.replaces_lineage) else { return };
+        staged.defragments |= job.source_checkpoint.defragments;
+        self.room.is_starved = false;
+        self.start_next_job();
+        if let Some(next) = &mut self.job {
+            next.placed = job.placed;
+        }
+    }
+}
