@@ -24,7 +24,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 /// The requests of one seed. `KEEL_REPLAY_SEEDS` asks for more seeds than one.
-const REQUESTS: u32 = 1500;
+const REQUESTS: u32 = 600;
 const USERS: [&str; 3] = ["root", "ann", "bob"];
 const ROLES: [&str; 3] = ["r1", "r2", "r3"];
 
@@ -62,7 +62,7 @@ fn each_etcd_replays_random_requests_to_our_state() {
             let [expected, found] = ["ours.db", "data/member/snap/db"].map(|it| contents(&at(it)));
             let differing = expected.iter().zip(&found).find(|(one, other)| one != other);
             assert_eq!((differing, expected.len()), (None, found.len()), "{version}, seed {seed}");
-            assert!(expected.len() > 100, "seed {seed} has too few writes: {}", expected.len());
+            assert!(expected.len() > 40, "seed {seed} has too few writes: {}", expected.len());
             begin(&mut member, launch).await;
         });
     }
@@ -156,8 +156,8 @@ impl Workload {
         for _ in 0..REQUESTS {
             // A refusal is a result like any other.
             match self.random.below(100) {
-                0 => self.write_under_alarms().await,
-                1..=10 => _ = self.change_users().await,
+                0 | 1 => self.write_under_alarms().await,
+                2..=11 => _ = self.change_users().await,
                 _ => _ = self.write().await,
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::import::{plain, puts, refused, started};
 use crate::restore::{hash, hashkv, run};
-use crate::{fixtures, utl, utl_fails};
+use crate::{fixtures, output, utl, utl_fails};
 use bytes::Bytes;
 use keel_core::NodeId;
 use keel_core::node::idle_config;
@@ -107,6 +107,9 @@ fn copies_with_different_results_are_both_kept_until_the_operator_chooses() {
         let ours = hashkv(dir, "data");
         edit(&dir.join(DATABASE), "value1", |bytes| bytes[0] ^= 1);
         assert!(utl_fails(dir, &VERIFY).contains("differs from keel's own files in revision"));
+        fs::remove_file(dir.join("data/member/keel.way-back")).expect("it is there");
+        let warned = output(dir, &["hashkv", "data"]).stderr;
+        assert!(String::from_utf8_lossy(&warned).contains("which may be newer"));
         // As if etcd had written the database.
         fs::write(dir.join("data/member/keel.way-back"), "imported 1 0\n").expect("a file");
         for error in [refused(dir).await, utl_fails(dir, &["hashkv", "data"])] {

@@ -44,7 +44,7 @@ impl Source {
         if !found.is_dir() {
             return database(common, at);
         }
-        if let Some(stopped) = StoppedDataDir::open(at, logs, common.patience)? {
+        if let Some(stopped) = open_stopped(common, at, logs)? {
             return Ok(Source::Keel(stopped));
         }
         let etcds = EtcdDir::of(at, logs);
@@ -179,7 +179,7 @@ impl Source {
         if !at.is_dir() {
             return Ok(None);
         }
-        Ok(StoppedDataDir::open(at, logs.map(Path::new), common.patience)?)
+        open_stopped(common, at, logs.map(Path::new))
     }
 
     /// The buckets of its database, and the size of the database file if there is one.
@@ -205,6 +205,21 @@ impl Source {
         };
         Ok(data.reported(&common.logger).state)
     }
+}
+
+/// Opens a directory of keel's. Outside rollback mode, nothing relates a database of etcd's in it to keel's files.
+fn open_stopped(
+    common: &Common,
+    dir: &Path,
+    logs: Option<&Path>,
+) -> Result<Option<StoppedDataDir>, ExitError> {
+    let Some(stopped) = StoppedDataDir::open(dir, logs, common.patience)? else { return Ok(None) };
+    let database = EtcdDir::of(dir, logs).database_path();
+    if stopped.way_back().is_none() && database.is_file() && !is_stand_in_file(&database) {
+        let text = "reading only keel's files; the directory also has etcd's, which may be newer";
+        common.logger.warn(text, &[("path", database.display().to_string().into())]);
+    }
+    Ok(Some(stopped))
 }
 
 /// A state as a database, unless it has names that none can hold.
