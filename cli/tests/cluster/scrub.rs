@@ -56,6 +56,14 @@ fn run(member: &Server, tool: &str, line: &str) -> Result<String, String> {
     if out.status.success() { Ok(printed) } else { Err(printed) }
 }
 
+/// Starts a stopped member on a snapshot.
+async fn restore(member: &mut Server, file: &str) {
+    fs::remove_dir_all(member.launched().dir.join("data")).expect("it has data");
+    run(member, "etcdutl", &format!("snapshot restore {file} --data-dir=data"))
+        .expect("a snapshot");
+    member.revive().await.expect("it starts");
+}
+
 async fn assert_has_value(member: &Server) {
     let request = pb::RangeRequest { key: "account".into(), ..Default::default() };
     let found: pb::RangeResponse = retry(&member.addr, "/etcdserverpb.KV/Range", &request).await;
@@ -123,9 +131,19 @@ fn the_scrub_finds_a_damaged_key_and_a_lone_member_keeps_the_others() {
     with_cluster(1, &[&FLAGS[..], &["--self-repair"]].concat(), async |cluster| {
         let member = &mut cluster.members[0];
         fill(member).await;
+        // After a restore no log has the keys.
+        run(member, "etcdctl", "snapshot save all.db").expect("it is intact");
+        member.stop().expect("it stops in order");
+        restore(member, "all.db").await;
         corrupt(member, VALUE);
         shows(member, "/health", "MEMBER UNHEALTHY:its stored data is damaged").await;
         shows(member, "/readyz", "[-]data_corruption").await;
         member.stop().expect("it stops in order");
+        let error = run(member, "etcdutl", "snapshot salvage data rest.db").expect_err("damaged");
+        assert!(error.contains("--skip-damaged"), "{error}");
+        run(member, "etcdutl", "snapshot salvage data rest.db --skip-damaged").expect("a part");
+        restore(member, "rest.db").await;
+        let keys = run(member, "etcdctl", "get a z --keys-only").expect("it serves");
+        assert_eq!(keys.split_whitespace().count(), 151 - 64, "only one chunk is lost");
     });
 }

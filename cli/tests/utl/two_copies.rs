@@ -86,6 +86,19 @@ fn all_damage_in_etcds_files_is_named_and_complete_own_files_replace_them() {
 }
 
 #[test]
+fn a_start_finds_a_changed_value_in_etcds_database() {
+    run(async |dir| {
+        killed_member(dir).await;
+        let expected = hashkv(dir, "data");
+        edit(&dir.join(DATABASE), "value1", |bytes| bytes[0] ^= 1);
+        utl_fails(dir, &VERIFY);
+        started(dir).await.kill().expect("it runs");
+        utl(dir, &VERIFY);
+        assert_eq!(hashkv(dir, "data"), expected);
+    });
+}
+
+#[test]
 fn a_log_of_etcds_that_has_lost_its_end_is_refused_and_salvaged_from_the_own_files() {
     run(async |dir| {
         killed_member(dir).await;

@@ -240,7 +240,16 @@ impl StoppedDataDir {
     /// # Errors
     ///
     /// The log lies elsewhere, or the format is unknown.
-    pub fn salvage(&self, mut passed_over: impl FnMut(String)) -> Result<Salvaged, Failure> {
+    pub fn salvage(&self, passed_over: impl FnMut(String)) -> Result<Salvaged, Failure> {
+        Ok(salvage(&self.readable_files(passed_over)?))
+    }
+
+    /// The files that a [salvage](StoppedDataDir::salvage) reads.
+    #[doc(hidden)]
+    pub fn readable_files(
+        &self,
+        mut passed_over: impl FnMut(String),
+    ) -> Result<BTreeMap<File, Bytes>, Failure> {
         let mut has_own_log = true;
         match self.check() {
             Ok(()) => {}
@@ -262,7 +271,7 @@ impl StoppedDataDir {
                 Err(failure) => passed_over(failure.to_string()),
             }
         }
-        Ok(salvage(&files))
+        Ok(files)
     }
 
     /// The log's segments by number.

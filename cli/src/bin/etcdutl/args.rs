@@ -103,6 +103,9 @@ pub(super) struct Salvage {
     /// Directory of the log, if it is not in the data directory
     #[arg(long)]
     pub(super) wal_dir: Option<String>,
+    /// If that reaches further, use a damaged checkpoint without its damaged parts: their keys are missing or older
+    #[arg(long)]
+    pub(super) skip_damaged: bool,
 }
 
 /// Arguments of `snapshot restore`.

@@ -6,7 +6,7 @@ use super::database::write_snapshot;
 use super::directory::{MemberData, describe, warn_of_damage};
 use super::source::{Source, contents};
 use keel_core::node::idle_config;
-use keel_core::planner::Salvaged;
+use keel_core::planner::{Salvaged, salvage_skipping_damage};
 use keel_core::state::Checkpoint;
 use keel_core::{Index, NodeId};
 use keel_host::reader::{EtcdCopy, Reconciled};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
-    let Salvage { data_dir, file, wal_dir } = args;
+    let Salvage { data_dir, file, wal_dir, skip_damaged } = args;
     let json = common.wants_json()?;
     if Path::new(file).exists() {
         return Err(ExitError::new(format!("{file} exists: name another file")));
@@ -38,9 +38,15 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
         warn_of_damage(&common.logger, &error);
     };
     let (state, last_known) = newest_sound(&stopped, &mut warn)?;
+    let partial = match skip_damaged {
+        true => newer_with_gaps(&stopped, state.index, &mut warn)?,
+        false => None,
+    };
+    let extent = if partial.is_some() { "what is intact" } else { "everything" };
+    let state = partial.unwrap_or(state);
     if state.index == Index(0) {
         return Err(ExitError::new(format!(
-            "{data_dir} holds neither a whole checkpoint nor the beginning of its log: restore a backup"
+            "{data_dir} holds neither a whole checkpoint nor the beginning of its log: restore a backup, or try --skip-damaged"
         )));
     }
     save(contents(&state)?, Path::new(file))
@@ -62,7 +68,7 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
         count if is_damaged => format!("later entries that are left out: at least {count}"),
         count => format!("later entries that are lost or not known as committed: {count}"),
     };
-    say(format_args!("salvaged everything up to revision {revision} to {file}; {rest}"))
+    say(format_args!("salvaged {extent} up to revision {revision} to {file}; {rest}"))
 }
 
 /// The newest sound state, and the last entry that the files name.
@@ -96,6 +102,22 @@ fn newest_sound(
     let own = own.map_err(|why| warn(why.to_string())).ok();
     let newer = own.filter(|own| (own.term, own.index) > (other.term, other.index));
     Ok((newer.unwrap_or(other), last_known))
+}
+
+/// The state without the damaged frames of its checkpoint, if that reaches beyond an entry.
+fn newer_with_gaps(
+    stopped: &StoppedDataDir,
+    after: Index,
+    warn: &mut impl FnMut(String),
+) -> Result<Option<Arc<Checkpoint>>, ExitError> {
+    let Salvaged { recovered, damage, .. } =
+        salvage_skipping_damage(&stopped.readable_files(drop)?);
+    let state = MemberData::recovered(recovered)?.state;
+    if state.index <= after {
+        return Ok(None);
+    }
+    damage.iter().for_each(|damage| warn(describe(stopped, damage)));
+    Ok(Some(state))
 }
 
 /// The state in etcd's database, and in its log up to the first entry that is lost.

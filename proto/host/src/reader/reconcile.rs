@@ -116,6 +116,22 @@ impl EtcdCopy {
         found.map_or(Ok(()), |divergence| Err(self.diverged(divergence)))
     }
 
+    /// Adds to the [damage](EtcdCopy::damage) if a database that no etcd has changed differs from the member's
+    /// own files, which have caught up. It has no checksums, so nothing else shows a changed value.
+    pub fn verify_database(&mut self, own: &Recovered) {
+        let Some(database) = self.database.as_ref().filter(|_| !self.has_etcd_run()) else {
+            return;
+        };
+        // Own files that give no state stop the start by themselves.
+        let Ok(state) = replay(own, database.last.0) else { return };
+        let why = match compare_database(&state, &database.bytes) {
+            Ok(None) => return,
+            Ok(Some(divergence)) => format!("it differs from keel's own files in {divergence}"),
+            Err(damage) => damage.to_string(),
+        };
+        self.damage.push(format!("{}: {why}", database.path));
+    }
+
     fn diverged(&self, divergence: Divergence) -> Failure {
         let dir = &self.dir;
         Failure::new(format!(

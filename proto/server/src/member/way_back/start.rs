@@ -77,7 +77,7 @@ struct EtcdStart<'a> {
 
 impl EtcdStart<'_> {
     async fn run<D: Disk>(self, disk: &mut D, options: FileOptions) -> Result<Reading, Failure> {
-        let etcds = self.read()?;
+        let mut etcds = self.read()?;
         let own = recovery::read_member(disk, options.clone(), self.config);
         let rest = match etcds.reconcile(own.as_ref().map(|(_, own)| own))? {
             Reconciled::CatchUp(rest) => rest,
@@ -97,6 +97,7 @@ impl EtcdStart<'_> {
         planner.persist(Mark(0), self.write_of(&rest)?);
         recovery::write_log(disk, &mut planner).await?;
         rest.append_to(&mut own);
+        etcds.verify_database(&own);
         for damage in etcds.damage() {
             let text = "etcd's files are damaged; this member's own are complete and replace them";
             self.logger.warn(text, &[("error", damage.into())]);
