@@ -13,7 +13,7 @@ use std::process::Command;
 
 const VALUE: &str = "balance=1000";
 const FLAGS: [&str; 3] =
-    ["--snapshot-count=70", "--snapshot-catchup-entries=5", "--max-snapshots=1"];
+    ["--snapshot-count=85", "--snapshot-catchup-entries=5", "--max-snapshots=1"];
 const DAMAGED: &str = r#"keel_member_health{cause="data_damaged",state="unavailable"} 1"#;
 
 async fn put(member: &Server, key: &str, value: &str) {
@@ -21,22 +21,24 @@ async fn put(member: &Server, key: &str, value: &str) {
         retry(&member.addr, "/etcdserverpb.KV/Put", &put_request(key, value)).await;
 }
 
-/// Writes [`VALUE`], and enough behind it for two chunks and two checkpoints.
+/// Writes [`VALUE`], and enough behind it for two checkpoints. When the second is written, its chunk is mapped.
 async fn fill(member: &Server) {
     put(member, "account", VALUE).await;
-    for key in 0..150 {
+    for key in 0..190 {
         put(member, &format!("key{key}"), &format!("value{key};")).await;
     }
     wait_until("a checkpoint has the second chunk", || find(member, "value126;").is_some()).await;
 }
 
-/// The first place of a text in the member's state files.
+/// The last place of a text in a state file. An earlier one may be in a frame that is superseded.
 fn find(member: &Server, text: &str) -> Option<(fs::File, u64)> {
     let files =
         fs::read_dir(member.launched().dir.join("data/member/state")).expect("it has a state");
     files.flatten().find_map(|file| {
-        let at =
-            fs::read(file.path()).ok()?.windows(text.len()).position(|it| it == text.as_bytes())?;
+        let at = fs::read(file.path())
+            .ok()?
+            .windows(text.len())
+            .rposition(|it| it == text.as_bytes())?;
         Some((fs::File::options().write(true).open(file.path()).ok()?, at as u64))
     })
 }
@@ -144,6 +146,6 @@ fn the_scrub_finds_a_damaged_key_and_a_lone_member_keeps_the_others() {
         run(member, "etcdutl", "snapshot salvage data rest.db --skip-damaged").expect("a part");
         restore(member, "rest.db").await;
         let keys = run(member, "etcdctl", "get a z --keys-only").expect("it serves");
-        assert_eq!(keys.split_whitespace().count(), 151 - 64, "only one chunk is lost");
+        assert_eq!(keys.split_whitespace().count(), 191 - 64, "only one chunk is lost");
     });
 }
