@@ -72,7 +72,7 @@ fn suspension_and_the_final_database_survive_a_power_failure_at_every_step() {
             "at 200ms fill-disk n1; at 390ms free-disk n1; at 400ms stop n1",
         ] {
             let power = format!("at 400ms power-off n1 at-disk-operation {nth}");
-            events_in_rollback(&format!("seed {nth}; think 50ms; run 800ms; {steps}; {power}"));
+            events_in_rollback(&format!("seed {nth}; think 100ms; run 700ms; {steps}; {power}"));
         }
     }
 }

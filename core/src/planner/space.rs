@@ -17,6 +17,8 @@ use core::time::Duration;
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after repeated failures to allocate, and between defragmentations.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk counts as full for at least so long, since each change moves clients and leadership.
+const FULL_MIN: Duration = Duration::from_secs(1);
 
 /// What rollback needs of the disk. The default is that of a member without it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,6 +40,7 @@ pub(super) struct SpaceLedger {
     distrusts_until: Instant,
     /// Whether the last allocation has failed.
     pub(super) has_failed: bool,
+    full_until: Instant,
     /// Whether optional files have to go.
     is_short: bool,
     /// The bytes of entries since the last checkpoint began.
@@ -113,9 +116,12 @@ impl Planner {
         self.space.is_short = !budget.fits(Optional, rollback.wanted);
         self.shed();
         self.is_disk_full = match was_full {
-            true => !budget.fits(Data, budget.margin()),
+            true => now < self.space.full_until || !budget.fits(Data, budget.margin()),
             false => !budget.fits(Data, Demand::NONE) && !rollback.can_yield && !self.is_removing(),
         };
+        if !was_full {
+            self.space.full_until = now.after(FULL_MIN);
+        }
         let state = if self.is_disk_full { Input::DiskFull } else { Input::DiskFreed };
         let changed = (self.is_disk_full != was_full).then_some(state);
         changed.into_iter().chain(self.reclaim(now)).collect()
