@@ -290,6 +290,8 @@ impl Device {
     /// Removes all files but etcd's.
     pub fn remove_own_files(&mut self) {
         self.files.clear();
+        // As a real start does. A new log repeats the seeds of the old, whose batches would pass as its own.
+        self.recycled = None;
         self.share_usage();
     }
 
