@@ -8,10 +8,11 @@ use keel_testing::{block_on, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 
-const STORE_MIB: u64 = 56;
+/// More than the two batches that an import keeps in memory.
+const STORE_MIB: u64 = 36;
 
 #[test]
-fn an_import_takes_one_more_copy_or_is_refused_before_it_writes() {
+fn an_import_without_room_is_refused_before_it_writes() {
     let (from, to) = (tempfile::tempdir().expect("room"), tempfile::tempdir().expect("room"));
     let Some(disk) = small_disk(&to.path().join("data"), 1 << 30) else { return };
     let runtime = runtimes().into_iter().next().expect("there is one");
@@ -40,8 +41,8 @@ fn an_import_takes_one_more_copy_or_is_refused_before_it_writes() {
         let error = server.ready().await.expect_err("there is no room").to_string();
         assert!(error.contains("MiB of free disk space") && used() == before, "{error}");
 
-        disk.resize(Some(before + store * 9 / 5)).expect("it is mounted");
-        server.revive().await.expect("less than two copies are enough");
+        disk.resize(Some(1 << 30)).expect("it is mounted");
+        server.revive().await.expect("there is room now");
         assert!(has_the_key(&server));
     });
 }

@@ -89,7 +89,7 @@ pub enum LogState {
 
 /// A peer's answer to the request for its member list.
 #[derive(Clone, Debug)]
-pub struct PeerReport {
+pub struct ListReport {
     /// `None` from etcd and from version 0.1.0, which answer only while they run.
     pub log: Option<LogState>,
     /// Its cluster, if it runs.
@@ -97,7 +97,7 @@ pub struct PeerReport {
 }
 
 /// A peer, and its answer if there was one.
-pub type AskedPeer = (Member, Option<PeerReport>);
+pub type AskedPeer = (Member, Option<ListReport>);
 
 /// `--initial-cluster-state`, or `--force-new-cluster`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl InitialFlags {
         terms.max().unwrap_or_default()
     }
 
-    fn reports<'a>(&self, peers: &'a [AskedPeer]) -> impl Iterator<Item = &'a PeerReport> {
+    fn reports<'a>(&self, peers: &'a [AskedPeer]) -> impl Iterator<Item = &'a ListReport> {
         peers.iter().filter_map(|(_, report)| report.as_ref()).filter(|it| !self.is_foreign(it))
     }
 
@@ -175,14 +175,14 @@ impl InitialFlags {
 
     /// Whether a peer belongs to another cluster than the one that this member would bootstrap. A cluster
     /// that has begun and lists this member is its own, whatever the flags say today.
-    fn is_foreign(&self, report: &PeerReport) -> bool {
+    fn is_foreign(&self, report: &ListReport) -> bool {
         let Some(list) = &report.list else { return false };
         let is_mine = self.has_begun(report) && list.members.values().any(|it| self.is_me(it));
         self.mode == InitialMode::New && list.id != self.cluster.id && !is_mine
     }
 
     /// Whether a peer knows that the cluster has had a leader.
-    fn has_begun(&self, report: &PeerReport) -> bool {
+    fn has_begun(&self, report: &ListReport) -> bool {
         // The first entries of a cluster add its members, and count as committed without a leader.
         let bootstrapped = Index(self.cluster.members.len() as u64);
         match report.log {

@@ -23,7 +23,7 @@ pub use action::{
     DirContents, FoundMember, StartAction, StartEvent, StartPhase, StartRefusal, StateSource,
     TRANSITIONS, Transition,
 };
-pub use evidence::{AskedPeer, InitialFlags, InitialMode, LogState, PeerReport, same_urls};
+pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
 pub(crate) use evidence::{Evidence, Past};
 pub use machine::{StartFlags, StartMachine, removal_warning};
 pub use stage::{StartStage, Vacancy};

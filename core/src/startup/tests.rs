@@ -50,15 +50,15 @@ fn reports(peers: &str) -> Vec<AskedPeer> {
     let size = peers.split(' ').count() as u64 + 1;
     let report = |words| match words {
         "silent" => None,
-        "empty" => Some(PeerReport { log: Some(LogState::Empty), list: None }),
-        "repairing" => Some(PeerReport { log: Some(LogState::Repairing), list: None }),
+        "empty" => Some(ListReport { log: Some(LogState::Empty), list: None }),
+        "repairing" => Some(ListReport { log: Some(LogState::Repairing), list: None }),
         _ => {
             let log = (!has(words, "etcd")).then_some(LogState::Running {
                 term: Term(if has(words, "campaigned") { 4 } else { 1 }),
                 commit: Index(size + u64::from(has(words, "committed"))),
                 was_led: has(words, "led"),
             });
-            Some(PeerReport { log, list: Some(cluster(words, size)) })
+            Some(ListReport { log, list: Some(cluster(words, size)) })
         }
     };
     cluster("", size).members.into_values().skip(1).zip(peers.split(' ').map(report)).collect()

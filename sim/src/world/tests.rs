@@ -13,12 +13,12 @@ type Edge = (Option<Transition>, Transition);
 /// Does to a directory, before a transition, what no action of a scenario can.
 type Meddle = fn(&Machine, Transition);
 
-const WORLD: &str = "level world\nclients 1\nwatchers 0\nsessions 0";
+const WORLD: &str = "level world\nclients 1\nwatchers 0";
 const AUTOPILOT: &str = "level autopilot";
 
-/// The level, the seconds of the run, and its other lines.
+/// The level, the seconds of the run, and its other lines. All members are started again at its end.
 const STORIES: [(&str, u64, &str, Meddle); 6] = [
-    (WORLD, 9, "at 5s wipe-disk n2\nat 5s cut n2 from all\nat 5s reconnect n2 and n1", |_, _| {}),
+    (WORLD, 6, "members 5\nat 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
     (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
     (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
     (AUTOPILOT, 6, "at 5s kill n2", put_files_back),
@@ -66,8 +66,8 @@ fn run_with_kills(
 fn a_member_survives_a_kill_at_every_transition_of_its_start() {
     let (killed, mut deaths) = (Arc::default(), 0);
     for (level, seconds, lines, meddle) in STORIES {
-        let restarts: String = (0..seconds).map(|at| format!("at {at}500ms start all\n")).collect();
-        let text = format!("{level}\ntick 50ms\nthink 500ms\nrun {seconds}s\n{lines}\n{restarts}");
+        let text =
+            format!("{level}\ntick 50ms\nthink 500ms\nrun {seconds}s\n{lines}\nat 0s start all");
         let scenario = Scenario::parse(&text).expect("it is a scenario");
         // After a kill a member takes another path, so the rest of the first one needs another run.
         while let more @ 1.. = run_with_kills(&scenario, meddle, Arc::clone(&killed)) {
@@ -79,5 +79,4 @@ fn a_member_survives_a_kill_at_every_transition_of_its_start() {
     let all = TRANSITIONS.iter().flat_map(|(phase, names)| names.iter().map(|it| (*phase, *it)));
     let missed: Vec<_> = all.filter(|it| !killed.iter().any(|(_, hit)| hit == it)).collect();
     assert_eq!(missed, [], "no member was killed there");
-    println!("{deaths} kills");
 }

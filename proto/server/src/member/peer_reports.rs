@@ -10,7 +10,7 @@ use crate::api::page_response;
 use crate::peer::headers;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keel_core::members::{Cluster, Member};
-use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, LogState, PeerReport};
+use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState};
 use keel_core::{Index, NodeId, Term};
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
@@ -102,7 +102,7 @@ pub(super) async fn ask_all<H: Host>(host: &H, config: &Config) -> Vec<AskedPeer
 }
 
 /// Asks a member at each of its peer URLs until it responds.
-pub(super) async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> Option<PeerReport> {
+pub(super) async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> Option<ListReport> {
     let timeout = config.node.election + Duration::from_secs(1);
     for url in &member.peer_urls {
         // One that has not replayed its log yet has nothing to report.
@@ -115,21 +115,21 @@ pub(super) async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> 
     None
 }
 
-pub(super) async fn ask_at<H: Host>(host: &H, url: &str, timeout: Duration) -> Option<PeerReport> {
+pub(super) async fn ask_at<H: Host>(host: &H, url: &str, timeout: Duration) -> Option<ListReport> {
     let ask = async { ask_on(&mut Connection::open(host, url).await.ok()?).await };
     host.time().within(timeout, ask).await.ok()?
 }
 
-pub(super) async fn ask_on(connection: &mut Connection) -> Option<PeerReport> {
+pub(super) async fn ask_on(connection: &mut Connection) -> Option<ListReport> {
     let request = connection.send(Method::GET, MEMBERS_PATH, HeaderMap::new(), Body::empty());
     let response = request.await.ok()?;
     let log = read_log_state(response.headers());
     if matches!(log, Some(LogState::Empty | LogState::Repairing)) {
-        return Some(PeerReport { log, list: None });
+        return Some(ListReport { log, list: None });
     }
     let id = headers::cluster(response.headers())?;
     let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
-    Some(PeerReport { log, list: Some(Cluster { id, members, ..Cluster::default() }) })
+    Some(ListReport { log, list: Some(Cluster { id, members, ..Cluster::default() }) })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::peer::headers::PeerIdentity;
 use crate::peer::snapshot::{copy_path, repair_path};
 use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, Restored, repaired};
-use keel_core::startup::{LogState, PeerReport};
+use keel_core::startup::{ListReport, LogState};
 use keel_core::{Index, NodeId, Term};
 use keel_host::disk::Disk;
 use keel_host::{Host, Time, http1};
@@ -63,11 +63,11 @@ pub(super) async fn fetch<H: Host, D: Disk>(
     let mut named = Named::default();
     for (id, member) in state.cluster.voters().filter(|(id, _)| *id != me) {
         let term = match ask(host, config, member).await {
-            Some(PeerReport { list: Some(list), .. }) if list.id != remote.id => None,
-            Some(PeerReport { log: Some(LogState::Running { term, .. }), .. }) => Some(term),
+            Some(ListReport { list: Some(list), .. }) if list.id != remote.id => None,
+            Some(ListReport { log: Some(LogState::Running { term, .. }), .. }) => Some(term),
             // It is no candidate any more. Had it won, the state would be of its term or a later one.
-            Some(PeerReport { log: Some(LogState::Empty | LogState::Repairing), .. }) => continue,
-            Some(PeerReport { log: None, .. }) | None => fetch_term(to_clients, member).await,
+            Some(ListReport { log: Some(LogState::Empty | LogState::Repairing), .. }) => continue,
+            Some(ListReport { log: None, .. }) | None => fetch_term(to_clients, member).await,
         };
         let why = || format!("member {id} does not report its term: start it, or remove it");
         named.hear(term.ok_or_else(why)?);

@@ -71,9 +71,12 @@ impl PendingImport {
         let entries = self.etcds.log.entries_after(database.map_or(Index(0), |it| it.last.0));
         let data = stored + entries.map(|entry| entry.bytes.len() as u64).sum::<u64>();
         let replaced = disk.list()?.into_iter().filter(|(file, _)| matches!(file, File::State(_)));
-        // The last state file may stay nearly empty.
-        let needed = data + data.min(self.options.state_bytes);
-        let demand = Demand::state(needed.saturating_sub(replaced.map(|(_, len)| len).sum()));
+        let replaced: u64 = replaced.map(|(_, len)| len).sum();
+        // The last state file may stay nearly empty. A migration also needs the next one, or it would
+        // begin on a full disk.
+        let spare_files: u64 = if replaced == 0 { 2 } else { 1 };
+        let needed = data + spare_files * data.min(self.options.state_bytes);
+        let demand = Demand::state(needed.saturating_sub(replaced));
         let budget = DiskBudget::new(&self.options, disk.free_space());
         budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
             Failure::new(format!(
