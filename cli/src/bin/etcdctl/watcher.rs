@@ -220,8 +220,10 @@ impl Streams {
             let last = answer.events.last().and_then(|event| event.kv.as_ref());
             match last {
                 Some(kv) => watching.request.start_revision = kv.mod_revision + 1,
-                None if watching.request.start_revision == 0 => {
-                    watching.request.start_revision = revision + 1;
+                // A progress notification counts, too: the last event may be compacted by now.
+                None if watching.request.start_revision == 0 || !answer.created => {
+                    let start = &mut watching.request.start_revision;
+                    *start = (revision + 1).max(*start);
                 }
                 None => {}
             }
