@@ -10,11 +10,19 @@ use keel_core::command::AlarmKind;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
+/// Beyond this an operator waits for responses: repeating the requests would overload a slow cluster.
+const OPEN_REQUESTS_MAX: usize = 8;
+
 impl Walk {
     /// Ends the alarms that the leader knows, if there is one.
     pub(super) fn attend_to_alarms(&mut self, disarms_no_space: bool) -> Result<(), Violation> {
+        let has_backlog = |at: usize| {
+            let process = self.members[at].running_process.as_ref();
+            let open = process.map_or(0, |life| life.pending_requests.open().count());
+            open > self.clients.len() + OPEN_REQUESTS_MAX
+        };
         leader(self)
-            .filter(|at| self.is_awake(*at))
+            .filter(|at| self.is_awake(*at) && !has_backlog(*at))
             .map_or(Ok(()), |at| self.make_room(at, disarms_no_space))
     }
 
