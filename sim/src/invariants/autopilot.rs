@@ -36,6 +36,8 @@ pub struct Ledger {
     archived: Option<(u64, i64)>,
     /// The sizes of the rollouts since the cluster was last at rest.
     rollouts: Vec<usize>,
+    /// Those before that, and when it came to rest. A survey that was under way may still report them.
+    late_rollouts: Option<(Instant, Vec<usize>)>,
     /// The committed size when it was last at rest.
     size_at_rest: Option<usize>,
     /// Without a fault since the cluster was last at rest: that time, or that of the last acknowledgement.
@@ -185,7 +187,8 @@ impl Ledger {
 
     /// The cluster is as declared, and has no fault.
     pub fn on_rest(&mut self, now: Instant) {
-        (self.undisturbed, self.lost, self.rollouts) = (Some(now), BTreeSet::new(), Vec::new());
+        (self.undisturbed, self.lost) = (Some(now), BTreeSet::new());
+        self.late_rollouts = Some((now, std::mem::take(&mut self.rollouts)));
         self.size_at_rest = self.size();
         for cluster in &mut self.clusters {
             cluster.resizes.clear();
@@ -276,6 +279,12 @@ impl Ledger {
         if let (Some(old), Some(new)) = sizes
             && old != new
         {
+            let is_late = |(_, sizes): &mut (_, Vec<usize>)| {
+                sizes.contains(&new) && !self.rollouts.contains(&new)
+            };
+            if let Some((_, sizes)) = self.late_rollouts.take_if(is_late) {
+                self.rollouts.extend(sizes);
+            }
             if new < old {
                 record.initial_sizes.clear();
             }
@@ -387,6 +396,7 @@ impl Ledger {
         running: usize,
         election: Duration,
     ) -> Result<(), Violation> {
+        self.late_rollouts.take_if(|(since, _)| now.since(*since) > election);
         let voters = self.voters().len();
         let may_live = self.living_voters(|_| true, true);
         if let Some(newest) = self.clusters.last_mut().filter(|_| may_live < majority(voters)) {
