@@ -64,10 +64,13 @@ pub fn compare_overlap<'a>(
     let age = own.index.cmp(&database.index);
     compare_keys(&own.kv, age, database.compacted, versions)?;
     let is_auth_consistent = match own.auth.revision().cmp(&database.auth.revision()) {
-        Ordering::Equal => has_same_grants(&own.auth, &database.auth),
+        Ordering::Equal => {
+            has_same_grants(&own.auth, &database.auth)
+                && has_same_passwords(&own.auth, &database.auth)
+        }
         order => order == age,
     };
-    if !is_auth_consistent {
+    if !is_auth_consistent || age.is_eq() && own.auth.is_enabled() != database.auth.is_enabled() {
         return Err(Divergence::Auth);
     }
     // Leases have no history, and their times depend on each member's flags.
@@ -124,6 +127,12 @@ fn has_same_grants(one: &Auth, other: &Auth) -> bool {
         && roles.all(|(one, other)| covers(one, other) && covers(other, one))
 }
 
+/// Since etcd 3.5 an entry carries the hash, so members do not salt their own.
+fn has_same_passwords(one: &Auth, other: &Auth) -> bool {
+    let mut users = one.users().values().zip(other.users().values());
+    users.all(|(one, other)| one.hash == other.hash || one.hash.is_empty() || other.hash.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +147,7 @@ mod tests {
     use bytes::Bytes;
 
     /// A letter puts that key, a capital adds that role, `!` compacts, `+` grants a lease, and `-` is refused.
+    /// A digit adds a user with that password.
     fn state(history: &str) -> Arc<Checkpoint> {
         let mut replay = EntryReplay::of_member(&idle_config(NodeId(1), 7), None);
         for (step, index) in history.chars().zip(1..) {
@@ -146,6 +156,11 @@ mod tests {
                 '+' => Command::Grant { lease: LeaseId(1), ttl: 9 },
                 '-' => Command::Revoke { lease: LeaseId(2) },
                 'A'..='Z' => Command::Auth(Box::new(Request::AddRole { role: step.into() })),
+                '0'..='9' => Command::Auth(Box::new(Request::AddUser {
+                    user: "user".into(),
+                    hash: Some(String::from(step).into()),
+                    no_password: false,
+                })),
                 key => Command::Put(Put {
                     key: String::from(key).into(),
                     value: Bytes::new(),
@@ -179,6 +194,8 @@ mod tests {
             ("ab", "bb!", Some(Divergence::Revision(2))),
             ("A", "B-", Some(Divergence::Auth)),
             ("A", "--", Some(Divergence::Auth)),
+            ("1", "1a", None),
+            ("1", "2", Some(Divergence::Auth)),
             ("+", "-", Some(Divergence::Leases)),
         ] {
             assert_eq!(compare(one, other), expected, "{one} and {other}");
