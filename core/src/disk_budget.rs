@@ -51,6 +51,14 @@ impl FreeSpace {
         FreeSpace { log, state, ..self }
     }
 
+    /// What is free once files of these lengths are removed.
+    #[must_use]
+    pub fn freeing(self, removed: Demand) -> FreeSpace {
+        let Demand { log, state } = self.per_file_system(removed);
+        let (log, state) = (self.log.saturating_add(log), self.state.saturating_add(state));
+        FreeSpace { log, state, ..self }
+    }
+
     fn per_file_system(self, demand: Demand) -> Demand {
         let total = demand.log.saturating_add(demand.state);
         if self.is_shared { Demand { log: total, state: total } } else { demand }

@@ -4,7 +4,7 @@ use super::direct_spill::spill_into;
 use super::marker::{EtcdVersion, Marker, WayBackSetting};
 use crate::member::config::Config;
 use keel_core::disk::File;
-use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
+use keel_core::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
 use keel_core::planner::FileOptions;
 use keel_core::way_back::EtcdFile;
 use keel_core::{HardState, Index, Planner, Write};
@@ -70,14 +70,19 @@ impl PendingImport {
         let stored: u64 = records.map(|(_, _, record)| record.len() as u64 + RECORD_OVERHEAD).sum();
         let entries = self.etcds.log.entries_after(database.map_or(Index(0), |it| it.last.0));
         let data = stored + entries.map(|entry| entry.bytes.len() as u64).sum::<u64>();
-        let replaced = disk.list()?.into_iter().filter(|(file, _)| matches!(file, File::State(_)));
-        let replaced: u64 = replaced.map(|(_, len)| len).sum();
+        let own = disk.list()?;
+        let is_first = !own.iter().any(|(file, _)| matches!(file, File::State(_)));
+        let replaced = own.into_iter().map(|(file, len)| match file {
+            File::Segment(_) => Demand::log(len),
+            File::State(_) | File::Manifest => Demand::state(len),
+        });
+        let free = replaced.fold(disk.free_space(), FreeSpace::freeing);
         // The last state file may stay nearly empty. A migration also needs the next one, or it would
         // begin on a full disk.
-        let spare_files: u64 = if replaced == 0 { 2 } else { 1 };
+        let spare_files: u64 = if is_first { 2 } else { 1 };
         let needed = data + spare_files * data.min(self.options.state_bytes);
-        let demand = Demand::state(needed.saturating_sub(replaced));
-        let budget = DiskBudget::new(&self.options, disk.free_space());
+        let demand = Demand::state(needed);
+        let budget = DiskBudget::new(&self.options, free);
         budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
             Failure::new(format!(
                 "cannot import etcd's files in {dir}: {shortfall}; nothing was changed: free space, or \
