@@ -3,13 +3,15 @@
 use crate::health::shows;
 use crate::with_cluster;
 use keel_load::cluster::leader;
-use keel_load::process::Server;
+use keel_load::process::{Launch, Server};
 use keel_testing::calls::{put_request, retry, wait_until, wait_until_equal};
+use keel_testing::disks::small_disk;
 use keel_testing::program;
 use keel_wire::messages::pb::etcdserverpb as pb;
-use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::Command;
+use std::{fs, io};
 
 const VALUE: &str = "balance=1000";
 const FLAGS: [&str; 3] =
@@ -23,17 +25,24 @@ async fn put(member: &Server, key: &str, value: &str) {
 
 /// Writes [`VALUE`], and enough behind it for two checkpoints. When the second is written, its chunk is mapped.
 async fn fill(member: &Server) {
+    fill_in(member, &member.launched().dir.join("data")).await;
+}
+
+async fn fill_in(member: &Server, data: &Path) {
     put(member, "account", VALUE).await;
     for key in 0..190 {
         put(member, &format!("key{key}"), &format!("value{key};")).await;
     }
-    wait_until("a checkpoint has the second chunk", || find(member, "value126;").is_some()).await;
+    wait_until("a checkpoint has the second chunk", || find_in(data, "value126;").is_some()).await;
 }
 
 /// The last place of a text in a state file. An earlier one may be in a frame that is superseded.
 fn find(member: &Server, text: &str) -> Option<(fs::File, u64)> {
-    let files =
-        fs::read_dir(member.launched().dir.join("data/member/state")).expect("it has a state");
+    find_in(&member.launched().dir.join("data"), text)
+}
+
+fn find_in(data: &Path, text: &str) -> Option<(fs::File, u64)> {
+    let files = fs::read_dir(data.join("member/state")).expect("it has a state");
     files.flatten().find_map(|file| {
         let at = fs::read(file.path())
             .ok()?
@@ -147,5 +156,32 @@ fn the_scrub_finds_a_damaged_key_and_a_lone_member_keeps_the_others() {
         restore(member, "rest.db").await;
         let keys = run(member, "etcdctl", "get a z --keys-only").expect("it serves");
         assert_eq!(keys.split_whitespace().count(), 191 - 64, "only one chunk is lost");
+    });
+}
+
+#[test]
+fn a_full_disk_deletes_no_files_of_etcd_while_the_state_is_damaged() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let Some(disk) = small_disk(&dir.path().join("data"), 128 << 20) else { return };
+    with_cluster(1, &[&FLAGS[..], &["--way-back=3.7"]].concat(), async |cluster| {
+        let template = &mut cluster.members[0];
+        template.kill().expect("it runs");
+        let launch =
+            Launch { dir: dir.path().into(), under: disk.enter(), ..template.launched().clone() };
+        let mut member = Server::launch(launch).expect("it runs");
+        let data = disk.path_from_outside();
+        fill_in(&member, &data).await;
+        shows(&member, "/metrics", "\nkeel_rollback_database_lag_seconds 0\n").await;
+
+        let (file, at) = find_in(&data, VALUE).expect("a checkpoint has it");
+        file.write_all_at(b"#", at).expect("it can be written");
+        let mut other = fs::File::create(data.join("other")).expect("there is room");
+        io::copy(&mut io::repeat(0), &mut other).expect_err("the disk is small");
+        shows(&member, "/metrics", DAMAGED).await;
+
+        member.kill().expect("it runs");
+        other.set_len(0).expect("it is open");
+        member.revive().await.expect("it starts from etcd's files");
+        assert_has_value(&member).await;
     });
 }

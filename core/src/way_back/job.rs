@@ -2,6 +2,8 @@
 
 use super::files::EtcdOp;
 use crate::disk_budget::Shortfall;
+use crate::state::Checkpoint;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Work on etcd's files, which is durable when it ends.
@@ -11,6 +13,8 @@ pub enum RollbackJob {
     Write(Vec<EtcdOp>, WriteLimits),
     /// The same for the first ones in a cleared directory, after writing the marker.
     Open(Vec<EtcdOp>, WriteLimits),
+    /// Verify the checksums of a state. Its store remembers any damage.
+    Verify(Arc<Checkpoint>),
     /// Replace the database with a placeholder, on which no etcd starts.
     Bar,
     /// Remove all other files but the marker.

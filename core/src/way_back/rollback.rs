@@ -9,6 +9,7 @@
 //! A start uses etcd's files if their database is in place, and the member's own otherwise. So across both changes
 //! each set has every acknowledged write, and the own log is not ahead of etcd's. While draining and barring, new
 //! writes wait. While resuming, they go to etcd's log first, and are acknowledged from the member's own.
+//! Draining also verifies the state's checksums: etcd's files may be the only intact copy.
 
 use super::files::{EtcdOp, WayBackOptions};
 use super::job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
@@ -22,6 +23,7 @@ use crate::members::Cluster;
 use crate::node::Node;
 use crate::output::Output;
 use crate::planner::{FileOptions, Planner, RollbackClaim};
+use crate::state::Checkpoint;
 use crate::types::{Index, Instant, Mark};
 use crate::view::View;
 use alloc::collections::VecDeque;
@@ -60,8 +62,17 @@ enum JobKind {
         begun: Instant,
     },
     UseDatabase,
+    Verify,
     Bar,
     Clear,
+}
+
+/// The check of the member's own state before it becomes the only copy.
+#[derive(Debug)]
+enum Verification {
+    Due,
+    Of(Arc<Checkpoint>),
+    Over,
 }
 
 /// The ways to a final database that a clean stop has not tried yet.
@@ -87,9 +98,8 @@ pub struct Rollback {
     bulk_flight: Option<JobKind>,
     events: VecDeque<RollbackEvent>,
     cost: RenewalCost,
-    /// The expected length of the next database, and the length of the last.
+    /// The expected length of the next database.
     next_bytes: u64,
-    database_bytes: u64,
     /// The members and versions of the database in place.
     stored_cluster: Arc<Cluster>,
     /// Since when the database in place lacks an applied entry, and since when the one under way does.
@@ -99,6 +109,7 @@ pub struct Rollback {
     newest: Index,
     applied: Index,
     is_postponed: bool,
+    verification: Verification,
     /// When the phase ends, if the shortage or the room lasts. While draining: when that has taken too long.
     deadline: Option<Instant>,
     /// When a job of a suspension is tried again.
@@ -110,9 +121,9 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    /// Continues durable files, whose database has this length.
+    /// Continues durable files.
     #[must_use]
-    pub fn active(options: &FileOptions, end: EtcdFilesEnd, database_bytes: u64) -> Rollback {
+    pub fn active(options: &FileOptions, end: EtcdFilesEnd) -> Rollback {
         Rollback {
             options: options.clone(),
             phase: Active,
@@ -127,10 +138,10 @@ impl Rollback {
             events: VecDeque::new(),
             cost: RenewalCost::UNKNOWN,
             next_bytes: 0,
-            database_bytes,
             stale_since: None,
             next_stale_since: None,
             is_postponed: false,
+            verification: Verification::Over,
             deadline: None,
             retry_at: Instant(0),
             backoff: BACKOFF_MIN,
@@ -144,11 +155,7 @@ impl Rollback {
     #[must_use]
     pub fn suspended(options: &FileOptions) -> Rollback {
         let events = [RollbackEvent::Suspended(None)].into();
-        Rollback {
-            phase: Suspended,
-            events,
-            ..Rollback::active(options, EtcdFilesEnd::default(), 0)
-        }
+        Rollback { phase: Suspended, events, ..Rollback::active(options, EtcdFilesEnd::default()) }
     }
 
     /// What a budget allows etcd's files.
@@ -286,8 +293,12 @@ impl Rollback {
         }
         let is_durable = own.is_log_durable() && !self.planner.has_released();
         let is_drained = !self.is_busy() && (is_durable || mutant!(BarsBeforeDurable));
-        if self.phase == Draining && is_drained && !is_damaged {
-            self.phase = Barring;
+        match self.verification {
+            Verification::Due => self.verification = Verification::Of(node.checkpoint()),
+            Verification::Over if self.phase == Draining && is_drained && !is_damaged => {
+                self.phase = Barring;
+            }
+            Verification::Of(_) | Verification::Over => {}
         }
         let due = [planner_due, self.deadline, Some(self.retry_at)];
         due.into_iter().flatten().filter(|due| *due > now).min()
@@ -313,6 +324,9 @@ impl Rollback {
     }
 
     fn suspend(&mut self) {
+        if self.is_active() {
+            self.verification = Verification::Due;
+        }
         if matches!(self.phase, Active | Resuming) {
             let is_relapse = self.resumed_at.is_some_and(|at| self.now.since(at) < BACKOFF_MAX);
             self.backoff =
@@ -352,13 +366,9 @@ impl Rollback {
             return;
         }
         if let Some(attempts) = &mut self.finishing {
-            // Stale files are better than none, so the old ones go only if new ones will fit.
-            let growth = Demand::state(self.next_bytes.saturating_sub(self.database_bytes));
-            let fits_alone = budget.fits(SpacePriority::Rollback, growth.and(budget.margin()));
+            // Without room the stale files stay: after a kill, etcd could not start on unfinished ones.
             if core::mem::take(&mut attempts.beside_old) {
                 self.planner.write_database(node.checkpoint());
-            } else if attempts.alone && fits_alone && node.unapplied_log().is_some() {
-                self.suspend();
             }
             return;
         }
@@ -387,6 +397,10 @@ impl Rollback {
         let (kind, job) = match (self.phase, lane) {
             (Active | Resuming, Lane::Log) => self.poll_log(own)?,
             (Active | Resuming, Lane::Bulk) => self.poll_database(own)?,
+            (Draining, Lane::Log) => {
+                let Verification::Of(state) = &self.verification else { return None };
+                (JobKind::Verify, RollbackJob::Verify(Arc::clone(state)))
+            }
             (Barring, Lane::Log) => (JobKind::Bar, RollbackJob::Bar),
             (Clearing, Lane::Log) => (JobKind::Clear, RollbackJob::Clear),
             (Barring | Clearing, Lane::Bulk) | (Draining | Suspended, _) => return None,
@@ -454,7 +468,7 @@ impl Rollback {
         {
             self.cost.learn(record_bytes, bytes);
             if let JobOutcome::Wrote(_) = outcome {
-                (self.cost.took, self.database_bytes) = (now.since(begun), bytes);
+                self.cost.took = now.since(begun);
             }
         }
         match outcome {
@@ -468,6 +482,7 @@ impl Rollback {
 
     fn succeeded(&mut self, kind: JobKind, own: &Planner) -> Option<Mark> {
         match kind {
+            JobKind::Verify => self.verification = Verification::Over,
             // Its writes stay queued until etcd is barred.
             _ if self.phase == Draining => {}
             JobKind::Log => {

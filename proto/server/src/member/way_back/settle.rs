@@ -50,8 +50,7 @@ impl FoundWayBack {
         let rollback = match end.zip(marker) {
             Some(((end, ..), marker)) => {
                 store_version(&writer, marker)?;
-                let database_bytes = writer.files.read(EtcdFile::Database)?.len() as u64;
-                Rollback::active(&config.files, end, database_bytes)
+                Rollback::active(&config.files, end)
             }
             None => open(&writer, &config.files, boot, free_space)?,
         };
@@ -114,8 +113,8 @@ fn open(
     };
     let (ops, end) = opening(state, boot.hard, &boot.entries);
     let limits = Rollback::limits(options, &DiskBudget::new(options, free_space()));
-    if let JobOutcome::Wrote(database_bytes) = writer.run(RollbackJob::Open(ops, limits))? {
-        return Ok(Rollback::active(options, end, database_bytes));
+    if let JobOutcome::Wrote(_) = writer.run(RollbackJob::Open(ops, limits))? {
+        return Ok(Rollback::active(options, end));
     }
     clear(&*writer.files)?;
     Ok(Rollback::suspended(options))

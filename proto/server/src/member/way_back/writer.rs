@@ -40,6 +40,10 @@ impl EtcdWriter {
                     Marker { version: Some(self.version), imported: Some((OWN_TRANSACTION, 0)) };
                 marker.write(&*self.files).and_then(|()| self.write(ops, limits))
             }
+            RollbackJob::Verify(state) => {
+                state.kv.verified_records().for_each(drop);
+                Ok(JobOutcome::Done)
+            }
             RollbackJob::Bar => self.files.bar().map(|()| JobOutcome::Done),
             RollbackJob::Clear => clear(&*self.files).map(|()| JobOutcome::Done),
         };
