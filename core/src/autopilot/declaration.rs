@@ -53,8 +53,8 @@ impl Declaration {
         let wishes =
             next.wishes(&declared).filter(|wish| self.dissenter(wish, &declared).is_none());
         let Some(peers) = wishes.max_by_key(|wish| wish.len()) else { return next };
-        // Who is silent still has the flags that it had, also a former member that is declared again.
-        let silent = self.peers.union(peers).map(|url| (url.clone(), digest(&self.peers)));
+        // Who is silent still has the flags that it had.
+        let silent = self.peers.iter().map(|url| (url.clone(), digest(&self.peers)));
         let heard = declared.iter().map(|(url, peers)| ((*url).clone(), digest(peers)));
         let mut outdated: BTreeMap<_, _> =
             silent.chain(next.outdated.clone()).chain(heard).collect();
