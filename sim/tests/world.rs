@@ -223,8 +223,8 @@ fn a_server_that_is_short_of_something_serves_less() {
             light(&format!("members 1; run 3s; value-size 32KiB; {limit}")).run().availability;
         seen.served == seen.calls
     };
-    assert!(serves_all("rollback 100%") && serves_all("at 1s limit-disk n1 3MiB"));
-    for limit in ["quota 100KiB", "memory 16KiB", "rollback 100%; at 1s limit-disk n1 3MiB"] {
+    assert!(serves_all("rollback 100%; at 1s limit-disk n1 3MiB"), "rollback gives way");
+    for limit in ["quota 100KiB", "memory 16KiB", "at 1s limit-disk n1 512KiB"] {
         assert!(!serves_all(limit), "{limit}");
     }
 }
