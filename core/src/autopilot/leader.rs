@@ -100,7 +100,7 @@ impl Autopilot {
         self.observe_with_sick(now, survey, &Peers::new());
     }
 
-    /// The same, with the URLs of the members that do not [count for the quorum](crate::Health::counts_for_quorum).
+    /// The same, with the URLs of the members that do not count for the quorum.
     #[doc(hidden)]
     pub fn observe_with_sick(&mut self, now: Instant, survey: &Survey, sick: &Peers) {
         let informed = survey.best_informed();
