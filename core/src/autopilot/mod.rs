@@ -15,6 +15,7 @@
 
 mod admission;
 mod declaration;
+mod deployment;
 mod founding;
 mod health;
 mod leader;
@@ -25,6 +26,7 @@ mod wait;
 
 pub use admission::{Admission, Founding, Origin, admission};
 pub use declaration::{Declaration, Peers};
+pub use deployment::Deployment;
 pub use founding::{REVISION_BUMP, empty_state, founded, successor};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};

@@ -1,7 +1,7 @@
 //! The autopilot's settings, and what it needs from the process.
 
 use crate::telemetry::autopilot::AutopilotStatus;
-use keel_core::autopilot::Peers;
+use keel_core::autopilot::{Deployment, Peers};
 use keel_core::state::Checkpoint;
 use keel_host::{BoxedTask, Stop};
 use std::fmt::Debug;
@@ -14,6 +14,8 @@ pub struct AutopilotConfig {
     /// The peer URLs of all members (`--autopilot-peers`, `--autopilot-size`). Without any, those of the
     /// member's state count.
     pub peers: Peers,
+    /// The deployment that this member belongs to (`--autopilot-name`).
+    pub deployment: Deployment,
     /// Whether a cluster of one may be founded (`--autopilot-found-alone`).
     pub may_found_alone: bool,
     /// Whether members that are all empty restore the archive (`--autopilot-restore`).
@@ -31,6 +33,7 @@ impl AutopilotConfig {
     #[must_use]
     pub fn new(peers: Peers) -> AutopilotConfig {
         AutopilotConfig {
+            deployment: Deployment::unnamed(peers.first().map_or("", String::as_str)),
             peers,
             may_found_alone: false,
             may_restore: false,
