@@ -89,10 +89,13 @@ fn compare_keys<'a>(
     versions: impl Iterator<Item = (Revision, bool, &'a [u8])>,
 ) -> Result<(), Divergence> {
     let require = |holds: bool, revision| holds.then_some(()).ok_or(Divergence::Revision(revision));
-    let is_compacted = |version: &Stored| {
+    // A compaction removes the oldest versions first. So once the database has shown one that it could remove, it
+    // cannot lack a later one that is current here.
+    let mut may_lack_current = compacted > own.revision();
+    let is_compacted = |version: &Stored, may_lack_current: bool| {
         let is_current =
             || own.get(record::key_of(&version.record)).as_ref() == Some(&version.record);
-        version.revision.main <= compacted && (compacted > own.revision() || !is_current())
+        version.revision.main <= compacted && (may_lack_current || !is_current())
     };
     // An empty record only marks the revision to which a restore has raised the store.
     let mut ours = own.records().filter(|version| !version.record.is_empty()).peekable();
@@ -103,14 +106,15 @@ fn compare_keys<'a>(
             break;
         }
         while let Some(version) = ours.next_if(|version| version.revision < at) {
-            require(is_compacted(&version), version.revision.main)?;
+            require(is_compacted(&version, may_lack_current), version.revision.main)?;
         }
         let is_equal = |version: Stored| version.tombstone == tombstone && version.record == record;
         let same = ours.next_if(|version| version.revision == at);
+        may_lack_current &= same.is_some() || tombstone;
         require(same.map_or(at.main <= own.compacted(), is_equal), at.main)?;
     }
     for version in ours.take_while(|version| version.revision.main <= reached) {
-        require(is_compacted(&version), version.revision.main)?;
+        require(is_compacted(&version, may_lack_current), version.revision.main)?;
     }
     let order = own.revision().cmp(&reached);
     require(order.is_eq() || order == age, own.revision().min(reached).saturating_add(1))
@@ -192,6 +196,8 @@ mod tests {
             ("ab", "a--", Some(Divergence::Revision(3))),
             ("abc", "a-cde!", Some(Divergence::Revision(3))),
             ("ab", "bb!", Some(Divergence::Revision(2))),
+            ("aa!", "aa!ab!", None),
+            ("aa!", "a--bcb!", Some(Divergence::Revision(3))),
             ("A", "B-", Some(Divergence::Auth)),
             ("A", "--", Some(Divergence::Auth)),
             ("1", "1a", None),
