@@ -37,6 +37,7 @@ mod budget;
 mod code;
 pub mod command;
 pub mod disk;
+#[doc(hidden)]
 pub mod disk_budget;
 pub mod entry;
 mod health;

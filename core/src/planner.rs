@@ -18,6 +18,7 @@ mod space;
 pub use layout::{FileOptions, Placed};
 pub use recovery::{Recovered, Recovery};
 pub use salvage::{Salvaged, salvage, salvage_skipping_damage};
+#[doc(hidden)]
 pub use space::RollbackClaim;
 
 use crate::command::{Command, Refusal};
