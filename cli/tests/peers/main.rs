@@ -13,6 +13,7 @@ mod clients;
 mod failover;
 mod framing;
 mod hashes;
+mod headroom;
 mod import;
 mod json;
 mod metrics;

@@ -8,11 +8,12 @@ use keel_testing::{block_on, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 
-/// More than the two batches that an import keeps in memory.
-const STORE_MIB: u64 = 36;
+const STORE_MIB: u64 = 88;
+/// What an import may need beyond one copy. A second copy does not fit into it.
+const SPARE_BYTES: u64 = 76 << 20;
 
 #[test]
-fn an_import_without_room_is_refused_before_it_writes() {
+fn an_import_needs_room_for_one_copy_and_is_refused_before_it_writes() {
     let (from, to) = (tempfile::tempdir().expect("room"), tempfile::tempdir().expect("room"));
     let Some(disk) = small_disk(&to.path().join("data"), 1 << 30) else { return };
     let runtime = runtimes().into_iter().next().expect("there is one");
@@ -41,8 +42,15 @@ fn an_import_without_room_is_refused_before_it_writes() {
         let error = server.ready().await.expect_err("there is no room").to_string();
         assert!(error.contains("MiB of free disk space") && used() == before, "{error}");
 
-        disk.resize(Some(1 << 30)).expect("it is mounted");
+        disk.resize(Some(before + store + SPARE_BYTES)).expect("it is mounted");
         server.revive().await.expect("there is room now");
+        assert!(has_the_key(&server));
+
+        disk.resize(Some(1 << 30)).expect("it is mounted");
+        server.stop().expect("it stops");
+        fs::write(data.join("member/state/manifest"), "damaged").expect("it is there");
+        disk.resize(Some(used() + SPARE_BYTES)).expect("it is mounted");
+        server.revive().await.expect("a second import takes the room of the first");
         assert!(has_the_key(&server));
     });
 }

@@ -20,7 +20,7 @@ PATH=$PATH:/usr/sbin:/sbin
 trap '' HUP INT PIPE TERM
 attach() {
     mkdir "$1" && truncate -s "$3" "$2" &&
-        mkfs.ext4 -q -b 4096 -N 8192 -E lazy_itable_init,lazy_journal_init "$2" &&
+        mkfs.ext4 -q -m 0 -b 4096 -N 8192 -E lazy_itable_init,lazy_journal_init "$2" &&
         mount -n -o loop,noatime,lazytime,noinit_itable "$2" "$1"
 }
 if attach outer outer.img 17G && attach inner outer/inner.img 16G; then
