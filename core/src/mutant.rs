@@ -304,6 +304,9 @@ mutants! {
     ResumesWithoutLog: "Resumed files of etcd lack the entries that were not applied yet.",
     NoFinalDatabase: "A clean stop leaves etcd's database as it is.",
 
+    // Desired settings.
+    ServesBeforeAuth: "Clients are served although requested authentication is off.",
+
     // Sick members.
     StalledDiskIsHealthy: "A write that never ends does not show in the member's health.",
     SlowLeaderStays: "A leader stays although a peer is shown to be better.",

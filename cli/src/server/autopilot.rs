@@ -2,6 +2,7 @@
 
 mod archive;
 mod declared;
+mod root_password;
 
 use super::discovery::has_begun;
 use super::flags::flag;
@@ -30,7 +31,8 @@ const OVERRULED: [&str; 5] = [
 ];
 
 /// Flags that only the autopilot reads.
-const DEPENDENT: [&str; 4] = [
+const DEPENDENT: [&str; 5] = [
+    flag!("autopilot-root-password-file"),
     flag!("autopilot-size"),
     flag!("autopilot-found-alone"),
     flag!("autopilot-restore"),
@@ -63,6 +65,7 @@ pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, 
         DeclaredPeers::Listed(peers) => peers,
         DeclaredPeers::InDns(_) => Peers::new(),
     });
+    config.root_password = root_password::read(settings)?;
     config.may_found_alone = settings.parsed(flag!("autopilot-found-alone"))?;
     config.may_restore = settings.parsed(flag!("autopilot-restore"))?;
     config.archive = archive_reader(settings, &Logger::silent())?;

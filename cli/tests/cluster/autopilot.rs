@@ -142,7 +142,7 @@ fn rollouts_grow_and_shrink_a_cluster() {
             let before = std::mem::replace(&mut places.size, size);
             (before..size).for_each(|nth| places.start(nth));
             if size > before {
-                places.at_rest().await;
+                places.shows(0, "it has grown", |page| page.healthy_voters == size).await;
             }
             places.roll(0..before).await;
             assert_eq!(places.at_rest().await.cluster, cluster);
@@ -161,6 +161,8 @@ fn rollouts_grow_and_shrink_a_cluster() {
 fn the_volume_of_a_removed_member_is_put_aside_and_it_joins_anew() {
     block_on(async {
         let mut places = Places::new(4, 4);
+        // The leader waits 60 election timeouts for the member that is down.
+        places.add_flags(&["--election-timeout=300"]);
         let writer = Writer::begin(&places);
         let before = places.start_all().await;
         writer.goes_on(&places).await;
@@ -168,12 +170,10 @@ fn the_volume_of_a_removed_member_is_put_aside_and_it_joins_anew() {
         places.size = 3;
         places.roll(0..3).await;
         places.at_rest().await;
-        // Its flags are those that were overruled, so they alone do not bring it back.
         places.size = 4;
         places.start(3);
-        assert_eq!(places.waits_for(3, "restart another member").await.voters, 3);
-        places.roll(0..1).await;
-        let after = places.at_rest().await;
+        let after =
+            places.shows(3, "its flags bring it back", |page| page.healthy_voters == 4).await;
         assert_ne!(places.listed(&after, 3).0, places.listed(&before, 3).0);
         assert!(has_put_files_aside(&places, 3));
         writer.check(&places).await;

@@ -5,6 +5,7 @@ mod autopilot;
 mod beneath;
 mod compaction;
 mod corruption;
+mod desired;
 mod discovery;
 mod handover;
 mod health;

@@ -1,13 +1,10 @@
 //! The members that a cluster shall have, and how it decides while the members' flags disagree.
 //!
-//! A cluster grows as soon as one member declares more: a rollout may wait for the new members before it
-//! restarts the old ones. It drops a member only when all who stay declare so. What the others declare at
-//! that moment is recorded as outdated, and counts again when it has changed. So a rollout cannot flap.
-//!
-//! A growth may be taken back before any old member has had the new flags. Then nothing changes that they
-//! declare, so a declaration also lapses when all who answer have agreed on another one for a long time.
+//! One member's flags are enough to grow: a rollout may wait for the new members before it restarts the old ones.
+//! Dropping a member takes the flags of all. So no flags that are heard can undo a change, and the rule needs no
+//! memory: it does not matter whether a rollout is under way, was reverted, or was overtaken by another one.
 
-use super::Survey;
+use super::{Survey, Wait};
 use crate::members::{Cluster, Member};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -15,12 +12,16 @@ use alloc::string::String;
 /// The peer URLs of all members, one for each.
 pub type Peers = BTreeSet<String>;
 
+/// What members declare, by their URLs.
+type Wishes<'a> = BTreeMap<&'a String, &'a Peers>;
+
 /// The declaration that is in force. It is committed in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declaration {
     /// Who shall be a member.
     pub peers: Peers,
-    /// By URL, the digests of declarations that this one has overruled.
+    /// By URL, the digest of the declaration before a growth. Only a leader of version 0.2.0 reads it, and would
+    /// undo the growth without it.
     pub outdated: BTreeMap<String, u32>,
 }
 
@@ -45,77 +46,62 @@ impl Declaration {
         member.peer_urls.iter().any(|url| self.peers.contains(url))
     }
 
-    /// The declaration that follows from this one and from what the members of a cluster declare now.
-    pub(super) fn next(&self, cluster: u64, survey: &Survey) -> Declaration {
-        let declared = declared(cluster, survey);
-        let mut next = self.clone();
-        next.outdated.retain(|url, old| declared.get(url).is_none_or(|now| digest(now) == *old));
-        let wishes =
-            next.wishes(&declared).filter(|wish| self.dissenter(wish, &declared).is_none());
-        let Some(peers) = wishes.max_by_key(|wish| wish.len()) else { return next };
-        // Who is silent still has the flags that it had.
-        let silent = self.peers.iter().map(|url| (url.clone(), digest(&self.peers)));
-        let heard = declared.iter().map(|(url, peers)| ((*url).clone(), digest(peers)));
-        let mut outdated: BTreeMap<_, _> =
-            silent.chain(next.outdated.clone()).chain(heard).collect();
-        outdated.retain(|_, old| *old != digest(peers) && !mutant!(OverruledSizeCounts));
-        Declaration { peers: peers.clone(), outdated }
+    /// The declared URL that a member would lose with these peer URLs, and with it its place.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_by_update<'a>(&self, member: &'a Member, urls: &[String]) -> Option<&'a String> {
+        member.peer_urls.iter().find(|url| self.peers.contains(*url) && !urls.contains(url))
     }
 
-    /// What takes this one's place if all who answer go on declaring `agreed`. It overrules nobody: a silent
-    /// member may bring this one back.
-    pub(super) fn lapsed(&self, cluster: u64, survey: &Survey, agreed: &Peers) -> Option<Self> {
-        let is_whole = self.dissenter(agreed, &declared(cluster, survey)).is_none();
-        (is_whole && *agreed != self.peers && !mutant!(DeclarationNeverLapses))
-            .then(|| Declaration { peers: agreed.clone(), outdated: BTreeMap::new() })
+    /// The declaration that replaces this one, by what the members of a cluster declare now. Once the leader
+    /// `has_waited`, a member that would be dropped need not answer.
+    pub(super) fn next(&self, cluster: u64, survey: &Survey, has_waited: bool) -> Option<Self> {
+        let wishes = self.wishes(cluster, survey);
+        let others = wishes.values().filter(|wish| ***wish != self.peers);
+        let accepted = others.filter(|wish| self.obstacle(wish, &wishes, has_waited).is_none());
+        let peers = Peers::clone(accepted.max_by_key(|wish| wish.len())?);
+        let outgrown = self.peers.iter().filter(|_| self.peers.is_subset(&peers));
+        let outdated = outgrown.map(|url| (url.clone(), digest(&self.peers))).collect();
+        Some(Declaration { peers, outdated })
     }
 
-    /// A declaration that waits for a member to agree: its size, and that member's URL.
-    pub(super) fn pending(&self, cluster: u64, survey: &Survey) -> Option<(usize, String)> {
-        let declared = declared(cluster, survey);
-        let mut wishes = self.wishes(&declared);
-        wishes.find_map(|wish| Some((wish.len(), self.dissenter(wish, &declared)?.clone())))
+    /// Why a member's flags are not in force.
+    pub(super) fn pending(&self, cluster: u64, survey: &Survey) -> Option<Wait> {
+        let wishes = self.wishes(cluster, survey);
+        wishes.values().find_map(|wish| self.obstacle(wish, &wishes, false))
     }
 
-    /// The declarations that differ from this one and are not outdated. A stranger's must name it.
-    fn wishes<'a>(
-        &self,
-        declared: &BTreeMap<&String, &'a Peers>,
-    ) -> impl Iterator<Item = &'a Peers> {
-        let counts = |(url, peers): &(&&String, &&Peers)| {
-            let is_concerned = self.peers.contains(**url) || peers.contains(**url);
-            is_concerned && ***peers != self.peers && !self.outdated.contains_key(**url)
-        };
-        declared.iter().filter(counts).map(|(_, peers)| *peers)
+    /// The flags that count: those of declared members, and of those that ask to become one.
+    fn wishes<'a>(&self, cluster: u64, survey: &'a Survey) -> Wishes<'a> {
+        let reports = survey.reports.iter().filter(|(url, report)| {
+            !report.declared.is_empty()
+                && report.running().is_none_or(|it| it.cluster.id == cluster)
+                && (self.peers.contains(*url) || report.declared.contains(*url))
+        });
+        reports.map(|(url, report)| (url, &report.declared)).collect()
     }
 
-    /// A member whose agreement to another declaration is needed and missing.
-    fn dissenter(&self, wish: &Peers, declared: &BTreeMap<&String, &Peers>) -> Option<&String> {
+    /// What keeps one of the wishes from coming into force.
+    fn obstacle(&self, wish: &Peers, wishes: &Wishes<'_>, has_waited: bool) -> Option<Wait> {
         if self.peers.is_subset(wish) {
             return None;
         }
-        let agrees = |url: &&String| declared.get(url) == Some(&wish);
-        // If nobody stays, all must agree, and one of the new members must exist: a pattern may have a mistake.
-        if self.peers.is_disjoint(wish) {
-            let is_real = wish.iter().any(|url| agrees(&url));
-            return self.peers.iter().find(|url| !is_real || !agrees(url));
+        let counts = |url: &String| !mutant!(OverruledSizeCounts) || wish.contains(url);
+        let supporter = wishes.iter().find(|(_, it)| **it == wish);
+        let opponent = wishes.iter().find(|(url, it)| **it != wish && counts(url));
+        if let Some((supporter, opponent)) = supporter.zip(opponent) {
+            let sides = [supporter, opponent].map(|(url, it)| (String::clone(url), it.len()));
+            return Some(Wait::Rollout(sides));
         }
-        self.peers.iter().find(|url| wish.contains(*url) && !agrees(url))
+        let may_be_silent =
+            |url| has_waited && !wish.contains(url) && !mutant!(DeclarationNeverLapses);
+        let silent =
+            self.peers.iter().find(|url| !wishes.contains_key(url) && !may_be_silent(*url));
+        // A pattern with a mistake names nobody.
+        let names_nobody = !wish.iter().any(|url| wishes.contains_key(url));
+        let url = silent.or(wish.first().filter(|_| names_nobody))?;
+        Some(Wait::Agreement { size: wish.len(), url: url.clone() })
     }
-}
-
-/// What the members of a cluster declare, if all who answer declare the same.
-pub(super) fn unanimous(cluster: u64, survey: &Survey) -> Option<&Peers> {
-    let mut declared = declared(cluster, survey).into_values();
-    declared.next().filter(|first| declared.all(|other| other == *first))
-}
-
-/// What those declare who have the autopilot, and do not belong to another cluster.
-fn declared(cluster: u64, survey: &Survey) -> BTreeMap<&String, &Peers> {
-    let reports = survey.reports.iter().filter(|(_, report)| {
-        !report.declared.is_empty() && report.running().is_none_or(|it| it.cluster.id == cluster)
-    });
-    reports.map(|(url, report)| (url, &report.declared)).collect()
 }
 
 fn digest(peers: &Peers) -> u32 {

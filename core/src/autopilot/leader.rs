@@ -1,8 +1,11 @@
 //! What the leader does to bring the membership to its declaration.
 
-use super::declaration::unanimous;
-use super::{Declaration, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority};
+use super::{
+    Declaration, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority,
+    wait_for_leader,
+};
 use crate::members::{Cluster, Member};
+use crate::node::LINK_UPTIME_MIN;
 use crate::types::{Index, Instant, NodeId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -12,8 +15,12 @@ use core::time::Duration;
 /// restarts is back by then.
 const REPAIR_PATIENCE: u32 = 10;
 
-/// For how many election timeouts a declaration holds that nobody who answers shares.
-const DECLARATION_PATIENCE: u32 = 60;
+/// For how many election timeouts a silent member holds up a change: a scale-down that drops it, or as a learner
+/// the next member's join.
+const SILENCE_PATIENCE: u32 = 60;
+
+/// For how many election timeouts a drained member waits for its removal.
+const REMOVAL_PATIENCE: u32 = 10;
 
 /// How long clients may take to find a member at a new address: DNS keeps the old one for half a minute, and gRPC
 /// asks as seldom.
@@ -30,8 +37,10 @@ pub struct Autopilot {
     sick: BTreeSet<NodeId>,
     /// Since when voters are known to have lost their volumes.
     lost_since: BTreeMap<NodeId, Instant>,
-    /// What all who answer declare, and since when.
-    agreed: Option<(Peers, Instant)>,
+    /// Since when learners have not answered.
+    silent_since: BTreeMap<NodeId, Instant>,
+    /// The different flags among those who answer, and since when there have been just these.
+    flags: (BTreeSet<Peers>, Instant),
     /// By URL, the last reports of members that are recovering the cluster.
     recovering: BTreeMap<String, Report>,
     /// By URL, when members were last found at a new address.
@@ -62,7 +71,7 @@ pub enum Step {
 pub enum Removal {
     /// The declaration does not name it.
     Undeclared,
-    /// It has lost its volume and cannot be repaired. It joins again under a new id.
+    /// It has lost its volume and cannot be repaired, or is a dead learner. It joins again under a new id.
     Lost,
 }
 
@@ -76,7 +85,8 @@ impl Autopilot {
             health: Health::default(),
             sick: BTreeSet::new(),
             lost_since: BTreeMap::new(),
-            agreed: None,
+            silent_since: BTreeMap::new(),
+            flags: (BTreeSet::new(), Instant(0)),
             recovering: BTreeMap::new(),
             moved: BTreeMap::new(),
         }
@@ -113,9 +123,13 @@ impl Autopilot {
         let lost = voters.filter(|(id, member)| is_lost(survey, *id, member));
         let since = |id| self.lost_since.get(&id).copied().unwrap_or(now);
         self.lost_since = lost.map(|(id, _)| (id, since(id))).collect();
-        let agreed = informed.and_then(|it| unanimous(it.cluster.id, survey));
-        if agreed != self.agreed.as_ref().map(|(peers, _)| peers) {
-            self.agreed = agreed.map(|peers| (peers.clone(), now));
+        let members = informed.into_iter().flat_map(|it| &it.cluster.members);
+        let silent = members.filter(|(_, it)| it.learner && survey.at(it).is_none());
+        let since = |id| self.silent_since.get(&id).copied().unwrap_or(now);
+        self.silent_since = silent.map(|(id, _)| (*id, since(*id))).collect();
+        let flags = survey.reports.values().map(|it| it.declared.clone()).collect();
+        if self.flags.0 != flags {
+            self.flags = (flags, now);
         }
     }
 
@@ -139,6 +153,19 @@ impl Autopilot {
         decision.next_to_leave().is_some_and(|(leaving, _)| leaving == *id)
             && stays(leader)
             && declaration.peers.iter().any(is_known)
+            && declaration.next(cluster.id, survey, false).is_none()
+    }
+
+    /// Whether a member that was `drained` then, and is still a member, restarts to serve clients again. While the
+    /// quorum needs it, it outwaits a scale-down that a silent member holds up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn must_undrain(&self, now: Instant, survey: &Survey, drained: Instant) -> bool {
+        let costs_nothing = self.health.failure_tolerance().is_some_and(|it| it > 0)
+            || wait_for_leader(survey) == Wait::Quorum;
+        let elections = if costs_nothing { REMOVAL_PATIENCE } else { 3 * SILENCE_PATIENCE };
+        // The leader refuses a removal while its links are new.
+        now.since(drained) >= LINK_UPTIME_MIN + self.election * elections
     }
 
     /// The health in the last survey.
@@ -160,27 +187,16 @@ impl Autopilot {
         let cluster = &me.cluster;
         let Some(declaration) = committed else {
             let present = Declaration::of_members(cluster, &survey.own().declared);
-            return Some(Step::Declare(present.next(cluster.id, survey)));
+            return Some(Step::Declare(present.next(cluster.id, survey, false).unwrap_or(present)));
         };
-        let lasting = self
-            .agreed
-            .as_ref()
-            .filter(|(_, since)| self.is_over(now, *since, DECLARATION_PATIENCE));
-        let lapsed = lasting.and_then(|(agreed, _)| declaration.lapsed(cluster.id, survey, agreed));
-        let next = lapsed.unwrap_or_else(|| declaration.next(cluster.id, survey));
-        if next != *declaration {
-            return Some(Step::Declare(next));
-        }
-        if self.health.failure_tolerance().is_none() {
-            return Some(Step::Wait(Wait::Healthy));
-        }
+        let has_waited = self.is_over(now, self.flags.1, SILENCE_PATIENCE);
         let decision = Decision { autopilot: self, me: me.id, cluster, declaration, survey };
-        let step = decision
-            .hand_over()
-            .or_else(|| decision.remove_useless(now))
-            .or_else(|| decision.grow())
-            .or_else(|| decision.shrink());
-        Some(step.unwrap_or_else(|| decision.wait().map_or(Step::Rest, Step::Wait)))
+        let step = match declaration.next(cluster.id, survey, has_waited) {
+            Some(next) => Step::Declare(next),
+            None => decision.step(now),
+        };
+        decision.assert_safe(&step);
+        Some(step)
     }
 
     fn is_over(&self, now: Instant, since: Instant, elections: u32) -> bool {
@@ -194,7 +210,7 @@ fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
     matches!(stage, Some(MemberStage::Empty { id: drawn, .. }) if *drawn != id)
 }
 
-/// What one decision rests on. A quorum of the voters is healthy.
+/// What one decision rests on.
 struct Decision<'a> {
     autopilot: &'a Autopilot,
     me: NodeId,
@@ -204,6 +220,53 @@ struct Decision<'a> {
 }
 
 impl Decision<'_> {
+    fn step(&self, now: Instant) -> Step {
+        if !self.has_quorum_without(NodeId::NONE) {
+            return Step::Wait(Wait::Healthy);
+        }
+        self.hand_over()
+            .or_else(|| self.remove_useless(now))
+            .or_else(|| self.grow())
+            .or_else(|| self.shrink())
+            .unwrap_or_else(|| self.wait().map_or(Step::Rest, Step::Wait))
+    }
+
+    /// What holds for each step, whichever rule has chosen it and whatever peers report.
+    fn assert_safe(&self, step: &Step) {
+        let Decision { me, cluster, declaration, survey, .. } = *self;
+        match step {
+            Step::Rest | Step::Wait(_) => {}
+            Step::Declare(next) => {
+                let agrees =
+                    |url| survey.reports.get(url).is_some_and(|it| it.declared == next.peers);
+                let is_agreed = declaration.peers.intersection(&next.peers).all(agrees);
+                assert!(!next.peers.is_empty(), "a cluster keeps a member");
+                assert!(
+                    is_agreed || declaration.peers.is_subset(&next.peers),
+                    "who stays has agreed"
+                );
+            }
+            Step::AddLearner(_, url) => {
+                assert!(declaration.peers.contains(url), "only declared members join");
+                assert!(self.learners().next().is_none(), "one member joins at a time");
+            }
+            Step::Promote(id) => assert!(self.is_healthy(*id), "a new voter has caught up"),
+            Step::MoveLeader(id) => {
+                assert!(*id != me && self.is_healthy(*id), "a successor is healthy")
+            }
+            Step::Remove(id, _) => {
+                let member = &cluster.members[id];
+                let is_wanted = declaration.includes(member) && !member.learner;
+                assert_ne!(*id, me, "a leader hands over before it leaves");
+                assert!(
+                    !is_wanted || is_lost(survey, *id, member),
+                    "a declared voter keeps its data"
+                );
+                assert!(self.has_quorum_without(*id), "a removal leaves a healthy quorum");
+            }
+        }
+    }
+
     /// A leader that is listed at another URL than its own must go, and cannot remove itself.
     fn hand_over(&self) -> Option<Step> {
         let mut healthy = self.cluster.voters().map(|(id, _)| id).filter(|id| self.is_healthy(*id));
@@ -227,21 +290,30 @@ impl Decision<'_> {
     }
 
     fn is_beyond_repair(&self, now: Instant, id: NodeId, member: &Member) -> bool {
+        let Autopilot { lost_since, silent_since, .. } = self.autopilot;
+        let has_lasted = |since: &BTreeMap<NodeId, Instant>, elections| {
+            since.get(&id).is_some_and(|since| self.autopilot.is_over(now, *since, elections))
+        };
+        let is_lost = is_lost(self.survey, id, member);
         if member.learner {
-            return is_lost(self.survey, id, member);
+            // A cluster takes one learner by default, and no write depends on a learner's copy.
+            return is_lost
+                || has_lasted(silent_since, SILENCE_PATIENCE) && self.add_learner().is_some();
         }
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
-        let since = self.autopilot.lost_since.get(&id);
-        !is_fetching
-            && since.is_some_and(|since| self.autopilot.is_over(now, *since, REPAIR_PATIENCE))
+        is_lost && !is_fetching && has_lasted(lost_since, REPAIR_PATIENCE)
     }
 
     /// Takes one new member at a time from learner to voter.
     fn grow(&self) -> Option<Step> {
-        if let Some((id, _)) = self.learner() {
-            return self.is_healthy(id).then_some(Step::Promote(id));
+        match self.learners().next() {
+            Some(_) => self.learners().find(|id| self.is_healthy(*id)).map(Step::Promote),
+            None => self.add_learner(),
         }
+    }
+
+    fn add_learner(&self) -> Option<Step> {
         self.unlisted().find_map(|url| match self.survey.reports.get(url)?.stage {
             MemberStage::Empty { id, .. } => {
                 let is_free = !self.cluster.members.contains_key(&id);
@@ -269,7 +341,7 @@ impl Decision<'_> {
 
     /// A voter that is not declared, when all that stay are voters, and a quorum of them is healthy.
     fn next_to_leave(&self) -> Option<(NodeId, &Member)> {
-        let is_complete = self.learner().is_none() && self.unlisted().next().is_none();
+        let is_complete = self.learners().next().is_none() && self.unlisted().next().is_none();
         let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
         let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         // The sick go first: a smaller cluster might need them for its quorum.
@@ -289,8 +361,7 @@ impl Decision<'_> {
         let missing =
             || self.unlisted().next().map(|url| (url.clone(), self.survey.reports.get(url)));
         let Some((url, report)) = absent.or_else(missing) else {
-            let (size, url) = self.declaration.pending(self.cluster.id, self.survey)?;
-            return Some(Wait::Agreement { size, url });
+            return self.declaration.pending(self.cluster.id, self.survey);
         };
         Some(match report.map(|report| &report.stage) {
             None => Wait::Silent([url].into()),
@@ -305,8 +376,14 @@ impl Decision<'_> {
         self.autopilot.health.healthy.contains(&id)
     }
 
-    fn learner(&self) -> Option<(NodeId, &Member)> {
-        self.cluster.members.iter().find(|(_, it)| it.learner).map(|(id, it)| (*id, it))
+    /// Whether most of the other voters are healthy.
+    fn has_quorum_without(&self, id: NodeId) -> bool {
+        let voters = || self.cluster.voters().map(|(it, _)| it).filter(|it| *it != id);
+        voters().filter(|it| self.is_healthy(*it)).count() >= majority(voters().count())
+    }
+
+    fn learners(&self) -> impl Iterator<Item = NodeId> {
+        self.cluster.members.iter().filter(|(_, it)| it.learner).map(|(id, _)| *id)
     }
 
     /// The declared URLs that no member has.

@@ -20,6 +20,7 @@ mod founding;
 mod health;
 mod leader;
 mod report;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -31,6 +32,8 @@ pub use founding::{REVISION_BUMP, empty_state, founded, successor};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
 pub use report::{MemberStage, Report, Running, Survey};
+#[doc(hidden)]
+pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
 pub use wait::Wait;
 
 /// The quorum of a number of voters.

@@ -4,6 +4,8 @@
 //! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
 
+mod desired;
+
 use super::*;
 use crate::members::{Cluster, Member};
 use crate::types::{Index, Instant, NodeId, Term};
@@ -165,7 +167,7 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter+sick voter+sick", 3, 9999, "waiting for a quorum of the voters"),
         ("leader learner+sick empty", 3, 9999, "waiting for m2 to catch up"),
         ("leader voter+drained voter+sick", 1, 0, "waiting for m3 to send its clients away"),
-        ("leader voter voter=2", 3, 0, "waiting for m1 to declare the same 2"),
+        ("leader voter voter=2", 3, 0, "waiting for the same peers"),
     ] {
         let decided = step(places, size, seconds);
         assert!(decided.starts_with(expected), "{places}: {decided}");
@@ -177,6 +179,7 @@ fn the_next_to_be_removed_drains_when_clients_can_find_a_member_that_stays() {
     for (places, me, size, moved, seconds, drains) in [
         ("leader voter voter", 2, 1, None, 0, true),
         ("leader voter voter", 3, 1, None, 0, false),
+        ("leader voter voter=3", 2, 1, None, 0, false),
         ("leader voter voter", 2, 3, None, 0, false),
         ("voter voter leader", 2, 1, None, 0, false),
         ("leader gone gone voter voter", 4, 3, None, 0, false),
@@ -205,74 +208,21 @@ fn a_leader_that_must_go_hands_over_first() {
 }
 
 #[test]
-fn a_rollout_changes_the_size_once() {
-    // What each place declares, `-` if it is silent, and the size that is in force then.
-    let rollouts: [&[(&str, usize)]; 5] = [
-        // New members come first, and fail before the old ones are restarted.
-        &[("3 3 3 5 5", 5), ("3 3 3 - -", 5), ("3 3 5 5 5", 5), ("5 5 5 5 5", 5), ("3 3 3 - -", 3)],
-        // Those that stay are restarted first.
-        &[("5 5 5 5 5", 5), ("3 5 5 5 5", 5), ("3 3 - 5 5", 5), ("3 3 3 5 -", 3), ("3 3 3 5 5", 3)],
-        // Those that go are restarted first, and come back later.
-        &[("5 5 5 5 5", 5), ("5 5 5 3 3", 5), ("3 3 3 3 3", 3), ("3 3 3 - -", 3), ("3 3 3 5 -", 5)],
-        // It is rolled back.
-        &[("3 3 3 5 5", 5), ("3 3 5 5 5", 5), ("3 3 5 3 3", 5), ("3 3 3 3 3", 3)],
-        // One was down throughout.
-        &[("- 3 3 5 5", 5), ("3 3 3 5 5", 5), ("3 5 5 5 5", 5)],
-    ];
-    for rollout in rollouts {
-        let mut declaration = Declaration { peers: peers(3), ..Declaration::default() };
-        for (declared, expected) in rollout {
-            let place = |size| if size == "-" { "silent".into() } else { format!("empty={size}") };
-            let places: Vec<String> = declared.split(' ').map(place).collect();
-            for _ in 0..3 {
-                declaration = declaration.next(CLUSTER, &survey(&places.join(" "), 2, 0));
-                assert_eq!(declaration.peers.len(), *expected, "{declared} in {rollout:?}");
-            }
-        }
-    }
-}
-
-#[test]
-fn a_declaration_lapses_that_nobody_shares_any_more() {
-    let grown = Declaration { peers: peers(3), ..Declaration::default() }
-        .next(CLUSTER, &survey("leader voter voter empty=5 empty=5", 1, 3));
-    for (places, seconds, expected) in [
-        ("leader voter voter gone gone", 59, 5),
-        ("leader voter voter gone gone", 60, 3),
-        ("leader voter voter voter=5 gone", 9999, 5),
-        ("leader voter gone gone gone", 9999, 5),
-    ] {
-        let (survey, mut autopilot) =
-            (survey(places, 1, 3), Autopilot::new(Duration::from_secs(1)));
-        let now = Instant(0).after(Duration::from_secs(seconds));
-        autopilot.observe(Instant(0), &survey);
-        autopilot.observe(now, &survey);
-        let next = match autopilot.lead(now, &survey, Some(&grown)) {
-            Some(Step::Declare(next)) => next,
-            _ => grown.clone(),
-        };
-        assert_eq!(next.peers.len(), expected, "{places} after {seconds} s");
-        let with_new_members =
-            next.next(CLUSTER, &self::survey("leader voter voter empty=5", 1, 3));
-        assert_eq!(with_new_members.peers.len(), 5, "{places} after {seconds} s");
-    }
-}
-
-#[test]
 fn a_pattern_that_names_no_member_changes_nothing() {
     let mut survey = survey("leader voter voter", 1, 3);
     for report in survey.reports.values_mut() {
         report.declared = (4..=6).map(url).collect();
     }
     let declaration = Declaration { peers: peers(3), ..Declaration::default() };
-    assert_eq!(declaration.next(CLUSTER, &survey), declaration);
+    assert_eq!(declaration.next(CLUSTER, &survey, true), None);
 }
 
 #[test]
 fn a_survivor_that_is_not_declared_takes_in_those_that_are() {
     let recovered = Declaration { peers: [url(4)].into(), ..Declaration::default() };
     for (places, size) in [("empty empty silent leader", 3), ("empty empty empty leader=5", 5)] {
-        assert_eq!(recovered.next(CLUSTER, &survey(places, 4, 3)).peers, peers(size), "{places}");
+        let next = recovered.next(CLUSTER, &survey(places, 4, 3), false);
+        assert_eq!(next.map(|it| it.peers), Some(peers(size)), "{places}");
     }
 }
 

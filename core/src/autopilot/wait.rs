@@ -51,6 +51,8 @@ pub enum Wait {
     Foreign(String),
     /// The peers belong to several clusters with leaders.
     TwoClusters,
+    /// These two members have different flags, which declare so many members.
+    Rollout([(String, usize); 2]),
 }
 
 impl fmt::Display for Wait {
@@ -78,9 +80,11 @@ impl fmt::Display for Wait {
             Wait::Undeclared => f.write_str(
                 "a larger size or other flags: this member's peer URL is not among the declared ones",
             ),
-            Wait::Admission => f.write_str(
-                "the leader to add this member; if it was dropped with these flags, restart another \
-                 member with them",
+            Wait::Admission => f.write_str("the leader to add this member"),
+            Wait::Rollout([(one, size), (other, other_size)]) => write!(
+                f,
+                "the same peers in all members' flags: {one} declares {size}, and {other} {other_size}; restart \
+                 or stop the one with the old flags"
             ),
             Wait::Replacement(url) => write!(
                 f,

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use core::time::Duration;
 
 /// How long the link to a peer must have been up before the peer counts as connected.
-const LINK_UPTIME_MIN: Duration = Duration::from_secs(5);
+pub(crate) const LINK_UPTIME_MIN: Duration = Duration::from_secs(5);
 
 /// The cluster version while some members' versions are unknown.
 const VERSION_MIN: (u64, u64) = (3, 0);

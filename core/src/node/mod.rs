@@ -43,6 +43,7 @@ mod timers;
 
 pub use change_fields::with_declaration;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
+pub(crate) use members::LINK_UPTIME_MIN;
 #[doc(hidden)]
 pub use offline::idle_config;
 pub use offline::{EntryReplay, begin_anew, reborn, still};

@@ -1,5 +1,6 @@
-//! Which characters of a user's text must be escaped before a person reads it.
+//! Users' text: how editors save it, and which characters must be escaped before a person reads it.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 /// Whether a character is a letter, mark, number, punctuation, symbol or the ASCII space, as with Go's
@@ -40,6 +41,23 @@ pub fn readable_json(json: &str) -> String {
         if is_hidden(char) { push_json_escape(&mut out, char) } else { out.push(char) }
     }
     out
+}
+
+/// A text file without what programs on Windows add: a byte-order mark, or two bytes for each letter.
+#[doc(hidden)]
+#[must_use]
+pub fn without_marks(text: &[u8]) -> Cow<'_, [u8]> {
+    let narrow = |text: &[u8], letter: fn([u8; 2]) -> u16| {
+        let letters = text.as_chunks().0.iter().copied().map(letter);
+        let text: String = char::decode_utf16(letters).filter_map(Result::ok).collect();
+        Cow::Owned(text.into_bytes())
+    };
+    match text {
+        [0xef, 0xbb, 0xbf, text @ ..] => Cow::Borrowed(text),
+        [0xff, 0xfe, text @ ..] => narrow(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => narrow(text, u16::from_be_bytes),
+        _ => Cow::Borrowed(text),
+    }
 }
 
 #[cfg(test)]

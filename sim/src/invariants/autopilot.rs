@@ -12,7 +12,7 @@
 
 use super::Violation;
 use crate::coverage::CoveragePoint;
-use crate::member::{name, url};
+use crate::member::name;
 use bytes::Bytes;
 use keel_core::autopilot::REVISION_BUMP;
 use keel_core::members::Member;
@@ -431,12 +431,6 @@ impl Ledger {
         committed_size(&self.clusters.last()?.newest)
     }
 
-    /// Whether its committed size has overruled the flags that a machine had then.
-    pub(crate) fn has_overruled(&self, at: usize) -> bool {
-        let declaration = self.clusters.last().and_then(|it| it.newest.auth.declaration());
-        declaration.is_some_and(|it| it.outdated.contains_key(&url(at, 2380)))
-    }
-
     /// Its revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
@@ -526,6 +520,7 @@ impl Volume {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::member::url;
     use keel_core::Index;
     use keel_core::autopilot::empty_state;
     use keel_core::members::Cluster;

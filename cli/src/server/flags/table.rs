@@ -448,6 +448,11 @@ const AUTOPILOT: &[Flag] = &[
         "0",
         "Number of members, at most 9. Required with {n} or a DNS name; of a list, the first so many, or all if 0.",
     ),
+    text(
+        "autopilot-root-password-file",
+        "",
+        "Enables authentication before any client is served. If the user root is missing, it gets the password in this file.",
+    ),
     switch(
         "autopilot-found-alone",
         "false",

@@ -3,10 +3,10 @@
 use super::keys::{MISMATCH, signing_key};
 use super::system;
 use super::x509::{Certificate, Purpose, Roots};
+use crate::text::without_marks;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use std::borrow::Cow;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -119,21 +119,6 @@ pub(super) fn certificates(
         return Err(format!("{}: the file contains no certificate", path.display()));
     }
     Ok(all)
-}
-
-/// A text file without what programs on Windows add: a byte-order mark, or two bytes for each letter.
-pub(super) fn without_marks(text: &[u8]) -> Cow<'_, [u8]> {
-    let narrow = |text: &[u8], letter: fn([u8; 2]) -> u16| {
-        let letters = text.as_chunks().0.iter().copied().map(letter);
-        let text: String = char::decode_utf16(letters).filter_map(Result::ok).collect();
-        Cow::Owned(text.into_bytes())
-    };
-    match text {
-        [0xef, 0xbb, 0xbf, text @ ..] => Cow::Borrowed(text),
-        [0xff, 0xfe, text @ ..] => narrow(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => narrow(text, u16::from_be_bytes),
-        _ => Cow::Borrowed(text),
-    }
 }
 
 #[cfg(test)]

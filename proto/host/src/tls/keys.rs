@@ -1,10 +1,10 @@
 //! One's own private keys: what a Go server signs with. ring signs with most of them; the others are in
 //! `other_rsa` and `other_curves`.
 
-use super::files::without_marks;
 use super::other_curves::OtherCurveKey;
 use super::other_rsa::OtherRsaKey;
 use super::x509::{Certificate, Purpose};
+use crate::text::without_marks;
 use p521::pkcs8::PrivateKeyInfoRef;
 use p521::pkcs8::der::Encode;
 use rustls::crypto::ring::sign::any_supported_type;

@@ -15,7 +15,7 @@ pub const COST: u32 = 10;
 /// The costs that bcrypt supports.
 pub const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 /// The bytes of a password that bcrypt uses.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// The letters of a simple token's prefix.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 /// The length of that prefix.

@@ -3,6 +3,7 @@
 use super::Traffic;
 use super::archive::ArchiveWriter;
 pub use super::autopilot::config::{ArchiveReader, AutopilotConfig};
+pub use super::autopilot::root_password::RootPassword;
 pub use super::way_back::{EtcdVersion, WayBackSetting};
 use crate::api::Access;
 use crate::identity::Authentication;

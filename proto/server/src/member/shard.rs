@@ -1,6 +1,7 @@
 //! A shard: one thread's listeners, connections, services and watches.
 
 use super::acceptor::serve;
+use super::autopilot::ClientGate;
 use super::balancer::ShardConnections;
 use super::certificate_expiry;
 use super::config::Limits;
@@ -49,6 +50,8 @@ pub struct Shard<R: ServerRuntime> {
     pub(super) handover: Option<Handover<R>>,
     /// Called when shard 0 is ready; `None` in the other shards.
     pub(super) ready: Option<Ready>,
+    /// The autopilot's, if there is one.
+    pub(super) gate: Option<ClientGate>,
     pub(super) stop: Stop,
     /// Ends the wait for clients' requests after a stop.
     pub(super) cut: Stop,
@@ -89,6 +92,10 @@ impl<R: ServerRuntime> Shard<R> {
             Some(_) => Vec::new(),
         };
         let host = self.host.on_shard();
+        let stop = match &self.gate {
+            Some(gate) => gate.shard_stop(&host, stop),
+            None => stop,
+        };
         let time = host.time().clone();
         let mut hub = new_hub_runner(&config.limits, self.seed, &handle, &services);
         host.spawn(hub::run(
@@ -118,7 +125,7 @@ impl<R: ServerRuntime> Shard<R> {
                 logger.clone(),
             ))
         });
-        if !is_ready(&handle, &time, &stop).await {
+        if !is_ready(&handle, self.gate.as_ref(), &time, &stop).await {
             return Ok(());
         }
         match (number, &self.handover) {
@@ -211,8 +218,16 @@ async fn adopt<R: ServerRuntime>(
 /// Waits until the member can answer a linearizable read, and until the member list shows it with
 /// its client URLs: who waits for a server to be ready may look for it there. Returns `false` if it
 /// is told to stop before that.
-async fn is_ready(handle: &Handle, clock: &impl Time, stop: &Stop) -> bool {
+async fn is_ready(
+    handle: &Handle,
+    gate: Option<&ClientGate>,
+    clock: &impl Time,
+    stop: &Stop,
+) -> bool {
     let ready = async {
+        if let Some(gate) = gate {
+            gate.opened().await;
+        }
         while handle.read().await.is_err() || !handle.is_listed() {
             clock.sleep(READY_PAUSE).await;
         }

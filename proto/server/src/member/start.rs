@@ -129,6 +129,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         host.spawn(checks().check_compactions(first.clone(), compactions));
     }
     let exchange = pilot.as_ref().map(Pilot::exchange);
+    let gate = pilot.as_ref().map(|pilot| pilot.admit_clients(&first, stop.clone()));
     let (sender, results) = mpsc::unbounded_channel();
     let peer_stop = if pilot.is_some() { Stop::new() } else { stop.clone() };
     let autopilot = pilot.map(|pilot| {
@@ -157,6 +158,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             connections,
             handover: handover.clone(),
             ready: ready.take(),
+            gate: gate.clone(),
             stop: stop.clone(),
             cut: cut.clone(),
             results: sender.clone(),

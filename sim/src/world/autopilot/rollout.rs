@@ -87,19 +87,14 @@ impl Fleet<'_> {
             Step::Update(_) => self.rollout.steps.push_front(step),
             Step::TakeAway(at) if self.can_spare(at) => self.take_away(at),
             Step::TakeAway(at) => {
-                if waited > self.election() * PATIENCE && self.upholds_larger_size(at) {
+                // They keep it a member, so the manual asks for new ones if it cannot be stopped.
+                let has_old_flags = self.declared[at] != Some(self.rollout.size);
+                if waited > self.election() * PATIENCE && has_old_flags {
                     self.rollout.steps.push_front(Step::Update(at));
                 }
                 self.rollout.steps.push_back(step);
             }
         }
-    }
-
-    /// Whether a machine that is to go has old flags, and those of all that stay are overruled. The cluster
-    /// cannot tell that from a scale-up that is under way, so the manual asks for new flags on this machine.
-    fn upholds_larger_size(&self, at: usize) -> bool {
-        let (ledger, size) = (self.ledger.borrow(), self.rollout.size);
-        self.declared[at] != Some(size) && (0..size).all(|staying| ledger.has_overruled(staying))
     }
 
     fn update(&mut self, at: usize) {

@@ -1,7 +1,7 @@
 //! Revocation lists.
 
 use super::der::{Algorithm, Signed, Timestamp, read, without_zeros};
-use crate::tls::files::without_marks;
+use crate::text::without_marks;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::{self, PemObject};

@@ -1,5 +1,6 @@
 //! The autopilot's settings, and what it needs from the process.
 
+use super::root_password::RootPassword;
 use crate::telemetry::autopilot::AutopilotStatus;
 use keel_core::autopilot::{Deployment, Peers};
 use keel_core::state::Checkpoint;
@@ -22,6 +23,8 @@ pub struct AutopilotConfig {
     pub may_restore: bool,
     /// The archive, if there is one.
     pub archive: Option<Arc<dyn ArchiveReader>>,
+    /// Enables authentication before clients are served (`--autopilot-root-password-file`).
+    pub root_password: Option<RootPassword>,
     /// Set when the server ends in order to be started again: it was removed, or is to recover its cluster.
     pub restart: Stop,
     /// What the page `/autopilot` and the metrics show.
@@ -38,6 +41,7 @@ impl AutopilotConfig {
             may_found_alone: false,
             may_restore: false,
             archive: None,
+            root_password: None,
             restart: Stop::new(),
             status: AutopilotStatus::default(),
         }

@@ -10,7 +10,7 @@ use crate::peer::headers::{self, PeerIdentity};
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use keel_core::autopilot::{MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{MemberSettings, MemberStage, Peers, Report, Running};
 use keel_core::members::Cluster;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
@@ -45,6 +45,7 @@ pub(in crate::member) struct Exchange<H> {
     last_addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// The peer URLs of those that were found at a new address since the last survey.
     pub(super) moved: RefCell<Peers>,
+    pub(super) settings: Cell<MemberSettings>,
     /// Whether this member has sent its clients away.
     pub(super) is_drained: Cell<bool>,
     /// The best survivor, if the last survey has found the majority lost.
@@ -77,6 +78,7 @@ impl<H: Host> Exchange<H> {
             callers: RefCell::default(),
             last_addresses: RefCell::default(),
             moved: RefCell::default(),
+            settings: Cell::default(),
             is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
@@ -172,7 +174,8 @@ impl<H: Host> Exchange<H> {
             self.sickness(),
             self.report(),
             asker,
-        );
+        )
+        .with_settings(self.settings.get());
         if let Some(url) = headers::peer_urls(headers).pop() {
             self.note_caller(url, from);
         }

@@ -8,21 +8,24 @@
 //! ```
 
 mod addresses;
+mod client_gate;
 pub(super) mod config;
 mod exchange;
 mod page;
 mod report;
+pub(super) mod root_password;
 mod running;
 mod start;
 mod survey;
 
 pub(super) use addresses::PeerHost;
+pub(super) use client_gate::ClientGate;
 pub(super) use exchange::Exchange;
 pub(super) use running::PilotEnd;
 
 use super::Config;
 use config::AutopilotConfig;
-use keel_core::autopilot::{Autopilot, Declaration, Peers, Survey};
+use keel_core::autopilot::{Autopilot, Declaration, MemberSettings, Peers, Survey};
 use keel_core::members::Cluster;
 use keel_host::{Host, Logger, Time};
 use std::rc::Rc;
@@ -36,6 +39,7 @@ pub(super) struct Pilot<H> {
     exchange: Rc<Exchange<H>>,
     surveyor: Surveyor<H>,
     autopilot: Autopilot,
+    gate: ClientGate,
     /// The pause between two surveys.
     interval: Duration,
     /// For the ids of members and clusters.
@@ -57,11 +61,14 @@ impl<H: Host> Pilot<H> {
         let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
         let timeout = election + Duration::from_secs(1);
         let exchange = Rc::new(Exchange::new(host.clone(), url, &settings.peers, timeout));
+        let requests_auth = settings.root_password.is_some();
+        exchange.settings.set(MemberSettings { requests_auth, rollback: None });
         Some(Pilot {
             host: host.clone(),
             surveyor: Surveyor::new(Rc::clone(&exchange)),
             exchange,
             autopilot: Autopilot::new(election),
+            gate: ClientGate::new(),
             interval: election / 2,
             // The node draws from the same seed.
             seed: !seed,

@@ -1,6 +1,6 @@
 //! A member's report as it travels between members.
 
-use keel_core::autopilot::{MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{MemberSettings, MemberStage, Peers, Report, Running};
 use keel_core::members::Cluster;
 use keel_core::{Index, NodeId, Term};
 use keel_wire::messages::members;
@@ -20,6 +20,14 @@ pub(super) struct ReportJson {
     pub(super) sickness: Option<String>,
     declared: Peers,
     stage: StageJson,
+    /// Earlier releases send none.
+    settings: Option<SettingsJson>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct SettingsJson {
+    requests_auth: bool,
+    rollback: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,7 +85,17 @@ impl ReportJson {
                 is_drained: it.is_drained,
             }),
         };
-        ReportJson { url, activity, sickness, declared: report.declared, stage }
+        ReportJson { url, activity, sickness, declared: report.declared, stage, settings: None }
+    }
+
+    pub(super) fn with_settings(self, settings: MemberSettings) -> ReportJson {
+        let MemberSettings { requests_auth, rollback } = settings;
+        ReportJson { settings: Some(SettingsJson { requests_auth, rollback }), ..self }
+    }
+
+    pub(super) fn settings(&self) -> Option<MemberSettings> {
+        let SettingsJson { requests_auth, rollback } = self.settings?;
+        Some(MemberSettings { requests_auth, rollback })
     }
 
     /// The report; `None` if its list of members is invalid.

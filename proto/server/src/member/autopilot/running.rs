@@ -16,10 +16,6 @@ use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
 use std::rc::Rc;
 
-/// For how many rounds of surveys a member without clients waits for its removal. The leader may refuse it for the
-/// first five seconds of a link.
-const REMOVAL_ROUNDS: u32 = 5;
-
 /// What is left to do for the autopilot when its member has stopped.
 pub(in crate::member) struct PilotEnd<H> {
     exchange: Rc<Exchange<H>>,
@@ -46,14 +42,15 @@ impl<H: Host> Pilot<H> {
         let (exchange, logger) = (self.exchange(), self.logger.clone());
         let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id, logger };
         self.host.clone().spawn(async move {
-            let must_drain = tokio::select! {
-                biased;
-                () = stop.triggered() => false,
-                must_drain = self.run(&handle, &removed) => must_drain,
+            let work = async {
+                if self.run(&handle, &removed).await {
+                    self.await_removal(&handle, &removed).await;
+                }
             };
-            stop.trigger();
-            if must_drain {
-                self.await_removal(&handle, &removed).await;
+            tokio::select! {
+                biased;
+                () = stop.triggered() => {}
+                () = work => stop.trigger(),
             }
             release();
         });
@@ -84,16 +81,19 @@ impl<H: Host> Pilot<H> {
     /// to serve them.
     async fn await_removal(&mut self, handle: &Handle, removed: &Stop) {
         self.logger.info("sending clients away: this member is about to be removed", &[]);
-        self.settings.restart.trigger();
+        self.gate.close();
         self.host.time().sleep(self.interval * 2).await;
         self.exchange.is_drained.set(true);
-        let until = self.host.time().now().after(self.round() * REMOVAL_ROUNDS);
-        while self.host.time().now() < until {
-            if self.survey_as_member(handle).await.is_none() {
-                return removed.trigger();
+        let drained = self.host.time().now();
+        while let Some(survey) = self.survey_as_member(handle).await {
+            if self.autopilot.must_undrain(self.host.time().now(), &survey, drained) {
+                return self.settings.restart.trigger();
             }
+            // It may be elected meanwhile.
+            self.act(handle, &survey).await;
             self.pause().await;
         }
+        removed.trigger();
     }
 
     /// Asks the others; `None` if this member was removed.
@@ -137,6 +137,9 @@ fn describe(step: &Step, cluster: &Cluster) -> String {
         Step::Promote(id) => format!("promoting {}", url(id)),
         Step::Remove(id, Removal::Undeclared) => {
             format!("removing {}, which is not declared", url(id))
+        }
+        Step::Remove(id, Removal::Lost) if cluster.members[id].learner => {
+            format!("removing the learner {}, which is down or has lost its data", url(id))
         }
         Step::Remove(id, Removal::Lost) => {
             format!("replacing {}, which has lost its data", url(id))

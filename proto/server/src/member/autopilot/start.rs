@@ -2,9 +2,9 @@
 
 use super::Pilot;
 use super::exchange::ReportSource;
-use keel_core::autopilot::{MemberStage, Running};
+use keel_core::autopilot::{MemberSettings, MemberStage, Running};
 use keel_core::members::Cluster;
-use keel_core::startup::StartEvent;
+use keel_core::startup::{StartEvent, StartPhase};
 use keel_core::{Boot, Instant, NodeId};
 use keel_host::{Host, Time};
 
@@ -22,6 +22,23 @@ impl<H: Host> Pilot<H> {
         let last = boot.entries.last().map(|entry| (entry.term, entry.index));
         let last = last.or(state.map(|it| (it.term, it.index))).unwrap_or_default();
         self.announce(MemberStage::Running(Running { id, cluster, last, ..Running::default() }));
+    }
+
+    /// Reports the rollback mode of the member that the files hold.
+    pub(in crate::member) fn announce_rollback(&self, rollback: Option<u64>) {
+        self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
+    }
+
+    /// The rollback mode for a new state of this cluster. The survivor of a recovery keeps its own.
+    pub(in crate::member) fn inherited_rollback(
+        &self,
+        phase: StartPhase,
+        cluster: &Cluster,
+    ) -> Option<u64> {
+        match phase {
+            StartPhase::Recovering => self.exchange.settings.get().rollback,
+            _ => self.surveyor.settings.rollback(self.last_survey.as_ref()?, cluster),
+        }
     }
 
     /// Asks the peers, who can reach this member since `opened`.

@@ -5,7 +5,9 @@ use super::report::{REPORT_PATH, ReportJson};
 use crate::member::peer_reports::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
-use keel_core::autopilot::{Declaration, MemberStage, Peers, Report, Running, Survey};
+use keel_core::autopilot::{
+    Declaration, MemberSettings, MemberStage, PeerSettings, Peers, Report, Running, Survey,
+};
 use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
@@ -22,6 +24,7 @@ pub(super) struct Surveyor<H> {
     connections: BTreeMap<String, Connection>,
     activities: BTreeMap<String, String>,
     sicknesses: BTreeMap<String, String>,
+    pub(super) settings: PeerSettings,
     /// The membership that the last survey has found.
     listed: Vec<Member>,
 }
@@ -31,12 +34,13 @@ pub(super) struct SurveyAnswer {
     report: Report,
     activity: String,
     sickness: Option<String>,
+    settings: Option<MemberSettings>,
 }
 
 impl<H: Host> Surveyor<H> {
     pub(super) fn new(exchange: Rc<Exchange<H>>) -> Surveyor<H> {
-        let (connections, activities, sicknesses) = Default::default();
-        Surveyor { exchange, connections, activities, sicknesses, listed: Vec::new() }
+        let (connections, activities, sicknesses, settings) = Default::default();
+        Surveyor { exchange, connections, activities, sicknesses, settings, listed: Vec::new() }
     }
 
     /// What the others said they were doing, or why they said nothing, in the last survey.
@@ -58,11 +62,13 @@ impl<H: Host> Surveyor<H> {
         let me = exchange.url.clone();
         let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
         self.activities.clear();
+        self.settings.0.clear();
         self.sicknesses =
             exchange.sickness().map(|it| (survey.me.clone(), it)).into_iter().collect();
         for (url, connection, answer) in answers.into_iter().flatten() {
             match answer {
-                Ok(SurveyAnswer { report, activity, sickness }) => {
+                Ok(SurveyAnswer { report, activity, sickness, settings }) => {
+                    self.settings.0.extend(settings.map(|it| (url.clone(), it)));
                     self.sicknesses.extend(sickness.map(|it| (url.clone(), it)));
                     self.connections.extend(connection.map(|it| (url.clone(), it)));
                     self.activities.insert(url.clone(), activity);
@@ -127,7 +133,12 @@ pub(super) async fn ask<H: Host>(
     let answer = match status {
         StatusCode::NOT_FOUND => {
             let report = ask_without_autopilot(connection, url).await;
-            report.map(|report| SurveyAnswer { report, activity: String::new(), sickness: None })
+            report.map(|report| SurveyAnswer {
+                report,
+                activity: String::new(),
+                sickness: None,
+                settings: None,
+            })
         }
         _ => parse(&body, url),
     };
@@ -137,7 +148,7 @@ pub(super) async fn ask<H: Host>(
 fn parse(body: &[u8], url: &str) -> Option<SurveyAnswer> {
     let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
     let (activity, sickness) = (json.activity.clone(), json.sickness.clone());
-    Some(SurveyAnswer { report: json.report()?, activity, sickness })
+    Some(SurveyAnswer { settings: json.settings(), report: json.report()?, activity, sickness })
 }
 
 /// What etcd's list of members tells.

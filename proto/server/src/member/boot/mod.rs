@@ -222,6 +222,9 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
             }
         };
         let member = ReadMember::new(files, (cluster, node), self.disk, config, logger)?;
+        if let Some(pilot) = &self.pilot {
+            pilot.announce_rollback(member.way_back.mode(config, &member.boot));
+        }
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
         Ok(StartEvent::Intact(self.kept.member.insert(member).summary(config)))
     }
@@ -319,7 +322,12 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         let aside = self.kept.quarantine.as_str();
         let fields = [("index", state.index.0.into()), ("damaged-data", aside.into())];
         let options = FileOptions { cluster: state.cluster.id, node, ..self.config.files };
+        let heir = self.pilot.as_ref().filter(|_| self.config.way_back.is_none());
+        let rollback = heir.and_then(|pilot| pilot.inherited_rollback(phase, &state.cluster));
         install(self.disk, Planner::create(options), write, Some(state)).await?;
+        if let Some(minor) = rollback {
+            way_back::inherit(self.disk, minor)?;
+        }
         if phase == StartPhase::Repairing {
             self.logger.info("took the state from the other members", &fields);
         }

@@ -34,7 +34,7 @@ pub(super) struct ReadMember {
     pub(super) owner: (u64, NodeId),
     pub(super) boot: Boot,
     planner: Planner,
-    way_back: FoundWayBack,
+    pub(super) way_back: FoundWayBack,
 }
 
 impl ReadMember {

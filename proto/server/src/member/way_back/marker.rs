@@ -19,8 +19,16 @@ impl EtcdVersion {
 
     /// The oldest one that may be a member of a cluster of this version; `None` before that is decided.
     pub(super) fn of_cluster(version: &str) -> Option<EtcdVersion> {
-        let version = EtcdVersion(minor(version)?.1);
+        EtcdVersion::of_minor(minor(version)?.1)
+    }
+
+    pub(super) fn of_minor(minor: u64) -> Option<EtcdVersion> {
+        let version = EtcdVersion(minor);
         (version >= EtcdVersion::OLDEST).then(|| version.min(EtcdVersion::NEWEST))
+    }
+
+    pub(super) fn minor(self) -> u64 {
+        self.0
     }
 
     /// As a member reports it to its peers.

@@ -7,12 +7,14 @@
 
 mod direct_spill;
 mod import;
+mod inherit;
 mod marker;
 mod settle;
 mod start;
 mod writer;
 
 pub(super) use import::PendingImport;
+pub(super) use inherit::inherit;
 pub use marker::{EtcdVersion, WayBackSetting};
 pub(super) use start::{FoundWayBack, Reading, has_etcd_files, recover};
 

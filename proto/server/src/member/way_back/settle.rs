@@ -59,7 +59,7 @@ impl FoundWayBack {
 }
 
 /// The oldest etcd that can be a member, by the last version of the cluster that the log names.
-fn lowest_version(boot: &Boot) -> EtcdVersion {
+pub(super) fn lowest_version(boot: &Boot) -> EtcdVersion {
     let logged = boot.entries.iter().rev().find_map(|entry| match &entry.payload {
         Payload::Command(proposal) => match &*proposal.command {
             Command::ClusterVersion(version) => Some(version),

@@ -1,0 +1,176 @@
+//! What the operator asks of a cluster with the autopilot holds for all members: size, authentication, rollback.
+
+use keel_testing::autopilot::Places;
+use keel_testing::server::{http_exchange, http_get};
+use keel_testing::{block_on, program};
+use std::fs;
+use std::process::Command;
+
+/// Three places, of which the first runs alone.
+async fn lone_member(flags: &[&str]) -> Places {
+    let mut places = Places::new(3, 1);
+    let usual = places.launches[0].extra.clone();
+    let flags = flags.iter().chain(&["--autopilot-found-alone"]);
+    places.launches[0].extra.extend(flags.map(|flag| String::from(*flag)));
+    places.start_all().await;
+    places.launches[0].extra = usual;
+    places
+}
+
+fn give_password(places: &mut Places, nth: usize, content: &[u8]) {
+    let path = places.dir.path().join("password");
+    fs::write(&path, content).expect("there is room");
+    places.launches[nth].extra.push(format!("--autopilot-root-password-file={}", path.display()));
+}
+
+/// Asks as soon as the port is open, so the answer is the first that the member gives.
+async fn assert_first_read_needs_a_user(places: &Places, nth: usize) {
+    let body = r#"{"key":"aw==","serializable":true}"#;
+    let request = format!(
+        "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let answer = places.until("it answers", || http_exchange(places.addr(nth), &request)).await;
+    assert!(answer.contains("user name is empty"), "{answer}");
+}
+
+async fn put_as_root(places: &Places) {
+    let put = || (places.ctl(&[0], "--user=root:sésame put k v").0 == 0).then_some(());
+    places.until("root may write", put).await;
+}
+
+#[test]
+fn a_bootstrap_serves_nobody_before_authentication_also_at_a_member_without_the_password() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        for nth in [0, 1] {
+            give_password(&mut places, nth, "\u{feff}sésame\r\n".as_bytes());
+        }
+        for asked in [0, 2] {
+            (0..3).for_each(|nth| places.start(nth));
+            assert_first_read_needs_a_user(&places, asked).await;
+            places.at_rest().await;
+            put_as_root(&places).await;
+            assert!(!places.log(0).contains("sésame"));
+            (0..3).for_each(|nth| places.lose(nth));
+        }
+    });
+}
+
+#[test]
+fn each_start_enables_authentication_and_root_keeps_its_password() {
+    block_on(async {
+        let mut places = lone_member(&[]).await;
+        let utf16: Vec<u8> =
+            "\u{feff}sésame\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [&utf16[..], b"another"] {
+            places.kill(0);
+            give_password(&mut places, 0, content);
+            places.start(0);
+            assert_first_read_needs_a_user(&places, 0).await;
+            put_as_root(&places).await;
+            assert_eq!(places.ctl(&[0], "--user=root:sésame auth disable").0, 0);
+        }
+    });
+}
+
+#[test]
+fn an_unusable_password_file_ends_the_start() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for (content, part) in [
+        (None, "No such file"),
+        (Some(&b"\r\n"[..]), "must not be empty"),
+        (Some(b"root\nsecret\n"), "must be one line"),
+        (Some(&[b'x'; 73]), "at most 72 bytes"),
+        (Some(b"secret\xe9"), "UTF-8"),
+    ] {
+        if let Some(content) = content {
+            fs::write(dir.path().join("password"), content).expect("there is room");
+        }
+        let flags =
+            ["--autopilot-peers=http://127.0.0.1:0", "--autopilot-root-password-file=password"];
+        let ports = [
+            "--listen-peer-urls=unix://peer:0",
+            "--listen-client-urls=unix://client:0",
+            "--advertise-client-urls=unix://client:0",
+        ];
+        let output =
+            Command::new(program("etcd")).current_dir(&dir).args(flags).args(ports).output();
+        let output = output.expect("it can be started");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && text.contains(part) && !text.contains("secret"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn neither_one_members_flags_nor_a_member_update_drops_a_member() {
+    block_on(async {
+        let mut places = Places::new(4, 3);
+        let before = places.start_all().await;
+        let update = |nth: usize| {
+            let (id, url) = (places.listed(&before, 2).0, places.launches[nth].peer_url());
+            places.ctl(&[0], &format!("member update {id} --peer-urls={url}"))
+        };
+        let (code, text) = update(3);
+        assert!(code == 1 && text.contains("change --autopilot-peers"), "{text}");
+        places.until("the same URL is accepted", || (update(2).0 == 0).then_some(())).await;
+        places.size = 1;
+        places.roll(0..1).await;
+        let page = places.waits_for(0, "the same peers in all members' flags").await;
+        assert_eq!((page.size, page.voters), (3, 3));
+        assert_eq!(places.listed(&page, 2).0, places.listed(&before, 2).0);
+    });
+}
+
+#[test]
+fn a_dead_learner_makes_way_for_the_next_member() {
+    block_on(async {
+        let mut places = lone_member(&[]).await;
+        places.size = 3;
+        places.launches[0]
+            .extra
+            .extend(["--heartbeat-interval=20", "--election-timeout=150"].map(String::from));
+        places.roll(0..1).await;
+        places
+            .shows(0, "it has the new size", |page| {
+                page.size == 3 && page.activity.contains("to answer")
+            })
+            .await;
+        let add =
+            format!("member add dead --learner --peer-urls={}", places.launches[1].peer_url());
+        assert_eq!(places.ctl(&[0], &add).0, 0);
+        places.start(2);
+        let page = places.shows(0, "it is added", |page| places.listed(page, 2).1 != "none").await;
+        assert_eq!(places.listed(&page, 1).1, "none");
+    });
+}
+
+#[test]
+fn rollback_mode_survives_joins_and_a_recovery_unless_a_members_flag_ends_it() {
+    let modes = |places: &Places| {
+        let metrics =
+            [0, 1, 2].map(|nth| http_get(places.addr(nth), "/metrics").expect("it answers"));
+        metrics.map(|text| text.contains("keel_way_back_open{etcd_version=\"3.6\"} 1"))
+    };
+    block_on(async {
+        let mut places = lone_member(&["--way-back=3.6"]).await;
+        places.launches[2].extra.push("--way-back=off".into());
+        places.size = 3;
+        places.roll(0..1).await;
+        for is_recovery in [false, true] {
+            if is_recovery {
+                (1..3).for_each(|nth| places.lose(nth));
+                places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
+                assert_eq!(places.ctl(&[0], "autopilot recover --yes").0, 0);
+            }
+            places.start(1);
+            places.shows(0, "it has joined", |page| page.voters == 2).await;
+            places.start(2);
+            places.at_rest().await;
+            assert_eq!(modes(&places), [true, true, false], "recovery: {is_recovery}");
+        }
+    });
+}

@@ -1,0 +1,29 @@
+//! Rollback mode as members with the autopilot pass it on, by etcd's minor version.
+
+use super::marker::{EtcdVersion, Marker, WayBackSetting};
+use super::settle::lowest_version;
+use super::start::FoundWayBack;
+use crate::member::config::Config;
+use keel_core::Boot;
+use keel_host::Failure;
+use keel_host::disk::Disk;
+
+impl FoundWayBack {
+    /// The mode in which the member will run, also if rollback is suspended.
+    pub(in crate::member) fn mode(&self, config: &Config, boot: &Boot) -> Option<u64> {
+        let asked = match config.way_back {
+            Some(WayBackSetting::Off) => return None,
+            Some(WayBackSetting::To(version)) => Some(version),
+            None => self.marker?.version,
+        };
+        Some(asked.into_iter().fold(lowest_version(boot), Ord::max).minor())
+    }
+}
+
+/// Stores the mode with a state that is being installed, so that no crash separates the two. It reads back as
+/// suspended rollback, which the start resumes.
+pub(in crate::member) fn inherit(disk: &impl Disk, minor: u64) -> Result<(), Failure> {
+    let Some(files) = disk.etcd_files() else { return Ok(()) };
+    files.bar()?;
+    Ok(Marker { version: EtcdVersion::of_minor(minor), imported: None }.write(&*files)?)
+}
