@@ -298,6 +298,10 @@ mutants! {
     CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",
     ScrubIgnoresDamage: "The scrub does not report a damaged state file.",
 
+    // Restores.
+    RestoresAnyDeployment: "Empty members take any cluster of a shared archive for their own.",
+    RestoresSourceAgain: "A named source is restored again, although the own archive is newer.",
+
     // Rollback.
     BarsBeforeDurable: "etcd's files are given up before the member's own have every acknowledged write.",
     AcksWhileResuming: "A write is acknowledged from etcd's log while etcd is still barred.",

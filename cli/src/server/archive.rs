@@ -3,6 +3,7 @@
 use super::settings::Settings;
 use keel_process::ObjectArchive;
 use keel_server::archive::ArchiveWriter;
+use keel_server::config::StartupLine;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Recipients;
 use keel_tools::connection::public_servers;
@@ -48,6 +49,19 @@ pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWrite
         store = store.with_recipients(recipients);
     }
     Ok(Some(Arc::new(ObjectArchive { store, interval, retention })))
+}
+
+/// Says whether the archive is encrypted, if there is one.
+pub(super) fn remark(settings: &Settings) -> Option<StartupLine> {
+    let text = match settings.is_set(flag!("archive-recipients")) {
+        true => "the archive is encrypted",
+        false => "the archive is not encrypted; --archive-recipients turns that on",
+    };
+    settings.is_set(flag!("archive-url")).then_some(StartupLine {
+        warns: false,
+        text,
+        fields: Vec::new(),
+    })
 }
 
 #[cfg(test)]

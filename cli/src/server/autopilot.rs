@@ -3,16 +3,17 @@
 mod archive;
 mod declared;
 mod root_password;
+mod source;
 
 use super::discovery::has_begun;
 use super::flags::flag;
 use super::settings::Settings;
-use archive::StoredArchive;
+use archive::StoredBackups;
 use declared::DeclaredPeers;
 use keel_core::autopilot::Peers;
 use keel_host::Logger;
 use keel_server::Config;
-use keel_server::config::{ArchiveReader, AutopilotConfig, StartupLine};
+use keel_server::config::{AutopilotConfig, StartupLine};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls;
 use std::sync::Arc;
@@ -31,11 +32,12 @@ const OVERRULED: [&str; 5] = [
 ];
 
 /// Flags that only the autopilot reads.
-const DEPENDENT: [&str; 5] = [
+const DEPENDENT: [&str; 6] = [
     flag!("autopilot-root-password-file"),
     flag!("autopilot-size"),
     flag!("autopilot-found-alone"),
     flag!("autopilot-restore"),
+    flag!("autopilot-restore-from"),
     flag!("archive-identity"),
 ];
 
@@ -68,7 +70,7 @@ pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, 
     config.root_password = root_password::read(settings)?;
     config.may_found_alone = settings.parsed(flag!("autopilot-found-alone"))?;
     config.may_restore = settings.parsed(flag!("autopilot-restore"))?;
-    config.archive = archive_reader(settings, &Logger::silent())?;
+    add_backups(settings, &mut config, &Logger::silent())?;
     Ok(Some(config))
 }
 
@@ -79,7 +81,7 @@ pub(super) fn complete(
     logger: &Logger,
 ) -> Result<(), ExitError> {
     let Some(autopilot) = &mut config.autopilot else { return Ok(()) };
-    autopilot.archive = archive_reader(settings, logger)?;
+    add_backups(settings, autopilot, logger)?;
     if let DeclaredPeers::InDns(records) = DeclaredPeers::of(settings)? {
         let Some(peers) = records.wait(has_begun(settings).then_some(DNS_PATIENCE), logger) else {
             logger.warn(
@@ -114,7 +116,7 @@ pub(super) fn remarks(settings: &Settings) -> Vec<StartupLine> {
     let mut idle: Vec<_> = set.map(|flag| (flag, "the autopilot decides this")).collect();
     let restores = is_changed(settings, flag!("autopilot-restore"));
     let has_key = is_changed(settings, flag!("archive-identity"));
-    if has_key && !restores {
+    if has_key && !restores && !is_changed(settings, flag!("autopilot-restore-from")) {
         idle.push((flag!("archive-identity"), "only --autopilot-restore reads the archive"));
     }
     let mut lines: Vec<_> = idle.into_iter().map(super::remarks::without_effect).collect();
@@ -138,8 +140,13 @@ fn refuse_contradictions(settings: &Settings) -> Result<(), ExitError> {
              member among them",
         ));
     }
-    let readers = [flag!("autopilot-restore"), flag!("archive-identity")];
-    match readers.into_iter().find(|flag| is_changed(settings, flag)) {
+    let has_source = is_changed(settings, flag!("autopilot-restore-from"));
+    let key = (!has_source).then_some(flag!("archive-identity"));
+    match [flag!("autopilot-restore")]
+        .into_iter()
+        .chain(key)
+        .find(|flag| is_changed(settings, flag))
+    {
         Some(flag) if !is_changed(settings, flag!("archive-url")) => {
             Err(ExitError::new(format!("--{flag} requires --archive-url")))
         }
@@ -147,11 +154,16 @@ fn refuse_contradictions(settings: &Settings) -> Result<(), ExitError> {
     }
 }
 
-fn archive_reader(
+fn add_backups(
     settings: &Settings,
+    config: &mut AutopilotConfig,
     logger: &Logger,
-) -> Result<Option<Arc<dyn ArchiveReader>>, ExitError> {
-    Ok(StoredArchive::of(settings, logger)?.map(|archive| Arc::new(archive) as _))
+) -> Result<(), ExitError> {
+    if let Some(backups) = StoredBackups::of(settings, logger)? {
+        config.restore_from = backups.source.as_ref().map(|source| source.request.clone());
+        config.backups = Some(Arc::new(backups));
+    }
+    Ok(())
 }
 
 /// Whether a flag differs from its default. Templates set flags to that.
@@ -185,7 +197,7 @@ mod tests {
     fn consent_is_only_what_the_flags_give() {
         let given = |args: &[&str]| {
             let autopilot = read(args).expect("nothing is wrong").autopilot.expect("it is on");
-            (autopilot.may_found_alone, autopilot.may_restore, autopilot.archive.is_some())
+            (autopilot.may_found_alone, autopilot.may_restore, autopilot.backups.is_some())
         };
         assert_eq!(given(&[PEERS]), (false, false, false));
         assert_eq!(given(&[PEERS, "--autopilot-found-alone"]), (true, false, false));

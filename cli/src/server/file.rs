@@ -1,7 +1,7 @@
 //! etcd's configuration file: YAML or JSON whose keys are the flags' names.
 //!
-//! If there is one, only the file counts: flags, environment variables and unknown keys are
-//! ignored, as in etcd.
+//! If there is one, only the file counts: flags and environment variables are ignored, as in etcd.
+//! Unknown keys get a warning.
 
 use super::flags::{ExperimentalFlag, Flag, experimental_flags, flags};
 use keel_tools::exit::ExitError;
@@ -13,6 +13,8 @@ use serde_json::Value;
 pub(super) struct FileValues {
     pub(super) flags: Vec<(&'static Flag, String)>,
     pub(super) experimental: Vec<(ExperimentalFlag, String)>,
+    /// The keys that set nothing, with dots between their sections.
+    pub(super) unknown: Vec<String>,
 }
 
 /// Reads the file at `path`.
@@ -46,7 +48,22 @@ fn parse(text: &str) -> Result<FileValues, String> {
         let value = value_at(&file, &[flag.key()], |value| flag.kind().read_in_file(value))?;
         values.experimental.extend(value.map(|text| (flag, text)));
     }
+    let experimental = experimental_flags().map(|flag| vec![flag.key()]);
+    let known: Vec<_> = flags().map(Flag::keys).chain(experimental).collect();
+    values.unknown = unknown_keys(&file, &[], &known);
     Ok(values)
+}
+
+/// The keys in the section at `path` that lead to no flag.
+fn unknown_keys(section: &Value, path: &[&str], known: &[Vec<&str>]) -> Vec<String> {
+    let below = |(key, value): (&String, &Value)| {
+        let path = [path, &[key.as_str()]].concat();
+        match known.iter().any(|keys| keys.starts_with(&path)) {
+            true => unknown_keys(value, &path, known),
+            false => vec![path.join(".")],
+        }
+    };
+    section.as_object().into_iter().flatten().flat_map(below).collect()
 }
 
 /// The value that `keys` lead to, if there is one.
@@ -88,6 +105,13 @@ mod tests {
         let typed = "\u{feff}name: abc\r\npre-vote: off\r\n---\r\n";
         let expected = [("name", "abc"), ("pre-vote", "false")];
         assert_eq!(set(typed), expected.map(|(name, value)| (name, value.to_owned())));
+    }
+
+    #[test]
+    fn keys_that_set_nothing_are_named() {
+        let text = "archive-recipient: a\nname: b\npeer-transport-security: {cert-file: c, key: d}";
+        let unknown = parse(text).expect("a configuration").unknown;
+        assert_eq!(unknown, ["archive-recipient", "peer-transport-security.key"]);
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub(super) fn remarks(
         .origins()
         .chain(idle)
         .chain(super::autopilot::remarks(settings))
+        .chain(super::archive::remark(settings))
         .chain(deprecated(settings))
         .chain(discovered(settings))
         .chain(harmful(settings)?)

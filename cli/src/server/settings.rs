@@ -25,7 +25,7 @@ pub struct Settings {
     emptied: BTreeSet<&'static str>,
     /// Path of the configuration file, if there is one.
     file: Option<String>,
-    /// Variables with etcd's prefix that belong to no flag.
+    /// Keys of that file, or else variables with etcd's prefix, that belong to no flag.
     unknown: Vec<String>,
     /// The flags of etcd 3.5 and 3.6 that were set.
     experimental: Vec<ExperimentalFlag>,
@@ -103,6 +103,7 @@ impl Settings {
                 settings.set_successor(flag, &value, SettingSource::File)?;
             }
             settings.file = Some(path.clone());
+            settings.unknown = file.unknown;
             settings.refuse_what_cannot_act()?;
             return Ok(Invocation::Serve(Box::new(settings)));
         }
@@ -207,10 +208,14 @@ impl Settings {
             text: "recognized and used environment variable",
             fields: vec![("variable-name", flag.variable().into())],
         });
-        let unknown = self.unknown.iter().map(|name| StartupLine {
+        let (text, field) = match self.file {
+            Some(_) => ("unrecognized key in the configuration file", "key"),
+            None => ("unrecognized environment variable", "environment-variable"),
+        };
+        let unknown = self.unknown.iter().map(move |name| StartupLine {
             warns: true,
-            text: "unrecognized environment variable",
-            fields: vec![("environment-variable", name.as_str().into())],
+            text,
+            fields: vec![(field, name.as_str().into())],
         });
         let host = self.host.iter().map(|host| StartupLine {
             warns: false,

@@ -2,6 +2,7 @@
 //! acknowledged write is lost.
 
 mod autopilot;
+mod autopilot_restore;
 mod beneath;
 mod compaction;
 mod corruption;

@@ -4,6 +4,7 @@ use crate::lines::{archive_url, wait_for_revision};
 use crate::put_back::{self, ctl};
 use crate::{output, utl};
 use age::secrecy::ExposeSecret;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use keel_testing::ours;
 use keel_testing::server::Server;
 use std::fs;
@@ -99,6 +100,12 @@ fn a_snapshot_is_encrypted_and_read_by_its_url() {
     }
 
     let saved = fs::read(dir.join("s.age")).expect("it was saved");
+    let lines: String = saved.chunks(48).map(|it| BASE64_STANDARD.encode(it) + "\r\n").collect();
+    let armored =
+        format!("-----BEGIN AGE ENCRYPTED FILE-----\n{lines}-----END AGE ENCRYPTED FILE-----\n");
+    fs::write(dir.join("s.pem"), armored).expect("there is room");
+    let status = |file| utl(dir, &["snapshot", "status", file, &identity]);
+    assert_eq!(status("s.pem"), status("s.age"));
     fs::write(dir.join("cut.age"), &saved[..saved.len() - 1]).expect("there is room");
     let error = crate::utl_fails(dir, &["snapshot", "status", "cut.age", &identity]);
     assert!(error.contains("cut.age is damaged"), "{error}");

@@ -140,6 +140,10 @@ fn a_snapshot_goes_through_s3() {
     stdout(with_store(UTL, &format!("snapshot restore {url} --data-dir new")));
     let hash = |what: &str| stdout(tool(UTL, dir.path(), &format!("hashkv {what}")));
     assert_eq!(hash("new"), hash("a.db"));
+    let mut bundled = with_store(UTL, &format!("snapshot status {url}"));
+    let [_, (usual, authority), ..] = store.variables();
+    bundled.env_remove(usual).env("AWS_CA_BUNDLE", authority);
+    assert_eq!(stdout(bundled), status);
     let missing = with_store(UTL, "snapshot status s3://backups/none").output();
     let error = error(&missing.expect("our own tool can be run"));
     assert!(error.contains("s3://backups/none: 404 Not Found"), "{error}");
@@ -208,6 +212,15 @@ fn credentials_that_expire_are_renewed() {
     let requests: Vec<String> = store.requests.try_iter().collect();
     let is_renewal: Vec<bool> = requests.iter().map(|it| it == "GET /credentials").collect();
     assert_eq!(is_renewal, [true, false, true, false], "{requests:?}");
+}
+
+#[test]
+fn a_missing_right_to_read_is_named() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let store = MockStore::start(|_| response("403 Forbidden", "", ""));
+    let mut tool = tool(UTL, dir.path(), "snapshot status s3://b/a.db");
+    let error = error(&tool.envs(store.variables()).output().expect("our own tool can be run"));
+    assert!(error.ends_with("reading needs the right s3:GetObject"), "{error}");
 }
 
 #[test]

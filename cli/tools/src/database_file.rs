@@ -4,14 +4,16 @@ use crate::exit::ExitError;
 use crate::{go_errors, progress};
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use keel_core::members::minor;
 use keel_core::mvcc::Chunk;
 use keel_core::state::Checkpoint;
 use keel_host::Logger;
 use keel_storage::is_stand_in_file;
 use keel_storage::offline::{map, spill};
-use keel_wire::files::bbolt::{self, Db, Trailer};
+use keel_wire::files::bbolt::{self, Backend, Db, Trailer};
 use keel_wire::files::restore::restore_database;
 use keel_wire::files::{MemorySpill, Spill};
+use keel_wire::messages::VERSION;
 use std::path::Path;
 use std::time::Duration;
 
@@ -75,6 +77,16 @@ pub fn compare_hash(
     let numbers = |hash: &Bytes| hash.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
     let line = format!("expected sha256 [{}], got [{}]", numbers(hash), numbers(&found));
     Err(ExitError::new(line))
+}
+
+/// Refuses the database of a later etcd.
+#[doc(hidden)]
+pub fn check_version(database: &[u8]) -> Result<(), ExitError> {
+    let version = Backend::open(database)?.storage_version()?;
+    match version.filter(|version| minor(version) > minor(VERSION)) {
+        Some(version) => Err(ExitError::new(format!("version {version:?} is not supported"))),
+        None => Ok(()),
+    }
 }
 
 /// Builds the state of a database. Records are spilled to an unnamed file, so that only the index

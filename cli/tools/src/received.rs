@@ -5,8 +5,9 @@ use crate::decryption::undecryptable;
 use crate::exit::ExitError;
 use crate::snapshot_location::SnapshotLocation;
 use crate::{go_errors, progress};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use keel_storage::encryption::{ENCRYPTED_MAGIC, Identities, Undecryptable, is_encrypted};
+use keel_storage::encryption::{Identities, Undecryptable, is_encrypted};
 use keel_storage::object_storage::StoredObject;
 use keel_storage::offline::{map_open, spill};
 use std::fs::File;
@@ -15,6 +16,9 @@ use std::path::Path;
 
 /// Bytes per read.
 const PIECE: usize = 1024 * 1024;
+/// What `age --armor` writes around its lines of Base64.
+const ARMOR_BEGIN: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
+const ARMOR_END: &[u8] = b"-----END AGE ENCRYPTED FILE-----";
 
 /// The snapshot at a location, decrypted; `None` if it is a file that can be read in place. The copy is in
 /// `dir`.
@@ -28,7 +32,7 @@ pub async fn receive(
         SnapshotLocation::Stdio => read_stdin(dir)?,
         SnapshotLocation::Object(object) => download(object, dir).await?,
     };
-    match is_encrypted(&received) {
+    match is_age_file(&received) {
         true => decrypt(&from.to_string(), &received, identities, dir).map(Some),
         false => Ok(Some(received)),
     }
@@ -49,9 +53,13 @@ pub fn decrypt_file(
 /// What is wrong with any other path is left to who reads it in place.
 fn open_encrypted(path: &Path) -> Option<File> {
     let mut file = path.is_file().then(|| File::open(path))?.ok()?;
-    let mut first = [0; ENCRYPTED_MAGIC.len()];
+    let mut first = [0; ARMOR_BEGIN.len()];
     file.read_exact(&mut first).ok()?;
-    is_encrypted(&first).then_some(file)
+    is_age_file(&first).then_some(file)
+}
+
+fn is_age_file(bytes: &[u8]) -> bool {
+    is_encrypted(bytes) || bytes.starts_with(ARMOR_BEGIN)
 }
 
 fn decrypt(
@@ -60,11 +68,28 @@ fn decrypt(
     identities: &Identities,
     dir: &Path,
 ) -> Result<Bytes, ExitError> {
+    let binary =
+        encrypted.strip_prefix(ARMOR_BEGIN).map(|it| unarmor(name, it, dir)).transpose()?;
+    let encrypted = binary.as_deref().unwrap_or(encrypted);
     let plain = identities.reader(encrypted).map_err(|why| undecryptable(name, why))?;
     let bar = progress::bytes(encrypted.len() as u64);
     let copied = copy(bar.wrap_read(plain), dir, |_| undecryptable(name, Undecryptable::Damaged));
     bar.finish_and_clear();
     copied
+}
+
+/// Decodes what follows the armor's first line. The decryption authenticates the result.
+fn unarmor(name: &str, text: &[u8], dir: &Path) -> Result<Bytes, ExitError> {
+    let damaged = || undecryptable(name, Undecryptable::Damaged);
+    let text = text.trim_ascii_end().strip_suffix(ARMOR_END).ok_or_else(damaged)?;
+    let (mut file, mut piece) = (spill(dir).map_err(no_room(dir))?, Vec::new());
+    for line in text.split(u8::is_ascii_whitespace) {
+        BASE64_STANDARD.decode_vec(line, &mut piece).map_err(|_| damaged())?;
+        if piece.len() >= PIECE {
+            file.append(&std::mem::take(&mut piece)).map_err(no_room(dir))?;
+        }
+    }
+    file.append(&piece).and_then(|()| file.share()).map_err(no_room(dir))
 }
 
 fn read_stdin(dir: &Path) -> Result<Bytes, ExitError> {

@@ -9,6 +9,7 @@
 //!                    heartbeat/<number>-<time>-…     empty: the line was seen to be restorable
 //!                    heartbeat/0-fork-<entry>        empty: from there on a copy has written, too
 //!                    follows/<line>                  empty: an earlier line of the same cluster
+//!   <cluster>/labels/<label>                         empty: whose cluster it is
 //! ```
 //!
 //! A **line** is a history without a gap. It begins with a checkpoint. A cluster that was restored
@@ -27,6 +28,7 @@ mod comparison;
 mod fill;
 mod fork;
 mod heartbeat;
+mod labels;
 mod ledger;
 mod manifest;
 mod merge;
@@ -44,6 +46,9 @@ mod writer;
 
 pub use fork::LineFork;
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
+pub(crate) use labels::digest;
+#[doc(hidden)]
+pub use labels::{ArchiveLabel, ArchiveOwner};
 pub use manifest::ArchiveManifest;
 pub use merge::RunMerge;
 pub use names::{

@@ -1,6 +1,6 @@
 //! The inputs, outputs and transitions of the machine.
 
-use super::{AskedPeer, StartStage};
+use super::{AskedPeer, Backup, BackupListing, StartStage};
 use crate::autopilot::{MemberStage, Survey};
 use crate::members::{Cluster, Member};
 use crate::types::{NodeId, Term};
@@ -21,7 +21,7 @@ pub enum StartAction {
     Ask,
     /// Take the ids of a new cluster from the flags, or those of an existing one from a peer, as etcd does.
     Enroll,
-    /// Find out whether the archive holds anything.
+    /// List the archive, and the source to restore.
     CheckArchive,
     /// Get a state, without changing the member's files.
     Fetch(StateSource),
@@ -52,8 +52,8 @@ pub enum StartAction {
 pub enum StateSource {
     /// A new, empty cluster.
     Bootstrap { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member> },
-    /// A new cluster with the newest state of the archive.
-    Restore { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member> },
+    /// A new cluster with the state of a backup.
+    Restore { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member>, backup: Backup },
     /// A new cluster of this member alone, with its whole log: all of that may have been acknowledged.
     Recover { id: NodeId, cluster: u64 },
     /// Any committed state of one peer, for a member that has never run.
@@ -102,8 +102,8 @@ pub enum StartEvent {
     Surveyed { survey: Survey, has_listened: bool },
     /// The member's id, and its entry in a peer's list.
     Enrolled(NodeId, Option<Member>),
-    /// Whether the archive holds anything.
-    Archive(bool),
+    /// What the backups hold.
+    Archive(BackupListing),
 }
 
 /// What the names in a directory tell.
@@ -157,7 +157,7 @@ pub const TRANSITIONS: [(StartPhase, &[&str]); 8] = [
     (StartPhase::Resuming, &["discard", "record", "unquarantine", "settle", "inspect"]),
     (StartPhase::Probing, &["announce", "ask", "wait", "enroll"]),
     (StartPhase::Repairing, &["announce", "ask", "wait", "repair", "quarantine", "install", "settle", "read"]),
-    (StartPhase::Vetting, &["ask"]),
+    (StartPhase::Vetting, &["ask", "announce", "wait"]),
     (StartPhase::Vacant, &[
         "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join", "repair",
         "install", "settle", "read",

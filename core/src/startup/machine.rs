@@ -7,12 +7,14 @@ use super::StartAction::{
 use super::StartPhase::{
     Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
 };
+use super::restore::manual_restore_wait;
 use super::{
-    AskedPeer, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past, StartAction,
-    StartEvent, StartPhase, StartRefusal, StartStage, StateSource, TRANSITIONS, Vacancy,
+    AskedPeer, BackupListing, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past,
+    RestorePolicy, StartAction, StartEvent, StartPhase, StartRefusal, StartStage, StateSource,
+    TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Founding, MemberStage, Origin, Report, Survey, admission, best_survivor,
+    self, Admission, Founding, MemberStage, Report, Survey, admission, best_survivor,
     wait_for_leader,
 };
 use crate::rng::Rng;
@@ -42,8 +44,7 @@ pub struct StartFlags {
     pub may_repair: bool,
     /// `--autopilot-found-alone`.
     pub may_bootstrap_alone: bool,
-    /// `--autopilot-restore`.
-    pub may_restore: bool,
+    pub restore: RestorePolicy,
 }
 
 /// One start of a member.
@@ -110,7 +111,7 @@ impl StartMachine {
                 Past::New => self.enter(Opening, [Read]),
                 Past::Wiped | Past::Unknown(_) => self.repair_or(StartRefusal::Wiped(id)),
             },
-            StartEvent::Archive(holds_data) => self.bootstrap(holds_data),
+            StartEvent::Archive(listing) => self.bootstrap(listing),
         }
         let action = self.plan.pop_front().expect("each plan ends with a question or a verdict");
         self.track(&action);
@@ -227,6 +228,9 @@ impl StartMachine {
         } else if let Some(original) = survey.original() {
             self.warn("this data directory is a copy of another member's", "original", original);
             self.retire();
+        } else if let Some(reason) = manual_restore_wait(survey) {
+            self.plan.push_back(Announce(Some(survey.own().stage.clone())));
+            self.wait(reason);
         } else if !self.has_consent {
             self.run();
         } else if best_survivor(survey) == Some(&survey.me) {
@@ -315,19 +319,19 @@ impl StartMachine {
         }
     }
 
-    fn bootstrap(&mut self, is_archived: bool) {
+    fn bootstrap(&mut self, listing: BackupListing) {
         let agreement = self.agreement.take().expect("the archive is checked after an agreement");
-        let origin = match agreement.origin(is_archived, self.flags.may_restore) {
-            Ok(origin) => origin,
+        let backup = match self.flags.restore.choose(&agreement, listing) {
+            Ok(backup) => backup,
             Err(wait) => return self.wait(wait),
         };
-        if self.flags.may_restore && origin == Origin::Empty {
+        if self.flags.restore.may_restore && backup.is_none() {
             self.plan.push_back(Warn("the archive is empty: there is nothing to restore", None));
         }
         let (id, cluster, members) = (self.vacancy().id, self.draw_id().0, agreement.members);
-        self.fill(match origin {
-            Origin::Empty => StateSource::Bootstrap { id, cluster, members },
-            Origin::Archive => StateSource::Restore { id, cluster, members },
+        self.fill(match backup {
+            None => StateSource::Bootstrap { id, cluster, members },
+            Some(backup) => StateSource::Restore { id, cluster, members, backup },
         });
     }
 

@@ -15,6 +15,7 @@
 mod action;
 mod evidence;
 mod machine;
+mod restore;
 mod stage;
 #[cfg(test)]
 mod tests;
@@ -26,4 +27,8 @@ pub use action::{
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
 pub(crate) use evidence::{Evidence, Past};
 pub use machine::{StartFlags, StartMachine, removal_warning};
+pub use restore::{
+    ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
+    RestoreRequest,
+};
 pub use stage::{StartStage, Vacancy};

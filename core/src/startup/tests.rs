@@ -78,6 +78,7 @@ fn survey(members: &str) -> Survey {
                 id,
                 leader,
                 cluster: cluster(words, 3),
+                last: (Term(2), Index(4)),
                 ..Running::default()
             }),
         };
@@ -119,7 +120,14 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
         }
         (StartAction::Ask, _) => StartEvent::Reports(reports(words)),
         (StartAction::Enroll, _) => StartEvent::Enrolled(ME, cluster(words, 3).members.remove(&ME)),
-        (StartAction::CheckArchive, _) => StartEvent::Archive(words == "data"),
+        (StartAction::CheckArchive, _) => {
+            let cluster = ArchivedCluster {
+                span: Some(ArchivedSpan::default()),
+                ..ArchivedCluster::default()
+            };
+            let own = Vec::from_iter((words == "data").then_some(cluster));
+            StartEvent::Archive(BackupListing { own, source: Ok(None) })
+        }
         _ => panic!("{action:?} finds nothing"),
     }
 }
@@ -135,7 +143,10 @@ fn check(table: &str) {
             has_peers: !has(flags, "lone"),
             may_repair: has(flags, "repair"),
             may_bootstrap_alone: false,
-            may_restore: has(flags, "restore"),
+            restore: RestorePolicy {
+                may_restore: has(flags, "restore"),
+                ..RestorePolicy::default()
+            },
         };
         let (mut machine, mut event) = (StartMachine::new(flags, 1), StartEvent::Done);
         for step in steps.split(',').map(|step| step.trim().trim_end_matches(')')) {

@@ -119,7 +119,10 @@ impl ArchiveStore {
     ///
     /// The store's error.
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Failure> {
-        let fail = |error| self.failure("read", name, &error);
+        let fail = |error| {
+            let hint = object_storage::missing_read_right(&self.url, &error);
+            Failure::new(format!("{}{hint}", self.failure("read", name, &error)))
+        };
         match self.store.get_opts(&self.path(name), GetOptions::default()).await {
             Err(Error::NotFound { .. }) => Ok(None),
             found => found.map_err(fail)?.bytes().await.map(Some).map_err(fail),

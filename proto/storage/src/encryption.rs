@@ -72,14 +72,16 @@ impl ArchiveStore {
 pub struct Recipients(Arc<[Box<dyn Recipient + Send + Sync>]>);
 
 impl Recipients {
-    /// Parses a list with commas. An item is a public key, or the path of a file with one on each line.
+    /// Parses a list with commas or lines. An item is a public key, or the path of a file with one on each line.
     ///
     /// # Errors
     ///
     /// What is wrong with an item, without any secret key that it holds.
     pub fn parse(list: &str) -> Result<Recipients, Failure> {
         let mut keys = Vec::new();
-        let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let lines = list.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let items =
+            lines.flat_map(|line| line.split(',')).map(str::trim).filter(|item| !item.is_empty());
         for (nth, item) in items.enumerate() {
             if looks_like_key(item) && !Path::new(item).exists() {
                 let refuse = |why| Failure::new(format!("key {} {why}", nth + 1));
@@ -342,6 +344,8 @@ mod tests {
     async fn each_recipient_decrypts_and_a_wrong_key_is_no_damage() {
         let [one, two, other] = [(); 3].map(|()| pair());
         let recipients = Recipients::parse(&format!("{}, {},", one.0, two.0)).expect("two keys");
+        let lines = Recipients::parse(&format!("# ours, theirs\n{}\r\n{}\n", one.0, two.0));
+        assert_eq!(lines.expect("two keys").0.len(), 2);
         let plain = vec![7; 70_000];
         let mut stream = recipients.stream().expect("it begins");
         let mut pieces: Vec<_> =

@@ -6,15 +6,12 @@ use super::new_member::NewMember;
 use super::source::Source;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use keel_core::members::minor;
 use keel_core::state::Checkpoint;
 use keel_storage::offline::NewDataDir;
-use keel_tools::database_file::{ObservedSpill, compare_hash};
+use keel_tools::database_file::{ObservedSpill, check_version, compare_hash};
 use keel_tools::exit::ExitError;
 use keel_tools::snapshot_location::SnapshotLocation;
-use keel_wire::files::bbolt::Backend;
 use keel_wire::files::restore::restore_database;
-use keel_wire::messages::VERSION;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
@@ -68,11 +65,7 @@ async fn state(
     dir: &mut NewDataDir,
     snapshot: &[u8],
 ) -> Result<Checkpoint, ExitError> {
-    let backend = Backend::open(snapshot)?;
-    let version = backend.storage_version()?;
-    if let Some(version) = version.filter(|version| minor(version) > minor(VERSION)) {
-        return Err(ExitError::new(format!("version {version:?} is not supported")));
-    }
+    check_version(snapshot)?;
     let spill = Box::new(dir.state_spill(member.files()));
     let mut spill = ObservedSpill::new(spill, snapshot.len());
     let state = restore_database(member.cluster.id, snapshot, member.raise, &mut spill).await?;

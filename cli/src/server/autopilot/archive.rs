@@ -1,166 +1,230 @@
-//! Reads the archive for a member that is about to found a cluster.
-//!
-//! Each founding, restore and recovery draws a cluster id, so an archive may hold several clusters, one after
-//! the other. The one with the newest moment counts.
+//! Lists and reads archives and snapshots for a member that is about to bootstrap a cluster. It never writes there.
 
+use super::source::RestoreSource;
 use crate::server::settings::Settings;
-use keel_core::archive::cluster_folder;
+use keel_core::archive::ArchiveLine;
+use keel_core::startup::{ArchivedCluster, Backup, BackupPlace};
 use keel_core::state::Checkpoint;
 use keel_host::{BoxedTask, Logger};
-use keel_server::config::ArchiveReader;
+use keel_server::config::Backups;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
+use keel_storage::offline::spill;
 use keel_tools::archive::catalog::Catalog;
 use keel_tools::archive::moment::{Moment, shown};
 use keel_tools::archive::recover::Recovery;
 use keel_tools::connection::public_servers;
+use keel_tools::database_file;
 use keel_tools::exit::ExitError;
-use std::path::PathBuf;
+use keel_tools::received::receive;
+use keel_tools::snapshot_location::SnapshotLocation;
+use keel_wire::files::restore::restore_database;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, thread};
 use tokio::sync::oneshot;
 
-/// The archive at `--archive-url`.
+/// How long to wait for a process that writes the snapshot.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What is at `--archive-url` and `--autopilot-restore-from`.
 #[derive(Clone)]
-pub(super) struct StoredArchive {
+pub(super) struct StoredBackups {
+    /// Empty if there is no archive.
     url: String,
+    pub(super) source: Option<RestoreSource>,
     identities: Identities,
     /// Takes temporary files: a container may have no other place to write.
     data_dir: PathBuf,
     logger: Logger,
 }
 
-impl fmt::Debug for StoredArchive {
+impl fmt::Debug for StoredBackups {
     /// Without the URL and the keys, which may be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoredArchive").finish_non_exhaustive()
+        f.debug_struct("StoredBackups").finish_non_exhaustive()
     }
 }
 
-impl ArchiveReader for StoredArchive {
-    fn holds_data(&self) -> BoxedTask<Result<bool, String>> {
-        self.on_a_thread(async |archive| Ok(!archive.clusters().await?.is_empty()))
+impl Backups for StoredBackups {
+    fn list(&self, place: BackupPlace) -> BoxedTask<Result<Option<Vec<ArchivedCluster>>, String>> {
+        self.on_a_thread(async move |backups| match place {
+            BackupPlace::Own if backups.url.is_empty() => Ok(None),
+            BackupPlace::Own => backups.clusters(&backups.url).await.map(Some),
+            BackupPlace::Source => backups.list_source().await,
+        })
     }
 
-    fn newest_state(&self) -> BoxedTask<Result<Arc<Checkpoint>, String>> {
-        self.on_a_thread(StoredArchive::recover)
+    fn read(&self, backup: Backup) -> BoxedTask<Result<Arc<Checkpoint>, String>> {
+        self.on_a_thread(async move |backups| match (backup.place, backup.cluster) {
+            (BackupPlace::Own, Some(cluster)) => {
+                backups.read_archive(&backups.url, cluster, None, Moment::Newest).await
+            }
+            (BackupPlace::Source, Some(cluster)) => {
+                let source = backups.source();
+                backups.read_archive(&source.url, cluster, source.line, source.moment()).await
+            }
+            (_, None) => backups.read_snapshot().await,
+        })
     }
 }
 
-impl StoredArchive {
-    /// `None` if there is no archive.
+impl StoredBackups {
+    /// `None` if the flags name neither.
     pub(super) fn of(
         settings: &Settings,
         logger: &Logger,
-    ) -> Result<Option<StoredArchive>, ExitError> {
+    ) -> Result<Option<StoredBackups>, ExitError> {
         let url = settings.text(flag!("archive-url")).to_owned();
-        if url.is_empty() {
+        let source = RestoreSource::parse(settings.text(flag!("autopilot-restore-from")))
+            .map_err(|why| ExitError::new(format!("--autopilot-restore-from: {why}")))?;
+        if url.is_empty() && source.is_none() {
             return Ok(None);
         }
-        let files = settings.text(flag!("archive-identity")).split(',');
+        let files = settings.text(flag!("archive-identity")).split([',', '\n']);
         let files: Vec<PathBuf> = files.map(|file| file.trim().into()).collect();
         let identities = Identities::read(&files)
             .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?;
         let (data_dir, logger) = (settings.data_dir(), logger.clone());
-        Ok(Some(StoredArchive { url, identities, data_dir, logger }))
+        Ok(Some(StoredBackups { url, source, identities, data_dir, logger }))
+    }
+
+    fn source(&self) -> &RestoreSource {
+        self.source.as_ref().expect("only a source that was named is asked for")
     }
 
     /// Object stores need tokio, and a replay would keep the member from answering its peers.
     fn on_a_thread<T: Send + 'static>(
         &self,
-        work: impl AsyncFnOnce(&StoredArchive) -> Result<T, ExitError> + Send + 'static,
+        work: impl AsyncFnOnce(&StoredBackups) -> Result<T, ExitError> + Send + 'static,
     ) -> BoxedTask<Result<T, String>> {
-        let (archive, (sender, result)) = (self.clone(), oneshot::channel());
-        let run = move || keel_process::executor()?.block_on(work(&archive));
+        let (backups, (sender, result)) = (self.clone(), oneshot::channel());
+        let run = move || keel_process::executor()?.block_on(work(&backups));
         // The member may have stopped waiting.
         let body = move || drop(sender.send(run()));
         let thread = thread::Builder::new().name(String::from("keel-restore")).spawn(body);
         Box::pin(async move {
             thread.map_err(|error| format!("cannot start a thread: {error}"))?;
-            let result = result.await.map_err(|_| "the thread that reads the archive has ended")?;
-            // The texts are written for etcdutl.
-            result.map_err(|error| error.line.replace("by --identity", "by --archive-identity"))
+            let result = result.await.map_err(|_| "the thread that reads the backup has ended")?;
+            result.map_err(|error| with_server_flags(&error.line))
         })
     }
 
-    async fn recover(&self) -> Result<Arc<Checkpoint>, ExitError> {
-        let catalog = self.newest_cluster().await?;
+    async fn list_source(&self) -> Result<Option<Vec<ArchivedCluster>>, ExitError> {
+        let source @ RestoreSource { url, .. } = self.source();
+        let is_snapshot = match SnapshotLocation::parse(url) {
+            Ok(SnapshotLocation::File(path)) => Path::new(&path).is_file(),
+            Ok(SnapshotLocation::Object(object)) => object.download().await.is_ok(),
+            Ok(SnapshotLocation::Stdio) | Err(_) => false,
+        };
+        let clusters = if is_snapshot { Vec::new() } else { self.clusters(url).await? };
+        if clusters.is_empty() && source.needs_archive() {
+            let line =
+                format!("{url} holds no archive, and a snapshot takes no option but attempt");
+            return Err(ExitError::new(line));
+        }
+        // If it is neither, reading it as a snapshot tells why.
+        Ok(Some(clusters).filter(|clusters| !clusters.is_empty()))
+    }
+
+    async fn clusters(&self, url: &str) -> Result<Vec<ArchivedCluster>, ExitError> {
+        let mut clusters = Vec::new();
+        for catalog in Catalog::all_in(&self.store(url)?).await? {
+            clusters.push(catalog.summary().await?);
+        }
+        Ok(clusters)
+    }
+
+    async fn read_archive(
+        &self,
+        url: &str,
+        cluster: u64,
+        line: Option<ArchiveLine>,
+        moment: Moment,
+    ) -> Result<Arc<Checkpoint>, ExitError> {
+        let catalog = Catalog { store: self.store(url)?, cluster };
         let mut recovery = Recovery::new(&catalog, &self.logger, &self.data_dir)?;
-        let found = recovery.recover(Moment::Newest).await?;
+        recovery.line = line;
+        let found = recovery.recover(moment).await?;
         let state = found.replay.state();
         let fields = [
-            ("archived-cluster-id", format!("{:x}", catalog.cluster).into()),
+            ("url", catalog.store.to_string().into()),
+            ("archived-cluster-id", format!("{cluster:x}").into()),
             ("time", shown(found.time).into()),
             ("revision", state.kv.revision().into()),
         ];
-        self.logger.info("read the newest moment of the archive", &fields);
+        self.logger.warn("all members are empty; restoring an archive", &fields);
         Ok(state)
     }
 
-    async fn newest_cluster(&self) -> Result<Catalog, ExitError> {
-        let mut restorable = Vec::new();
-        for catalog in self.clusters().await? {
-            restorable.extend(newest_moment(&catalog).await?.map(|time| (time, catalog)));
-        }
-        let newest = restorable.into_iter().max_by_key(|(time, _)| *time);
-        newest.map(|(_, catalog)| catalog).ok_or_else(|| {
-            ExitError::new("the archive has no whole checkpoint: see `etcdutl archive status`")
-        })
+    async fn read_snapshot(&self) -> Result<Arc<Checkpoint>, ExitError> {
+        let from = SnapshotLocation::parse(&self.source().url)?;
+        let path = PathBuf::from(from.to_string());
+        let (database, hash) = match receive(&from, &self.identities, &self.data_dir).await? {
+            Some(received) => database_file::split_hash(received),
+            None if path.is_dir() => {
+                let line = format!("{from} holds no archive: name one, or the file of a snapshot");
+                return Err(ExitError::new(line));
+            }
+            None => database_file::open(&path, PATIENCE)?,
+        };
+        let hash = hash.ok_or_else(|| {
+            ExitError::new(format!(
+                "{from} is cut short or no snapshot: name a file from `etcdctl snapshot save` or \
+                 `etcdutl snapshot salvage`"
+            ))
+        })?;
+        database_file::check_hash(&self.logger, &database, &hash)
+            .map_err(|_| ExitError::new(format!("{from} is damaged: name another snapshot")))?;
+        database_file::check_version(&database)?;
+        let mut spill = spill(&self.data_dir)?;
+        let state = restore_database(0, &database, 0, &mut *spill).await?.checkpoint();
+        let fields = [("path", from.to_string().into()), ("revision", state.kv.revision().into())];
+        self.logger.warn("all members are empty; restoring a snapshot", &fields);
+        Ok(Arc::new(state))
     }
 
-    /// Opens the store anew, since its connections belong to one executor.
-    async fn clusters(&self) -> Result<Vec<Catalog>, ExitError> {
-        let store = ArchiveStore::open(&self.url, &public_servers())?;
-        let store = store.with_identities(self.identities.clone());
-        let names = store.folders("").await?;
-        let catalogs = names.iter().filter_map(|name| {
-            let cluster = u64::from_str_radix(name, 16).ok()?;
-            let is_its_folder = cluster_folder(cluster).trim_end_matches('/') == name;
-            is_its_folder.then(|| Catalog { store: store.clone(), cluster })
-        });
-        Ok(catalogs.collect())
+    /// Opens a store anew, since its connections belong to one executor.
+    fn store(&self, url: &str) -> Result<ArchiveStore, ExitError> {
+        Ok(ArchiveStore::open(url, &public_servers())?.with_identities(self.identities.clone()))
     }
 }
 
-/// The time of a cluster's newest moment, by the names of its objects; `None` if it has no whole checkpoint.
-async fn newest_moment(catalog: &Catalog) -> Result<Option<u64>, ExitError> {
-    for line in catalog.lines().await?.into_iter().rev() {
-        for folder in catalog.checkpoints(line).await?.iter().rev() {
-            if catalog.contents(line, folder).await?.whole {
-                let runs = catalog.runs(line, folder.index, None).await?;
-                return Ok(Some(
-                    runs.iter().map(|(run, _)| run.latest).fold(folder.time, u64::max),
-                ));
-            }
-        }
+/// The readers' errors are written for etcdutl.
+fn with_server_flags(line: &str) -> String {
+    let line = line.replace("by --identity", "by --archive-identity");
+    match [" --at", " --line", " --revision"].iter().any(|flag| line.contains(flag)) {
+        true => line + " (as an option: --autopilot-restore-from='URL?OPTION=VALUE')",
+        false => line,
     }
-    Ok(None)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_lite::future::block_on;
+    use keel_core::archive::cluster_folder;
     use std::fs;
 
-    fn at(url: String) -> StoredArchive {
-        let (identities, data_dir) = Default::default();
-        StoredArchive { url, identities, data_dir, logger: Logger::silent() }
+    fn count(archive: &Path) -> Result<usize, String> {
+        let (source, identities, data_dir) = Default::default();
+        let url = format!("file://{}", archive.display());
+        let backups = StoredBackups { url, source, identities, data_dir, logger: Logger::silent() };
+        block_on(backups.list(BackupPlace::Own)).map(|all| all.expect("it is an archive").len())
     }
 
     #[test]
     fn only_the_folder_of_a_cluster_is_data() {
         let dir = tempfile::tempdir().expect("there is room");
-        let archive = at(format!("file://{}/archive", dir.path().display()));
-        assert_eq!(block_on(archive.holds_data()), Ok(false), "nobody has created it yet");
-        for (folder, is_data) in [(String::from("lost+found"), false), (cluster_folder(7), true)] {
-            let folder = dir.path().join("archive").join(folder);
+        let archive = dir.path().join("archive");
+        assert_eq!(count(&archive), Ok(0), "nobody has created it yet");
+        for (folder, clusters) in [(String::from("lost+found"), 0), (cluster_folder(7), 1)] {
+            let folder = archive.join(folder);
             fs::create_dir_all(&folder).expect("there is room");
             fs::write(folder.join("object"), "").expect("there is room");
-            assert_eq!(block_on(archive.holds_data()), Ok(is_data), "{folder:?}");
+            assert_eq!(count(&archive), Ok(clusters), "{folder:?}");
         }
-        let error = block_on(archive.newest_state()).expect_err("there is no state");
-        assert!(error.contains("no whole checkpoint"), "{error}");
     }
 
     #[test]
@@ -168,7 +232,6 @@ mod tests {
         let dir = tempfile::tempdir().expect("there is room");
         let path = dir.path().join("loop");
         std::os::unix::fs::symlink(&path, &path).expect("there is room");
-        let listed = block_on(at(format!("file://{}/a", path.display())).holds_data());
-        assert!(listed.is_err(), "{listed:?}");
+        count(&path.join("a")).expect_err("it has no end");
     }
 }

@@ -461,12 +461,17 @@ const AUTOPILOT: &[Flag] = &[
     switch(
         "autopilot-restore",
         "false",
-        "Lets members that are all empty restore the newest moment of --archive-url.",
+        "Lets members that are all empty restore the newest moment of their deployment at --archive-url.",
+    ),
+    text(
+        "autopilot-restore-from",
+        "",
+        "Snapshot or archive that members restore once, when all are empty: a path or URL, then options such as ?deployment=NAME&at=TIME.",
     ),
     text(
         "archive-identity",
         "",
-        "Files with the secret keys of age with which --autopilot-restore reads the archive, separated by commas.",
+        "Files with the secret keys of age with which the autopilot reads an archive or a snapshot, separated by commas.",
     ),
 ];
 

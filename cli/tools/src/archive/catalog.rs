@@ -6,11 +6,12 @@ use crate::exit::ExitError;
 use clap::Args;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat, LineFork, RunName,
-    cluster_folder,
+    ArchiveLabel, ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat,
+    LineFork, RunName, cluster_folder,
 };
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The id of a cluster.
@@ -88,14 +89,8 @@ impl Catalog {
     /// The archives of all clusters at a URL, or of the one that is asked for.
     pub async fn all(args: &ArchiveArgs) -> Result<Vec<Catalog>, ExitError> {
         let store = ArchiveStore::open(&args.url, &public_servers())?;
-        let names = store.folders("").await?;
-        let ids = names.iter().filter_map(|name| {
-            let id = u64::from_str_radix(name, 16).ok()?;
-            (cluster_folder(id).trim_end_matches('/') == name).then_some(id)
-        });
-        let wanted = ids.filter(|id| args.cluster.is_none_or(|cluster| cluster == ClusterId(*id)));
-        let found: Vec<_> =
-            wanted.map(|cluster| Catalog { store: store.clone(), cluster }).collect();
+        let mut found = Catalog::all_in(&store).await?;
+        found.retain(|it| args.cluster.is_none_or(|cluster| cluster == ClusterId(it.cluster)));
         match (found.is_empty(), args.cluster) {
             (false, _) => Ok(found),
             (true, Some(ClusterId(cluster))) => {
@@ -105,6 +100,17 @@ impl Catalog {
                 "{store} holds no archive: name the URL that the servers have as --archive-url"
             ))),
         }
+    }
+
+    /// The archives in a store, which may have none.
+    #[doc(hidden)]
+    pub async fn all_in(store: &ArchiveStore) -> Result<Vec<Catalog>, ExitError> {
+        let names = store.folders("").await?;
+        let ids = names.iter().filter_map(|name| {
+            let id = u64::from_str_radix(name, 16).ok()?;
+            (cluster_folder(id).trim_end_matches('/') == name).then_some(id)
+        });
+        Ok(ids.map(|cluster| Catalog { store: store.clone(), cluster }).collect())
     }
 
     /// The archive of the only cluster at a URL, or of the one that is asked for.
@@ -125,6 +131,13 @@ impl Catalog {
     #[must_use]
     pub fn with_identities(self, identities: &Identities) -> Catalog {
         Catalog { store: self.store.with_identities(identities.clone()), ..self }
+    }
+
+    /// What it says about its cluster.
+    #[doc(hidden)]
+    pub async fn labels(&self) -> Result<BTreeSet<ArchiveLabel>, ExitError> {
+        let folder = ArchiveLabel::folder(self.cluster);
+        Ok(ArchiveLabel::all(&self.store.objects(&folder, "", "").await?))
     }
 
     /// Its lines, oldest first.

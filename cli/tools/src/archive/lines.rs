@@ -7,7 +7,10 @@ use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with};
+use keel_core::archive::{
+    ArchiveLabel, ArchiveLine, CheckpointFolder, RunMark, encode_run, run_with,
+};
+use keel_core::startup::{ArchivedCluster, ArchivedSpan};
 use keel_host::Logger;
 use std::cmp::Reverse;
 use std::slice;
@@ -32,6 +35,8 @@ struct LineSpan {
     first: Option<CheckpointFolder>,
     /// The time of its newest entry, checkpoint or heartbeat.
     end: u64,
+    /// The revision of its newest checkpoint.
+    revision: i64,
     /// Its newest command.
     mark: Option<RunMark>,
     /// The lines that a member has seen to be of the same cluster.
@@ -174,6 +179,25 @@ impl LineSpan {
 }
 
 impl Catalog {
+    /// Whose archive it is, and from when to when.
+    #[doc(hidden)]
+    pub async fn summary(&self) -> Result<ArchivedCluster, ExitError> {
+        let labels = self.labels().await?;
+        let here = ArchiveLabel::of_url(&self.store.to_string());
+        let is_copy = !labels.is_empty() && !labels.contains(&here);
+        let lines = stream::iter(self.lines().await?).map(|line| self.span(line));
+        let mut lines: Vec<_> = lines.buffered(LINES_AHEAD).try_collect().await?;
+        // A line that has lost its checkpoints counts, or an older cluster would be restored in its place.
+        lines.retain(|it| it.first.is_some() || it.has_heartbeat);
+        let span = lines.first().map(|oldest| ArchivedSpan {
+            begin: oldest.line.begun,
+            end: lines.iter().map(|it| it.end).fold(0, u64::max),
+            first_revision: oldest.first.map_or(0, |it| it.revision),
+            last_revision: lines.iter().map(|it| it.revision).fold(0, i64::max),
+        });
+        Ok(ArchivedCluster { id: self.cluster, labels, is_copy, span })
+    }
+
     async fn span(&self, line: ArchiveLine) -> Result<LineSpan, ExitError> {
         let folders = self.checkpoints(line).await?;
         let mut first = None;
@@ -191,7 +215,16 @@ impl Catalog {
         let end = heartbeat.map_or(end, |newest| end.max(newest.time));
         let links = self.store.objects(&line.follows_folder(self.cluster), "", "").await?;
         let follows = ArchiveLine::all(links.iter().map(|(name, _)| name));
-        Ok(LineSpan { line, first, end, mark, follows, has_heartbeat: heartbeat.is_some() })
+        let revision = folders.last().map_or(0, |it| it.revision);
+        Ok(LineSpan {
+            line,
+            first,
+            end,
+            revision,
+            mark,
+            follows,
+            has_heartbeat: heartbeat.is_some(),
+        })
     }
 
     /// Whether the log of a line has a command.

@@ -6,6 +6,7 @@
 //! ```
 
 mod age;
+mod claim;
 mod log;
 mod segments;
 mod thread;

@@ -1,16 +1,20 @@
 //! The thread that writes an archive: it carries out the planner's tasks, one after the other.
 
 use super::age::SharedAge;
+use super::claim::claim;
 use super::log::{ArchiveLog, RequestKind};
 use super::segments::SegmentDir;
 use crate::clock::SystemClock;
 use crate::clock::executor;
-use keel_core::archive::{ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult};
-use keel_core::{Index, NodeId, Order, Reply};
+use keel_core::archive::{
+    ArchiveLabel, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
+};
+use keel_core::{Index, Instant, NodeId, Order, Reply};
 use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
 use keel_wire::files::bbolt::{Contents, Export, check_names, export};
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
@@ -20,6 +24,8 @@ const NICENESS: i32 = 10;
 const TURN_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a request to the store, and of each page of a listing.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the labels are checked: a bucket may expire objects by age.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(600);
 /// Versions that are hashed at once.
 const HASH_STEP: usize = 1 << 12;
 
@@ -60,6 +66,8 @@ struct ArchiveThread {
     clock: SystemClock,
     log: ArchiveLog,
     age: SharedAge,
+    /// The labels of the last claim, and when the next one is due; `None` until one has succeeded.
+    claimed: Option<(BTreeSet<ArchiveLabel>, Instant)>,
 }
 
 impl ArchiveThread {
@@ -77,7 +85,17 @@ impl ArchiveThread {
         let age = SharedAge::new(clock.clone());
         let watched = age.clone();
         parts.metrics.watch_archive_age(move || watched.get());
-        ArchiveThread { store, parts, planner, segments, snapshot: None, clock, log, age }
+        ArchiveThread {
+            store,
+            parts,
+            planner,
+            segments,
+            snapshot: None,
+            clock,
+            log,
+            age,
+            claimed: None,
+        }
     }
 
     /// Writes until the member stops, and then what is missing.
@@ -133,6 +151,10 @@ impl ArchiveThread {
     }
 
     async fn carry_out(&mut self, task: ArchiveTask) {
+        let writes = matches!(task, ArchiveTask::Put { .. } | ArchiveTask::Delete { .. });
+        if writes && !self.may_write().await {
+            return self.planner.done(self.clock.now(), TaskResult::Failed);
+        }
         let result = match task {
             ArchiveTask::ReadLog => {
                 let view = self.parts.handle.latest();
@@ -186,6 +208,20 @@ impl ArchiveThread {
             }
         };
         self.planner.done(self.clock.now(), result);
+    }
+
+    /// Nothing is written before the first claim. A later one that fails does not hold up the log.
+    async fn may_write(&mut self) -> bool {
+        let (mut labels, now) = (self.parts.labels(), self.clock.now());
+        labels.insert(ArchiveLabel::of_url(&self.store.to_string()));
+        if self.claimed.as_ref().is_none_or(|(claimed, due)| *claimed != labels || now >= *due) {
+            let result = self.in_time(claim(&self.store, self.parts.cluster, &labels)).await;
+            let result = result.map_err(|why| self.failed(RequestKind::Write, &why.to_string()));
+            if result.is_ok() || self.claimed.is_some() {
+                self.claimed = Some((labels, now.after(CLAIM_INTERVAL)));
+            }
+        }
+        self.claimed.is_some()
     }
 
     /// Lists objects up to their end, or until the rest can wait for another task.
@@ -258,6 +294,10 @@ impl ArchiveThread {
             bytes: file.total_len(),
         };
         self.snapshot = Some(file);
+        // The checkpoint may make up for a loss, which has taken the labels, too.
+        if let Some((_, due)) = &mut self.claimed {
+            *due = self.clock.now();
+        }
         TaskResult::Snapshot(info)
     }
 }

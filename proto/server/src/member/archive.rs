@@ -1,12 +1,14 @@
 //! The archive's place in the server: whose turn it is to write, what the log keeps for it, and its end.
 
-use super::config::{Config, QUOTA_DEFAULT};
+use super::config::{AutopilotConfig, Config, QUOTA_DEFAULT};
 use crate::{Handle, Metrics};
+use keel_core::archive::{ArchiveLabel, ArchiveOwner};
 use keel_core::command::{AlarmAction, Command};
 use keel_core::{Index, NodeId, Status, Ticket};
 use keel_host::{Failure, Logger, Stop, Time};
 use keel_wire::messages::convert::propose;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,6 +52,13 @@ pub struct ArchiveParts {
 }
 
 impl ArchiveParts {
+    /// What the archive must say about the cluster as it is now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn labels(&self) -> BTreeSet<ArchiveLabel> {
+        self.turn.0.owner.labels(&self.handle.latest().cluster)
+    }
+
     /// Commits a command that changes nothing: a request for the alarms. Returns whether it was applied.
     pub async fn commit_nothing(&self) -> bool {
         let command = Command::Alarm { action: AlarmAction::Get, member: NodeId::NONE, kind: None };
@@ -68,6 +77,7 @@ pub struct ArchiveTurn(Arc<SharedTurn>);
 
 #[derive(Debug, Default)]
 struct SharedTurn {
+    owner: ArchiveOwner,
     writes: AtomicBool,
     needed_after: AtomicU64,
 }
@@ -126,7 +136,9 @@ pub(super) fn start_archive(
     metrics: &Metrics,
 ) -> Result<Option<(ArchiveTurn, ArchiveEnd)>, Failure> {
     let Some(writer) = &config.archive else { return Ok(None) };
-    let (turn, finish, finished) = (ArchiveTurn::default(), Stop::new(), Stop::new());
+    let owner = config.autopilot.as_ref().map(AutopilotConfig::archive_owner).unwrap_or_default();
+    let turn = ArchiveTurn(Arc::new(SharedTurn { owner, ..SharedTurn::default() }));
+    let (finish, finished) = (Stop::new(), Stop::new());
     writer.start(ArchiveParts {
         handle: handle.clone(),
         turn: turn.clone(),

@@ -2,6 +2,8 @@
 
 use super::Traffic;
 use super::archive::ArchiveWriter;
+#[doc(hidden)]
+pub use super::autopilot::backups::Backups;
 pub use super::autopilot::config::{ArchiveReader, AutopilotConfig};
 pub use super::autopilot::root_password::RootPassword;
 pub use super::way_back::{EtcdVersion, WayBackSetting};

@@ -4,7 +4,7 @@ use super::http::StoreConnector;
 use super::url::Provider;
 use super::{reason, variables};
 use keel_host::Failure;
-use keel_host::tls::Connector;
+use keel_host::tls::{AllowedNames, ClientTls, Connector, Suites, Trust};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -18,7 +18,8 @@ pub(super) fn open_bucket(
     tls: &Connector,
     more: &[(&str, &str)],
 ) -> Result<Arc<dyn ObjectStore>, Failure> {
-    let http = StoreConnector { provider, tls: tls.clone() };
+    let tls = ca_bundle(provider).unwrap_or_else(|| tls.clone());
+    let http = StoreConnector { provider, tls };
     // Each of these types has its own builder, with the same methods.
     macro_rules! build {
         ($builder:ty, $bucket:literal) => {{
@@ -45,4 +46,12 @@ pub(super) fn open_bucket(
         let scheme = provider.scheme();
         Failure::new(format!("cannot open {scheme}://{bucket}: {}{hint}", reason(&error)))
     })
+}
+
+/// As in Amazon's tools, the CAs of `AWS_CA_BUNDLE` take the place of the machine's.
+fn ca_bundle(provider: Provider) -> Option<Connector> {
+    let path = std::env::var("AWS_CA_BUNDLE").ok().filter(|_| provider == Provider::S3)?;
+    let path = Some(path.trim()).filter(|path| !path.is_empty())?;
+    let trust = Trust::Signed(path.into(), AllowedNames::Everybody);
+    Some(Connector::new(Arc::new(ClientTls::new(None, Suites::default(), trust))))
 }

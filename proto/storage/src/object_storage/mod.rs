@@ -73,6 +73,20 @@ fn lacks_checksum(reason: &str) -> bool {
         && ["content-md5", "x-amz-checksum"].iter().any(|it| reason.contains(it))
 }
 
+/// Names the right to read objects at a URL, if it was denied. Writing an archive works without it.
+pub(crate) fn missing_read_right(url: &str, error: &object_store::Error) -> &'static str {
+    let (object_store::Error::PermissionDenied { .. }, Ok(StorageUrl::Object { provider, .. })) =
+        (error, StorageUrl::parse(url))
+    else {
+        return "";
+    };
+    match provider {
+        Provider::S3 => ": reading needs the right s3:GetObject",
+        Provider::Google => ": reading needs the right storage.objects.get",
+        Provider::Azure => ": reading needs the role Storage Blob Data Reader",
+    }
+}
+
 /// Why a store refused or failed a request, in one line. The library's own text has several, with the
 /// whole response in them.
 #[must_use]

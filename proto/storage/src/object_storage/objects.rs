@@ -60,7 +60,10 @@ impl StoredObject {
     ///
     /// What the store said.
     pub async fn download(&self) -> Result<Download, Failure> {
-        let found = self.store.get(&self.path).await.map_err(|error| self.failure(&error))?;
+        let found = self.store.get(&self.path).await.map_err(|error| {
+            let hint = super::missing_read_right(&self.url.to_string(), &error);
+            Failure::new(format!("{}{hint}", self.failure(&error)))
+        })?;
         let len = found.meta.size;
         Ok(Download { object: self.clone(), len, pieces: found.into_stream() })
     }

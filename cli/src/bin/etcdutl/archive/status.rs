@@ -6,7 +6,7 @@ use super::moment::{Moment, shown};
 use super::recover::Recovery;
 use clap::Args;
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, CheckpointFolder};
+use keel_core::archive::{ArchiveLabel, ArchiveLine, CheckpointFolder};
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{human, table};
 use keel_tools::listing::Page;
@@ -65,18 +65,24 @@ pub(super) async fn run(common: &Common, args: &ArchiveStatus) -> Result<(), Exi
             status.find_last_revision(common, &catalog, args.exact).await?;
             lines.push(status);
         }
-        clusters.push((format!("{:x}", catalog.cluster), lines));
+        let labels = if lines.is_empty() { [].into() } else { catalog.labels().await? };
+        let name = labels.iter().find_map(ArchiveLabel::name).map(str::to_owned);
+        clusters.push((format!("{:x}", catalog.cluster), name, lines));
     }
     let mut page = Page::new();
     if json {
-        let cluster = |(id, lines): &(String, Vec<LineStatus>)| json!({ "cluster": id, "lines": lines.iter().map(LineStatus::json).collect::<Vec<_>>() });
+        let cluster = |(id, name, lines): &(String, Option<String>, Vec<LineStatus>)| {
+            let lines: Vec<_> = lines.iter().map(LineStatus::json).collect();
+            json!({ "cluster": id, "deployment": name, "lines": lines })
+        };
         page.line(json!({ "clusters": clusters.iter().map(cluster).collect::<Vec<_>>() }))?;
     } else if is_table {
-        let rows = clusters.iter().flat_map(|(id, lines)| lines.iter().map(|line| line.row(id)));
+        let rows = clusters.iter().flat_map(|(id, _, lines)| lines.iter().map(|line| line.row(id)));
         page.line(table(&HEADS, &rows.collect::<Vec<_>>()).trim_end())?;
     } else {
-        for (id, lines) in &clusters {
-            page.line(format_args!("cluster {id}"))?;
+        for (id, name, lines) in &clusters {
+            let owner = name.as_ref().map(|it| format!(" of {it}")).unwrap_or_default();
+            page.line(format_args!("cluster {id}{owner}"))?;
             lines.iter().try_for_each(|line| page.line(line.text()))?;
         }
     }

@@ -1,8 +1,10 @@
 //! The autopilot's settings, and what it needs from the process.
 
+use super::backups::Backups;
 use super::root_password::RootPassword;
 use crate::telemetry::autopilot::AutopilotStatus;
 use keel_core::autopilot::{Deployment, Peers};
+use keel_core::startup::RestoreRequest;
 use keel_core::state::Checkpoint;
 use keel_host::{BoxedTask, Stop};
 use std::fmt::Debug;
@@ -25,6 +27,12 @@ pub struct AutopilotConfig {
     pub archive: Option<Arc<dyn ArchiveReader>>,
     /// Enables authentication before clients are served (`--autopilot-root-password-file`).
     pub root_password: Option<RootPassword>,
+    /// Takes the place of `archive`, and also reads the source to restore.
+    #[doc(hidden)]
+    pub backups: Option<Arc<dyn Backups>>,
+    /// `--autopilot-restore-from`.
+    #[doc(hidden)]
+    pub restore_from: Option<RestoreRequest>,
     /// Set when the server ends in order to be started again: it was removed, or is to recover its cluster.
     pub restart: Stop,
     /// What the page `/autopilot` and the metrics show.
@@ -42,6 +50,8 @@ impl AutopilotConfig {
             may_restore: false,
             archive: None,
             root_password: None,
+            backups: None,
+            restore_from: None,
             restart: Stop::new(),
             status: AutopilotStatus::default(),
         }

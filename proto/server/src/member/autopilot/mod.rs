@@ -8,6 +8,7 @@
 //! ```
 
 mod addresses;
+pub(super) mod backups;
 mod client_gate;
 pub(super) mod config;
 mod exchange;
@@ -46,6 +47,8 @@ pub(super) struct Pilot<H> {
     pub(super) seed: u64,
     /// That of the start.
     last_survey: Option<Survey>,
+    /// What the page shows in place of "at rest".
+    notice: &'static str,
     logger: Logger,
 }
 
@@ -73,6 +76,7 @@ impl<H: Host> Pilot<H> {
             // The node draws from the same seed.
             seed: !seed,
             last_survey: None,
+            notice: "",
             logger: logger.clone(),
             settings,
         })
@@ -110,7 +114,10 @@ impl<H: Host> Pilot<H> {
         let mut activities = self.surveyor.activities().clone();
         activities.insert(survey.me.clone(), activity);
         let (health, sicknesses) = (self.autopilot.health(), self.surveyor.sicknesses());
-        let page = page::page(survey, health, committed, &activities, sicknesses);
+        let mut page = page::page(survey, health, committed, &activities, sicknesses);
+        if page.activity.is_empty() {
+            page.activity.push_str(self.notice);
+        }
         self.settings.status.set(page);
     }
 

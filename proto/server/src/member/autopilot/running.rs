@@ -36,6 +36,7 @@ impl<H: Host> Pilot<H> {
         release: impl FnOnce() + 'static,
     ) -> PilotEnd<H> {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
+        self.check_restored(&handle.latest().cluster);
         let (removed, restart) = (Stop::new(), self.settings.restart.clone());
         // The start has drawn from the seed itself.
         let next_id = NodeId(Rng::new(self.seed.wrapping_add(1)).next_u64().max(1));

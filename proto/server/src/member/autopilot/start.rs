@@ -8,6 +8,9 @@ use keel_core::startup::{StartEvent, StartPhase};
 use keel_core::{Boot, Instant, NodeId};
 use keel_host::{Host, Time};
 
+const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
+    that, stop all members and start them on empty data directories; to keep it, remove the flag";
+
 impl<H: Host> Pilot<H> {
     pub(in crate::member) fn announce(&self, stage: MemberStage) {
         self.exchange.report_from(ReportSource::Starting(stage));
@@ -47,6 +50,14 @@ impl<H: Host> Pilot<H> {
         let survey = self.survey(None).await;
         self.last_survey = Some(survey.clone());
         StartEvent::Surveyed { survey, has_listened }
+    }
+
+    /// A flag never replaces data. It would take effect after a total loss, so the cluster is not at rest.
+    pub(super) fn check_restored(&mut self, cluster: &Cluster) {
+        if self.settings.restore_from.as_ref().is_some_and(|request| !request.is_done(cluster)) {
+            self.logger.warn(NOT_RESTORED, &[]);
+            self.notice = NOT_RESTORED;
+        }
     }
 
     pub(in crate::member) fn show_starting(&self, activity: String) {

@@ -6,7 +6,7 @@ mod refusal;
 pub use read::InitialState;
 
 use super::autopilot::{PeerHost, Pilot};
-use super::config::{Config, InitialMembership};
+use super::config::{AutopilotConfig, Config, InitialMembership};
 use super::failure::{AttemptError, Failure};
 use super::peers::{EarlyPorts, NoPorts};
 use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
@@ -103,7 +103,7 @@ fn flags(config: &Config, has_autopilot: bool) -> StartFlags {
         },
         may_repair: config.self_repair,
         may_bootstrap_alone: autopilot.is_some_and(|it| it.may_found_alone),
-        may_restore: autopilot.is_some_and(|it| it.may_restore),
+        restore: autopilot.map(AutopilotConfig::restore_policy).unwrap_or_default(),
     }
 }
 
@@ -255,10 +255,11 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
     }
 
     async fn check_archive(&self) -> StartEvent {
-        let archive = self.config.autopilot.as_ref().and_then(|it| it.archive.as_ref());
-        let Some(archive) = archive else { return StartEvent::Archive(false) };
-        let holds_data = archive.holds_data().await.map_err(archive_unread);
-        holds_data.map_or_else(StartEvent::Failed, StartEvent::Archive)
+        self.autopilot().list_backups().await.map_or_else(StartEvent::Failed, StartEvent::Archive)
+    }
+
+    fn autopilot(&self) -> &AutopilotConfig {
+        self.config.autopilot.as_ref().expect("only the autopilot restores")
     }
 
     async fn fetch(&mut self, source: StateSource) -> Result<(NodeId, FirstState), AttemptError> {
@@ -281,16 +282,16 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
             StateSource::Bootstrap { id, cluster, members } => {
                 (id, cluster, members, empty_state())
             }
-            StateSource::Restore { id, cluster, members } => {
-                self.show(String::from("restoring the archive"));
-                let archive = config.autopilot.as_ref().and_then(|it| it.archive.as_ref());
-                let state = archive.expect("it holds data").newest_state().await;
-                let state = bumped(self.disk, &*state.map_err(archive_unread)?).await;
-                (id, cluster, members, state.map_err(archive_unread)?)
+            StateSource::Restore { id, cluster, members, backup } => {
+                self.show(String::from("restoring a backup"));
+                let state = self.autopilot().read_backup(backup).await?;
+                let bump = backup.bump(state.kv.revision());
+                (id, cluster, members, bumped(self.disk, &state, bump).await?)
             }
             StateSource::Recover { id, cluster } => {
                 let ReadMember { boot, owner, .. } = former.expect("the survivor was read");
-                let state = bumped(self.disk, &after_whole_log(&boot, owner.1)).await;
+                let state =
+                    bumped(self.disk, &after_whole_log(&boot, owner.1), REVISION_BUMP).await;
                 let members = successor(id, &config.advertise_peer_urls[0]);
                 (id, cluster, members, state.map_err(Failure::new)?)
             }
@@ -383,11 +384,7 @@ fn damage(failure: Failure) -> Result<StartEvent, Failure> {
     if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
 }
 
-fn archive_unread(why: String) -> String {
-    format!("waiting for the archive: {why}")
-}
-
-async fn bumped(disk: &mut impl Disk, state: &Checkpoint) -> Result<Checkpoint, String> {
-    let bump = async { raised(state, REVISION_BUMP, &mut *disk.spill()?).await };
+async fn bumped(disk: &mut impl Disk, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
+    let bump = async { raised(state, by, &mut *disk.spill()?).await };
     bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
 }

@@ -1,0 +1,157 @@
+//! What members with the autopilot restore, and when they refuse to.
+
+use keel_core::autopilot::REVISION_BUMP;
+use keel_testing::autopilot::Places;
+use keel_testing::server::Server;
+use keel_testing::{block_on, ours, program};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+
+fn run(name: &str, args: &[&str]) -> String {
+    let output = Command::new(program(name)).args(args).output().expect("it can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// A deployment of one member, with an archive in a directory.
+fn deployment(name: &str, archive: &Path) -> Places {
+    let mut places = Places::new(1, 1);
+    let flags =
+        [format!("--autopilot-name={name}"), format!("--archive-url=file://{}", archive.display())];
+    places.add_flags(&flags);
+    places.add_flags(&["--autopilot-found-alone", "--archive-interval=1s"]);
+    places
+}
+
+/// The path of a new snapshot, in which the key has the value `snapshot`.
+fn snapshot(dir: &Path) -> String {
+    let (server, path) = (Server::start(&ours()), dir.join("s.db").display().to_string());
+    run("etcdctl", &["--endpoints", server.endpoint(), "put", "key", "snapshot"]);
+    run("etcdctl", &["--endpoints", server.endpoint(), "snapshot", "save", &path]);
+    path
+}
+
+/// Sets the key, and waits until that is archived. Returns the revision.
+async fn put(places: &Places, value: &str, archive: &Path) -> u64 {
+    let (_, put) = places.ctl(&[0], &format!("put key {value} -w json"));
+    let header = &serde_json::from_str::<Value>(&put).expect(&put)["header"];
+    let [cluster, revision] = ["cluster_id", "revision"].map(|it| header[it].as_u64().expect(it));
+    let holds = || {
+        let mut status = Command::new(program("etcdutl"));
+        status.args(["archive", "status", &format!("file://{}", archive.display())]);
+        let status = status.arg(format!("--cluster={cluster:x}")).output().expect("it starts");
+        status.stdout.ends_with(format!("last revision {revision}\n").as_bytes()).then_some(())
+    };
+    places.until("it is archived", holds).await;
+    revision
+}
+
+fn value(places: &Places, nth: usize) -> String {
+    places.ctl(&[nth], "get key --print-value-only").1.trim().to_owned()
+}
+
+#[test]
+fn a_snapshot_is_restored_once_and_never_over_data() {
+    block_on(async {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (archive, snapshot) = (dir.path().join("archive"), snapshot(dir.path()));
+        let mut places = deployment("shop", &archive);
+        places.add_flags(&[format!("--autopilot-restore-from={snapshot}")]);
+        places.start_all().await;
+        assert_eq!(value(&places, 0), "snapshot");
+        let revision = put(&places, "newer", &archive).await;
+        places.kill(0);
+        places.start_all().await;
+        assert_eq!(value(&places, 0), "newer");
+
+        places.lose(0);
+        places.start(0);
+        places.waits_for(0, "was restored before").await;
+        places.kill(0);
+        places.add_flags(&["--autopilot-restore"]);
+        places.start_all().await;
+        assert_eq!(value(&places, 0), "newer");
+
+        places.kill(0);
+        places.add_flags(&[format!("--autopilot-restore-from={snapshot}?attempt=2")]);
+        places.start(0);
+        places.waits_for(0, "not restoring --autopilot-restore-from").await;
+        assert_eq!(value(&places, 0), "newer");
+        places.lose(0);
+        places.start_all().await;
+        assert_eq!(value(&places, 0), "snapshot");
+        assert!(put(&places, "last", &archive).await >= revision + REVISION_BUMP);
+    });
+}
+
+#[test]
+fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
+    block_on(async {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let archive = dir.path();
+        let [mut shop, mut drill] = ["prod/shop", "drill"].map(|name| deployment(name, archive));
+        shop.add_flags(&["--autopilot-restore"]);
+        let cluster = shop.start_all().await.cluster;
+        let early = put(&shop, "early", archive).await;
+        put(&shop, "late", archive).await;
+        shop.kill(0);
+
+        // Its volume under another name is a copy.
+        shop.add_flags(&["--autopilot-name=clone"]);
+        shop.start(0);
+        let is_refused = || shop.log(0).contains("belongs to the deployment prod/shop");
+        drill.add_flags(&["--autopilot-restore"]);
+        drill.start(0);
+        shop.until("the clone does not archive", || is_refused().then_some(())).await;
+        shop.lose(0);
+        drill.waits_for(0, &format!("{cluster} (prod/shop, ")).await;
+        drill.kill(0);
+
+        let source = format!("{}?deployment=prod/shop&revision={early}", archive.display());
+        drill.add_flags(&[format!("--autopilot-restore-from={source}")]);
+        drill.start_all().await;
+        assert_eq!(value(&drill, 0), "early");
+        put(&drill, "drill", archive).await;
+        shop.add_flags(&["--autopilot-name=prod/shop"]);
+        shop.start_all().await;
+        assert_eq!(value(&shop, 0), "late");
+    });
+}
+
+#[test]
+fn an_archive_without_labels_is_restored() {
+    block_on(async {
+        let mut places = Places::new(1, 1);
+        let packed = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/utl/archive-1.tar.gz");
+        let tar = Command::new("tar").args(["-xzf", packed]).current_dir(&places.dir).status();
+        assert!(tar.expect("tar can be run").success());
+        let url = format!("--archive-url=file://{}/archive", places.dir.path().display());
+        places.add_flags(&[&url, "--autopilot-restore", "--autopilot-found-alone"]);
+        places.start_all().await;
+        assert_eq!(places.ctl(&[0], "get c").1, "c\n3\n");
+    });
+}
+
+#[test]
+fn a_directory_from_etcdutl_serves_only_when_the_other_members_are_empty() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let snapshot = snapshot(places.dir.path());
+        places.start_all().await;
+        places.lose(0);
+        let (url, dir) = (places.launches[0].peer_url(), places.data(0).display().to_string());
+        let (own, all) = (
+            format!("--initial-advertise-peer-urls={url}"),
+            format!("--initial-cluster=default={url}"),
+        );
+        run("etcdutl", &["snapshot", "restore", &snapshot, "--data-dir", &dir, &own, &all]);
+        places.start(0);
+        places.waits_for(0, "start them on empty data directories").await;
+        assert!(!places.answers(0, "/readyz"));
+        (1..3).for_each(|nth| places.lose(nth));
+        (1..3).for_each(|nth| places.start(nth));
+        places.at_rest().await;
+        assert_eq!(value(&places, 2), "snapshot");
+    });
+}

@@ -1,0 +1,328 @@
+//! The state with which members that are all empty begin: none, their own archive's, or that of a source which the
+//! operator has named. Where more than one could be meant, they wait.
+
+use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
+use crate::autopilot::{Founding, MemberStage, REVISION_BUMP, Survey, Wait};
+use crate::members::Cluster;
+use crate::types::{NodeId, Term};
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+/// By how many milliseconds the clocks of two members may differ.
+const CLOCK_SKEW: u64 = 5000;
+/// How many candidates a message names.
+const NAMED_MAX: usize = 8;
+
+/// What the operator has said about restoring.
+#[derive(Clone, Debug, Default)]
+pub struct RestorePolicy {
+    /// `--autopilot-name`.
+    pub name: Option<String>,
+    /// `--autopilot-restore`.
+    pub may_restore: bool,
+    /// `--autopilot-restore-from`.
+    pub request: Option<RestoreRequest>,
+}
+
+/// A source that is to be restored once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreRequest {
+    /// Stands among the removed ids of the restored cluster. etcd and all releases keep those, and pass them on
+    /// to new members.
+    pub receipt: NodeId,
+    pub deployment: Option<String>,
+    pub cluster: Option<u64>,
+    pub point: RestorePoint,
+}
+
+/// A point in an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestorePoint {
+    Newest,
+    /// In milliseconds since 1970.
+    Time(u64),
+    Revision(i64),
+}
+
+/// A cluster in an archive, by the names of its objects.
+#[derive(Clone, Debug, Default)]
+pub struct ArchivedCluster {
+    pub id: u64,
+    /// Releases up to 0.2.0 wrote none.
+    pub labels: BTreeSet<ArchiveLabel>,
+    /// Whether it was written at another URL.
+    pub is_copy: bool,
+    /// `None` if it has never been restorable.
+    pub span: Option<ArchivedSpan>,
+}
+
+/// When a cluster has written, in milliseconds since 1970, and the revisions of its checkpoints.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArchivedSpan {
+    pub begin: u64,
+    pub end: u64,
+    pub first_revision: i64,
+    pub last_revision: i64,
+}
+
+/// What the backups hold.
+#[derive(Clone, Debug)]
+pub struct BackupListing {
+    /// The clusters at `--archive-url`.
+    pub own: Vec<ArchivedCluster>,
+    /// Those of the named source, if it is an archive. A source that was restored may be gone.
+    pub source: Result<Option<Vec<ArchivedCluster>>, String>,
+}
+
+/// Where a backup is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupPlace {
+    /// At `--archive-url`.
+    Own,
+    /// At `--autopilot-restore-from`.
+    Source,
+}
+
+/// The backup that is restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backup {
+    pub place: BackupPlace,
+    /// `None` for a snapshot.
+    pub cluster: Option<u64>,
+    /// A revision that the deployment has reached before.
+    reached: i64,
+}
+
+impl Backup {
+    /// By how much its revision is raised. A second restore of one point must not repeat the first one's revisions.
+    #[must_use]
+    pub fn bump(&self, revision: i64) -> u64 {
+        REVISION_BUMP + self.reached.max(revision).abs_diff(revision)
+    }
+}
+
+impl RestoreRequest {
+    /// For the newest point of the source that this value of the flag names.
+    #[must_use]
+    pub fn new(text: &str) -> RestoreRequest {
+        let receipt = NodeId(digest(text).max(1));
+        RestoreRequest { receipt, deployment: None, cluster: None, point: RestorePoint::Newest }
+    }
+
+    /// Whether a cluster descends from this restore.
+    #[must_use]
+    pub fn is_done(&self, cluster: &Cluster) -> bool {
+        cluster.removed.contains(&self.receipt)
+    }
+
+    fn choose(&self, all: &[ArchivedCluster]) -> Result<u64, String> {
+        let name = self.deployment.as_deref().map(ArchiveLabel::of_name);
+        let is_meant = |it: &&ArchivedCluster| {
+            it.span.is_some()
+                && self.cluster.is_none_or(|id| id == it.id)
+                && name.as_ref().is_none_or(|name| it.labels.contains(name))
+        };
+        let meant: Vec<_> = all.iter().filter(is_meant).collect();
+        if meant.is_empty() {
+            return Err(choice("the source has no such cluster with a whole checkpoint", all));
+        }
+        let chosen = last_until(&meant, self.point).filter(|_| is_one_deployment(&meant));
+        chosen.map(|it| it.id).ok_or_else(|| choice("the source holds several clusters", all))
+    }
+}
+
+impl RestorePolicy {
+    /// The backup to begin with, or none; otherwise what the members wait for.
+    pub(super) fn choose(
+        &self,
+        agreement: &Founding,
+        listing: BackupListing,
+    ) -> Result<Option<Backup>, String> {
+        let owner = ArchiveOwner { name: self.name.clone(), receipt: None };
+        let me =
+            owner.labels(&Cluster { members: agreement.members.clone(), ..Cluster::default() });
+        let all = &listing.own[..];
+        let is_own = |it: &&ArchivedCluster| it.belongs_to(&me) || mutant!(RestoresAnyDeployment);
+        let own: Vec<_> = all.iter().filter(is_own).filter(|it| it.span.is_some()).collect();
+        let reached = own.iter().filter_map(|it| Some(it.span?.last_revision)).max().unwrap_or(0);
+        let is_first_start = agreement.origin(false, false).map_err(|wait| wait.to_string());
+        if let Some(request) = self.request.as_ref().filter(|it| !was_restored(it, &own)) {
+            // Quarantined files may be all that is left of an earlier restore of this source.
+            if own.is_empty() && is_first_start.is_err() {
+                return Err(QUARANTINED.into());
+            }
+            let cluster = listing.source?.map(|all| request.choose(&all)).transpose()?;
+            return Ok(Some(Backup { place: BackupPlace::Source, cluster, reached }));
+        }
+        // With the opt-in the operator expects data, and may have moved to another name.
+        if all.iter().all(|it| it.is_neighbour_of(&me) && !self.may_restore) {
+            return is_first_start.map(|_| None);
+        }
+        let cluster = if own.is_empty() { self.adopted(all)? } else { newest_own(&own, all)? };
+        match (self.may_restore, &self.request) {
+            (true, _) => {
+                Ok(Some(Backup { place: BackupPlace::Own, cluster: Some(cluster), reached }))
+            }
+            (false, Some(_)) => Err(RESTORED_BEFORE.into()),
+            (false, None) => Err(Wait::RestoreConsent.to_string()),
+        }
+    }
+
+    /// Without names, the URL names an archive if it holds one deployment, which no neighbour is known to have
+    /// written there.
+    fn adopted(&self, all: &[ArchivedCluster]) -> Result<u64, String> {
+        let whole: Vec<_> = all.iter().filter(|it| it.span.is_some()).collect();
+        let is_unclaimed = |it: &&ArchivedCluster| {
+            it.labels.is_empty() || it.is_copy && names(&it.labels).is_empty()
+        };
+        let is_meant =
+            self.name.is_none() && whole.iter().all(is_unclaimed) && is_one_deployment(&whole);
+        let chosen = last_until(&whole, RestorePoint::Newest).filter(|_| is_meant);
+        chosen.map(|it| it.id).ok_or_else(|| {
+            choice("the archive has no whole checkpoint that is known to be this deployment's", all)
+                + "; for an empty cluster start with another --archive-url"
+        })
+    }
+}
+
+const RESTORED_BEFORE: &str = "waiting for consent: --autopilot-restore-from was restored before, and the \
+    archive is newer; start with --autopilot-restore to restore the archive, or give the source a new \
+    option attempt=N to restore it again";
+
+const QUARANTINED: &str = "waiting for an operator: a member has quarantined files, which may be newer than \
+    --autopilot-restore-from; to restore it, restart all members on empty data directories";
+
+impl ArchivedCluster {
+    /// By its name; without one by its peer URLs, of which a resize adds or drops some.
+    fn belongs_to(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
+        if !names(&self.labels).is_empty() {
+            return !names(&self.labels).is_disjoint(&names(owner));
+        }
+        let (its, theirs) = (peers(&self.labels), peers(owner));
+        !its.is_disjoint(&theirs) && (its.is_subset(&theirs) || theirs.is_subset(&its))
+    }
+
+    /// Whether it is certainly another deployment's. A name may be mistyped, and members may move.
+    fn is_neighbour_of(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
+        let (its, theirs) = (names(&self.labels), names(owner));
+        let is_named_otherwise = !its.is_empty() && !theirs.is_empty() && its.is_disjoint(&theirs);
+        is_named_otherwise && peers(&self.labels).is_disjoint(&peers(owner))
+    }
+
+    fn describe(&self) -> String {
+        let name = self.labels.iter().find_map(ArchiveLabel::name).unwrap_or("unnamed");
+        let holds = self.span.map_or("no whole checkpoint".into(), |span| {
+            format!("revision {} or later", span.last_revision)
+        });
+        format!("{:x} ({name}, {holds})", self.id)
+    }
+}
+
+fn names(labels: &BTreeSet<ArchiveLabel>) -> BTreeSet<&str> {
+    labels.iter().filter_map(ArchiveLabel::name).collect()
+}
+
+fn peers(labels: &BTreeSet<ArchiveLabel>) -> BTreeSet<&ArchiveLabel> {
+    labels.iter().filter(|it| matches!(it, ArchiveLabel::Peer(_))).collect()
+}
+
+fn was_restored(request: &RestoreRequest, own: &[&ArchivedCluster]) -> bool {
+    let receipt = ArchiveLabel::Restored(request.receipt);
+    own.iter().any(|it| it.labels.contains(&receipt)) && !mutant!(RestoresSourceAgain)
+}
+
+fn is_one_deployment(clusters: &[&ArchivedCluster]) -> bool {
+    let owns_all = |owner: &&ArchivedCluster| {
+        clusters.iter().all(|it| it.id == owner.id || it.belongs_to(&owner.labels))
+    };
+    clusters.iter().any(owns_all)
+}
+
+fn newest_own(own: &[&ArchivedCluster], all: &[ArchivedCluster]) -> Result<u64, String> {
+    // The deployment may have gone on under an older release, at other URLs or under another name.
+    let may_have_heir = |last: &ArchivedCluster| {
+        let others = all.iter().filter(|it| own.iter().all(|own| own.id != it.id));
+        let mut heirs = others.filter(|it| !it.is_neighbour_of(&last.labels));
+        heirs.any(|it| it.span.zip(last.span).is_some_and(|(heir, last)| heir.begin > last.end))
+    };
+    match last_until(own, RestorePoint::Newest) {
+        Some(last) if !may_have_heir(last) => Ok(last.id),
+        _ => Err(choice("several clusters of the archive may be this deployment's last", all)),
+    }
+}
+
+/// The last of a deployment's clusters that had begun at a point; `None` if another one wrote beside it. For a
+/// point before all it is the first, whose reader tells how far the archive reaches.
+fn last_until<'a>(
+    clusters: &[&'a ArchivedCluster],
+    point: RestorePoint,
+) -> Option<&'a ArchivedCluster> {
+    let mut spans: Vec<_> = clusters.iter().filter_map(|it| Some((*it, it.span?))).collect();
+    spans.sort_by_key(|(_, span)| span.begin);
+    let had_begun = |(_, span): &(_, ArchivedSpan)| match point {
+        RestorePoint::Newest => true,
+        RestorePoint::Time(time) => span.begin <= time,
+        RestorePoint::Revision(revision) => span.first_revision <= revision,
+    };
+    let at = spans.iter().rposition(had_begun).unwrap_or(0);
+    let (cluster, span) = *spans.get(at)?;
+    let limit = span.begin.saturating_add(CLOCK_SKEW).min(span.end);
+    spans[..at].iter().all(|(_, earlier)| earlier.end <= limit).then_some(cluster)
+}
+
+fn choice(why: &str, all: &[ArchivedCluster]) -> String {
+    let mut all: Vec<_> = all.iter().collect();
+    all.sort_by_key(|it| Reverse(it.span.map(|span| span.begin)));
+    let mut named: Vec<_> = all.iter().take(NAMED_MAX).map(|it| it.describe()).collect();
+    named.extend((all.len() > NAMED_MAX).then(|| "and more".into()));
+    format!(
+        "waiting for a named source: {why}; see `etcdutl archive status`, and start with \
+         --autopilot-restore-from='URL?cluster=ID', of {}",
+        named.join(", ")
+    )
+}
+
+/// Why a directory from `etcdutl` does not run yet. Its first start bootstraps a cluster, so like any bootstrap it
+/// needs the word of the declared members which that cluster does not list.
+pub(super) fn manual_restore_wait(survey: &Survey) -> Option<String> {
+    let (me, own) = (&survey.me, survey.own().running()?);
+    let entry = own.cluster.members.get(&own.id)?;
+    // The autopilot's first members have no names, and a first leader has the second term.
+    if entry.name.is_empty() || !entry.client_urls.is_empty() || own.last.0 > Term(1) {
+        return None;
+    }
+    if !entry.peer_urls.contains(me) {
+        return Some(format!(
+            "waiting for an operator: this data directory was restored for {}; empty it, and restore \
+             with --name=NAME --initial-cluster=NAME={me} --initial-advertise-peer-urls={me}",
+            entry.peer_urls.join(",")
+        ));
+    }
+    let is_in_the_way = |url: &&String| {
+        let is_listed = own.cluster.members.values().any(|it| it.peer_urls.contains(url));
+        match survey.reports.get(*url).map(|report| &report.stage) {
+            Some(MemberStage::Empty { is_fetching: false, .. }) => false,
+            Some(MemberStage::Running(it)) if it.cluster.id == own.cluster.id => false,
+            Some(MemberStage::Running(it)) if it.leader != NodeId::NONE => true,
+            _ => !is_listed,
+        }
+    };
+    let urls: Vec<_> = survey.own().declared.iter().filter(is_in_the_way).cloned().collect();
+    let has_begun = survey
+        .running()
+        .any(|(_, it)| it.cluster.id == own.cluster.id && it.leader != NodeId::NONE);
+    (!urls.is_empty() && !has_begun).then(|| {
+        format!(
+            "waiting for the other members to be empty: this data directory was restored as a new \
+             cluster; to use it, stop {} and start them on empty data directories; to keep their data, \
+             empty this one",
+            urls.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,166 @@
+//! The choice of a backup, as tables.
+
+use super::*;
+use crate::autopilot::{Admission, Report, Running, admission};
+use crate::members::Member;
+
+fn value<'a>(words: &'a str, key: &str) -> Option<&'a str> {
+    words.split(' ').find_map(|word| word.strip_prefix(key))
+}
+
+fn number(words: &str, key: &str) -> Option<u64> {
+    value(words, key).map(|it| it.parse().expect("a number"))
+}
+
+/// Clusters with the ids 1, 2 and so on. Cluster N writes from minute 10 N for five minutes, from revision 10 N.
+fn archive(clusters: &str) -> Vec<ArchivedCluster> {
+    let cluster = |(words, id): (&str, u64)| {
+        let peers = value(words, "at=").into_iter().flat_map(|it| it.split('+'));
+        let receipt = ArchiveLabel::Restored(RestoreRequest::new("source").receipt);
+        let labels = (peers.map(ArchiveLabel::of_peer))
+            .chain(value(words, "name=").map(ArchiveLabel::of_name))
+            .chain(words.contains("receipt").then_some(receipt));
+        let span = (!words.contains("partial")).then(|| ArchivedSpan {
+            begin: id * 600_000,
+            end: number(words, "until=").unwrap_or(id * 10 + 5) * 60_000,
+            first_revision: id.cast_signed() * 10,
+            last_revision: id.cast_signed() * 10 + 5,
+        });
+        ArchivedCluster { id, labels: labels.collect(), is_copy: words.contains("copy"), span }
+    };
+    clusters.split_terminator(',').zip(1..).map(cluster).collect()
+}
+
+/// Of the members `a` and `b`.
+fn survey(stages: impl IntoIterator<Item = MemberStage>) -> Survey {
+    let urls = ["a", "b"].map(String::from);
+    let reports = stages.into_iter().map(|stage| Report { declared: urls.clone().into(), stage });
+    Survey { me: "a".into(), reports: urls.clone().into_iter().zip(reports).collect() }
+}
+
+fn empty(id: u64, has_served: bool) -> MemberStage {
+    MemberStage::Empty { id: NodeId(id), has_served, is_fetching: false }
+}
+
+/// Checks lines of the form `FLAGS | OWN ARCHIVE | SOURCE | A PART OF THE RESULT`.
+fn check(table: &str) {
+    for line in table.trim().lines() {
+        let columns: Vec<_> = line.split('|').map(str::trim).collect();
+        let [flags, own, source, expected] = columns[..] else { panic!("four columns: {line}") };
+        let survey = survey([empty(1, false), empty(2, flags.contains("served"))]);
+        let Admission::Found(agreement) = admission(NodeId(1), &survey, false) else {
+            panic!("all are empty")
+        };
+        let time = number(flags, "minute=").map(|it| RestorePoint::Time(it * 60_000));
+        let revision = number(flags, "rev=").map(|it| RestorePoint::Revision(it.cast_signed()));
+        let request = (!source.is_empty()).then(|| RestoreRequest {
+            deployment: value(flags, "of=").map(String::from),
+            cluster: number(flags, "cluster="),
+            point: time.or(revision).unwrap_or(RestorePoint::Newest),
+            ..RestoreRequest::new("source")
+        });
+        let name = value(flags, "name=").map(String::from);
+        let policy = RestorePolicy { name, may_restore: flags.contains("may"), request };
+        let source = match source {
+            "snapshot" => Ok(None),
+            "gone" => Err("gone".into()),
+            clusters => Ok(Some(archive(clusters))),
+        };
+        let found = match policy.choose(&agreement, BackupListing { own: archive(own), source }) {
+            Ok(None) => "Bootstrap".into(),
+            Ok(Some(it)) => {
+                let floor = it.bump(0) - REVISION_BUMP;
+                format!("{:?} {} above {floor}", it.place, it.cluster.unwrap_or(0))
+            }
+            Err(wait) => wait,
+        };
+        assert!(found.contains(expected), "{line}: {found}");
+    }
+}
+
+#[test]
+fn a_deployment_restores_only_its_own_archive() {
+    check(
+        "
+        may           |                                   | | Bootstrap
+        served        |                                   | | waiting for data
+        name=shop     | name=shop                         | | consent
+        name=shop may | name=shop, name=shop, name=bank   | | Own 2
+        name=shop may | name=shop, name=shop partial      | | Own 1
+        name=shop may | name=shop partial                 | | no whole checkpoint
+        name=shop may | at=a+b                            | | Own 1
+        name=shop     | name=bank at=x                    | | Bootstrap
+        name=shop may | name=bank at=x                    | | of 1 (bank, revision 15 or later)
+        name=shpo     | name=shop at=a+b                  | | named source
+        name=shop may | name=shop until=29, name=shop     | | several clusters
+        name=shop may | name=shop, released               | | several clusters
+        name=shop may | released, name=shop               | | Own 2
+        name=shop may | released                          | | named source
+        may           | at=a+b+c until=22, at=x           | | Own 1
+        may           | at=a+x                            | | named source
+        may           | at=x copy, at=x+y copy            | | Own 2
+        may           | at=x copy, at=y copy              | | named source
+        may           | name=bank copy                    | | named source
+        may           | released                          | | Own 1
+        may           | released, released                | | named source
+        ",
+    );
+}
+
+#[test]
+fn a_named_source_is_restored_once() {
+    check(
+        "
+        -      |                        | snapshot | Source 0 above 0
+        -      |                        | gone     | gone
+        served |                        | snapshot | quarantined
+        may    | at=a, at=a             | snapshot | Source 0 above 25
+        -      | at=a receipt           | snapshot | restored before
+        may    | at=a receipt, at=a     | gone     | Own 2
+        may    | at=a receipt partial   | snapshot | Source 0
+        may    | at=x receipt           | snapshot | Source 0
+        ",
+    );
+}
+
+#[test]
+fn a_named_archive_must_leave_one_cluster() {
+    check(
+        "
+        -         | | released                        | Source 1
+        -         | | at=x, name=shop at=x            | Source 2
+        name=shop | | name=shop, name=bank            | several clusters
+        of=shop   | | name=shop, name=bank            | Source 1
+        of=shpo   | | name=shop                       | no such cluster
+        cluster=1 | | released, released              | Source 1
+        minute=22 | | name=shop, name=shop, name=shop | Source 2
+        minute=2  | | name=shop, name=shop            | Source 1
+        rev=19    | | name=shop, name=shop            | Source 1
+        ",
+    );
+}
+
+#[test]
+fn a_directory_from_etcdutl_waits_for_the_members_that_it_does_not_list() {
+    let runs = |cluster, urls: &[&str], leader| {
+        let member = |(url, id): (&&str, u64)| {
+            let peer_urls = [String::from(*url)].into();
+            (NodeId(id), Member { name: "m".into(), peer_urls, ..Member::default() })
+        };
+        let members = urls.iter().zip(1..).map(member).collect();
+        let cluster = Cluster { id: cluster, members, ..Cluster::default() };
+        let (id, leader) = (NodeId(1), NodeId(leader));
+        MemberStage::Running(Running { id, cluster, leader, ..Running::default() })
+    };
+    for (listed, other, expected) in [
+        (&["a"][..], Some(empty(2, false)), "runs"),
+        (&["a"], None, "stop b and"),
+        (&["a"], Some(runs(8, &["b"], 0)), "stop b and"),
+        (&["a", "b"], None, "runs"),
+        (&["a", "b"], Some(runs(8, &["b"], 1)), "stop b and"),
+        (&["localhost"], Some(empty(2, false)), "--initial-cluster=NAME=a"),
+    ] {
+        let wait = manual_restore_wait(&survey([runs(7, listed, 0)].into_iter().chain(other)));
+        assert!(wait.as_deref().unwrap_or("runs").contains(expected), "{listed:?}: {wait:?}");
+    }
+}
