@@ -53,13 +53,16 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<(), ExitError> {
     signals::exit_on_signals()?;
-    match Settings::read(container::arguments(), environment())? {
+    let mut arguments = container::arguments().into_iter().peekable();
+    let only_checks = arguments.next_if(|word| word == "check-flags").is_some();
+    match Settings::read(arguments, environment())? {
         Invocation::Help => print(help().as_bytes()),
         Invocation::Version => print(version().as_bytes()),
         Invocation::Health(settings) => {
             let config = tls::to_itself(&settings, config(&settings)?)?;
             Ok(keel_runtime_tokio::ask_ready(config)?)
         }
+        Invocation::Serve(_) if only_checks => Ok(()),
         Invocation::Serve(settings) => serve(default_host::advertised(*settings)),
     }
 }

@@ -410,6 +410,8 @@ pub fn help() -> String {
          etcd healthcheck [flags]\n    Check whether the server that was started with these flags \
          is ready: exit code 0 if it is,\n    else 1. Without flags, check the server of this \
          container.\n\n  \
+         etcd check-flags [flags]\n    Check that each flag is known and that its value is \
+         well-formed, and exit.\n\n  \
          etcd gateway start [flags]\n    Forward TCP connections to a cluster.\n\n  \
          etcd grpc-proxy start [flags]\n    Serve clients with shared watches and a cache.\n\n\
          Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n\

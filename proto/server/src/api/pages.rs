@@ -20,6 +20,8 @@ const JSON_UTF8: &str = "application/json; charset=utf-8";
 const LIVE: [&str; 1] = ["serializable_read"];
 const READY: [&str; 4] =
     ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+/// A further check of `/readyz`, which etcd lacks. It runs if the query names it.
+const QUORUM: &str = "quorum";
 
 /// The page at a path.
 enum HttpPage {
@@ -184,7 +186,8 @@ impl ServiceContext {
             HttpPage::Check(kind, name) => self.checks(kind, &[name], &query).await,
             HttpPage::Checks(kind, names) => {
                 let names = names.iter().copied().filter(|name| !query.excludes(name));
-                self.checks(kind, &names.collect::<Vec<_>>(), &query).await
+                let quorum = (kind == "readyz" && query.names(QUORUM)).then_some(QUORUM);
+                self.checks(kind, &names.chain(quorum).collect::<Vec<_>>(), &query).await
             }
         }
     }
@@ -290,7 +293,19 @@ impl ServiceContext {
                 }
                 Ok(())
             }
+            QUORUM => self.quorum_check(),
             other => unreachable!("{other} is not among the checks"),
+        }
+    }
+
+    /// Fails for a member that a disruption budget must not count. Without a healthy quorum it passes:
+    /// if all disks are full, clients still have to reach a member in order to delete keys.
+    fn quorum_check(&self) -> Result<(), String> {
+        let page = self.autopilot.as_ref().map(AutopilotStatus::page);
+        let has_quorum = page.is_none_or(|page| page.failure_tolerance.is_some());
+        match health::failure(self.handle.health()) {
+            Some(cause) if has_quorum => Err(cause.to_string()),
+            _ => Ok(()),
         }
     }
 
