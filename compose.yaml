@@ -1,5 +1,6 @@
 # Three members on one machine: run `docker compose up` and connect to localhost:2379. The variable IMAGE
-# selects the image. A member that loses its volume is repaired: see docs/autopilot.md.
+# selects the image, which is built if it is missing.
+# A member that loses its volume is repaired: see docs/autopilot.md.
 x-member: &member
   image: ${IMAGE:-keel}
   restart: unless-stopped
@@ -14,6 +15,7 @@ x-member: &member
 services:
   etcd1:
     <<: *member
+    build: {context: ., target: runtime}
     environment:
       ETCD_NAME: etcd1
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd1:2380
