@@ -73,7 +73,7 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=5s --retries=3 \
     CMD ["/usr/local/bin/etcd", "healthcheck"]
 CMD ["/usr/local/bin/etcd"]
 
-# Pods have no shell, so `kubectl exec` and the chart's Job run etcdctl itself.
+# Pods have no shell, so `kubectl exec` runs etcdctl itself.
 FROM runtime AS chart
 COPY --from=build /out/bin/etcdctl /usr/local/bin/
 

@@ -1,4 +1,5 @@
-# The rules of the PrometheusRule. The chart puts the labels of the release's pods in the place of MEMBERS.
+# The rules of the PrometheusRule. The chart puts the labels of the release's pods in the place of MEMBERS,
+# and seconds that follow from archive.interval in that of ARCHIVE_MAX_AGE.
 - alert: EtcdNoQuorum
   expr: max by (namespace, job) (keel_autopilot_failure_tolerance{MEMBERS}) < 0 or max by (namespace, job) (up{MEMBERS}) == 0 or absent(up{MEMBERS})
   for: 1m
@@ -20,6 +21,27 @@
   annotations:
     summary: "{{ $labels.namespace }}/{{ $labels.job }} refuses writes: the alarm {{ $labels.alarm_type }} is raised."
     description: "NOSPACE: compact, delete keys or raise ETCD_QUOTA_BACKEND_BYTES. CORRUPT: repair the member that `etcdctl alarm list` names."
+- alert: EtcdOldCopyVoted
+  expr: max by (namespace, job) (etcd_debugging_server_alarms{MEMBERS,alarm_type="CORRUPT",server_id="0"}) > 0 and max by (namespace, job) (keel_autopilot_quarantined_unique_copies{MEMBERS}) > 0
+  for: 1m
+  labels: {severity: critical}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.job }} may have lost acknowledged writes to an old copy of a volume."
+    description: "`etcdctl autopilot quarantine list` shows the files that have them. Delete no volume."
+- alert: EtcdQuarantinedWrites
+  expr: max by (namespace, job, pod) (keel_autopilot_quarantined_unique_copies{MEMBERS}) > 0
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps quarantined files that may hold writes which the cluster lacks."
+    description: "`etcdctl autopilot quarantine list` shows them. They take space until you delete them."
+- alert: EtcdForeignMember
+  expr: max by (namespace, job) (keel_autopilot_strangers{MEMBERS}) > 0
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: "Another deployment answers at a peer URL of {{ $labels.namespace }}/{{ $labels.job }}."
+    description: "`etcdctl autopilot status` names the URL. Check its DNS record."
 - alert: EtcdMemberUnhealthy
   expr: max by (namespace, job, pod) (keel_member_health{MEMBERS,state="unavailable"} or keel_member_health{MEMBERS,cause=~"disk_full|disk_stalled|leader_unreachable"}) > 0
   for: 1m
@@ -84,9 +106,9 @@
     summary: "{{ $labels.namespace }}/{{ $labels.job }} has used more than 80% of its quota."
     description: "`etcdctl usage` shows what takes the space. Compact, or raise ETCD_QUOTA_BACKEND_BYTES."
 - alert: EtcdArchiveNotRestorable
-  expr: min by (namespace, job) (keel_archive_restorable_age_seconds{MEMBERS}) > 300
+  expr: min by (namespace, job) (keel_archive_restorable_age_seconds{MEMBERS}) > ARCHIVE_MAX_AGE
   for: 5m
   labels: {severity: critical}
   annotations:
-    summary: "The archive of {{ $labels.namespace }}/{{ $labels.job }} lacks more than the last five minutes."
+    summary: "The archive of {{ $labels.namespace }}/{{ $labels.job }} is more than ARCHIVE_MAX_AGE seconds behind."
     description: The leader's log says why it cannot be written.

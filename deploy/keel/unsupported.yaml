@@ -17,7 +17,6 @@ refused:
   customReadinessProbe: rollouts rely on /readyz; readinessProbe sets its times
   customStartupProbe: /livez answers from the first moment
   disasterRecovery.enabled: archive.url backs up continuously
-  startFromSnapshot.enabled: archive.restore starts from a backup
   networkPolicy.enabled: put a NetworkPolicy into extraDeploy
   metrics.podMonitor.enabled: use metrics.serviceMonitor
   metrics.prometheusRule.namespace: all objects are in the release's namespace
@@ -36,10 +35,10 @@ ignored:
   preUpgradeJob: the leader removes members
   defrag.enabled: a compaction makes room at once
   podManagementPolicy: it is Parallel, since founding needs all members
-  updateStrategy: it is RollingUpdate
+  updateStrategy.rollingUpdate: a rollout restarts all members, one at a time
   startupProbe.enabled: /livez answers from the first moment
   resourcesPreset: only resources counts
-  usePasswordFiles: the server's pods do not get the password
+  usePasswordFiles: the password is always a file
   kubeVersion: the chart asks the cluster
   image.debug: only logLevel counts
   auth.rbac.allowNoneAuthentication: only auth.rbac.create counts

@@ -8,6 +8,16 @@ shrinkTo: 0
 # Lets a single member start empty, or from the archive, after it has lost its volume. An install does not need it.
 foundAlone: false
 
+# The backup from which a cluster with empty volumes starts, once: a snapshot (s3://backups/etcd.db) or an archive
+# (s3://backups/etcd?deployment=prod/etcd&at=2026-12-24T18:30:00Z). It is only read. archive.existingSecret and
+# archive.identitySecret give access to it.
+restoreFrom: ""
+# The same for a snapshot on a volume that all pods can mount.
+startFromSnapshot:
+  enabled: false
+  existingClaim: ""
+  snapshotFilename: ""
+
 # `docker build --target chart` makes it.
 image:
   registry: ""
@@ -34,7 +44,7 @@ extraEnvVarsSecret: ""
 
 auth:
   rbac:
-    # Adds the user root and enables authentication.
+    # Adds the user root and enables authentication, before any client is served.
     create: false
     # Without one of these two, a password is drawn and kept in a Secret.
     rootPassword: ""
@@ -60,7 +70,9 @@ auth:
     certKeyFilename: key.pem
     caFilename: ""  # ca.crt; naming one acts as enableAuthentication
   peer:
-    secureTransport: false
+    # auto: `helm install` generates a certificate for a new cluster, and an existing cluster keeps what it has; off
+    # under `helm template`. true: it is also generated if there is none of the three above.
+    secureTransport: auto
     enableAuthentication: false  # always so, except with useAutoTLS
     # The name that a peer's certificate must have, and no other of its CA may: peer.etcd.NAMESPACE.svc.cluster.local
     allowedHostname: ""
@@ -81,7 +93,7 @@ archive:
   interval: ""
   retention: ""
   recipients: []  # public keys of age
-  # If all volumes are empty, the cluster starts with the archive's newest moment.
+  # If all volumes are empty, the cluster starts with the newest moment of its own archive.
   restore: false
   identitySecret: ""  # its key identity.txt holds the private key for that
 
@@ -139,7 +151,13 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
-# A rollout leaves clients this long to find a member at its new address before it stops the next one.
+# With OnDelete, a pod gets a change only when you delete it, and an upgrade is allowed while members are down.
+updateStrategy:
+  type: RollingUpdate
+# Leaves out the Job that tries the image and the flags before an upgrade.
+skipPreflight: false
+# A rollout leaves clients this long to find a member at its new address before it stops the next one. With
+# several members, it is the least delay of the readiness probe.
 minReadySeconds: 15
 terminationGracePeriodSeconds: 30
 livenessProbe:

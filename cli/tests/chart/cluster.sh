@@ -4,13 +4,14 @@
 #   cluster.sh up ETCD                      starts it; ETCD is a directory with the control plane's etcd and its tools
 #   cluster.sh image NAME:TAG PROGRAM...    makes an image of programs and their libraries, as the Dockerfile's
 #                                           hardened one: user 65532, no shell
+#   cluster.sh controller [VERSION]         runs the StatefulSet controller of that Kubernetes, or the node's own
 #
 #   DNS_CACHE   seconds for which names stay stale (default: 30)
 #
 # node.sh says what it needs, and runs commands on the node and ends it.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
-node_ip=10.244.0.1 pods=10.244.0.0/24 services=10.96.0.0/24 dns_ip=10.96.0.10 volumes=64
+node_ip=10.244.0.1 pods=10.244.0.0/24 services=10.96.0.0/24 dns_ip=10.96.0.10 volumes=96
 
 node() { "$here/../kubeadm/node.sh" "$@"; }
 run() { node run "$@"; }
@@ -93,7 +94,11 @@ up() {
   node etcd-image "$tag" "$1"
   node init "$tag"
   # The node's three seconds are too short for helm and for a report of the load.
-  run sed -i 's/--request-timeout=.*/--request-timeout=10m/' /etc/kubernetes/manifests/kube-apiserver.yaml
+  # With the gate, a StatefulSet gets the defaults of Kubernetes 1.37.
+  run sed -i 's/--request-timeout=.*/--request-timeout=10m\n    - --feature-gates=MaxUnavailableStatefulSet=true/' \
+    /etc/kubernetes/manifests/kube-apiserver.yaml
+  run sed -i 's/--controllers=/&-statefulset,/' /etc/kubernetes/manifests/kube-controller-manager.yaml
+  wait_for run pgrep --full -- '--controllers=-statefulse[t]'
   wait_for run pgrep --full -- '--request-timeout=10[m]'
   wait_for run kubectl get --raw /readyz
   start_dns
@@ -102,6 +107,35 @@ up() {
   make_volumes
   keep_pod_logs
   wait_for run kubectl get serviceaccount default
+}
+
+# build_controller VERSION DIR
+build_controller() (
+  mkdir -p "$2" && cd "$2" && cp "$here/controller.go" .
+  printf 'module controller\ngo %s\n' "$(go env GOVERSION | cut -c3-)" >go.mod
+  # Kubernetes' go.mod points to folders that its module lacks. They are published as modules of version 0.
+  upstream=$(go list -m -f '{{.GoMod}}' "k8s.io/kubernetes@v$1")
+  echo "require k8s.io/kubernetes v$1" >>go.mod
+  sed -n "s|^\t\(k8s.io/[^ ]*\) => ./staging.*|replace \1 => \1 v0.${1#1.}|p" "$upstream" >>go.mod
+  CGO_ENABLED=0 go build -mod=mod -gcflags='all=-N -l -dwarf=false' -ldflags=-s -o controller .
+)
+
+controller() {
+  local dir=$TOOLS/controller-${1:-} program=kube-controller-manager
+  case ${1:-} in
+    '') ;;
+    1.3[0-4].*)
+      program=$dir/bin/$program
+      [ -e "$program" ] || micromamba create --quiet --yes --prefix "$dir" --channel conda-forge "kubernetes-server=$1" >/dev/null
+      ;;
+    *)
+      program=$dir/controller
+      [ -e "$program" ] || build_controller "$1" "$dir"
+      ;;
+  esac
+  run sh -c '[ ! -e /run/controller.pid ] || kill "$(cat /run/controller.pid)"'
+  run setsid -f sh -c 'echo $$ >/run/controller.pid && exec "$@"' - "$program" --kubeconfig /etc/kubernetes/admin.conf \
+    --controllers statefulset --leader-elect=false --secure-port 0 </dev/null >>"$WORK/log/controller.log" 2>&1
 }
 
 image() {
@@ -127,7 +161,7 @@ JSON
 }
 
 case ${1:-} in
-  up | image) "$@" ;;
+  up | image | controller) "$@" ;;
   *)
     sed -n '2,/^set /s/^# \?//p' "$0" >&2
     exit 2

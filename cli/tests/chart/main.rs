@@ -1,10 +1,13 @@
 //! The chart `deploy/keel` as helm renders it, without a cluster. `values.txt` says what values lead to, and
 //! `suite.sh` runs the chart on Kubernetes.
 
+mod alerts;
+
 use keel_testing::helm::Helm;
 use serde_yaml_ng::{Mapping, Value};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn chart() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/keel")
@@ -14,6 +17,13 @@ fn chart() -> PathBuf {
 fn render(helm: &Helm, values: &str, flags: &[&str]) -> Result<String, String> {
     let args = ["template", "shop", "--namespace=prod", "--values=-"];
     helm.run(&chart(), &[&args, flags].concat(), values)
+}
+
+/// The object of a kind among those that the values lead to.
+fn object(helm: &Helm, values: &str, kind: &str) -> Value {
+    let objects = render(helm, values, &[]).expect("it is rendered");
+    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("it is YAML");
+    objects.split("\n---\n").map(parse).find(|it| it["kind"] == kind).expect("there is one")
 }
 
 #[test]
@@ -90,7 +100,8 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
 fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
     let Some(helm) = Helm::find() else { return };
     for (peer, is_open) in [
-        ("{}", true),
+        ("{secureTransport: false}", true),
+        ("{secureTransport: true}", false),
         ("{secureTransport: true, useAutoTLS: true}", true),
         ("{secureTransport: true, existingSecret: peers}", false),
     ] {
@@ -98,5 +109,31 @@ fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
         let args = ["install", "shop", "--dry-run=client", "--values=-"];
         let printed = helm.run(&chart(), &args, &values).expect("it is rendered");
         assert_eq!(printed.contains("can join and read all keys"), is_open, "{peer}");
+    }
+}
+
+#[test]
+fn the_preflight_needs_no_secret_and_names_a_bad_value() {
+    let Some(helm) = Helm::find() else { return };
+    let text = |value: &Value| value.as_str().expect("text").replace("$(MY_POD_NAME)", "etcd-0");
+    let list = |value: &Value| value.as_sequence().expect("a list").clone();
+    for (quota, is_valid) in [("4096", true), ("much", false)] {
+        let values = format!(
+            "auth: {{rbac: {{create: true}}, peer: {{secureTransport: true}}}}\n\
+             startFromSnapshot: {{enabled: true, existingClaim: a, snapshotFilename: b}}\n\
+             extraEnvVars: [{{name: ETCD_QUOTA_BACKEND_BYTES, value: '{quota}'}}]"
+        );
+        let job = object(&helm, &values, "Job");
+        let container = &job["spec"]["template"]["spec"]["containers"][0];
+        let output = Command::new(keel_testing::ours())
+            .args(list(&container["command"]).iter().skip(1).map(text))
+            .args(list(&container["args"]).iter().map(text))
+            .env_clear()
+            .envs(list(&container["env"]).iter().map(|it| (text(&it["name"]), text(&it["value"]))))
+            .output()
+            .expect("it can be started");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), is_valid, "{error}");
+        assert_eq!(error.contains(quota), !is_valid, "{error}");
     }
 }

@@ -24,8 +24,8 @@
   {{- $tls := include "keel.tls" (list $ $side) | fromYaml -}}
   {{- if and $tls.issued (not $.Values.certManager.issuerRef) -}}
     {{- fail (printf "auth.%s.secureTransport needs a certificate: set auth.%s.existingSecret or certManager.issuerRef" $side $side) -}}
-  {{- else if and (not $tls) (or $given.enableAuthentication $given.caFilename $given.existingSecret $given.useAutoTLS) -}}
-    {{- fail (printf "auth.%s has settings of TLS, which is off: set auth.%s.secureTransport=true" $side $side) -}}
+  {{- else if and (ne (toString $given.secureTransport) "true") (or $given.enableAuthentication $given.caFilename $given.existingSecret $given.useAutoTLS) -}}
+    {{- fail (printf "auth.%s has settings of TLS: set auth.%s.secureTransport=true" $side $side) -}}
   {{- else if and $tls.auto $given.existingSecret -}}
     {{- fail (printf "set only one of auth.%s.useAutoTLS and auth.%s.existingSecret" $side $side) -}}
   {{- else if and $tls.auto (or $given.enableAuthentication $given.caFilename) -}}
@@ -35,7 +35,7 @@
 {{- if and .Values.auth.peer.allowedHostname (not (include "keel.tls" (list . "peer") | fromYaml).verified) -}}
   {{- fail "auth.peer.allowedHostname needs certificates of a CA: set auth.peer.secureTransport=true, without useAutoTLS" -}}
 {{- end -}}
-{{- if and .Values.certManager.issuerRef (not (or .Values.auth.client.secureTransport .Values.auth.peer.secureTransport)) -}}
+{{- if and .Values.certManager.issuerRef (not (has true (list .Values.auth.client.secureTransport .Values.auth.peer.secureTransport))) -}}
   {{- fail "certManager.issuerRef is set, and TLS is off: set auth.client.secureTransport and auth.peer.secureTransport" -}}
 {{- end -}}
 {{- with .Values.auth -}}
@@ -47,17 +47,24 @@
   {{- end -}}
 {{- end -}}
 
+{{- with .Values.startFromSnapshot -}}
+  {{- if and .enabled $.Values.restoreFrom -}}
+    {{- fail "set only one of restoreFrom and startFromSnapshot" -}}
+  {{- else if and .enabled (not (and .existingClaim .snapshotFilename)) -}}
+    {{- fail "startFromSnapshot needs existingClaim and snapshotFilename" -}}
+  {{- end -}}
+{{- end -}}
+{{- $source := .Values.restoreFrom | default "" | splitList "?" | first | trimPrefix "file://" -}}
+{{- if and (hasPrefix "/" $source) (not (include "keel.isMounted" (list . $source))) -}}
+  {{- fail "restoreFrom names a path on no volume: add one to extraVolumes and extraVolumeMounts, or use startFromSnapshot" -}}
+{{- end -}}
 {{- with .Values.archive -}}
-  {{- if and (not .url) (or .restore .existingSecret .recipients .identitySecret .interval .retention) -}}
+  {{- $hasIdleSecret := and (or .existingSecret .identitySecret) (not (include "keel.restoreFrom" $)) -}}
+  {{- if and (not .url) (or .restore .recipients .interval .retention $hasIdleSecret) -}}
     {{- fail "the archive has settings, and no place: set archive.url" -}}
   {{- else if and .restore .recipients (not .identitySecret) -}}
     {{- fail "archive.restore needs the private key of an encrypted archive: set archive.identitySecret" -}}
-  {{- end -}}
-  {{- $hasPlace := not (hasPrefix "file://" .url) -}}
-  {{- range $mount := tpl (toYaml $.Values.extraVolumeMounts) $ | fromYamlArray -}}
-    {{- $hasPlace = or $hasPlace (hasPrefix (printf "file://%s/" (clean $mount.mountPath)) (printf "%s/" $.Values.archive.url)) -}}
-  {{- end -}}
-  {{- if not $hasPlace -}}
+  {{- else if and (hasPrefix "file://" .url) (not (include "keel.isMounted" (list $ (trimPrefix "file://" .url)))) -}}
     {{- fail "an archive of files needs a volume that all pods share: add it to extraVolumes and extraVolumeMounts" -}}
   {{- end -}}
 {{- end -}}
@@ -84,7 +91,7 @@
 
 {{/* Refuses changes of a live StatefulSet that would cost the cluster its quorum or its data. */}}
 {{- define "keel.checkChange" -}}
-{{- with $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) -}}
+{{- with $live := include "keel.live" . | fromJson -}}
   {{- if not (contains (include "keel.ownUrl" (list $ "peer")) (toJson $live.spec.template.spec.containers)) -}}
     {{- fail "the members' peer URLs would change: keep auth.peer.secureTransport, containerPorts.peer and clusterDomain as they are" -}}
   {{- end -}}
@@ -93,6 +100,20 @@
   {{- else if lt (int $.Values.replicaCount) (int $live.spec.replicas) -}}
     {{- include "keel.checkShrink" (list $ $live) -}}
   {{- end -}}
+  {{- if eq (include "keel.strategy" $) "RollingUpdate" -}}
+    {{- include "keel.checkPeerCa" $ -}}
+    {{- if include "keel.rollsOut" $ }}{{ include "keel.checkQuorum" (list $ $live) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A pod that restarted with another CA could not reach the others. */}}
+{{- define "keel.checkPeerCa" -}}
+{{- $tls := include "keel.tls" (list . "peer") | fromYaml -}}
+{{- $wasGenerated := include "keel.usesGenerated" . -}}
+{{- $isKept := and $wasGenerated (lookup "v1" "Secret" .Release.Namespace (include "keel.generatedSecret" .)) -}}
+{{- if or (and $tls.generated (not $isKept)) (and $wasGenerated (or $tls.issued $tls.auto)) -}}
+  {{- fail "the peers would get a new CA: keep their Secret, or set updateStrategy.type=OnDelete and then delete all pods at once" -}}
 {{- end -}}
 {{- end -}}
 
@@ -130,10 +151,7 @@ for no quorum, when all that stay are ready with the smaller size, and the other
   {{- range $n := until (int $live.spec.replicas) -}}
     {{- $name := printf "%s-%d" $live.metadata.name $n -}}
     {{- $pod := lookup "v1" "Pod" $root.Release.Namespace $name -}}
-    {{- $isReady := false -}}
-    {{- range dig "status" "conditions" list $pod -}}
-      {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) -}}
-    {{- end -}}
+    {{- $isReady := include "keel.readySince" $pod -}}
     {{- if ge $n (int $declared) -}}
       {{- if and $isReady (ge $n $wanted) -}}
         {{- $obstacles = append $obstacles (printf "%s is still a member" $name) -}}

@@ -3,6 +3,7 @@
 {{- $anyPod := printf "%s-{n}.%s" (include "keel.name" .) (include "keel.domain" .) -}}
 - --name=$(MY_POD_NAME)
 - --data-dir=/etcd-data/data
+- --autopilot-name={{ .Release.Namespace }}/{{ include "keel.name" . }}
 - --autopilot-peers={{ include "keel.url" (list . "peer" $anyPod) }}
 - --autopilot-size={{ include "keel.size" . }}
 - --initial-advertise-peer-urls={{ include "keel.ownUrl" (list . "peer") }}
@@ -39,12 +40,19 @@
 {{- end }}
 {{- end }}
 
+{{- if include "keel.hasRoot" . }}
+{{- $key := and .Values.auth.rbac.existingSecret .Values.auth.rbac.existingSecretPasswordKey | default "etcd-root-password" }}
+- {{ printf "--autopilot-root-password-file=/root-password/%s" $key | quote }}
+{{- end }}
 {{- if include "keel.tokenSecret" . }}
 {{- with .Values.auth.token }}
 - --auth-token=jwt,priv-key=/token/{{ .privateKey.filename }},sign-method={{ .signMethod }},ttl={{ .ttl }}
 {{- end }}
 {{- end }}
 
+{{- with include "keel.restoreFrom" . }}
+- {{ printf "--autopilot-restore-from=%s" . | quote }}
+{{- end }}
 {{- with .Values.archive }}
 {{- range $flag, $value := dict "url" .url "interval" .interval "retention" .retention "recipients" (join "," .recipients) }}
 {{- if $value }}

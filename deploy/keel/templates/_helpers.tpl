@@ -10,6 +10,14 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 
 {{- define "keel.name" -}}{{ include "common.names.fullname" . }}{{- end -}}
 
+{{/* The StatefulSet in the cluster, as JSON; {} before an install and under `helm template`. Fetched once. */}}
+{{- define "keel.live" -}}
+{{- if not .keelLive -}}
+{{- $_ := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) | toJson | set . "keelLive" -}}
+{{- end -}}
+{{- .keelLive -}}
+{{- end -}}
+
 {{/* A value that is a text or a whole number, as text. Helm would print 1e+07, and take 0 for none. */}}
 {{- define "keel.text" -}}
 {{ if kindIs "string" . }}{{ . }}{{ else if not (kindIs "invalid" .) }}{{ int64 . }}{{ end }}
@@ -48,7 +56,7 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{- define "keel.url" -}}
 {{- $values := (first .).Values -}}
 {{- $side := index . 1 -}}
-{{ ternary "https" "http" (get $values.auth $side).secureTransport }}://{{ last . }}:{{ get $values.containerPorts $side | int }}
+{{ include "keel.tls" (initial .) | empty | ternary "http" "https" }}://{{ last . }}:{{ get $values.containerPorts $side | int }}
 {{- end -}}
 
 {{/* (list $ SIDE): a pod's own URL, for its arguments and variables */}}
@@ -62,7 +70,7 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{/* Not empty if a lone member may start empty. An upgrade that mends a failed install leaves it the consent. */}}
 {{- define "keel.mayFoundAlone" -}}
 {{- $name := include "keel.name" . -}}
-{{- $isReady := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 -}}
+{{- $isReady := include "keel.live" . | fromJson | dig "status" "readyReplicas" 0 -}}
 {{- $isUnused := and (not $isReady) (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-consent" $name)) -}}
 {{- if and (eq (int .Values.replicaCount) 1) (or .Release.IsInstall $isUnused .Values.foundAlone (not .Values.persistence.enabled)) -}}
 true
@@ -71,7 +79,7 @@ true
 
 {{/* A selector cannot be changed, and Bitnami's has a third label in some versions. So a live one stays. */}}
 {{- define "keel.selector" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keel.name" .) -}}
+{{- $live := include "keel.live" . | fromJson -}}
 {{- $own := dict "app.kubernetes.io/name" (.Values.nameOverride | default .Chart.Name) "app.kubernetes.io/instance" .Release.Name -}}
 {{- dig "spec" "selector" "matchLabels" $own $live | toYaml -}}
 {{- end -}}
@@ -94,9 +102,8 @@ annotations: {{- . | nindent 2 }}
 {{ .Values.serviceAccount.name | default (ternary (include "keel.name" .) "default" .Values.serviceAccount.create) }}
 {{- end -}}
 
-{{/* What the pods of the members and of the Job have in common. */}}
+{{/* What the pods of the members and of the preflight Job have in common. */}}
 {{- define "keel.pod" -}}
-serviceAccountName: {{ include "keel.serviceAccount" . | quote }}
 automountServiceAccountToken: false
 # A Service named etcd would add variables that look like flags.
 enableServiceLinks: false
@@ -126,16 +133,18 @@ image: {{ printf "%s@%s" $name $image.digest | quote }}
 image: {{ printf "%s:%s" $name (include "keel.text" $image.tag | default .Chart.AppVersion) | quote }}
 {{- end }}
 imagePullPolicy: {{ $image.pullPolicy }}
-# The image's own belongs to its own user.
-workingDir: /
 {{- if .Values.containerSecurityContext.enabled }}
 securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
-resources: {{- toYaml .Values.resources | nindent 2 }}
 {{- end -}}
 
 {{/* Not empty if root is added. Older versions of Bitnami's chart say `enabled`. */}}
 {{- define "keel.hasRoot" -}}{{ if or .Values.auth.rbac.create .Values.auth.rbac.enabled }}true{{ end }}{{- end -}}
+
+{{/* The Secret with root's password, if root is added. */}}
+{{- define "keel.rootSecret" -}}
+{{ if include "keel.hasRoot" . }}{{ tpl .Values.auth.rbac.existingSecret . | default (include "keel.name" .) }}{{ end }}
+{{- end -}}
 
 {{/* The Secret with the key that signs tokens, if they are signed. */}}
 {{- define "keel.tokenSecret" -}}
@@ -145,53 +154,20 @@ resources: {{- toYaml .Values.resources | nindent 2 }}
 {{- end -}}
 {{- end -}}
 
-{{/*
-(list $ SIDE): where the certificate of a side comes from, as YAML. Empty without TLS; `auto`; or the `secret`, the
-paths `cert` and `key`, the path `ca` if the Secret is known to have one, and whether the other side is `verified`.
-*/}}
-{{- define "keel.tls" -}}
-{{- $root := first . -}}
-{{- $side := last . -}}
-{{- $tls := get $root.Values.auth $side -}}
-{{- /* Peers need their CA to dial each other, and a member that has one demands certificates. */ -}}
-{{- $verified := or $tls.enableAuthentication (not (empty $tls.caFilename)) (eq $side "peer") -}}
-{{- if not $tls.secureTransport -}}
-{{- else if $tls.useAutoTLS -}}
-auto: true
-{{- else if $tls.existingSecret -}}
-secret: {{ tpl $tls.existingSecret $root | quote }}
-cert: /tls/{{ $side }}/{{ $tls.certFilename }}
-key: /tls/{{ $side }}/{{ $tls.certKeyFilename }}
-{{- if $verified }}
-ca: /tls/{{ $side }}/{{ $tls.caFilename | default "ca.crt" }}
-verified: true
-{{- end }}
+{{/* The snapshot or archive from which an empty cluster starts. */}}
+{{- define "keel.restoreFrom" -}}
+{{- if (.Values.startFromSnapshot).enabled -}}
+/init-snapshot/{{ .Values.startFromSnapshot.snapshotFilename }}
 {{- else -}}
-secret: {{ include "keel.name" $root }}-{{ $side }}-tls
-issued: true
-cert: /tls/{{ $side }}/tls.crt
-key: /tls/{{ $side }}/tls.key
-ca: /tls/{{ $side }}/ca.crt
-verified: {{ $verified }}
+{{ .Values.restoreFrom | default "" }}
 {{- end -}}
 {{- end -}}
 
-{{/* The variables with which etcdctl reaches the clients' port of its own release. */}}
-{{- define "keel.etcdctlTls" -}}
-{{- with include "keel.tls" (list . "client") | fromYaml }}
-{{- if .ca }}
-- {name: ETCDCTL_CACERT, value: {{ quote .ca }}}
-{{- else if .cert }}
-# Without a CA, the server is known by its own certificate.
-- {name: ETCDCTL_CACERT, value: {{ quote .cert }}}
-{{- else }}
-- {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
-{{- end }}
-{{- if .verified }}
-- {name: ETCDCTL_CERT, value: {{ quote .cert }}}
-- {name: ETCDCTL_KEY, value: {{ quote .key }}}
-{{- end }}
-{{- end }}
+{{/* (list $ PATH): not empty if the path is on a volume of extraVolumeMounts */}}
+{{- define "keel.isMounted" -}}
+{{- range tpl (toYaml (first .).Values.extraVolumeMounts) (first .) | fromYamlArray -}}
+{{- if hasPrefix (printf "%s/" (clean .mountPath)) (printf "%s/" (last $)) }}true{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* (list $ KIND): a line for each value of that kind in unsupported.yaml that is set */}}

@@ -22,3 +22,27 @@ data:
   {{ quote .filename }}: {{ or $live (genPrivateKey "rsa" | b64enc) | quote }}
 {{- end }}
 {{- end }}
+{{- if (include "keel.tls" (list . "peer") | fromYaml).generated }}
+{{- $hosts := list (printf "*.%s" (include "keel.domain" .)) (include "keel.peerName" .) }}
+{{- $live := lookup "v1" "Secret" .Release.Namespace (include "keel.generatedSecret" .) }}
+{{- $data := $live.data }}
+{{- if not $data }}
+  {{- /* The CA's key is discarded, so nobody can renew the certificate: it must outlast the cluster. */}}
+  {{- $days := 36500 }}
+  {{- $ca := genCAWithKey "keel peer CA" $days (genPrivateKey "ecdsa") }}
+  {{- $peer := genSignedCertWithKey "keel peer" nil $hosts $days $ca (genPrivateKey "ecdsa") }}
+  {{- $data = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $peer.Cert) "tls.key" (b64enc $peer.Key) }}
+{{- else if ne (dig "metadata" "annotations" "keel/hosts" "" $live) (join "," $hosts) }}
+  {{- fail (printf "the Secret %s certifies other names: keep clusterDomain and auth.peer.allowedHostname as they were, or delete it if no member runs" $live.metadata.name) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+{{- /* It is kept with the volumes, and tells the next install that their members use TLS. */}}
+{{- $annotations := dict "helm.sh/resource-policy" "keep" "keel/hosts" (join "," $hosts) }}
+metadata: {{- include "keel.metadata" (dict "root" . "suffix" "-peer-cert" "annotations" $annotations) | nindent 2 }}
+type: kubernetes.io/tls
+# Each `helm template` generates another CA, which would split a running cluster.
+immutable: true
+data: {{- toYaml $data | nindent 2 }}
+{{- end }}

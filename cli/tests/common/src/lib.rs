@@ -8,7 +8,7 @@
 //!   autopilot
 //!   certificates, openssl, disks,      what surrounds them
 //!   chains, collector, minio, azurite,
-//!   helm
+//!   helm, prometheus
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
@@ -28,6 +28,7 @@ pub mod members;
 pub mod minio;
 pub mod open_calls;
 pub mod openssl;
+pub mod prometheus;
 pub mod proxy;
 pub mod releases;
 pub mod server;

@@ -1,0 +1,57 @@
+//! Prometheus and promtool, unpacked from Debian's package: conda-forge's has no promtool.
+
+use crate::installed::installed;
+use crate::server::{free_addr, http_exchange};
+use crate::skipped;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+const UNPACK: &str = r#"mkdir -p "$0" && cd "$0" &&
+    { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } &&
+    dpkg --extract prometheus_*.deb ."#;
+
+/// The program; `None`, and the test counts as skipped, if it cannot be installed.
+pub fn promtool() -> Option<PathBuf> {
+    let found = installed("prometheus", "usr/bin/promtool", |dir| {
+        let mut command = Command::new("sh");
+        command.args(["-c", UNPACK]).arg(dir);
+        command
+    });
+    found.map_err(skipped).ok()
+}
+
+/// A running server. Killed when dropped.
+#[derive(Debug)]
+pub struct Prometheus {
+    child: Child,
+    address: String,
+}
+
+impl Prometheus {
+    /// Starts a server with the `prometheus.yml` of a directory; `None` as for [`promtool`].
+    pub fn start(dir: &Path) -> Option<Prometheus> {
+        let mut command = Command::new(promtool()?.with_file_name("prometheus"));
+        let address = free_addr();
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
+        command.args(["--log.level=error", "--web.listen-address", &address]);
+        let child = command.current_dir(dir).env_clear().spawn().expect("it was installed");
+        Some(Prometheus { child, address })
+    }
+
+    /// The labels of each alert that fires; `None` while the server starts.
+    pub fn firing(&self) -> Option<Vec<Value>> {
+        // HTTP/1.0 has no chunks.
+        let response = http_exchange(&self.address, "GET /api/v1/alerts HTTP/1.0\r\n\r\n")?;
+        let page: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let firing = page["data"]["alerts"].as_array()?.iter().filter(|it| it["state"] == "firing");
+        Some(firing.map(|alert| alert["labels"].clone()).collect())
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
