@@ -311,6 +311,10 @@ mutants! {
     // Desired settings.
     ServesBeforeAuth: "Clients are served although requested authentication is off.",
 
+    // Neighbours and the quarantine.
+    StrangerCounts: "The report of another deployment's member counts.",
+    PrunesUnproven: "A quarantined copy is deleted without proof that it is redundant.",
+
     // Sick members.
     StalledDiskIsHealthy: "A write that never ends does not show in the member's health.",
     SlowLeaderStays: "A leader stays although a peer is shown to be better.",

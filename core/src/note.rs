@@ -188,6 +188,12 @@ pub enum Note {
         /// The violated rule.
         why: &'static str,
     },
+    /// The leader contradicts an entry that this member has committed. So a voter has lost what it acknowledged,
+    /// and the cluster may lack writes that only this member has.
+    LogDiverged {
+        /// The entry.
+        index: Index,
+    },
 }
 
 /// The number of applied commands by kind and outcome, and of their operations on the key space.

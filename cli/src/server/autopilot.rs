@@ -10,7 +10,7 @@ use super::flags::flag;
 use super::settings::Settings;
 use archive::StoredBackups;
 use declared::DeclaredPeers;
-use keel_core::autopilot::Peers;
+use keel_core::autopilot::{Deployment, Peers};
 use keel_host::Logger;
 use keel_server::Config;
 use keel_server::config::{AutopilotConfig, StartupLine};
@@ -32,8 +32,9 @@ const OVERRULED: [&str; 5] = [
 ];
 
 /// Flags that only the autopilot reads.
-const DEPENDENT: [&str; 6] = [
+const DEPENDENT: [&str; 7] = [
     flag!("autopilot-root-password-file"),
+    flag!("autopilot-name"),
     flag!("autopilot-size"),
     flag!("autopilot-found-alone"),
     flag!("autopilot-restore"),
@@ -68,10 +69,19 @@ pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, 
         DeclaredPeers::InDns(_) => Peers::new(),
     });
     config.root_password = root_password::read(settings)?;
+    config.deployment = deployment(settings);
     config.may_found_alone = settings.parsed(flag!("autopilot-found-alone"))?;
     config.may_restore = settings.parsed(flag!("autopilot-restore"))?;
     add_backups(settings, &mut config, &Logger::silent())?;
     Ok(Some(config))
+}
+
+fn deployment(settings: &Settings) -> Deployment {
+    let peers = settings.text(flag!("autopilot-peers"));
+    match settings.text(flag!("autopilot-name")).trim() {
+        "" => Deployment::unnamed(peers.split(',').next().unwrap_or_default().trim()),
+        name => Deployment::named(name),
+    }
 }
 
 /// Adds what needs the log or takes time. The health pages answer meanwhile.

@@ -17,7 +17,7 @@ use std::process::Command;
 const BUMP: i64 = REVISION_BUMP.cast_signed();
 
 #[track_caller]
-fn assert_says((code, text): (i32, String), expected: i32, part: &str) {
+pub(crate) fn assert_says((code, text): (i32, String), expected: i32, part: &str) {
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(code == expected && words.contains(part), "exit code {code}:\n{text}");
 }
@@ -25,6 +25,8 @@ fn assert_says((code, text): (i32, String), expected: i32, part: &str) {
 fn has_put_files_aside(places: &Places, nth: usize) -> bool {
     let mut files = fs::read_dir(places.data(nth)).expect("it has a directory").flatten();
     files.any(|file| file.file_name().to_string_lossy().starts_with("member.damaged-"))
+        // The copy may be pruned by now.
+        || places.log(nth).contains("put the files of this member aside")
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod membership;
 mod memory;
 mod net;
 mod partition;
+mod quarantine;
 mod repair;
 mod scrub;
 mod slow;

@@ -3,6 +3,7 @@
 //! Cluster ids change with each restore and recovery, and whatever is stored in the state travels with its copies.
 //! So the identity is a name in the flags: it outlives all volumes, and a copy elsewhere has another.
 
+use super::Report;
 use alloc::string::String;
 
 /// The identity of a deployment.
@@ -36,4 +37,40 @@ impl Deployment {
     pub fn is_named(&self) -> bool {
         self.is_named
     }
+
+    /// Whether a peer belongs to another deployment, so that its answer counts as silence. Each report comes with
+    /// its peer URL. etcd and earlier releases state no deployment.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_stranger(
+        &self,
+        (me, own): (&String, &Report),
+        (url, report): (&String, &Report),
+        stated: Option<&Deployment>,
+    ) -> bool {
+        // Raft counts on a listed member anyway. So a rolling restart can set or change the name.
+        let is_listed = own.running().zip(report.running()).is_some_and(|(own, it)| {
+            let listed = own.cluster.members.get(&it.id);
+            own.cluster.id == it.cluster.id && listed.is_some_and(|it| it.peer_urls.contains(url))
+        });
+        if is_listed || mutant!(StrangerCounts) {
+            return false;
+        }
+        if stated.is_some_and(|it| self.is_named && it.is_named && it.name != self.name) {
+            return true;
+        }
+        // Its own URL may be a reused address, so it must share another one, unless it knows none.
+        let is_ours =
+            |it: &String| it == me || own.declared.contains(it) || listed(own).any(|url| url == it);
+        // A cloned volume lists the URLs of its source, so a list counts only at one of these.
+        let known = report.declared.iter().chain(listed(report).filter(|_| is_ours(url)));
+        let mut others = known.filter(|it| *it != url).peekable();
+        if others.peek().is_none() { !is_ours(url) } else { !others.any(is_ours) }
+    }
+}
+
+/// The peer URLs in a member's state.
+fn listed(report: &Report) -> impl Iterator<Item = &String> {
+    let members = report.running().into_iter().flat_map(|it| it.cluster.members.values());
+    members.flat_map(|member| &member.peer_urls)
 }

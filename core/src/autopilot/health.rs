@@ -76,8 +76,10 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
 #[must_use]
 pub fn best_survivor(survey: &Survey) -> Option<&String> {
     let cluster =
-        survey.best_informed().filter(|_| wait_for_leader(survey) == Wait::Quorum)?.cluster.id;
+        &survey.best_informed().filter(|_| wait_for_leader(survey) == Wait::Quorum)?.cluster;
+    // A removed member waits for a quorum to confirm that, and takes no request for a recovery.
+    let is_member = |it: &Running| it.cluster.id == cluster.id && !cluster.removed.contains(&it.id);
     let has_autopilot = |url: &String| !survey.reports[url].declared.is_empty();
-    let able = survey.running().filter(|(url, it)| it.cluster.id == cluster && has_autopilot(url));
+    let able = survey.running().filter(|(url, it)| is_member(it) && has_autopilot(url));
     able.max_by_key(|(_, it)| it.last).map(|(url, _)| url)
 }

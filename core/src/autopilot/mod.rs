@@ -19,8 +19,10 @@ mod deployment;
 mod founding;
 mod health;
 mod leader;
+mod quarantine;
 mod report;
 mod settings;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -31,9 +33,14 @@ pub use deployment::Deployment;
 pub use founding::{REVISION_BUMP, empty_state, founded, successor};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
+#[doc(hidden)]
+pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
 #[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
+#[doc(hidden)]
+pub use standing::Standing;
+pub(crate) use standing::has_replacement;
 pub use wait::Wait;
 
 /// The quorum of a number of voters.

@@ -3,7 +3,7 @@
 use super::Peers;
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 /// What a member says about itself.
@@ -61,7 +61,7 @@ pub struct Running {
 pub struct Survey {
     /// The peer URL of the member that has asked.
     pub me: String,
-    /// By peer URL, with its own. Who has not answered is not among them.
+    /// By peer URL, with its own. Strangers, and who has not answered, are not among them.
     pub reports: BTreeMap<String, Report>,
 }
 
@@ -98,6 +98,29 @@ impl Survey {
     #[must_use]
     pub fn at(&self, member: &Member) -> Option<&Report> {
         member.peer_urls.iter().find_map(|url| self.reports.get(url))
+    }
+
+    /// Whether the member at a URL says that it leads. One without the autopilot does if it is `presumed` to.
+    pub(super) fn leads(&self, url: &str, presumed: NodeId) -> bool {
+        let report = &self.reports[url];
+        let has_autopilot = !report.declared.is_empty();
+        report.running().is_some_and(|it| it.id == if has_autopilot { it.leader } else { presumed })
+    }
+
+    /// A voter forgets a silent leader when it campaigns. A learner never does, so its leader counts only if
+    /// that answers.
+    #[doc(hidden)]
+    pub fn forget_silent_leaders(&mut self) {
+        let leaders = self.running().filter(|(url, it)| self.leads(url, it.id));
+        let leaders: BTreeSet<_> = leaders.map(|(_, it)| (it.cluster.id, it.id)).collect();
+        for report in self.reports.values_mut() {
+            if let MemberStage::Running(it) = &mut report.stage
+                && it.cluster.voters().all(|(id, _)| id != it.id)
+                && !leaders.contains(&(it.cluster.id, it.leader))
+            {
+                it.leader = NodeId::NONE;
+            }
+        }
     }
 
     /// The URL of a member that knows that the one that has asked, with this id, was removed: from its cluster,

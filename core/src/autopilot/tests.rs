@@ -5,6 +5,7 @@
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
 
 mod desired;
+mod proof;
 
 use super::*;
 use crate::members::{Cluster, Member};

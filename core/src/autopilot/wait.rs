@@ -53,6 +53,8 @@ pub enum Wait {
     TwoClusters,
     /// These two members have different flags, which declare so many members.
     Rollout([(String, usize); 2]),
+    /// This peer says that the member's files are not wanted, and no quorum agrees.
+    Proof(String),
 }
 
 impl fmt::Display for Wait {
@@ -74,8 +76,9 @@ impl fmt::Display for Wait {
             ),
             Wait::HasServed(url) => write!(
                 f,
-                "data: all members are empty, but {url} has put files aside; restore a backup, or \
-                 restart it without its data directory to begin with an empty cluster"
+                "data: all members are empty, but {url} has quarantined files; see `etcdctl autopilot \
+                 quarantine list`, restore a backup, or restart it without its data directory to \
+                 begin with an empty cluster"
             ),
             Wait::Undeclared => f.write_str(
                 "a larger size or other flags: this member's peer URL is not among the declared ones",
@@ -108,6 +111,11 @@ impl fmt::Display for Wait {
             Wait::Foreign(url) => write!(
                 f,
                 "{url}, which belongs to another cluster: empty its data directory if that is not needed"
+            ),
+            Wait::Proof(url) => write!(
+                f,
+                "a quorum to confirm what {url} says: that this member was removed or its cluster \
+                 replaced; start the other members, or restart this one if that peer is gone for good"
             ),
             Wait::TwoClusters => f.write_str("an operator: the peers belong to two clusters; stop one"),
         }

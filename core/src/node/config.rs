@@ -6,7 +6,7 @@ use crate::entry::{Entry, HardState, Payload, Write};
 use crate::members::Cluster;
 use crate::mvcc::{self, Store};
 use crate::planner::Recovered;
-use crate::raft;
+use crate::raft::{self, ChangeStep};
 use crate::state::{Checkpoint, LeaseRecord, RestoredImage};
 use crate::types::{Index, NodeId, Term};
 use alloc::string::String;
@@ -177,6 +177,33 @@ impl Restored {
 }
 
 impl Boot {
+    /// Where the log ends.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_entry(&self) -> (Term, Index) {
+        let last = self.entries.last().map(|entry| (entry.term, entry.index));
+        last.or(self.checkpoint.as_ref().map(|it| (it.term, it.index))).unwrap_or_default()
+    }
+
+    /// Whether nothing beyond this log can have been committed without this member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_sole_voter(&self, me: NodeId) -> bool {
+        let mut voters =
+            self.checkpoint.as_ref().map(|it| it.config.voters.clone()).unwrap_or_default();
+        for entry in &self.entries {
+            let Payload::Change { change, .. } = &entry.payload else { continue };
+            for step in &change.steps {
+                match step {
+                    ChangeStep::AddVoter(id) => voters.insert(*id),
+                    ChangeStep::Remove(id) if entry.index <= self.hard.commit => voters.remove(id),
+                    _ => continue,
+                };
+            }
+        }
+        voters.into_iter().eq([me])
+    }
+
     /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's
     /// history is inconsistent.
     pub fn recovered(from: Recovered, entries: Vec<Entry>) -> Result<Boot, &'static str> {

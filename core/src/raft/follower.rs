@@ -159,6 +159,9 @@ impl Raft {
         commit: Index,
     ) {
         let term = self.term;
+        if let Some(index) = self.contradicted((prev, prev_term), &entries) {
+            self.note(Note::LogDiverged { index });
+        }
         if prev < self.log.commit {
             // Committed entries match those of the leader: acknowledge them, so that the leader
             // continues after them.
@@ -190,6 +193,18 @@ impl Raft {
             last
         }));
         self.acknowledge_log(from, if mutant!(AcksWholeLog) { self.log.last() } else { last });
+    }
+
+    /// A committed entry that has another term in an append.
+    fn contradicted(&self, prev: (Index, Term), entries: &[Entry]) -> Option<Index> {
+        let sent = core::iter::once(prev).chain(entries.iter().map(|it| (it.index, it.term)));
+        let (index, term) = sent.take_while(|(index, _)| *index <= self.log.commit).last()?;
+        let differs = match self.log.term(index) {
+            Some(own) => own != term,
+            // It is compacted, but terms never fall.
+            None => self.log.term(self.log.commit)? < term,
+        };
+        differs.then_some(index)
     }
 
     fn on_snapshot(&mut self, from: NodeId, index: Index, term: Term, config: Box<Configuration>) {

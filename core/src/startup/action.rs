@@ -1,7 +1,7 @@
 //! The inputs, outputs and transitions of the machine.
 
 use super::{AskedPeer, Backup, BackupListing, StartStage};
-use crate::autopilot::{MemberStage, Survey};
+use crate::autopilot::{MemberStage, QuarantineReason, Survey};
 use crate::members::{Cluster, Member};
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeMap;
@@ -29,10 +29,11 @@ pub enum StartAction {
     Install,
     /// Replace the stage record.
     Record(StartStage),
-    /// Move all files into quarantine. A settled directory becomes [`StartStage::Repairing`] first.
-    Quarantine,
-    /// Bring the files of the last quarantine back.
-    Unquarantine,
+    /// Move all files into quarantine. A settled directory becomes [`StartStage::Repairing`] first. Without
+    /// a reason they keep the label that they have.
+    Quarantine(Option<QuarantineReason>),
+    /// Bring the files of a quarantined copy back, by default the last one.
+    Unquarantine(Option<u32>),
     /// Delete an incomplete state.
     Discard,
     /// Tell this to peers from now on; `None` closes the peer ports.
@@ -124,6 +125,8 @@ pub struct FoundMember {
     pub is_corrupt: bool,
     /// Whether it was removed. Only `--force-new-cluster` needs to know.
     pub is_removed: bool,
+    /// Whether it is the only voter at the end of its log.
+    pub is_sole_voter: bool,
 }
 
 /// The states of the machine.
@@ -137,7 +140,7 @@ pub enum StartPhase {
     Probing,
     /// It waits for a cluster that can replace its files, which may be the best that are left.
     Repairing,
-    /// It asks once whether its files are still wanted, so that it never runs beside its cluster's successor.
+    /// It asks whether its files are still wanted, so that it never runs beside its cluster's successor.
     Vetting,
     /// It has a drawn id, and waits for a cluster.
     Vacant,
@@ -185,8 +188,8 @@ impl StartAction {
             StartAction::Install => "install",
             StartAction::Record(StartStage::Settled) => "settle",
             StartAction::Record(_) => "record",
-            StartAction::Quarantine => "quarantine",
-            StartAction::Unquarantine => "unquarantine",
+            StartAction::Quarantine(_) => "quarantine",
+            StartAction::Unquarantine(_) => "unquarantine",
             StartAction::Discard => "discard",
             StartAction::Announce(_) => "announce",
             StartAction::Warn(..) => "warn",

@@ -14,12 +14,13 @@ use super::{
     TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Founding, MemberStage, Report, Survey, admission, best_survivor,
-    wait_for_leader,
+    self, Admission, Founding, MemberStage, QuarantineReason, Standing, Survey, admission,
+    best_survivor, has_replacement, may_restore_copy, wait_for_leader,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
+use alloc::format;
 use alloc::string::{String, ToString};
 
 /// For how many seconds after its stop a member may begin a recovery. Later the majority may have been back, and
@@ -31,6 +32,9 @@ const INSTALLATION: [StartAction; 4] = [Install, Record(StartStage::Settled), An
 
 const CORRUPT: &str = "the cluster found this member's state corrupt";
 const UNREADABLE: &str = "the imported files do not read back: check the data directory's disk";
+const REMOVED: &str = "this member was removed from its cluster: it quarantines its files";
+const REPLACED: &str = "this member's cluster was replaced by a recovery or restore: it quarantines its \
+                        files, which may hold writes that the new cluster lacks";
 const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
 
 /// What the operator has told a member.
@@ -60,6 +64,12 @@ pub struct StartMachine {
     has_imported: bool,
     has_installed: bool,
     has_consent: bool,
+    /// The quarantined copy that an operator wants back.
+    wanted_copy: Option<u32>,
+    /// The peer that has said that the files are not wanted.
+    witness: Option<String>,
+    /// Why the files wait for a replacement.
+    defect: Option<(QuarantineReason, String)>,
     member: FoundMember,
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
@@ -80,10 +90,18 @@ impl StartMachine {
             has_imported: false,
             has_installed: false,
             has_consent: false,
+            wanted_copy: None,
+            witness: None,
+            defect: None,
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,
         }
+    }
+
+    /// An operator wants a new cluster of a quarantined copy. The next survey decides.
+    pub fn request_copy(&mut self, number: u32) {
+        self.wanted_copy = Some(number);
     }
 
     /// Takes the result of the last action. Returns the next one, until that is to run or to refuse.
@@ -101,12 +119,7 @@ impl StartMachine {
             StartEvent::Damaged(why) => self.on_damage(why),
             StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
             StartEvent::Reports(peers) => self.repair_from(&peers),
-            StartEvent::Surveyed { survey, has_listened } => match self.phase {
-                Vetting => self.vet(&survey),
-                Repairing if survey.reports.values().any(Report::may_be_led) => self.retire(),
-                Repairing => self.wait(wait_for_leader(&survey)),
-                _ => self.seek_admission(&survey, has_listened),
-            },
+            StartEvent::Surveyed { survey, has_listened } => self.on_survey(&survey, has_listened),
             StartEvent::Enrolled(id, entry) => match Evidence::of_entry(entry.as_ref()).past() {
                 Past::New => self.enter(Opening, [Read]),
                 Past::Wiped | Past::Unknown(_) => self.repair_or(StartRefusal::Wiped(id)),
@@ -125,16 +138,21 @@ impl StartMachine {
         debug_assert!(matches!(action, Warn(..)) || TRANSITIONS.iter().any(lists), "{action:?}");
         let is_void = match self.stage {
             StartStage::Settled | StartStage::Consent { .. } => false,
-            StartStage::Repairing => true,
+            StartStage::Repairing | StartStage::Unquarantining { .. } => true,
             StartStage::Vacant(Vacancy { has_void_files, .. })
             | StartStage::Recovering { has_void_files } => has_void_files,
         };
         match action {
-            Record(stage) => self.stage = *stage,
-            Quarantine if self.stage == StartStage::Settled => {
+            Record(stage) => {
+                let is_void = matches!(stage, StartStage::Vacant(it) if it.has_void_files);
+                assert!(is_void || !self.holds_copy(), "a copy never runs under its old id");
+                self.stage = *stage;
+            }
+            Unquarantine(Some(_)) => assert!(self.holds_copy(), "a copy returns as void files"),
+            Quarantine(_) if self.stage == StartStage::Settled => {
                 (self.stage, self.contents) = (StartStage::Repairing, DirContents::Empty);
             }
-            Quarantine => self.contents = DirContents::Empty,
+            Quarantine(_) => self.contents = DirContents::Empty,
             Install => {
                 assert!(is_void, "an incomplete state must not count");
                 assert_eq!(self.contents, DirContents::Empty, "a state overwrites nothing");
@@ -142,7 +160,7 @@ impl StartMachine {
             }
             Discard => assert!(is_void, "files that count are never deleted"),
             Import => self.has_imported = true,
-            Read => assert!(!is_void, "only files that count are read"),
+            Read => assert!(!is_void || self.holds_copy(), "an incomplete state is never read"),
             Run(_) => assert_eq!(self.stage, StartStage::Settled, "a member runs without a record"),
             _ => {}
         }
@@ -152,9 +170,11 @@ impl StartMachine {
         (self.stage, self.contents) = (stage, contents);
         let (is_empty, has_autopilot) = (contents == DirContents::Empty, self.flags.has_autopilot);
         match stage {
-            StartStage::Consent { at } => {
-                self.has_consent = now.abs_diff(at) <= CONSENT_SECONDS;
-                self.plan.extend((!self.has_consent).then_some(Warn(INTERRUPTED, None)));
+            StartStage::Consent { at, copy } => {
+                let is_fresh = now.abs_diff(at) <= CONSENT_SECONDS;
+                self.has_consent = is_fresh && copy.is_none();
+                self.wanted_copy = copy.filter(|_| is_fresh);
+                self.plan.extend((!is_fresh).then_some(Warn(INTERRUPTED, None)));
                 self.enter(Resuming, [Record(StartStage::Settled), Inspect]);
             }
             // The former files are the best that the cluster has left.
@@ -163,14 +183,25 @@ impl StartMachine {
                 if has_void_files {
                     self.plan.extend([Discard, record_recovery(false)]);
                 }
-                self.enter(Resuming, [Unquarantine, Record(StartStage::Settled), Inspect]);
+                self.enter(Resuming, [Unquarantine(None), Record(StartStage::Settled), Inspect]);
             }
-            StartStage::Repairing if has_autopilot => self.retire(),
+            StartStage::Unquarantining { copy } => {
+                if self.wanted_copy.take().is_some() && contents == DirContents::Member {
+                    return self.enter(Opening, [Read]);
+                }
+                // The move is finished first, so that the copy returns to the quarantine whole.
+                let void = record_vacancy(Vacancy::after_member(self.draw_id()), true);
+                self.enter(
+                    Resuming,
+                    [Warn(INTERRUPTED, None), Unquarantine(Some(copy)), void, Inspect],
+                );
+            }
+            StartStage::Repairing if has_autopilot => self.retire(None),
             StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
-            StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it),
+            StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it, None),
             StartStage::Settled if has_autopilot && is_empty => {
                 let id = self.draw_id();
-                self.vacate(Vacancy { id, has_served: false, has_void_files: false });
+                self.vacate(Vacancy { id, has_served: false, has_void_files: false }, None);
             }
             StartStage::Settled if !has_autopilot && contents != DirContents::Member => {
                 self.open_without_log()
@@ -208,7 +239,10 @@ impl StartMachine {
 
     fn on_intact(&mut self, member: FoundMember) {
         self.member = member;
-        if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
+        if self.holds_copy() {
+            let void = record_vacancy(Vacancy::after_member(self.draw_id()), true);
+            self.recover([void, Quarantine(Some(QuarantineReason::Recovered))]);
+        } else if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
             self.refuse(StartRefusal::Removed);
         } else if self.flags.has_autopilot && !self.has_installed {
             self.enter(Vetting, [Ask]);
@@ -219,32 +253,94 @@ impl StartMachine {
         }
     }
 
+    fn on_survey(&mut self, survey: &Survey, has_listened: bool) {
+        if self.wanted_copy.take_if(|_| !may_restore_copy(survey)).is_some() {
+            self.plan.push_back(Warn("not restoring the copy: the other members are back", None));
+        }
+        let defect = self.defect.as_ref().map(|(reason, _)| *reason);
+        match (self.phase, self.wanted_copy) {
+            (Vacant, Some(copy)) => {
+                let stage = StartStage::Unquarantining { copy };
+                self.enter(Resuming, [Record(stage), Unquarantine(Some(copy)), Inspect]);
+            }
+            (_, Some(_)) => self.retire(defect.or(Some(QuarantineReason::Replaced))),
+            (Vetting, None) => self.vet(survey),
+            (Repairing, None) if has_replacement(survey) => self.retire(defect),
+            (Repairing, None) => {
+                let (_, why) = self.defect.as_ref().expect("a repair has a cause");
+                self.wait(format!("{}; this member cannot start: {why}", wait_for_leader(survey)));
+            }
+            _ => self.seek_admission(survey, has_listened),
+        }
+    }
+
     fn vet(&mut self, survey: &Survey) {
-        if let Some(witness) = survey.knows_removed(self.member.id) {
-            self.warn(removal_warning(survey, witness), "reported-by", witness);
-            self.retire();
-        } else if self.member.is_corrupt && self.may_repair() {
-            self.on_damage(CORRUPT.into());
-        } else if let Some(original) = survey.original() {
-            self.warn("this data directory is a copy of another member's", "original", original);
-            self.retire();
-        } else if let Some(reason) = manual_restore_wait(survey) {
+        if let Some(reason) = manual_restore_wait(survey) {
             self.plan.push_back(Announce(Some(survey.own().stage.clone())));
-            self.wait(reason);
+            return self.wait(reason);
+        }
+        if let Some(peer) = ahead_of_own_log(survey).filter(|_| self.member.is_sole_voter) {
+            // It would elect itself, and begin a second history.
+            return self.on_copied("is an old copy", peer);
+        }
+        let (warning, reason, leader) = match Standing::of(survey) {
+            Standing::Confirmed => return self.use_files(survey),
+            // Silence takes nothing back: the old members must not elect a leader while the witness restarts.
+            Standing::Undisputed => {
+                return match self.witness.take().filter(|it| !survey.reports.contains_key(it)) {
+                    Some(witness) => self.await_proof(survey, witness),
+                    None => self.use_files(survey),
+                };
+            }
+            Standing::Disputed(witness) => return self.await_proof(survey, witness.clone()),
+            Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
+            Standing::Removed(leader) => (REMOVED, QuarantineReason::Removed, leader),
+            Standing::Replaced(leader) => (REPLACED, QuarantineReason::Replaced, leader),
+        };
+        self.warn(warning, "reported-by", leader);
+        self.retire(Some(reason));
+    }
+
+    fn await_proof(&mut self, survey: &Survey, witness: String) {
+        (self.witness, self.has_consent) = (Some(witness.clone()), false);
+        self.plan.push_back(Announce(Some(survey.own().stage.clone())));
+        self.wait(autopilot::Wait::Proof(witness));
+    }
+
+    fn use_files(&mut self, survey: &Survey) {
+        if self.member.is_corrupt && self.may_repair() {
+            self.on_damage(CORRUPT.into());
         } else if !self.has_consent {
             self.run();
         } else if best_survivor(survey) == Some(&survey.me) {
-            let source = StateSource::Recover { id: self.draw_id(), cluster: self.draw_id().0 };
-            self.enter(Recovering, [Announce(Some(MemberStage::Recovering)), Fetch(source)]);
-            self.plan.extend([record_recovery(false), Quarantine, record_recovery(true)]);
-            self.plan.extend(INSTALLATION);
+            let quarantine = Quarantine(Some(QuarantineReason::Recovered));
+            self.recover([record_recovery(false), quarantine, record_recovery(true)]);
         } else {
             self.plan.push_back(Warn("not recovering: the survivors have changed", None));
             self.run();
         }
     }
 
+    /// Makes a new cluster of the files that were read, which `clearing` takes out of its way.
+    fn recover(&mut self, clearing: impl IntoIterator<Item = StartAction>) {
+        let source = StateSource::Recover { id: self.draw_id(), cluster: self.draw_id().0 };
+        self.enter(Recovering, [Announce(Some(MemberStage::Recovering)), Fetch(source)]);
+        self.plan.extend(clearing.into_iter().chain(INSTALLATION));
+    }
+
+    fn on_copied(&mut self, what: &str, peer: &str) {
+        let why = format!("its data directory {what}, as {peer} shows");
+        self.warn("this member cannot use its files", "error", &why);
+        self.defect = Some((QuarantineReason::Copied, why));
+        self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);
+    }
+
     fn on_damage(&mut self, why: String) {
+        if self.holds_copy() {
+            self.warn("the quarantined copy cannot be restored", "error", &why);
+            return self.retire(Some(QuarantineReason::Damaged));
+        }
+        self.defect = Some((QuarantineReason::Damaged, why.clone()));
         if self.may_repair() {
             self.warn("this member's data is damaged", "error", &why);
         }
@@ -273,7 +369,7 @@ impl StartMachine {
         let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
         if let Some((id, cluster)) = self.flags.initial.find_me(lists()) {
             let source = StateSource::Repair { id, cluster: cluster.clone() };
-            self.plan.extend([Fetch(source), Quarantine].into_iter().chain(INSTALLATION));
+            self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
         } else if lists().all(|list| list.members.is_empty()) {
             self.wait("no other initial member answers");
         } else if peers.iter().all(|(_, report)| report.is_some()) {
@@ -284,16 +380,16 @@ impl StartMachine {
     }
 
     /// Gives up the member in the directory.
-    fn retire(&mut self) {
+    fn retire(&mut self, reason: Option<QuarantineReason>) {
         let id = self.draw_id();
-        self.vacate(Vacancy::after_member(id));
+        self.vacate(Vacancy::after_member(id), reason);
     }
 
     /// The id is durable before any peer hears of it.
-    fn vacate(&mut self, vacancy: Vacancy) {
+    fn vacate(&mut self, vacancy: Vacancy, reason: Option<QuarantineReason>) {
         if self.contents != DirContents::Empty {
             assert!(vacancy.has_void_files, "files that count stay in their place");
-            self.plan.extend([record_vacancy(vacancy, true), Quarantine]);
+            self.plan.extend([record_vacancy(vacancy, true), Quarantine(reason)]);
         }
         self.enter(Vacant, [record_vacancy(vacancy, false), announce(vacancy, false), Ask]);
     }
@@ -304,7 +400,7 @@ impl StartMachine {
             Admission::Wait(wait) => self.wait(wait),
             Admission::DrawId => {
                 let id = self.draw_id();
-                self.vacate(Vacancy { id, ..vacancy });
+                self.vacate(Vacancy { id, ..vacancy }, None);
             }
             // Members that are not declared here may have the data, and are only known once they have called.
             Admission::Found(_) if !has_listened => self.wait(autopilot::Wait::Callers),
@@ -368,6 +464,11 @@ impl StartMachine {
         self.plan.extend(actions);
     }
 
+    /// Whether the files in place have come from the quarantine.
+    fn holds_copy(&self) -> bool {
+        matches!(self.stage, StartStage::Unquarantining { .. })
+    }
+
     fn vacancy(&self) -> Vacancy {
         let StartStage::Vacant(vacancy) = self.stage else { panic!("no id was recorded") };
         vacancy
@@ -390,13 +491,9 @@ fn record_recovery(has_void_files: bool) -> StartAction {
     Record(StartStage::Recovering { has_void_files })
 }
 
-/// Why a member's data is not wanted any more, according to the peer at this URL.
-#[must_use]
-pub fn removal_warning(survey: &Survey, witness: &str) -> &'static str {
-    let cluster = |url: &str| survey.reports[url].running().map(|it| it.cluster.id);
-    if cluster(&survey.me) == cluster(witness) {
-        return "this member was removed from its cluster: it puts its files aside";
-    }
-    "this member's cluster was replaced by a recovery or restore: it puts its files aside, which may hold \
-     writes that the new cluster lacks"
+/// A member of the same cluster that has applied entries beyond this one's log.
+fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
+    let own = survey.own().running()?;
+    let mut peers = survey.running().filter(|(_, it)| it.cluster.id == own.cluster.id);
+    peers.find(|(_, it)| it.applied > own.last.1).map(|(url, _)| url)
 }

@@ -26,7 +26,7 @@ pub use action::{
 };
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
 pub(crate) use evidence::{Evidence, Past};
-pub use machine::{StartFlags, StartMachine, removal_warning};
+pub use machine::{StartFlags, StartMachine};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
     RestoreRequest,

@@ -14,8 +14,11 @@ pub enum StartStage {
     Repairing,
     /// The member has no state, and has drawn an id.
     Vacant(Vacancy),
-    /// The member stopped `at` this Unix time, since an operator asked it to recover its cluster.
-    Consent { at: u64 },
+    /// The member stopped `at` this Unix time, since an operator asked it to recover its cluster: from its files, or
+    /// from a quarantined copy.
+    Consent { at: u64, copy: Option<u32> },
+    /// None: this copy is leaving the quarantine, to be read. No member may run on it.
+    Unquarantining { copy: u32 },
     /// Those from before the recovery, which may be in quarantine, with a part of the new state in their place.
     Recovering { has_void_files: bool },
 }
@@ -48,7 +51,11 @@ impl StartStage {
             StartStage::Vacant(Vacancy { id, has_served, has_void_files }) => {
                 format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
             }
-            StartStage::Consent { at } => format!("recover at {at} s\n"),
+            StartStage::Consent { at, copy: None } => format!("recover at {at} s\n"),
+            StartStage::Consent { at, copy: Some(copy) } => {
+                format!("recover copy {copy} at {at} s\n")
+            }
+            StartStage::Unquarantining { copy } => format!("copy {copy} returns\n"),
             StartStage::Recovering { has_void_files } => {
                 format!("recovering\nvoid-files {has_void_files}\n")
             }
@@ -67,7 +74,11 @@ impl StartStage {
                 has_served: served.parse().ok()?,
                 has_void_files: void.parse().ok()?,
             }),
-            ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()? },
+            ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()?, copy: None },
+            ["recover", "copy", copy, "at", at, "s"] => {
+                StartStage::Consent { at: at.parse().ok()?, copy: Some(copy.parse().ok()?) }
+            }
+            ["copy", copy, "returns"] => StartStage::Unquarantining { copy: copy.parse().ok()? },
             ["recovering", "void-files", void] => {
                 StartStage::Recovering { has_void_files: void.parse().ok()? }
             }

@@ -23,7 +23,7 @@ fn url(id: u64) -> String {
 /// The members from 1 to `size`, as a peer with these properties lists them.
 fn cluster(words: &str, size: u64) -> Cluster {
     let is = |what: &str, id: u64| has(words, &format!("{what}{id}"));
-    let members = (1..=size).filter(|id| !is("without", *id)).map(|id| {
+    let members = (1..=size).filter(|id| !is("without", *id) && !is("removed", *id)).map(|id| {
         let client_urls = Vec::from_iter(is("served", id).then(|| url(id)));
         let (name, peer_urls, learner) = (format!("m{id}"), vec![url(id)], is("learner", id));
         (
@@ -79,6 +79,7 @@ fn survey(members: &str) -> Survey {
                 leader,
                 cluster: cluster(words, 3),
                 last: (Term(2), Index(4)),
+                applied: Index(if has(words, "ahead") { 5 } else { 0 }),
                 ..Running::default()
             }),
         };
@@ -92,7 +93,10 @@ fn directory(words: &str) -> StartEvent {
     let stage = match words {
         _ if has(words, "repairing") => StartStage::Repairing,
         _ if has(words, "vacant") => StartStage::Vacant(Vacancy { has_void_files, ..DRAWN }),
-        _ if has(words, "consent") => StartStage::Consent { at: 100 },
+        _ if has(words, "consent") => {
+            StartStage::Consent { at: 100, copy: has(words, "copy").then_some(2) }
+        }
+        _ if has(words, "returning") => StartStage::Unquarantining { copy: 2 },
         _ if has(words, "recovering") => StartStage::Recovering { has_void_files },
         _ => StartStage::Settled,
     };
@@ -114,6 +118,7 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
             id: ME,
             is_corrupt: words == "corrupt",
             is_removed: words == "removed",
+            is_sole_voter: words == "sole",
         }),
         (StartAction::Ask, _) if has_autopilot => {
             StartEvent::Surveyed { survey: survey(words), has_listened: true }
@@ -219,11 +224,15 @@ fn the_autopilot_fills_an_empty_directory() {
 }
 
 #[test]
-fn the_autopilot_keeps_files_until_a_peer_knows_better() {
+fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
     check("
         autopilot      | inspect(member), read(intact), ask(runs silent silent), run
         autopilot      | inspect(vacant member), read(intact), ask(runs led led), settle, run
-        autopilot      | inspect(member), read(intact), ask(runs removed1 led), record, quarantine
+        autopilot      | inspect(member), read(intact), ask(runs led removed1), run
+        autopilot      | inspect(member), read(intact), ask(runs led+removed1 silent), wait, ask(runs silent runs),
+                         wait, ask(runs led+removed1 led+removed1), record, quarantine
+        autopilot      | inspect(member), read(intact), ask(runs removed1 silent), wait, ask(runs empty runs), run
+        autopilot      | inspect(member), read(sole), ask(runs ahead silent), ask(damaged led silent), wait
         autopilot      | inspect(member), read(corrupt), ask(runs led led), ask(damaged led led), record, quarantine
         autopilot      | inspect(member), read(damaged), ask(damaged runs silent), wait
         autopilot lone | inspect(member), read(damaged), refuse(Damaged)
@@ -241,6 +250,21 @@ fn a_recovery_needs_fresh_consent_and_is_undone_after_a_kill() {
         autopilot | inspect(recovering void member), discard, record, unquarantine, settle, inspect(member),
                     read(intact), ask(runs silent silent), run
         ");
+}
+
+#[test]
+fn a_quarantined_copy_comes_back_only_as_a_new_cluster() {
+    let begin = "autopilot | inspect(consent copy member), settle, inspect(member), read(intact)";
+    let returned =
+        "ask(runs silent silent), record, quarantine, record, ask(emptied silent silent),
+                    record, unquarantine";
+    check(&format!("
+        {begin}, ask(runs led led), run
+        {begin}, {returned}, inspect(returning member), read(intact), recover, record, quarantine, install, settle
+        {begin}, {returned}, inspect(returning member), read(damaged), record, quarantine, record, ask
+        {begin}, {returned}, inspect(returning), unquarantine, record, inspect(vacant void), record, ask
+        autopilot | inspect(returning member), unquarantine, record, inspect(vacant void member), record, quarantine
+        "));
 }
 
 #[test]
@@ -285,7 +309,9 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
 fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
     for (stage, text) in [
         (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
-        (StartStage::Consent { at: 17 }, "recover at 17 s\n"),
+        (StartStage::Consent { at: 17, copy: None }, "recover at 17 s\n"),
+        (StartStage::Consent { at: 17, copy: Some(2) }, "recover copy 2 at 17 s\n"),
+        (StartStage::Unquarantining { copy: 12 }, "copy 12 returns\n"),
         (StartStage::Recovering { has_void_files: true }, "recovering\nvoid-files true\n"),
     ] {
         assert_eq!(stage.encode().as_deref(), Some(text));

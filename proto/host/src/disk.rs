@@ -1,6 +1,7 @@
 //! The disk as the server sees it: it executes plans and reports when each is complete.
 
 use crate::etcd_files::EtcdFiles;
+use crate::quarantine::Quarantine;
 use crate::{BoxedTask, Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
@@ -153,6 +154,19 @@ pub trait Disk: 'static {
         Err(DiskFailure { action: "take back", path: String::from("everything"), source })
     }
 
+    /// The same for the copy with this number, if it is still there.
+    #[doc(hidden)]
+    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(DiskFailure { action: "take back", path: format!("copy {number}"), source })
+    }
+
+    /// The copies that were moved aside; `None` if the disk cannot tell.
+    #[doc(hidden)]
+    fn quarantine(&self) -> Option<Arc<dyn Quarantine>> {
+        None
+    }
+
     /// Whether files were moved aside and no complete state has taken their place yet.
     fn is_unsettled(&self) -> bool {
         false
@@ -286,6 +300,14 @@ impl Disk for Box<dyn PolledDisk> {
 
     fn take_back(&mut self) -> Result<(), DiskFailure> {
         (**self).take_back()
+    }
+
+    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
+        (**self).take_back_copy(number)
+    }
+
+    fn quarantine(&self) -> Option<Arc<dyn Quarantine>> {
+        (**self).quarantine()
     }
 
     fn is_unsettled(&self) -> bool {

@@ -15,6 +15,8 @@ pub mod http1;
 pub mod logger;
 mod peer_urls;
 #[doc(hidden)]
+pub mod quarantine;
+#[doc(hidden)]
 pub mod reader;
 #[cfg(unix)]
 pub mod signals;

@@ -7,7 +7,7 @@ mod identity;
 mod layout;
 #[cfg(target_os = "linux")]
 mod server;
-mod stand_ins;
+pub(crate) mod stand_ins;
 #[cfg(all(test, target_os = "linux"))]
 mod tests;
 pub(crate) mod volume;

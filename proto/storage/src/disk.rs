@@ -20,6 +20,7 @@ mod map;
 mod mappable;
 mod pace;
 mod presence;
+mod quarantine;
 mod recycled;
 mod removed;
 mod spill_threads;
@@ -41,6 +42,7 @@ use keel_core::disk_budget::FreeSpace;
 use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob, UncachedRead};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
+use keel_host::quarantine::Quarantine;
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::Spill;
 use map::MappedFile;
@@ -246,7 +248,15 @@ impl Disk for MapDisk {
     }
 
     fn take_back(&mut self) -> Result<(), DiskFailure> {
-        self.files.take_back()
+        self.files.take_back(None)
+    }
+
+    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
+        self.files.take_back(Some(number))
+    }
+
+    fn quarantine(&self) -> Option<Arc<dyn Quarantine>> {
+        Some(Arc::new(self.files.quarantine()))
     }
 
     fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {

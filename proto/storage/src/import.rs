@@ -3,7 +3,7 @@
 use crate::data_dir::change::{DirChange, make_all};
 use crate::data_dir::volume::{copies_home, finish_move, rename};
 use crate::data_dir::{
-    LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, sync_dir,
+    LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins, sync_dir,
 };
 use crate::etcd_dir::{EtcdDir, import_failure, list_dir};
 use keel_core::way_back::EtcdFile;
@@ -24,6 +24,9 @@ pub fn claim_etcd_files(
 ) -> Result<(), Failure> {
     finish_move(&dir.join(MEMBER_DIR))?;
     let etcds = EtcdDir::of(dir, logs);
+    if etcds.log_files().is_empty() {
+        stand_ins::repair_database(dir)?;
+    }
     let is_unclaimed = etcds.is_there() && !etcds.path_of(EtcdFile::Marker).exists();
     end_legacy_import(dir, logs.filter(|_| is_unclaimed))?;
     wait_for_etcd(&etcds, dir, wait, logger)?;

@@ -1,7 +1,8 @@
-//! `autopilot`: how a cluster that looks after itself is, and the one step that it leaves to an operator.
+//! `autopilot`: how a cluster that looks after itself is, and the steps that it leaves to an operator.
 //!
-//! Both commands read a member's page over HTTP, which needs no login, no quorum and no state.
+//! All commands read a member's page over HTTP, which needs no login, no quorum and no state.
 
+mod quarantine;
 mod recover;
 mod report;
 
@@ -18,7 +19,7 @@ use hyper::{Method, StatusCode};
 use keel_tools::exit::ExitError;
 use keel_tools::formats::NO_PROTOBUF;
 use keel_tools::stdout::print;
-use keel_wire::messages::autopilot::{STATUS_PATH, StatusPage};
+use keel_wire::messages::autopilot::{DetailedPage, STATUS_PATH, StatusPage};
 
 /// The exit code of `status` for a cluster that serves, and is not as declared. etcdctl's errors have
 /// lower ones.
@@ -36,7 +37,12 @@ pub(crate) enum AutopilotCommand {
     )]
     Status,
     /// Makes a new cluster of the best survivor, after the majority has lost its data
-    Recover(recover::Recover),
+    Recover(recover::PeerRequest),
+    /// Lists, restores and deletes the files that members have given up
+    Quarantine {
+        #[command(subcommand)]
+        command: quarantine::QuarantineCommand,
+    },
 }
 
 pub(super) async fn run(
@@ -51,6 +57,9 @@ pub(super) async fn run(
     match command {
         AutopilotCommand::Status => status(client, output.format).await,
         AutopilotCommand::Recover(args) => recover::run(client, global, output.format, args).await,
+        AutopilotCommand::Quarantine { command } => {
+            quarantine::run(client, global, output.format, command).await
+        }
     }
 }
 
@@ -67,6 +76,10 @@ async fn status(client: &CtlClient, format: OutputFormat) -> Result<(), ExitErro
 /// The page of the endpoint that knows most: a member that is cut off, or not in the cluster, knows less than
 /// the leader.
 pub(super) async fn best_page(client: &CtlClient) -> Result<StatusPage, ExitError> {
+    Ok(detailed_page(client).await?.page)
+}
+
+async fn detailed_page(client: &CtlClient) -> Result<DetailedPage, ExitError> {
     let answers = join_all(client.endpoints.iter().map(|endpoint| page(client, endpoint))).await;
     let rank = |page: &StatusPage| {
         let own = page.members.iter().find(|member| member.url == page.url);
@@ -75,14 +88,14 @@ pub(super) async fn best_page(client: &CtlClient) -> Result<StatusPage, ExitErro
         (page.failure_tolerance.is_some(), leads, has_state, page.members.len())
     };
     // An endpoint without the autopilot says more than one that is down.
-    let worth = |answer: &Result<StatusPage, ExitError>| match answer {
-        Ok(page) => (Some(rank(page)), true),
+    let worth = |answer: &Result<DetailedPage, ExitError>| match answer {
+        Ok(details) => (Some(rank(&details.page)), true),
         Err(error) => (None, error.code == 1),
     };
     answers.into_iter().rev().max_by_key(worth).expect("a client has an endpoint")
 }
 
-async fn page(client: &CtlClient, endpoint: &str) -> Result<StatusPage, ExitError> {
+async fn page(client: &CtlClient, endpoint: &str) -> Result<DetailedPage, ExitError> {
     let member = client.only(endpoint)?;
     let answer = member.http(Method::GET, STATUS_PATH, Bytes::new()).await;
     match answer.map_err(|error| error.behind(&format!("{endpoint} does not answer")))? {

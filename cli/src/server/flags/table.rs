@@ -443,6 +443,12 @@ const AUTOPILOT: &[Flag] = &[
         "Turns the autopilot on: the peer URLs of all members, one URL with {n} for 0 to size-1, or \
          srv+http://NAME or srv+https://NAME for the SRV records of a DNS name.",
     ),
+    text(
+        "autopilot-name",
+        "",
+        "Name of this deployment, the same on all its members and on no others; by default the first entry of \
+         --autopilot-peers.",
+    ),
     count(
         "autopilot-size",
         "0",

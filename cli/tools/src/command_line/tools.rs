@@ -1,12 +1,15 @@
 //! The commands of etcd's tools, so that each program can name another one that has what it lacks.
 
 /// The commands of etcdctl, in alphabetical order.
-pub const ETCDCTL: [&str; 58] = [
+pub const ETCDCTL: [&str; 61] = [
     "alarm disarm",
     "alarm list",
     "auth disable",
     "auth enable",
     "auth status",
+    "autopilot quarantine delete",
+    "autopilot quarantine list",
+    "autopilot quarantine restore",
     "autopilot recover",
     "autopilot status",
     "check datascale",

@@ -69,6 +69,21 @@ impl<H: Host> Corruption<H> {
         }
     }
 
+    /// Raises the CORRUPT alarm for the whole cluster, so that an operator chooses between two histories before
+    /// they differ more.
+    pub(super) async fn report_lost_writes(self, services: Services) {
+        let advice = "restore this member's copy with `etcdctl autopilot quarantine restore`, or accept \
+                      the loss with `etcdctl alarm disarm`";
+        self.logger.error("the cluster has lost committed writes", &[("advice", advice.into())]);
+        loop {
+            self.read_linearizable(&services).await;
+            match CorruptionChecker::new(&services).raise_alarm(NodeId::NONE).await {
+                Ok(()) => return,
+                Err(error) => self.log_failed_check(&error),
+            }
+        }
+    }
+
     async fn read_linearizable(&self, services: &Services) -> View {
         loop {
             self.host.time().sleep(READ_PAUSE).await;

@@ -25,6 +25,7 @@ use super::write_gate::{Pipeline, WriteGate};
 use super::{Notes, RecordedNode, StatePublisher};
 use crate::peer::{Channel, PeerInput};
 use crate::{DriverCall, PendingRequests};
+use keel_core::autopilot::QuarantineReason;
 use keel_core::raft::Body;
 use keel_core::wal::GroupCommit;
 use keel_core::{Index, Input, Instant, Mark, NodeId, Note, Order, Output, Planner, Term, Ticket};
@@ -89,10 +90,9 @@ pub(super) struct Driver<H, D> {
     pub(super) links: PeerLinks<PeerHost<H>>,
     /// Stops the whole server, after the member was removed from the cluster.
     pub(super) leave: Stop,
-    /// Whether it was.
-    pub(super) has_left: bool,
-    /// Whether a leader has shown that the log lacks entries which this member has acknowledged.
-    pub(super) has_lost_log: bool,
+    pub(super) has_autopilot: bool,
+    /// What the log has shown about the files, if no member may run on them again.
+    pub(super) void_because: Option<QuarantineReason>,
     /// Until when a removed member continues.
     pub(super) linger_until: Option<Instant>,
     /// The number of plans in flight.
@@ -382,9 +382,13 @@ impl<H: Host, D: Disk> Driver<H, D> {
             PeerInput::Unreadable { peer, index, term, why } => {
                 return Err(unreadable(peer, index, term, &why));
             }
+            // That is one peer's word, and the autopilot asks them all.
+            PeerInput::RemovedFromCluster if self.has_autopilot => {
+                self.notes.refused_as_removed();
+                Input::Tick
+            }
             PeerInput::RemovedFromCluster => {
                 self.notes.log_removal();
-                self.has_left = true;
                 self.leave.trigger();
                 return Ok(());
             }
@@ -396,7 +400,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// Closes the connections of clients at once, so that they continue at another member, and the
     /// links to peers a little later.
     fn leave(&mut self) {
-        self.has_left = true;
+        self.void_because.get_or_insert(QuarantineReason::Removed);
         self.linger_until = Some(self.now().after(REMOVED_LINGER));
         self.leave.trigger();
     }
@@ -447,8 +451,14 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Output::Note(note) => {
                     match note {
                         Note::LogLost { leader, committed, last } => {
-                            self.has_lost_log = true;
+                            self.void_because.get_or_insert(QuarantineReason::Outdated);
                             self.failure = Some(log_lost(leader, committed, last));
+                        }
+                        Note::LogDiverged { index } if self.has_autopilot => {
+                            self.void_because = Some(QuarantineReason::Diverged);
+                            let line =
+                                format!("the leader contradicts committed entry {}", index.0);
+                            self.failure = Some(Failure::new(line));
                         }
                         Note::Published => self.publisher.set_listed(),
                         _ => {}
@@ -463,7 +473,8 @@ impl<H: Host, D: Disk> Driver<H, D> {
         if let Some((turn, _)) = &self.archive {
             turn.decide(status, self.links.peers_of_this_release());
         }
-        if status.leader == NodeId::NONE {
+        // A learner does not notice that its leader is gone.
+        if status.leader == NodeId::NONE || self.publisher.is_learner() {
             self.publisher.set_last_entry(self.node.last_entry());
         }
         let relay = Some(self.node.upstream()).filter(|peer| *peer != status.leader);

@@ -371,10 +371,16 @@ impl Notes {
                 }
             },
             // The driver ends with this as its error.
-            Note::LogLost { .. } => {}
+            Note::LogLost { .. } | Note::LogDiverged { .. } => {}
             // Too frequent for lines: metrics read them from the status.
             Note::Committed { .. } | Note::ProposalRetried => {}
         }
+    }
+
+    /// A peer has refused a stream of a member that goes on.
+    pub(super) fn refused_as_removed(&self) {
+        self.logger
+            .warn("a peer says that this member was removed; a quorum must confirm that", &[]);
     }
 
     fn leader_changed(&mut self, leader: NodeId, term: Term) {

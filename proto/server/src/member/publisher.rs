@@ -57,6 +57,10 @@ impl StatePublisher {
         self.shared.set_listed();
     }
 
+    pub(super) fn is_learner(&self) -> bool {
+        self.shared.is_learner()
+    }
+
     /// Publishes where the log ends.
     pub(super) fn set_last_entry(&self, last: (Term, Index)) {
         self.shared.set_last_entry(last);

@@ -128,6 +128,9 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     if !compactions.is_zero() {
         host.spawn(checks().check_compactions(first.clone(), compactions));
     }
+    if pilot.as_ref().is_some_and(|pilot| pilot.has_diverged) {
+        host.spawn(checks().report_lost_writes(first.clone()));
+    }
     let exchange = pilot.as_ref().map(Pilot::exchange);
     let gate = pilot.as_ref().map(|pilot| pilot.admit_clients(&first, stop.clone()));
     let (sender, results) = mpsc::unbounded_channel();
@@ -206,9 +209,10 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
         } = self;
         let mut result = supervise(driver.run(), &finish, results, &stop).await;
         if let Some(autopilot) = autopilot {
-            result = match driver.has_lost_log {
-                true => autopilot.finish_with_lost_log(&mut driver.disk),
-                false => result.and_then(|()| autopilot.finish(&mut driver.disk, driver.has_left)),
+            let (disk, last) = (&mut driver.disk, driver.node.last_entry());
+            result = match driver.void_because {
+                Some(reason) => autopilot.retire(disk, reason, last),
+                None => result.and_then(|()| autopilot.finish(disk)),
             };
         }
         drop(driver);

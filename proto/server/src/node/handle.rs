@@ -145,6 +145,10 @@ impl PublishedState {
         self.extension_takers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn is_learner(&self) -> bool {
+        self.learner.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn set_last_entry(&self, last: (Term, Index)) {
         *self.last_entry.lock().unwrap_or_else(PoisonError::into_inner) = last;
     }
@@ -246,7 +250,7 @@ impl Handle {
         self.shared.listed.load(Ordering::Relaxed)
     }
 
-    /// The term and index of the log's last entry, while the member knows no leader.
+    /// The term and index of the log's last entry, while the member knows no leader or is a learner.
     pub(crate) fn last_entry(&self) -> (Term, Index) {
         *self.shared.last_entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -260,7 +264,7 @@ impl Handle {
     /// Whether this member is a learner.
     #[must_use]
     pub fn is_learner(&self) -> bool {
-        self.shared.learner.load(Ordering::Relaxed)
+        self.shared.is_learner()
     }
 
     /// Whether auth is enabled.

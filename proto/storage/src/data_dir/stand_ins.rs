@@ -98,6 +98,19 @@ pub(super) fn replace_database(dir: &Path) -> Result<(), DiskFailure> {
     }
 }
 
+/// Rewrites the database's stand-in if it is damaged: it would pass for etcd's data. Beside the log's stand-in, a
+/// file that is too short for bbolt's two meta pages is nothing else.
+pub(crate) fn repair_database(dir: &Path) -> Result<(), DiskFailure> {
+    const META_PAGES: u64 = 2 * 4096;
+    let member = dir.join(MEMBER_DIR);
+    let is_short =
+        member.join("snap/db").metadata().is_ok_and(|it| it.is_file() && it.len() < META_PAGES);
+    if is_short && !has_database(dir) && member.join("wal").join(WAL_STAND_IN).exists() {
+        replace_database(dir)?;
+    }
+    Ok(())
+}
+
 /// Turns a database into its stand-in within its own blocks. In between, keel already takes it for the stand-in
 /// while etcd would use its second meta page, and either finds all data.
 fn overwrite(database: &Path) -> io::Result<()> {

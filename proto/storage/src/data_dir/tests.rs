@@ -357,6 +357,35 @@ fn what_was_set_aside_last_is_taken_back_wherever_the_log_is() {
 }
 
 #[test]
+fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log() {
+    let home = tempfile::tempdir().expect("there is room");
+    let logs = home.path().join("logs");
+    let member = TestMember::create(home.path().join("data"), Some(logs.clone()));
+    let mut disk = member.start();
+    let quarantine = disk.quarantine().expect("it has one");
+    let list = || {
+        let copies = quarantine.list().blocking_recv().expect("it ends").expect("it can be listed");
+        copies.into_iter().map(|it| (it.number, it.label)).collect::<Vec<_>>()
+    };
+    quarantine.label("first").expect("there is room");
+    for _ in 1..=4 {
+        disk.set_aside().expect("it can be moved");
+    }
+    quarantine.delete(2).blocking_recv().expect("it ends").expect("it is there");
+    // A deletion that was interrupted.
+    fs::rename(member.dir.join("member.damaged-3"), member.dir.join("member.deleted-3"))
+        .expect("it is there");
+    assert_eq!(list(), [(1, Some("first".into())), (4, None)]);
+    assert!(!logs.join("damaged-2").exists() && !logs.join("damaged-3").exists());
+    disk.take_back_copy(1).expect("it can be moved");
+    disk.settled().expect("it was unsettled");
+    drop(disk);
+    assert_eq!(member.read_offline(), VOTE);
+    member.start().set_aside().expect("it can be moved");
+    assert_eq!(list(), [(4, None), (5, None)], "files that have counted again lose their label");
+}
+
+#[test]
 fn the_move_of_a_log_into_an_empty_wal_dir_may_be_killed_after_each_step() {
     for steps in 0.. {
         let home = tempfile::tempdir().expect("there is room");

@@ -67,7 +67,7 @@ fn is_copy(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"member."))
 }
 
-fn entries(dir: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
+pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
     match fs::read_dir(dir).and_then(|all| all.map(|entry| Ok(entry?.path())).collect()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed.map_err(cannot("list", dir)),

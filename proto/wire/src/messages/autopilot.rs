@@ -10,6 +10,48 @@ pub const STATUS_PATH: &str = "/autopilot";
 /// the page shows it. It responds with 202, or with 409 and the reason.
 pub const RECOVER_PATH: &str = "/autopilot/recover";
 
+/// A POST to this path of a peer port makes a new cluster of the quarantined copy whose number is the body.
+#[doc(hidden)]
+pub const RESTORE_COPY_PATH: &str = "/autopilot/quarantine/restore";
+
+/// The same deletes the copy.
+#[doc(hidden)]
+pub const DELETE_COPY_PATH: &str = "/autopilot/quarantine/delete";
+
+/// All that [`STATUS_PATH`] shows.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DetailedPage {
+    #[serde(flatten)]
+    pub page: StatusPage,
+    /// The deployment's name.
+    pub deployment: String,
+    /// The declared or listed peer URLs at which another deployment answers.
+    pub strangers: Vec<String>,
+    /// The copies of all members that answer.
+    pub quarantine: Vec<CopyStatus>,
+}
+
+/// A quarantined copy. What is unknown is empty or zero.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CopyStatus {
+    /// The peer URL of the member that has it.
+    pub url: String,
+    pub number: u32,
+    pub bytes: u64,
+    pub reason: String,
+    pub cluster: String,
+    pub last_term: u64,
+    pub last_index: u64,
+    /// Whether it may hold acknowledged writes that the cluster lacks.
+    pub may_be_unique: bool,
+    /// Whether the majority is lost, and its log is newer than any survivor's.
+    pub beats_survivors: bool,
+}
+
 /// A cluster as one member sees it. Ids are hexadecimal, and empty if there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -1,8 +1,8 @@
 //! `autopilot recover`: a new cluster of the best survivor. The request goes to its peer port, so that it needs
 //! the peers' credentials: without a quorum nobody can log in.
 
-use super::best_page;
 use super::report::{self, known, label, listing, wrapped};
+use super::{best_page, detailed_page, quarantine};
 use crate::client::CtlClient;
 use crate::fields::plain;
 use crate::global::Global;
@@ -12,7 +12,9 @@ use hyper::{Method, StatusCode};
 use keel_tools::connection::TlsFlags;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::print;
-use keel_wire::messages::autopilot::{MemberStatus, RECOVER_PATH, StatusPage};
+use keel_wire::messages::autopilot::{
+    CopyStatus, DetailedPage, MemberStatus, RECOVER_PATH, RESTORE_COPY_PATH, StatusPage,
+};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -20,14 +22,12 @@ use std::time::Duration;
 pub(crate) const PEER_VARIABLES: [&str; 3] =
     ["ETCDCTL_PEER_CACERT", "ETCDCTL_PEER_CERT", "ETCDCTL_PEER_KEY"];
 
-/// What an operator types to agree.
-const CONSENT: &str = "recover";
 /// The pause between two questions for the new cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments of `autopilot recover`.
+/// Arguments of the commands that change a member through its peer port.
 #[derive(Debug, Args)]
-pub(crate) struct Recover {
+pub(crate) struct PeerRequest {
     /// Act without asking for a confirmation
     #[arg(long)]
     yes: bool,
@@ -46,31 +46,57 @@ pub(super) async fn run(
     client: &CtlClient,
     global: &Global,
     format: OutputFormat,
-    args: Recover,
+    args: PeerRequest,
 ) -> Result<(), ExitError> {
     let peers = args.peer_client(client, global.tls())?;
-    let page = best_page(client).await?;
-    let best = survivor(&page)?;
+    let details = detailed_page(client).await?;
+    let (best, copy) = source(&details)?;
+    let plan = plan(&details, best, copy, format);
     match format {
         // Standard output is left to the result, which a program reads.
-        OutputFormat::Json | OutputFormat::Fields => eprint!("{}", plan(&page, best, format)),
-        _ => print(plan(&page, best, format).as_bytes())?,
+        OutputFormat::Json | OutputFormat::Fields => eprint!("{plan}"),
+        _ => print(plan.as_bytes())?,
     }
+    args.confirm("recover")?;
     if !args.yes {
-        confirm()?;
-        let now = best_page(client).await?;
-        if survivor(&now)?.url != best.url {
+        let now = detailed_page(client).await?;
+        let (best_now, copy_now) = source(&now)?;
+        if (&best_now.url, copy_now) != (&best.url, copy) {
             return Err(ExitError::new("the survivors have changed meanwhile: run this again"));
         }
     }
-    request(&peers.only(&best.url)?, &page.cluster).await?;
-    let recovered = client.in_explicit_timeout(new_cluster(client, &page.cluster)).await?;
-    print(report::status(&recovered, format).as_bytes())
+    let (url, path, argument) = match copy {
+        Some(copy) => (&copy.url, RESTORE_COPY_PATH, copy.number.to_string()),
+        None => (&best.url, RECOVER_PATH, details.page.cluster.clone()),
+    };
+    post(&peers.only(url)?, path, argument).await?;
+    print(report::status(&new_cluster(client, &details.page).await?, format).as_bytes())
 }
 
-impl Recover {
+impl PeerRequest {
+    /// Has the operator type the verb, unless `--yes` was given.
+    pub(super) fn confirm(&self, verb: &str) -> Result<(), ExitError> {
+        if self.yes {
+            return Ok(());
+        }
+        if !io::stdin().is_terminal() {
+            return Err(ExitError::new(format!("nothing was changed: add --yes to {verb}")));
+        }
+        eprint!("Type \"{verb}\" to go on: ");
+        let mut line = String::new();
+        io::stdin().read_line(&mut line)?;
+        match line.trim().eq_ignore_ascii_case(verb) {
+            true => Ok(()),
+            false => Err(ExitError::new("nothing was changed")),
+        }
+    }
+
     /// A client with the credentials for peer ports.
-    fn peer_client(&self, client: &CtlClient, own: TlsFlags<'_>) -> Result<CtlClient, ExitError> {
+    pub(super) fn peer_client(
+        &self,
+        client: &CtlClient,
+        own: TlsFlags<'_>,
+    ) -> Result<CtlClient, ExitError> {
         let flags = [&self.peer_cacert, &self.peer_cert, &self.peer_key];
         let [cacert, cert, key] = std::array::from_fn(|nth| {
             let variable = || std::env::var(PEER_VARIABLES[nth]).ok();
@@ -86,12 +112,16 @@ impl Recover {
     }
 }
 
-/// The member to recover from, or why there is none.
-fn survivor(page: &StatusPage) -> Result<&MemberStatus, ExitError> {
+/// The best survivor and a quarantined copy that is better still, or why there is no survivor.
+fn source(details: &DetailedPage) -> Result<(&MemberStatus, Option<&CopyStatus>), ExitError> {
+    let DetailedPage { page, quarantine, .. } = details;
+    let copies = quarantine.iter().filter(|it| it.beats_survivors && it.cluster == page.cluster);
+    let copy = copies.max_by_key(|it| (it.last_term, it.last_index));
     let best = page.members.iter().find(|member| page.best_survivor.as_ref() == Some(&member.url));
     let is_led = || page.members.iter().any(|member| member.role == "leader");
-    best.ok_or_else(|| {
+    best.map(|best| (best, copy)).ok_or_else(|| {
         ExitError::new(match page.cluster.is_empty() {
+            true if !quarantine.is_empty() => "only quarantined copies are left: choose one from `etcdctl autopilot quarantine list`",
             true => "no member with data answers: start one, or restore the archive or a snapshot",
             false if is_led() => "the cluster has a leader: there is nothing to recover",
             false => "the majority is not known to be lost: see `etcdctl autopilot status`",
@@ -100,17 +130,29 @@ fn survivor(page: &StatusPage) -> Result<&MemberStatus, ExitError> {
 }
 
 /// What the survivors hold, and what a recovery costs.
-fn plan(page: &StatusPage, best: &MemberStatus, format: OutputFormat) -> String {
+fn plan(
+    details: &DetailedPage,
+    best: &MemberStatus,
+    copy: Option<&CopyStatus>,
+    format: OutputFormat,
+) -> String {
+    let page = &details.page;
     let row = |member: &MemberStatus| {
         let state = plain(member.state.as_bytes());
         let holds = [known(member.last_term), known(member.last_index), known(member.revision)];
         [&[label(page, member), state][..], &holds].concat()
     };
     let heads = ["MEMBER", "STATE", "LAST TERM", "LAST INDEX", "REVISION"];
-    let (cluster, best) = (plain(page.cluster.as_bytes()), label(page, best));
+    let cluster = plain(page.cluster.as_bytes());
+    let best = match copy {
+        Some(copy) => {
+            format!("{}'s quarantined copy {}", quarantine::owner(page, copy), copy.number)
+        }
+        None => label(page, best),
+    };
     let mut effects = vec![
         format!(
-            "- {best} has the newest log, and becomes a new cluster. The others put their files aside and join it."
+            "- {best} has the newest log, and becomes a new cluster. The others quarantine their files and join it."
         ),
         format!("- Writes that have not reached {best} are lost, even if they were acknowledged."),
         String::from(
@@ -127,26 +169,22 @@ fn plan(page: &StatusPage, best: &MemberStatus, format: OutputFormat) -> String 
         ));
     }
     let effects: String = effects.iter().map(|effect| wrapped(effect)).collect();
-    let members = listing(page, format, &heads, row);
+    let mut members = listing(page, format, &heads, row);
+    if !details.quarantine.is_empty() {
+        members += "\nIn quarantine (see `etcdctl autopilot quarantine restore`):\n";
+        members += &quarantine::listing(page, &details.quarantine, OutputFormat::Simple);
+    }
     format!("Cluster {cluster} has lost its majority.\n\n{members}\nWith a recovery:\n{effects}\n")
 }
 
-fn confirm() -> Result<(), ExitError> {
-    if !io::stdin().is_terminal() {
-        return Err(ExitError::new("nothing was changed: add --yes to recover"));
-    }
-    eprint!("Type \"{CONSENT}\" to go on: ");
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    match line.trim().eq_ignore_ascii_case(CONSENT) {
-        true => Ok(()),
-        false => Err(ExitError::new("nothing was changed")),
-    }
-}
-
-async fn request(survivor: &CtlClient, cluster: &str) -> Result<(), ExitError> {
-    let url = plain(survivor.endpoints[0].as_bytes());
-    let answer = survivor.http(Method::POST, RECOVER_PATH, cluster.to_owned().into()).await;
+/// Sends a request to a member's peer port.
+pub(super) async fn post(
+    member: &CtlClient,
+    path: &str,
+    argument: String,
+) -> Result<(), ExitError> {
+    let url = plain(member.endpoints[0].as_bytes());
+    let answer = member.http(Method::POST, path, argument.into()).await;
     let answer = answer.map_err(|error| {
         ExitError::connection(format!(
             "{url} does not answer ({error}): run this where the peer port can be reached, with its \
@@ -154,18 +192,27 @@ async fn request(survivor: &CtlClient, cluster: &str) -> Result<(), ExitError> {
         ))
     })?;
     match answer {
-        (StatusCode::ACCEPTED, _) => Ok(()),
+        (StatusCode::OK | StatusCode::ACCEPTED, _) => Ok(()),
         (_, why) => Err(ExitError::new(format!("{url} refuses: {}", plain(why.trim_ascii())))),
     }
 }
 
 /// Waits until the successor of a cluster has a leader. Its members start again meanwhile.
-async fn new_cluster(client: &CtlClient, old: &str) -> Result<StatusPage, ExitError> {
+pub(super) async fn new_cluster(
+    client: &CtlClient,
+    old: &StatusPage,
+) -> Result<StatusPage, ExitError> {
     eprintln!("Waiting for the new cluster to have a leader.");
+    client.in_explicit_timeout(poll_for_leader(client, old)).await
+}
+
+async fn poll_for_leader(client: &CtlClient, old: &StatusPage) -> Result<StatusPage, ExitError> {
     loop {
         match best_page(client).await {
-            Ok(page) if page.failure_tolerance.is_some() && page.cluster != old => return Ok(page),
-            Ok(page) if page.failure_tolerance.is_some() => {
+            Ok(page) if page.failure_tolerance.is_some() && page.cluster != old.cluster => {
+                return Ok(page);
+            }
+            Ok(page) if page.failure_tolerance.is_some() && old.failure_tolerance.is_none() => {
                 return Err(ExitError::new(
                     "the old cluster has its majority again: see `etcdctl autopilot status`",
                 ));

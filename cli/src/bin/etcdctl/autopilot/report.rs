@@ -135,7 +135,7 @@ pub(super) fn listing(
 }
 
 /// The first column gives way. It keeps the ends of its cells, where members have their numbers.
-fn columns(rows: &[Vec<String>]) -> String {
+pub(super) fn columns(rows: &[Vec<String>]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let mut widths: Vec<usize> = (0..rows[0].len()).filter_map(width).collect();
     let others: usize = widths[1..].iter().map(|width| width + GAP.len()).sum();

@@ -1,6 +1,8 @@
 //! The autopilot's side of the peer port: it gives this member's report, and notes who has asked from where.
 
 use super::PeerHost;
+use super::config::AutopilotConfig;
+use super::quarantine::Copies;
 use super::report::{REPORT_PATH, ReportJson};
 use super::survey::ask;
 use crate::Handle;
@@ -10,11 +12,11 @@ use crate::peer::headers::{self, PeerIdentity};
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use keel_core::autopilot::{MemberSettings, MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{Deployment, MemberSettings, MemberStage, Peers, Report, Running};
 use keel_core::members::Cluster;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
-use keel_wire::messages::autopilot::RECOVER_PATH;
+use keel_wire::messages::autopilot::{DELETE_COPY_PATH, RECOVER_PATH, RESTORE_COPY_PATH};
 use keel_wire::messages::urls;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,14 +29,16 @@ use tonic::body::Body;
 const CALLERS_MAX: usize = 32;
 /// For how many timeouts of a request a caller is remembered.
 const CALLER_TIMEOUTS: u32 = 5;
-/// The largest request for a recovery, in bytes.
-const RECOVER_MAX: usize = 64;
+/// The largest request of an operator, in bytes.
+const ARGUMENT_MAX: usize = 64;
 
 /// What a member's autopilot shares with its peer ports.
 pub(in crate::member) struct Exchange<H> {
     pub(super) host: PeerHost<H>,
     /// This member's peer URL.
     pub(super) url: String,
+    pub(super) deployment: Deployment,
+    pub(super) copies: Copies,
     /// The timeout of a request to a peer.
     pub(super) timeout: Duration,
     declared: RefCell<Peers>,
@@ -64,15 +68,24 @@ struct CallingPeer {
     called: Instant,
     /// Until when the address of a call is being checked.
     checking_until: Instant,
+    /// Such a one is not asked, or two deployments that have met would call each other back for ever.
+    is_stranger: bool,
 }
 
 impl<H: Host> Exchange<H> {
-    pub(super) fn new(host: PeerHost<H>, url: &str, declared: &Peers, timeout: Duration) -> Self {
+    pub(super) fn new(
+        host: PeerHost<H>,
+        url: &str,
+        config: &AutopilotConfig,
+        timeout: Duration,
+    ) -> Self {
         Exchange {
             host,
             url: url.to_owned(),
+            deployment: config.deployment.clone(),
+            copies: Copies::default(),
             timeout,
-            declared: RefCell::new(declared.clone()),
+            declared: RefCell::new(config.peers.clone()),
             source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
             activity: RefCell::default(),
             callers: RefCell::default(),
@@ -145,7 +158,19 @@ impl<H: Host> Exchange<H> {
     pub(super) fn callers(&self) -> Vec<String> {
         let (now, mut callers) = (self.host.time().now(), self.callers.borrow_mut());
         callers.retain(|_, caller| now.since(caller.called) < self.timeout * CALLER_TIMEOUTS);
-        callers.keys().cloned().collect()
+        callers.iter().filter(|(_, it)| !it.is_stranger).map(|(url, _)| url.clone()).collect()
+    }
+
+    /// Stops calling a stranger back, and dialling its address in place of a member's name.
+    pub(super) fn forget_stranger(&self, url: &str) {
+        if let Some(caller) = self.callers.borrow_mut().get_mut(url) {
+            caller.is_stranger = true;
+        }
+        if let Some((_, place)) = urls::target(url)
+            && let Some(address) = self.host.address(&place)
+        {
+            self.host.forget(&place, address);
+        }
     }
 
     /// A peer port that answers the autopilot's requests, and leaves all others to `rest`.
@@ -159,6 +184,9 @@ impl<H: Host> Exchange<H> {
                         exchange.give_report(request.headers(), client.ip())
                     }
                     (&Method::POST, RECOVER_PATH) => exchange.ask_for_recovery(request).await,
+                    (&Method::POST, RESTORE_COPY_PATH | DELETE_COPY_PATH) => {
+                        exchange.change_quarantine(request).await
+                    }
                     _ => rest(request, client).await,
                 }
             }
@@ -168,7 +196,7 @@ impl<H: Host> Exchange<H> {
     fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
         let asker = [headers::sender_id(headers), headers::cluster(headers).map(NodeId)];
         let asker = asker.map(|id| id.unwrap_or(NodeId::NONE));
-        let report = ReportJson::new(
+        let mut report = ReportJson::new(
             self.url.clone(),
             self.activity(),
             self.sickness(),
@@ -176,6 +204,8 @@ impl<H: Host> Exchange<H> {
             asker,
         )
         .with_settings(self.settings.get());
+        report.set_deployment(&self.deployment);
+        report.quarantine.clone_from(&self.copies.statuses.borrow());
         if let Some(url) = headers::peer_urls(headers).pop() {
             self.note_caller(url, from);
         }
@@ -193,9 +223,14 @@ impl<H: Host> Exchange<H> {
         if url == self.url || callers.len() >= CALLERS_MAX && !callers.contains_key(&url) {
             return;
         }
-        let caller =
-            callers.entry(url.clone()).or_insert(CallingPeer { called: now, checking_until: now });
-        caller.called = now;
+        let caller = callers.entry(url.clone()).or_insert(CallingPeer {
+            called: now,
+            checking_until: now,
+            is_stranger: false,
+        });
+        if !caller.is_stranger {
+            caller.called = now;
+        }
         let address =
             address_of_name(&url, from).filter(|it| self.host.address(&place) != Some(*it));
         if let Some(address) = address.filter(|_| caller.checking_until <= now) {
@@ -214,7 +249,9 @@ impl<H: Host> Exchange<H> {
         trial.learn(&place, address);
         let headers = self.request_headers();
         let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
-        if matches!(answer, Ok(Ok(_))) && trial.address(&place).is_some() {
+        if matches!(answer, Ok(Ok(it)) if !it.is_from_stranger(&self, &url))
+            && trial.address(&place).is_some()
+        {
             self.host.learn(&place, address);
             self.note_address(&url, address);
         }
@@ -233,13 +270,12 @@ impl<H: Host> Exchange<H> {
     }
 
     async fn ask_for_recovery(&self, request: Request<RequestBody>) -> Response<Body> {
-        let body = Limited::new(request.into_body(), RECOVER_MAX).collect().await;
-        let named = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+        let named = read_argument(request).await;
         let own = self.report().running().map(|it| format!("{:x}", it.cluster.id));
         let refusal = match (own, &*self.best_survivor.borrow()) {
             _ if self.must_recover.get() => None,
             (None, _) => Some("this member has no state to recover from"),
-            (Some(own), _) if own.as_bytes() != named.trim_ascii() => {
+            (Some(own), _) if own != named => {
                 Some("this member belongs to another cluster than the one named")
             }
             (_, None) => Some(
@@ -251,13 +287,31 @@ impl<H: Host> Exchange<H> {
         let (status, text) = match refusal {
             Some(why) => (StatusCode::CONFLICT, why),
             None => {
-                self.must_recover.set(true);
-                self.report_from(ReportSource::Starting(MemberStage::Recovering));
+                self.stop_for_recovery();
                 (StatusCode::ACCEPTED, "this member becomes a new cluster")
             }
         };
-        page_response(status, "text/plain; charset=utf-8", format!("{text}\n"))
+        text_response(status, text)
     }
+
+    /// Only a start can replace the files, so a member that runs starts again.
+    pub(super) fn stop_for_recovery(&self) {
+        if matches!(*self.source.borrow(), ReportSource::Running(_)) {
+            self.must_recover.set(true);
+            self.report_from(ReportSource::Starting(MemberStage::Recovering));
+        }
+    }
+}
+
+/// The body of an operator's request; empty if it cannot be read.
+pub(super) async fn read_argument(request: Request<RequestBody>) -> String {
+    let body = Limited::new(request.into_body(), ARGUMENT_MAX).collect().await;
+    let body = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    String::from_utf8_lossy(body.trim_ascii()).into_owned()
+}
+
+pub(super) fn text_response(status: StatusCode, text: &str) -> Response<Body> {
+    page_response(status, "text/plain; charset=utf-8", format!("{text}\n"))
 }
 
 /// Where a peer that has called from an IP address would listen, if its URL has a name.

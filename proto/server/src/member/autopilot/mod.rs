@@ -4,6 +4,7 @@
 //!   peer port ─► Exchange ◄─ Pilot ─► survey ─► the others' peer ports
 //!                              ├─ start      before the driver runs: reports for the start-up
 //!                              ├─ running    beside the driver: the leader changes the membership
+//!                              ├─ quarantine the files that were given up
 //!                              └─ page       what operators see
 //! ```
 
@@ -13,6 +14,7 @@ mod client_gate;
 pub(super) mod config;
 mod exchange;
 mod page;
+mod quarantine;
 mod report;
 pub(super) mod root_password;
 mod running;
@@ -22,6 +24,7 @@ mod survey;
 pub(super) use addresses::PeerHost;
 pub(super) use client_gate::ClientGate;
 pub(super) use exchange::Exchange;
+pub(super) use quarantine::label_files;
 pub(super) use running::PilotEnd;
 
 use super::Config;
@@ -29,6 +32,7 @@ use config::AutopilotConfig;
 use keel_core::autopilot::{Autopilot, Declaration, MemberSettings, Peers, Survey};
 use keel_core::members::Cluster;
 use keel_host::{Host, Logger, Time};
+use keel_wire::messages::autopilot::DetailedPage;
 use std::rc::Rc;
 use std::time::Duration;
 use survey::Surveyor;
@@ -49,6 +53,8 @@ pub(super) struct Pilot<H> {
     last_survey: Option<Survey>,
     /// What the page shows in place of "at rest".
     notice: &'static str,
+    /// Whether the start has quarantined committed entries that the cluster lacks.
+    pub(super) has_diverged: bool,
     logger: Logger,
 }
 
@@ -63,7 +69,7 @@ impl<H: Host> Pilot<H> {
         let (settings, election) = (config.autopilot.clone()?, config.node.election);
         let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
         let timeout = election + Duration::from_secs(1);
-        let exchange = Rc::new(Exchange::new(host.clone(), url, &settings.peers, timeout));
+        let exchange = Rc::new(Exchange::new(host.clone(), url, &settings, timeout));
         let requests_auth = settings.root_password.is_some();
         exchange.settings.set(MemberSettings { requests_auth, rollback: None });
         Some(Pilot {
@@ -77,6 +83,7 @@ impl<H: Host> Pilot<H> {
             seed: !seed,
             last_survey: None,
             notice: "",
+            has_diverged: false,
             logger: logger.clone(),
             settings,
         })
@@ -103,6 +110,8 @@ impl<H: Host> Pilot<H> {
         self.autopilot.complete(&mut survey);
         let sick = self.surveyor.sicknesses().keys().cloned().collect();
         self.autopilot.observe_with_sick(now, &survey, &sick);
+        let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());
+        self.review_copies(&survey, size);
         survey
     }
 
@@ -118,7 +127,14 @@ impl<H: Host> Pilot<H> {
         if page.activity.is_empty() {
             page.activity.push_str(self.notice);
         }
-        self.settings.status.set(page);
+        let places = page.members.iter().map(|member| &member.url);
+        let strangers =
+            places.filter(|url| self.surveyor.strangers.contains(*url)).cloned().collect();
+        let mut quarantine =
+            [&self.exchange.copies.statuses.borrow()[..], &self.surveyor.copies].concat();
+        quarantine.sort_by(|one, other| one.url.cmp(&other.url));
+        let deployment = self.settings.deployment.name().to_owned();
+        self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine });
     }
 
     /// The time within which every member that knows of this one asks it.

@@ -1,8 +1,9 @@
 //! A member's report as it travels between members.
 
-use keel_core::autopilot::{MemberSettings, MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{Deployment, MemberSettings, MemberStage, Peers, Report, Running};
 use keel_core::members::Cluster;
 use keel_core::{Index, NodeId, Term};
+use keel_wire::messages::autopilot::CopyStatus;
 use keel_wire::messages::members;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,17 @@ pub(super) struct ReportJson {
     stage: StageJson,
     /// Earlier releases send none.
     settings: Option<SettingsJson>,
+    /// Earlier releases send neither of these.
+    #[serde(default)]
+    deployment: Option<DeploymentJson>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) quarantine: Vec<CopyStatus>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct DeploymentJson {
+    name: String,
+    is_named: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -85,7 +97,25 @@ impl ReportJson {
                 is_drained: it.is_drained,
             }),
         };
-        ReportJson { url, activity, sickness, declared: report.declared, stage, settings: None }
+        ReportJson {
+            url,
+            activity,
+            sickness,
+            declared: report.declared,
+            stage,
+            settings: None,
+            deployment: None,
+            quarantine: Vec::new(),
+        }
+    }
+
+    pub(super) fn set_deployment(&mut self, it: &Deployment) {
+        self.deployment = Some(DeploymentJson { name: it.name().into(), is_named: it.is_named() });
+    }
+
+    pub(super) fn deployment(&self) -> Option<Deployment> {
+        let DeploymentJson { name, is_named } = self.deployment.as_ref()?;
+        Some(if *is_named { Deployment::named(name) } else { Deployment::unnamed(name) })
     }
 
     pub(super) fn with_settings(self, settings: MemberSettings) -> ReportJson {

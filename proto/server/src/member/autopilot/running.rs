@@ -1,16 +1,18 @@
 //! The autopilot of a member that runs: it watches the others, and as the leader changes the membership.
 
 use super::exchange::ReportSource;
-use super::{Exchange, Pilot};
+use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::boot::record;
-use keel_core::autopilot::{Removal, Step, Survey, best_survivor, wait_for_leader};
+use keel_core::autopilot::{
+    CopyLabel, QuarantineReason, Removal, Standing, Step, Survey, best_survivor, wait_for_leader,
+};
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_declaration;
 use keel_core::raft::ChangeStep;
 use keel_core::rng::Rng;
-use keel_core::startup::{StartStage, Vacancy, removal_warning};
-use keel_core::{NodeId, Order, Refusal, View};
+use keel_core::startup::{StartStage, Vacancy};
+use keel_core::{Index, NodeId, Order, Refusal, Term, View};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
@@ -19,8 +21,7 @@ use std::rc::Rc;
 /// What is left to do for the autopilot when its member has stopped.
 pub(in crate::member) struct PilotEnd<H> {
     exchange: Rc<Exchange<H>>,
-    /// Set if a peer knows that this member was removed.
-    removed: Stop,
+    cluster: u64,
     restart: Stop,
     next_id: NodeId,
     logger: Logger,
@@ -37,15 +38,17 @@ impl<H: Host> Pilot<H> {
     ) -> PilotEnd<H> {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
         self.check_restored(&handle.latest().cluster);
-        let (removed, restart) = (Stop::new(), self.settings.restart.clone());
+        // A request that came too late for the start must not take effect with a later recovery.
+        self.take_requested_copy();
+        let (cluster, restart) = (handle.latest().cluster.id, self.settings.restart.clone());
         // The start has drawn from the seed itself.
         let next_id = NodeId(Rng::new(self.seed.wrapping_add(1)).next_u64().max(1));
         let (exchange, logger) = (self.exchange(), self.logger.clone());
-        let end = PilotEnd { exchange, removed: removed.clone(), restart, next_id, logger };
+        let end = PilotEnd { exchange, cluster, restart, next_id, logger };
         self.host.clone().spawn(async move {
             let work = async {
-                if self.run(&handle, &removed).await {
-                    self.await_removal(&handle, &removed).await;
+                if self.run(&handle).await {
+                    self.await_removal(&handle).await;
                 }
             };
             tokio::select! {
@@ -59,10 +62,9 @@ impl<H: Host> Pilot<H> {
     }
 
     /// Returns when the member must start again, and whether it waits for its removal before.
-    async fn run(&mut self, handle: &Handle, removed: &Stop) -> bool {
+    async fn run(&mut self, handle: &Handle) -> bool {
         while !self.exchange.must_recover.get() {
             let Some(survey) = self.survey_as_member(handle).await else {
-                removed.trigger();
                 return false;
             };
             let (auth, now) = (handle.latest().auth, self.host.time().now());
@@ -80,7 +82,7 @@ impl<H: Host> Pilot<H> {
 
     /// Goes on as a voter while the clients finish their calls and leave. If it is not removed then, it starts again
     /// to serve them.
-    async fn await_removal(&mut self, handle: &Handle, removed: &Stop) {
+    async fn await_removal(&mut self, handle: &Handle) {
         self.logger.info("sending clients away: this member is about to be removed", &[]);
         self.gate.close();
         self.host.time().sleep(self.interval * 2).await;
@@ -94,17 +96,24 @@ impl<H: Host> Pilot<H> {
             self.act(handle, &survey).await;
             self.pause().await;
         }
-        removed.trigger();
     }
 
-    /// Asks the others; `None` if this member was removed.
+    /// Asks the others; `None` if they dispute this member's files, which the next start must judge.
     async fn survey_as_member(&mut self, handle: &Handle) -> Option<Survey> {
         let View { auth, cluster, .. } = handle.latest();
         self.follow_state(&cluster, auth.declaration());
         let survey = self.survey(auth.declaration()).await;
-        let Some(witness) = survey.knows_removed(handle.status().id) else { return Some(survey) };
-        let fields = [("reported-by", witness.as_str().into())];
-        self.logger.warn(removal_warning(&survey, witness), &fields);
+        let peer = match Standing::of(&survey) {
+            Standing::Confirmed | Standing::Undisputed => return Some(survey),
+            Standing::Disputed(peer)
+            | Standing::Removed(peer)
+            | Standing::Replaced(peer)
+            | Standing::Copied(peer) => peer,
+        };
+        let fields = [("reported-by", peer.as_str().into())];
+        self.logger
+            .warn("restarting: a peer says that this member no longer belongs here", &fields);
+        self.settings.restart.trigger();
         None
     }
 
@@ -112,7 +121,7 @@ impl<H: Host> Pilot<H> {
         let (view, now) = (handle.latest(), self.host.time().now());
         let (cluster, committed) = (&*view.cluster, view.auth.declaration());
         let Some(step) = self.autopilot.lead(now, survey, committed) else {
-            let is_led = handle.status().leader != NodeId::NONE;
+            let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
             let activity = if is_led { String::new() } else { wait_for_leader(survey).to_string() };
             return self.show(survey, committed, activity);
         };
@@ -175,30 +184,32 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
 }
 
 impl<H: Host> PilotEnd<H> {
-    /// Has a member repaired whose log lacks what it has acknowledged. The leader that has shown so has it all.
-    pub(in crate::member) fn finish_with_lost_log(
+    /// Gives up files that the log has shown to be of no use, and asks the process for another start.
+    pub(in crate::member) fn retire(
         self,
         disk: &mut impl Disk,
+        reason: QuarantineReason,
+        last: (Term, Index),
     ) -> Result<(), Failure> {
-        self.logger.warn("this member's files are older than what it has acknowledged", &[]);
-        self.finish(disk, true)
+        self.logger.warn("this member gives up its files", &[("reason", reason.name().into())]);
+        record(disk, StartStage::Vacant(Vacancy::after_member(self.next_id)))?;
+        // Only now: files that could still change would outgrow their label.
+        label_files(
+            disk,
+            CopyLabel { reason, cluster: self.cluster, last, successor: 0 },
+            &self.logger,
+        );
+        self.restart.trigger();
+        Ok(())
     }
 
-    /// Notes on the disk what the next start must do, and asks the process for that start. `is_void` says that
-    /// raft has found the member's files useless.
-    pub(in crate::member) fn finish(
-        self,
-        disk: &mut impl Disk,
-        is_void: bool,
-    ) -> Result<(), Failure> {
-        let stage = match (is_void || self.removed.is_triggered(), self.exchange.must_recover.get())
-        {
-            (true, _) => StartStage::Vacant(Vacancy::after_member(self.next_id)),
-            (false, true) => StartStage::Consent { at: self.exchange.host.time().unix().as_secs() },
-            (false, false) => return Ok(()),
-        };
-        record(disk, stage)?;
-        self.restart.trigger();
+    /// Passes an operator's request for a recovery on to the next start.
+    pub(in crate::member) fn finish(self, disk: &mut impl Disk) -> Result<(), Failure> {
+        if self.exchange.must_recover.get() {
+            let at = self.exchange.host.time().unix().as_secs();
+            record(disk, StartStage::Consent { at, copy: self.exchange.copies.requested.get() })?;
+            self.restart.trigger();
+        }
         Ok(())
     }
 }

@@ -22,8 +22,7 @@ impl<H: Host> Pilot<H> {
         let cluster =
             Cluster { id: cluster, ..state.map(|it| it.cluster.clone()).unwrap_or_default() };
         self.follow_state(&cluster, state.and_then(|it| it.auth.declaration()));
-        let last = boot.entries.last().map(|entry| (entry.term, entry.index));
-        let last = last.or(state.map(|it| (it.term, it.index))).unwrap_or_default();
+        let last = boot.last_entry();
         self.announce(MemberStage::Running(Running { id, cluster, last, ..Running::default() }));
     }
 

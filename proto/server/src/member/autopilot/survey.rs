@@ -6,11 +6,13 @@ use crate::member::peer_reports::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::autopilot::{
-    Declaration, MemberSettings, MemberStage, PeerSettings, Peers, Report, Running, Survey,
+    Declaration, Deployment, MemberSettings, MemberStage, PeerSettings, Peers, Report, Running,
+    Survey,
 };
 use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
+use keel_wire::messages::autopilot::CopyStatus;
 use keel_wire::messages::urls;
 use std::collections::BTreeMap;
 use std::io;
@@ -27,6 +29,10 @@ pub(super) struct Surveyor<H> {
     pub(super) settings: PeerSettings,
     /// The membership that the last survey has found.
     listed: Vec<Member>,
+    /// Where it has met other deployments.
+    pub(super) strangers: Peers,
+    /// The others' quarantined copies.
+    pub(super) copies: Vec<CopyStatus>,
 }
 
 /// What a member answers.
@@ -35,12 +41,30 @@ pub(super) struct SurveyAnswer {
     activity: String,
     sickness: Option<String>,
     settings: Option<MemberSettings>,
+    deployment: Option<Deployment>,
+    copies: Vec<CopyStatus>,
+}
+
+impl SurveyAnswer {
+    pub(super) fn is_from_stranger<H: Host>(&self, exchange: &Exchange<H>, url: &String) -> bool {
+        let own = (&exchange.url, &exchange.report());
+        exchange.deployment.is_stranger(own, (url, &self.report), self.deployment.as_ref())
+    }
 }
 
 impl<H: Host> Surveyor<H> {
     pub(super) fn new(exchange: Rc<Exchange<H>>) -> Surveyor<H> {
-        let (connections, activities, sicknesses, settings) = Default::default();
-        Surveyor { exchange, connections, activities, sicknesses, settings, listed: Vec::new() }
+        let (connections, activities, sicknesses, settings, strangers, copies) = Default::default();
+        Surveyor {
+            exchange,
+            connections,
+            activities,
+            sicknesses,
+            settings,
+            listed: Vec::new(),
+            strangers,
+            copies,
+        }
     }
 
     /// What the others said they were doing, or why they said nothing, in the last survey.
@@ -63,11 +87,22 @@ impl<H: Host> Surveyor<H> {
         let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
         self.activities.clear();
         self.settings.0.clear();
+        self.strangers.clear();
+        self.copies.clear();
         self.sicknesses =
             exchange.sickness().map(|it| (survey.me.clone(), it)).into_iter().collect();
         for (url, connection, answer) in answers.into_iter().flatten() {
             match answer {
-                Ok(SurveyAnswer { report, activity, sickness, settings }) => {
+                Ok(answer) if answer.is_from_stranger(&exchange, &url) => {
+                    let name = answer.deployment.map(|it| format!(": {:?}", it.name()));
+                    let why =
+                        format!("another deployment answers there{}", name.unwrap_or_default());
+                    exchange.forget_stranger(&url);
+                    self.activities.insert(url.clone(), why);
+                    self.strangers.insert(url);
+                }
+                Ok(SurveyAnswer { report, activity, sickness, copies, settings, .. }) => {
+                    self.copies.extend(copies.into_iter().filter(|copy| copy.url == url));
                     self.settings.0.extend(settings.map(|it| (url.clone(), it)));
                     self.sicknesses.extend(sickness.map(|it| (url.clone(), it)));
                     self.connections.extend(connection.map(|it| (url.clone(), it)));
@@ -77,6 +112,7 @@ impl<H: Host> Surveyor<H> {
                 Err(why) => drop(self.activities.insert(url, format!("no answer: {why}"))),
             }
         }
+        survey.forget_silent_leaders();
         let informed = survey.best_informed().into_iter();
         self.listed = informed.flat_map(|it| it.cluster.members.values().cloned()).collect();
         survey
@@ -138,6 +174,8 @@ pub(super) async fn ask<H: Host>(
                 activity: String::new(),
                 sickness: None,
                 settings: None,
+                deployment: None,
+                copies: Vec::new(),
             })
         }
         _ => parse(&body, url),
@@ -148,7 +186,15 @@ pub(super) async fn ask<H: Host>(
 fn parse(body: &[u8], url: &str) -> Option<SurveyAnswer> {
     let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
     let (activity, sickness) = (json.activity.clone(), json.sickness.clone());
-    Some(SurveyAnswer { settings: json.settings(), report: json.report()?, activity, sickness })
+    let (deployment, copies) = (json.deployment(), json.quarantine.clone());
+    Some(SurveyAnswer {
+        settings: json.settings(),
+        report: json.report()?,
+        activity,
+        sickness,
+        deployment,
+        copies,
+    })
 }
 
 /// What etcd's list of members tells.

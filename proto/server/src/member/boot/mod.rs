@@ -5,13 +5,15 @@ mod refusal;
 
 pub use read::InitialState;
 
-use super::autopilot::{PeerHost, Pilot};
+use super::autopilot::{PeerHost, Pilot, label_files};
 use super::config::{AutopilotConfig, Config, InitialMembership};
 use super::failure::{AttemptError, Failure};
 use super::peers::{EarlyPorts, NoPorts};
 use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
 use super::{join, peer_reports, repair};
-use keel_core::autopilot::{MemberStage, REVISION_BUMP, empty_state, founded, successor};
+use keel_core::autopilot::{
+    CopyLabel, MemberStage, QuarantineReason, REVISION_BUMP, empty_state, founded, successor,
+};
 use keel_core::disk::File;
 use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
 use keel_core::members::Cluster;
@@ -136,6 +138,10 @@ struct Kept {
     import: Option<Box<PendingImport>>,
     member: Option<ReadMember>,
     fetched: Option<(NodeId, FirstState)>,
+    /// What the files in place hold, if they were read.
+    label: CopyLabel,
+    /// Whether they have come from the quarantine.
+    is_copy: bool,
     quarantine: String,
     logged_wait: String,
 }
@@ -155,7 +161,13 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
                 StartAction::Inspect => event = self.inspect().await?,
                 StartAction::Read => event = self.read().await.or_else(damage)?,
                 StartAction::Import => event = self.import().await.or_else(damage)?,
-                StartAction::Ask => event = self.ask(phase, began).await,
+                StartAction::Ask => {
+                    event = self.ask(phase, began).await;
+                    if let Some(copy) = self.pilot.as_ref().and_then(|it| it.take_requested_copy())
+                    {
+                        machine.request_copy(copy);
+                    }
+                }
                 StartAction::Enroll => event = self.enroll().await?,
                 StartAction::CheckArchive => event = self.check_archive().await,
                 StartAction::Fetch(source) => match self.fetch(source).await {
@@ -165,8 +177,14 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
                 },
                 StartAction::Install => self.install(phase).await?,
                 StartAction::Record(stage) => record(self.disk, stage)?,
-                StartAction::Quarantine => self.quarantine()?,
-                StartAction::Unquarantine => self.disk.take_back()?,
+                StartAction::Quarantine(reason) => self.quarantine(reason).await?,
+                StartAction::Unquarantine(None) => self.disk.take_back()?,
+                StartAction::Unquarantine(Some(copy)) => {
+                    // While it reads the copy, peers must not take it for empty.
+                    self.announce(MemberStage::Recovering);
+                    self.disk.take_back_copy(copy)?;
+                    self.kept.is_copy = true;
+                }
                 StartAction::Discard => self.disk.remove_own_files()?,
                 StartAction::Announce(stage) => {
                     let next = stage.map(|stage| self.announce(stage));
@@ -189,6 +207,9 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         let text = if self.pilot.is_some() { self.disk.autopilot_note()? } else { None };
         let stage = StartStage::decode(text.as_deref(), self.disk.is_unsettled());
         let stage = stage.ok_or_else(|| Failure::new(refusal::DAMAGED_RECORD))?;
+        if let Some(pilot) = &self.pilot {
+            pilot.load_copies(self.disk).await;
+        }
         let files = self.disk.list()?;
         let has_log = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
         let contents = if has_log || has_etcd_files(self.disk)? {
@@ -225,6 +246,8 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         if let Some(pilot) = &self.pilot {
             pilot.announce_rollback(member.way_back.mode(config, &member.boot));
         }
+        (self.kept.label.cluster, self.kept.label.last) =
+            (member.owner.0, member.boot.last_entry());
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
         Ok(StartEvent::Intact(self.kept.member.insert(member).summary(config)))
     }
@@ -290,8 +313,14 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
             }
             StateSource::Recover { id, cluster } => {
                 let ReadMember { boot, owner, .. } = former.expect("the survivor was read");
-                let state =
-                    bumped(self.disk, &after_whole_log(&boot, owner.1), REVISION_BUMP).await;
+                let mut state = Checkpoint::clone(&after_whole_log(&boot, owner.1));
+                if self.kept.is_copy {
+                    // It also succeeds the clusters that came after it.
+                    let later = self.pilot.iter().flat_map(|pilot| pilot.known_clusters());
+                    Arc::make_mut(&mut state.cluster).removed.extend(later);
+                }
+                self.kept.label.successor = cluster;
+                let state = bumped(self.disk, &state, REVISION_BUMP).await;
                 let members = successor(id, &config.advertise_peer_urls[0]);
                 (id, cluster, members, state.map_err(Failure::new)?)
             }
@@ -335,11 +364,18 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         Ok(())
     }
 
-    fn quarantine(&mut self) -> Result<(), Failure> {
+    async fn quarantine(&mut self, reason: Option<QuarantineReason>) -> Result<(), Failure> {
+        let label = std::mem::take(&mut self.kept.label);
+        if let Some(reason) = reason {
+            label_files(self.disk, CopyLabel { reason, ..label }, self.logger);
+        }
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;
         let fields = [("path", self.kept.quarantine.as_str().into())];
         self.logger.warn("put the files of this member aside", &fields);
+        if let Some(pilot) = &mut self.pilot {
+            pilot.has_diverged = pilot.load_copies(self.disk).await == QuarantineReason::Diverged;
+        }
         Ok(())
     }
 

@@ -88,7 +88,12 @@ impl ReadMember {
     pub(super) fn summary(&self, config: &Config) -> FoundMember {
         let (_, id) = self.owner;
         let is_removed = config.initial == InitialMembership::Alone && is_removed(&self.boot, id);
-        FoundMember { id, is_corrupt: self.boot.is_corrupt(id), is_removed }
+        FoundMember {
+            id,
+            is_corrupt: self.boot.is_corrupt(id),
+            is_removed,
+            is_sole_voter: self.boot.is_sole_voter(id),
+        }
     }
 
     /// Applies the flags to a member that is about to run.

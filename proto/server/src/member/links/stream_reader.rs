@@ -31,6 +31,7 @@ const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
     // Whether a refusal was reported: only the first one in a row is.
     let mut complained = false;
+    let mut is_removal_reported = false;
     let mut silence = PeerActivity::default();
     loop {
         let mut pause = PAUSE;
@@ -47,8 +48,9 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
                 (silence, pause) = (PeerActivity::after_stream(), REDIAL_DELAY);
             }
             Ok((response, _)) if proves_removal(&response, way.me.cluster) => {
-                way.report_input(PeerInput::RemovedFromCluster).await;
-                return;
+                if !std::mem::replace(&mut is_removal_reported, true) {
+                    way.report_input(PeerInput::RemovedFromCluster).await;
+                }
             }
             Ok((response, life)) if response.status() == StatusCode::PRECONDITION_FAILED => {
                 way.failed();
@@ -79,7 +81,7 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
 }
 
 /// Whether a member of this cluster says that the reader was removed. The status alone proves nothing: any web
-/// server may have a peer's address for a while, and the autopilot quarantines the files of a removed member.
+/// server may have a peer's address for a while.
 fn proves_removal(response: &Response<Incoming>, cluster: u64) -> bool {
     response.status() == StatusCode::GONE && headers::cluster(response.headers()) == Some(cluster)
 }

@@ -4,6 +4,7 @@ use super::Files;
 use crate::data_dir::change::{DirChange, make_all};
 use crate::data_dir::volume::{cannot, copies_home, move_back, move_into, move_out};
 use crate::data_dir::{MEMBER_DIR, is_stand_in_file, segments_in, sync_dir};
+use crate::disk::quarantine::{QUARANTINED, QuarantineDir};
 use crate::etcd_dir::EtcdDir;
 use crate::portable::private_file;
 use keel_host::disk::DiskFailure;
@@ -17,10 +18,11 @@ use std::sync::atomic::Ordering::Relaxed;
 /// restart from.
 const REPAIR_MARKER: &str = "repair-unfinished";
 
-/// The beginning of a name of what was put aside. A number follows.
-const ASIDE: &str = "damaged-";
-
 impl Files {
+    pub(in crate::disk) fn quarantine(&self) -> QuarantineDir {
+        QuarantineDir { dir: self.dir.path().into(), logs: self.logs_apart().map(PathBuf::from) }
+    }
+
     /// Moves the member's files into quarantine, and returns its path.
     pub(in crate::disk) fn set_aside(&self) -> Result<String, DiskFailure> {
         let root = self.dir.path();
@@ -38,7 +40,7 @@ impl Files {
         if let Some(logs) = logs_apart {
             // The log's directory may be on another file system, so its files are moved into a
             // directory beside them.
-            let aside = logs.join(format!("{ASIDE}{number}"));
+            let aside = logs.join(format!("{QUARANTINED}{number}"));
             fs::create_dir(&aside).map_err(cannot("create", &aside))?;
             move_into(&aside, self.log_files(logs)?)?;
             sync_dir(logs)?;
@@ -47,18 +49,19 @@ impl Files {
         Ok(aside.display().to_string())
     }
 
-    /// Undoes the last [`set_aside`](Files::set_aside), wherever that or this was interrupted. A directory that
-    /// holds a member stays as it is.
-    pub(in crate::disk) fn take_back(&self) -> Result<(), DiskFailure> {
+    /// Undoes a [`set_aside`](Files::set_aside), by default the last one, wherever that or this was interrupted.
+    /// A directory that holds a member stays as it is.
+    pub(in crate::disk) fn take_back(&self, number: Option<u32>) -> Result<(), DiskFailure> {
         let [identity, _] = self.dir.layout().identity_files();
-        let (member, number) = (self.dir.path().join(MEMBER_DIR), self.last_aside()?);
+        let member = self.dir.path().join(MEMBER_DIR);
+        let number = number.map_or_else(|| self.last_aside(), |it| Ok(it.into()))?;
         let aside = self.member_aside(number);
         if identity.exists() || !aside.exists() {
             return Ok(());
         }
         self.forget_files();
         if let Some(logs) = self.logs_apart() {
-            self.take_log_back(logs, &logs.join(format!("{ASIDE}{number}")))?;
+            self.take_log_back(logs, &logs.join(format!("{QUARANTINED}{number}")))?;
         }
         move_back(&member, &aside)?;
         self.begin_use()
@@ -112,6 +115,7 @@ impl Files {
                 String::from_utf8_lossy(&setting).into(),
             ))?;
         }
+        self.quarantine().remove_label()?;
         fs::remove_file(&mark).map_err(cannot("remove", &mark))?;
         sync_dir(self.dir.path())
     }
@@ -141,7 +145,7 @@ impl Files {
     }
 
     fn member_aside(&self, number: u64) -> PathBuf {
-        copies_home(self.dir.path()).join(format!("{MEMBER_DIR}.{ASIDE}{number}"))
+        copies_home(self.dir.path()).join(format!("{MEMBER_DIR}.{QUARANTINED}{number}"))
     }
 
     /// The highest number of anything that was put aside; 0 if there is nothing.
@@ -150,7 +154,8 @@ impl Files {
         for home in self.logs_apart().into_iter().chain([copies.as_path()]) {
             for entry in fs::read_dir(home).map_err(cannot("list", home))?.flatten() {
                 let name = entry.file_name();
-                let number = name.to_str().and_then(|it| it.split_once(ASIDE)?.1.parse().ok());
+                let number =
+                    name.to_str().and_then(|it| it.split_once(QUARANTINED)?.1.parse().ok());
                 last = last.max(number.map_or(0, |it: u32| it.into()));
             }
         }

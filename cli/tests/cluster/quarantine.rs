@@ -1,0 +1,110 @@
+//! The autopilot among strangers and old volumes: which files it gives up, keeps and brings back.
+
+use crate::autopilot::assert_says;
+use keel_testing::autopilot::Places;
+use keel_testing::block_on;
+use keel_testing::server::http_get;
+use std::fs;
+use std::process::Command;
+
+async fn await_gauge(places: &Places, nth: usize, line: &str) {
+    let line = format!("\nkeel_autopilot_{line}\n");
+    let metrics = || http_get(places.addr(nth), "/metrics");
+    places.until(&line, || metrics().filter(|text| text.contains(&line))).await;
+}
+
+async fn await_output(places: &Places, nth: usize, words: &str, part: &str) {
+    places.until(words, || places.ctl(&[nth], words).1.contains(part).then_some(())).await;
+}
+
+#[test]
+fn a_stranger_counts_for_nothing_and_a_removed_members_copy_is_pruned() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.add_flags(&["--autopilot-name=shop", "--strict-reconfig-check=false"]);
+        let before = places.start_all().await;
+        let volume = places.dir.path().join("volume");
+        places.stop(2).await;
+        fs::rename(places.data(2), &volume).expect("it is there");
+        places.launches[2].extra.push("--autopilot-name=bank".into());
+        places.start(2);
+        await_gauge(&places, 0, "strangers 1").await;
+        await_gauge(&places, 2, "strangers 2").await;
+        await_gauge(&places, 2, "healthy_voters 0").await;
+        assert_says(places.ctl(&[0], "autopilot status"), 10, "another deployment answers");
+        places.lose(2);
+
+        let removal = format!("member remove {}", places.listed(&before, 2).0);
+        await_output(&places, 0, &removal, "removed from").await;
+        places.launches[2].extra.pop();
+        fs::rename(&volume, places.data(2)).expect("it is there");
+        // A damaged placeholder is no reason to stop.
+        fs::write(places.data(2).join("member/snap/db"), "rot").expect("there is room");
+        places.start(2);
+        let is_pruned = || places.log(2).contains("pruned a redundant copy").then_some(());
+        places.until("it prunes", is_pruned).await;
+        assert!(!places.data(2).join("member.damaged-1").exists());
+    });
+}
+
+#[test]
+fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.start_all().await;
+        let old = places.dir.path().join("old");
+        (1..3).for_each(|nth| places.kill(nth));
+        let copied = Command::new("cp").arg("-a").args([&places.data(1), &old]).status();
+        assert!(copied.expect("cp runs").success());
+        places.start(1);
+        // An entry is known to be committed once a later one is on the disk.
+        for _ in 0..10 {
+            await_output(&places, 0, "put k acknowledged", "OK").await;
+        }
+        places.kill(0);
+        places.lose(1);
+        fs::rename(&old, places.data(1)).expect("it is there");
+        (1..3).for_each(|nth| places.start(nth));
+        // The second history wins for certain only with a higher term.
+        let term = |places: &Places, nth| {
+            let log = places.log(nth);
+            let terms =
+                log.split(" at term ").filter_map(|it| it.split('"').next()?.parse::<u64>().ok());
+            terms.max().unwrap_or_default()
+        };
+        while term(&places, 2) <= term(&places, 0) {
+            places.kill(1);
+            places.kill(2);
+            (1..3).for_each(|nth| places.start(nth));
+            await_output(&places, 2, "put k other", "OK").await;
+        }
+        await_output(&places, 2, "put k other", "OK").await;
+        places.start(0);
+        await_output(&places, 1, "alarm list", "CORRUPT").await;
+        await_gauge(&places, 0, "quarantined_unique_copies 1").await;
+        await_output(&places, 1, "autopilot quarantine list", "diverged").await;
+
+        let [first, second] = [0, 1].map(|nth| places.launches[nth].peer_url());
+        let restore = format!("autopilot quarantine restore {first} 1 --yes");
+        assert_says(places.ctl(&[0], &restore), 1, "stop them first");
+        (1..3).for_each(|nth| places.kill(nth));
+        places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
+        assert_says(places.ctl(&[0], "autopilot recover"), 1, "diverged");
+        assert_says(places.ctl(&[0], &restore), 0, "can take no failure");
+        // One voter is one voice.
+        places.start(1);
+        places.waits_for(1, "a quorum to confirm").await;
+        assert!(!places.answers(1, "/readyz") && !places.data(1).join("member.damaged-1").exists());
+        places.start(2);
+        places.at_rest().await;
+        assert_says(places.ctl(&[2], "get k"), 0, "k acknowledged");
+
+        let delete =
+            |rest| places.ctl(&[1], &format!("autopilot quarantine delete {second} {rest}"));
+        assert_says(delete("1"), 1, "may hold acknowledged writes");
+        assert_says(delete("7 --yes"), 1, "reports no copy 7");
+        assert_says(delete("1 --yes -w json"), 0, "\"reason\":\"replaced\"");
+        await_gauge(&places, 1, "quarantined_copies 0").await;
+        assert!(!places.data(1).join("member.damaged-1").exists());
+    });
+}

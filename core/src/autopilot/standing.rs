@@ -1,0 +1,101 @@
+//! What it takes for peers to talk a member out of its files.
+//!
+//! While its cluster has a live leader that counts on it, only the log does. Otherwise one peer's word makes it
+//! wait, and a live quorum, which holds the replacement, makes it give them up.
+
+use super::{Report, Running, Survey, majority};
+use crate::types::NodeId;
+use alloc::string::String;
+
+/// Whether the files of the member that has made a survey are still wanted. Strings are peer URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing<'a> {
+    /// A live leader of its cluster counts on it.
+    Confirmed,
+    /// Nobody says otherwise.
+    Undisputed,
+    /// This peer says that it was removed or its cluster replaced, and no quorum agrees yet.
+    Disputed(&'a String),
+    /// This leader and its quorum have removed it.
+    Removed(&'a String),
+    /// This leader and its quorum have succeeded its cluster, by a recovery or restore.
+    Replaced(&'a String),
+    /// Its files were copied from another place, as this peer shows.
+    Copied(&'a String),
+}
+
+impl<'a> Standing<'a> {
+    /// Judges a survey.
+    #[must_use]
+    pub fn of(survey: &'a Survey) -> Standing<'a> {
+        let Some(own) = survey.own().running() else { return Standing::Undisputed };
+        if let Some(peer) = survey.original().or_else(|| cloned_from(survey, own)) {
+            return Standing::Copied(peer);
+        }
+        let counts_on_me = |(_, it): (_, &Running)| {
+            it.cluster.id == own.cluster.id && it.cluster.members.contains_key(&own.id)
+        };
+        if survey.running().filter(|(url, _)| survey.leads(url, own.leader)).any(counts_on_me) {
+            return Standing::Confirmed;
+        }
+        let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
+        let agrees = |report: &Report, it: &Running| match report.declared.is_empty() {
+            // Without the autopilot it tells only who is left.
+            true => it.cluster.id == own.cluster.id && !it.cluster.members.contains_key(&own.id),
+            false => {
+                [own.id, NodeId(own.cluster.id)].iter().any(|id| it.cluster.removed.contains(id))
+            }
+        };
+        let Some((url, leader)) = live_quorum(survey, agrees) else {
+            return Standing::Disputed(witness);
+        };
+        // A single voter is one voice. As for a bootstrap, all who could contradict it must have answered.
+        let is_proven = |report: &Report| {
+            leader.cluster.voters().count() > 1
+                || report.declared.iter().all(|url| survey.reports.contains_key(url))
+        };
+        match is_proven(&survey.reports[url]) {
+            true if leader.cluster.id == own.cluster.id => Standing::Removed(url),
+            true if is_proven(survey.own()) => Standing::Replaced(url),
+            _ => Standing::Disputed(url),
+        }
+    }
+}
+
+/// Whether a live quorum can give a state to the member that has made the survey.
+pub(crate) fn has_replacement(survey: &Survey) -> bool {
+    live_quorum(survey, |_, _| true).is_some()
+}
+
+/// A leader that answers, and is followed by a majority of voters that answer and agree. A member without the
+/// autopilot does not tell its leader, so it passes for either.
+fn live_quorum(
+    survey: &Survey,
+    agrees: impl Fn(&Report, &Running) -> bool,
+) -> Option<(&String, &Running)> {
+    survey.running().filter(|(url, it)| survey.leads(url, it.id)).find(|(_, leader)| {
+        let follows = |id: NodeId| {
+            survey.running().any(|(url, it)| {
+                let report = &survey.reports[url];
+                (it.cluster.id, it.id) == (leader.cluster.id, id)
+                    && (it.leader == leader.id || report.declared.is_empty())
+                    && agrees(report, it)
+            })
+        };
+        let voters = || leader.cluster.voters();
+        voters().filter(|(id, _)| follows(*id)).count() >= majority(voters().count())
+    })
+}
+
+/// A member of the cluster whose volume was cloned into this deployment: it lists this member's id elsewhere, and
+/// neither declares the other.
+fn cloned_from<'a>(survey: &'a Survey, own: &Running) -> Option<&'a String> {
+    let is_source = |(url, it): &(&String, &Running)| {
+        let declared = &survey.reports[*url].declared;
+        it.cluster.id == own.cluster.id
+            && it.cluster.members.get(&own.id).is_some_and(|me| !me.peer_urls.contains(&survey.me))
+            && !declared.is_empty()
+            && declared.is_disjoint(&survey.own().declared)
+    };
+    survey.running().find(is_source).map(|(url, _)| url)
+}

@@ -1,0 +1,126 @@
+//! Whose word counts, and what it takes to give up files or to prune them.
+
+use super::*;
+
+#[test]
+fn a_stranger_has_another_name_or_shares_no_other_url() {
+    let (ours, other) = (Deployment::named("ours"), Deployment::named("other"));
+    let unnamed = Deployment::unnamed("m1");
+    for (places, stated, declares, is_stranger) in [
+        ("leader voter lost", Some(&ours), &[1, 2, 3][..], false),
+        ("leader voter lost", Some(&unnamed), &[1, 2, 3], false),
+        ("leader voter lost", None, &[1, 2, 3], false),
+        ("leader voter lost", Some(&other), &[1, 2, 3], true),
+        ("leader voter lost", Some(&ours), &[3, 8, 9], true),
+        ("leader voter lost", None, &[3, 8, 9], true),
+        ("leader voter voter", Some(&other), &[7, 8, 9], false),
+        ("leader voter voter+foreign", Some(&other), &[1, 2, 3], true),
+        ("leader voter voter+foreign", Some(&ours), &[1, 2, 3], false),
+        ("lost leader voter", None, &[], false),
+        ("leader voter voter empty", Some(&ours), &[1, 2, 3, 4], false),
+        ("leader voter voter empty", Some(&unnamed), &[4], true),
+        ("leader voter voter clone", Some(&unnamed), &[4, 5, 6], true),
+    ] {
+        let mut survey = survey(places, 1, 3);
+        let (at, mut report) = survey.reports.pop_last().expect("it answers");
+        report.declared = declares.iter().copied().map(url).collect();
+        let found = ours.is_stranger((&survey.me, survey.own()), (&at, &report), stated);
+        assert_eq!(found, is_stranger, "{places}, {stated:?}, {declares:?}");
+    }
+}
+
+#[test]
+fn only_a_live_quorum_replaces_a_cluster_without_a_leader() {
+    // The places of the successor's voters, of which the first leads.
+    for (places, voters, expected) in [
+        ("voter gone gone", &[][..], "Undisputed"),
+        ("voter voter gone", &[2], "Disputed"),
+        ("voter voter lost", &[2], "Replaced"),
+        ("voter voter gone", &[2, 3], "Disputed"),
+        ("voter voter voter gone gone", &[2, 3], "Replaced"),
+        ("voter voter voter gone gone", &[4, 2, 3], "Disputed"),
+        ("voter leader voter", &[3], "Confirmed"),
+        ("voter leader+gone voter voter", &[3, 4], "Replaced"),
+    ] {
+        let mut survey = survey(places, 1, places.split(' ').count() as u64);
+        let id = |place: &u64| NodeId(DRAWN + place);
+        let members = voters.iter().flat_map(|it| successor(id(it), &url(*it))).collect();
+        let cluster =
+            Cluster { id: 8, members, removed: [NodeId(CLUSTER)].into(), ..Cluster::default() };
+        for place in voters {
+            if survey.reports.contains_key(&url(*place)) {
+                let it = running_at(&mut survey, *place);
+                (it.id, it.leader, it.cluster) = (id(place), id(&voters[0]), cluster.clone());
+            }
+        }
+        let found = format!("{:?}", Standing::of(&survey));
+        assert!(found.starts_with(expected), "{places}, {voters:?}: {found}");
+    }
+}
+
+#[test]
+fn a_volume_that_was_cloned_into_another_deployment_does_not_run() {
+    let mut survey = survey("leader voter gone clone", 4, 3);
+    running_at(&mut survey, 4).id = NodeId(3);
+    survey.reports.get_mut(&url(4)).expect("it asks").declared = (4..=6).map(url).collect();
+    assert_eq!(Standing::of(&survey), Standing::Copied(&url(1)));
+}
+
+#[test]
+fn a_learners_leader_counts_only_if_it_answers() {
+    for (places, is_lost) in [
+        ("learner leader+gone gone", true),
+        ("learner leader gone", false),
+        ("learner leader+gone voter gone", false),
+    ] {
+        let mut survey = survey(places, 1, 3);
+        survey.forget_silent_leaders();
+        assert_eq!(best_survivor(&survey).is_some(), is_lost, "{places}");
+    }
+}
+
+#[test]
+fn a_copy_is_redundant_when_a_quorum_of_the_desired_size_has_all_of_it() {
+    use QuarantineReason::{
+        Copied, Damaged, Diverged, Outdated, Recovered, Removed, Replaced, Unknown,
+    };
+    let removed =
+        CopyLabel { reason: Removed, cluster: CLUSTER, last: (Term(2), Index(50)), successor: 0 };
+    let recovered = CopyLabel { reason: Recovered, cluster: 6, successor: CLUSTER, ..removed };
+    let kept = [Unknown, Replaced, Diverged, Copied, Damaged, Recovered]
+        .map(|reason| ("voter leader voter", CopyLabel { reason, ..removed }, false));
+    for (places, label, is_redundant) in kept.into_iter().chain([
+        ("learner leader voter", removed, true),
+        ("voter leader gone", CopyLabel { reason: Outdated, ..removed }, true),
+        ("voter leader voter", CopyLabel { cluster: 6, ..removed }, false),
+        ("empty leader voter", removed, false),
+        ("voter+behind leader voter", removed, false),
+        ("learner leader voter+behind", removed, false),
+        ("voter voter voter", removed, false),
+        ("leader learner empty", recovered, false),
+        ("leader voter empty", recovered, true),
+    ]) {
+        let survey = survey(places, 1, 3);
+        let found = label.is_redundant(&survey, &Health::of(&survey, Index(0)), 3);
+        assert_eq!(found, is_redundant, "{places}: {label:?}");
+        assert_eq!(CopyLabel::decode(&label.encode()), Some(label));
+        assert_eq!(CopyLabel::decode(&label.encode().replace("index 50", "index 40")), None);
+    }
+}
+
+#[test]
+fn a_copy_comes_back_only_without_a_quorum() {
+    let label = CopyLabel { cluster: CLUSTER, last: (Term(2), Index(60)), ..CopyLabel::default() };
+    for (places, may_restore, is_best) in [
+        ("lost lost voter", true, true),
+        ("lost lost voter+newer", true, false),
+        ("lost lost lost", true, false),
+        ("lost voter voter", false, false),
+        ("lost leader gone", false, false),
+        ("lost recovering voter", false, false),
+    ] {
+        let survey = survey(places, 1, 3);
+        let found = (may_restore_copy(&survey), label.beats_survivors(&survey));
+        assert_eq!(found, (may_restore, is_best), "{places}");
+    }
+}

@@ -1,0 +1,165 @@
+//! A member's quarantined copies: it reports them, prunes the redundant ones, and takes an operator's requests.
+
+use super::exchange::{read_argument, text_response};
+use super::{Exchange, Pilot};
+use crate::api::RequestBody;
+use http::{Request, Response, StatusCode};
+use keel_core::autopilot::{CopyLabel, MemberStage, QuarantineReason, Survey, may_restore_copy};
+use keel_core::{Instant, NodeId};
+use keel_host::disk::Disk;
+use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
+use keel_host::{Host, Logger, Time};
+use keel_wire::messages::autopilot::{CopyStatus, DELETE_COPY_PATH};
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tonic::body::Body;
+
+/// How often copies are listed while there are any: an operator may delete them by hand.
+const LIST_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a member knows of its quarantine. Surveys never wait for the disk.
+#[derive(Default)]
+pub(super) struct Copies {
+    store: Mutex<Option<Arc<dyn Quarantine>>>,
+    stored: RefCell<Vec<StoredCopy>>,
+    /// As the last survey has judged them.
+    pub(super) statuses: RefCell<Vec<CopyStatus>>,
+    may_restore: Cell<bool>,
+    /// The one that an operator wants back.
+    pub(super) requested: Cell<Option<u32>>,
+    list_due: Cell<Instant>,
+    /// After a failure, pruning waits for the next listing.
+    has_failed: Cell<bool>,
+}
+
+impl Copies {
+    /// Deletes a copy if one is named, and lists the rest.
+    async fn update(&self, unwanted: Option<u32>) -> Result<(), String> {
+        let Some(store) = &*self.store.lock().await else { return Ok(()) };
+        if let Some(number) = unwanted {
+            outcome(store.delete(number)).await?;
+            self.statuses.borrow_mut().retain(|it| it.number != number);
+        }
+        self.stored.replace(outcome(store.list()).await?);
+        Ok(())
+    }
+}
+
+impl<H: Host> Pilot<H> {
+    /// Lists the copies, after the start may have changed them. Returns why the newest one was made.
+    pub(in crate::member) async fn load_copies(&self, disk: &impl Disk) -> QuarantineReason {
+        let copies = &self.exchange.copies;
+        *copies.store.lock().await = disk.quarantine();
+        // Numbers are used again, so an old list must not outlive a failure.
+        copies.stored.take();
+        if let Err(why) = copies.update(None).await {
+            self.logger.warn("cannot list the quarantined copies", &[("error", why.into())]);
+        }
+        copies.stored.borrow().last().map(label_of).unwrap_or_default().reason
+    }
+
+    /// The copy that an operator has asked for since the last call.
+    pub(in crate::member) fn take_requested_copy(&self) -> Option<u32> {
+        self.exchange.copies.requested.take()
+    }
+
+    /// The deployment's clusters that this member has held or heard of.
+    pub(in crate::member) fn known_clusters(&self) -> Vec<NodeId> {
+        let heard = self.last_survey.iter().flat_map(Survey::running).map(|(_, it)| it.cluster.id);
+        let stored = self.exchange.copies.stored.borrow();
+        let held = stored.iter().map(label_of).flat_map(|it| [it.cluster, it.successor]);
+        heard.chain(held).map(NodeId).filter(|it| *it != NodeId::NONE).collect()
+    }
+
+    /// Judges the copies after a survey, and begins to prune one that is redundant at this desired size.
+    pub(super) fn review_copies(&self, survey: &Survey, size: usize) {
+        let (copies, now) = (&self.exchange.copies, self.host.time().now());
+        let stored = copies.stored.borrow();
+        copies.statuses.replace(stored.iter().map(|copy| status(copy, survey)).collect());
+        if stored.is_empty() {
+            return;
+        }
+        copies.may_restore.set(may_restore_copy(survey));
+        let health = self.autopilot.health();
+        let redundant = stored.iter().find(|it| label_of(it).is_redundant(survey, health, size));
+        let redundant = redundant.map(|it| it.number);
+        let is_due =
+            now >= copies.list_due.get() || redundant.is_some() && !copies.has_failed.get();
+        if !is_due || copies.store.try_lock().is_err() {
+            return;
+        }
+        copies.list_due.set(now.after(LIST_INTERVAL));
+        let (exchange, logger) = (self.exchange(), self.logger.clone());
+        self.host.spawn(async move {
+            let result = exchange.copies.update(redundant).await;
+            exchange.copies.has_failed.set(result.is_err());
+            match (result, redundant) {
+                (Ok(()), None) => {}
+                (Ok(()), Some(number)) => {
+                    logger.info("pruned a redundant copy", &[("number", number.into())]);
+                }
+                (Err(why), _) => {
+                    logger.warn("cannot prune the quarantine", &[("error", why.into())])
+                }
+            }
+        });
+    }
+}
+
+impl<H: Host> Exchange<H> {
+    /// Answers a request to delete or restore a copy.
+    pub(super) async fn change_quarantine(&self, request: Request<RequestBody>) -> Response<Body> {
+        let (copies, is_deletion) = (&self.copies, request.uri().path() == DELETE_COPY_PATH);
+        let number = read_argument(request).await.parse().ok();
+        let refusal = if !copies.stored.borrow().iter().any(|it| Some(it.number) == number) {
+            "this member has no such copy"
+        } else if copies.requested.get().is_some() || self.report().stage == MemberStage::Recovering
+        {
+            "this member is recovering the cluster: try again later"
+        } else if is_deletion {
+            return match copies.update(number).await {
+                Ok(()) => text_response(StatusCode::OK, "the copy is deleted"),
+                Err(why) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &why),
+            };
+        } else if copies.may_restore.get() {
+            copies.requested.set(number);
+            self.stop_for_recovery();
+            return text_response(StatusCode::ACCEPTED, "the copy becomes a new cluster");
+        } else {
+            "the other members have a leader, can elect one, or are recovering: stop them first"
+        };
+        text_response(StatusCode::CONFLICT, refusal)
+    }
+}
+
+/// Labels the files that are about to be quarantined. If that fails, they are merely never pruned.
+pub(in crate::member) fn label_files(disk: &impl Disk, label: CopyLabel, logger: &Logger) {
+    if let Some(Err(failure)) = disk.quarantine().map(|it| it.label(&label.encode())) {
+        logger.warn("cannot label the quarantined copy", &[("error", failure.to_string().into())]);
+    }
+}
+
+fn label_of(copy: &StoredCopy) -> CopyLabel {
+    copy.label.as_deref().and_then(CopyLabel::decode).unwrap_or_default()
+}
+
+fn status(copy: &StoredCopy, survey: &Survey) -> CopyStatus {
+    let label = label_of(copy);
+    CopyStatus {
+        url: survey.me.clone(),
+        number: copy.number,
+        bytes: copy.bytes,
+        reason: label.reason.name().into(),
+        cluster: if label.cluster == 0 { String::new() } else { format!("{:x}", label.cluster) },
+        last_term: label.last.0.0,
+        last_index: label.last.1.0,
+        may_be_unique: label.may_be_unique(survey),
+        beats_survivors: label.beats_survivors(survey),
+    }
+}
+
+async fn outcome<T>(pending: Pending<T>) -> Result<T, String> {
+    pending.await.map_err(|_| "cannot start a thread")?.map_err(|failure| failure.to_string())
+}
