@@ -4,6 +4,7 @@
 
 mod autopilot;
 mod gray;
+mod servers;
 
 pub use crate::compat::draw;
 
@@ -65,6 +66,10 @@ pub(crate) fn draw_scenario(level: Level, seed: u64) -> Scenario {
         }
     }
     gray::add_passing(&mut scenario);
+    if level == Level::World {
+        servers::add_stops(&mut scenario);
+        servers::add_bit_rot(&mut scenario);
+    }
     scenario.actions.sort_by_key(|(at, _)| *at);
     // The end of the run ends the faults that would outlast it.
     scenario.actions.retain(|(at, _)| *at <= end);

@@ -71,7 +71,7 @@ actions! {
     /// Kill the process. The page cache survives.
     Kill(these: Target) = "kill _", on EVERYWHERE;
     /// Stop the process gracefully. A `start` before its end kills it.
-    Stop(these: Target) = "stop _", on WORLD;
+    Stop(these: Target) = "stop _", on WORLD | AUTOPILOT;
     /// Cut the power. Data that was not synced may be lost or damaged.
     PowerOff(these: Target) = "power-off _", on SIMULATED;
     /// Start the process, unless it runs.
@@ -146,7 +146,7 @@ actions! {
     CorruptNow(these: Target) = "corrupt-now _" | "spoil _", on CORE | WORLD;
     /// Flip a bit in each state file on the device, while the page cache keeps the intact data.
     CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
-    /// Flip a bit in the next chunk of keys that the member stores, also in the page cache.
+    /// Flip a bit in the next full chunk of keys that the member stores, also in the page cache.
     CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
     /// Kill the process and empty its disk.
     WipeDisk(these: Target) = "wipe-disk _" | "forget _", on EVERYWHERE;

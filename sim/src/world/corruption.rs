@@ -29,6 +29,11 @@ impl Machine {
     pub(super) fn corrupt_chunk(&self, now: Instant, file: File, chunk: &Range<u64>) {
         let front = self.device.borrow().read(file, chunk.start, 20);
         let versions: u32 = front[8..16].iter().map(|bits| bits.count_ones()).sum();
+        // A compaction has thinned it, so its oldest version may be a current one.
+        if versions < u64::BITS {
+            return;
+        }
+        self.corrupts_next_chunk.set(false);
         let first_len = u32::from_le_bytes(front[16..].try_into().expect("four bytes"));
         self.flip(now, file, chunk.start + u64::from(16 + 4 * versions + first_len - 1));
     }

@@ -182,7 +182,7 @@ impl Disk for WorldDisk {
         // A start reads whole files, and a running member the chunks that it has stored.
         if matches!(file, File::State(_))
             && part.start > 0
-            && self.machine.corrupts_next_chunk.take()
+            && self.machine.corrupts_next_chunk.get()
         {
             self.machine.corrupt_chunk(self.context.now.get(), file, &part);
         }

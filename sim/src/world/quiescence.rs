@@ -57,6 +57,7 @@ impl World {
         self.apply_faults();
         for machine in &self.machines {
             machine.power_loss_in.set(None);
+            machine.corrupts_next_chunk.set(false);
             machine.suspended_until.set(self.context.now.get());
             machine.device.borrow_mut().clear_faults();
         }
@@ -86,6 +87,9 @@ impl World {
             handle.ok_or_else(|| format!("{} does not run, of {}", machine.name(), self.members()))
         };
         let handles = self.final_members().map(lives).collect::<Result<Vec<_>, _>>()?;
+        if let Some(machine) = self.final_members().find(|it| it.scrub_deadline.get().is_some()) {
+            return Err(format!("{} still has time to find its damage", machine.name()));
+        }
         let stands: Vec<_> = handles.iter().map(keel_server::Handle::status).collect();
         let leaders: BTreeSet<NodeId> = stands.iter().map(|status| status.leader).collect();
         if leaders.len() != 1 || leaders.contains(&NodeId::NONE) {
