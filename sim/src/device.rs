@@ -4,11 +4,15 @@
 //! The device knows nothing of logs and checkpoints: it carries out the operations of the core's
 //! planner, and fails as real devices do.
 
+mod quarantine;
+
 use crate::etcd_device::EtcdDevice;
 use crate::faults::MemberFaults;
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, SEGMENT_ZEROS};
+use keel_core::planner::{FileOptions, Recovered, Recovery};
+use quarantine::DeviceQuarantine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -202,8 +206,7 @@ pub struct Device {
     pub etcds: EtcdDevice,
     /// The autopilot's note, which is replaced at once.
     pub note: Option<String>,
-    /// What was put aside last.
-    aside: Option<Box<Device>>,
+    pub(crate) quarantine: DeviceQuarantine,
     /// Whether allocations fail.
     pub full: bool,
     /// The size of the disk, unless it is endless.
@@ -255,7 +258,7 @@ impl Device {
 
     fn used_bytes(&self) -> u64 {
         let images = self.files.values().chain(self.unpublished.values());
-        let quarantined = self.aside.as_ref().map_or(0, |aside| aside.used_bytes());
+        let quarantined = self.quarantine.used_bytes();
         images.map(|image| image.len as u64).sum::<u64>() + self.etcds.used_bytes() + quarantined
     }
 
@@ -269,17 +272,35 @@ impl Device {
 
     /// Empties the disk, and keeps its files elsewhere.
     pub fn set_aside(&mut self) {
-        let former = std::mem::replace(self, self.emptied());
-        self.aside = Some(Box::new(Device { aside: None, ..former }));
+        let mut former = std::mem::replace(self, self.emptied());
+        self.quarantine = std::mem::take(&mut former.quarantine);
+        self.quarantine.add(former);
         self.share_usage();
     }
 
     /// Undoes that, unless the disk has files again.
     pub fn take_back(&mut self) {
-        if let Some(aside) = self.aside.take_if(|_| self.files.is_empty()) {
-            (self.files, self.etcds) = (aside.files, aside.etcds);
+        self.take_back_copy(self.quarantine.last_number());
+    }
+
+    /// The same for any copy that is still there.
+    pub(crate) fn take_back_copy(&mut self, number: u32) {
+        self.quarantine.drop_label();
+        if self.files.is_empty()
+            && let Some(copy) = self.quarantine.take(number)
+        {
+            (self.files, self.etcds) = (copy.files, copy.etcds);
             self.share_usage();
         }
+    }
+
+    /// What a start would find in the member's own files; `None` if they are damaged.
+    pub(crate) fn recover(&mut self) -> Option<Recovered> {
+        let mut recovery = Recovery::new(FileOptions::default(), self.list());
+        while let Some(file) = recovery.wants() {
+            recovery.feed(file, self.read_whole(file)).ok()?;
+        }
+        recovery.finish().ok().map(|(_, recovered)| recovered)
     }
 
     /// Whether it has any files but etcd's.

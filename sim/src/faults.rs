@@ -225,6 +225,12 @@ impl Faults {
             | Action::Compact
             | Action::Defragment(_)
             | Action::CopyDisk(_)
+            | Action::SaveSnapshot
+            | Action::StartNeighbour
+            | Action::StartRestoredCopy
+            | Action::StartClone(_)
+            | Action::StartTwin(_)
+            | Action::StartWebServer
             | Action::ClockSpeed(..)
             | Action::SetDateBack(..)
             | Action::SetDateAhead(..) => {}

@@ -66,6 +66,11 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::EtcdLogUnsynced => Level::World,
         Mutation::SilenceMeansNew
         | Mutation::OverruledSizeCounts
+        | Mutation::StrangerCounts
+        | Mutation::PrunesUnproven
+        | Mutation::RestoresAnyDeployment
+        | Mutation::RestoresSourceAgain
+        | Mutation::ServesBeforeAuth
         | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,
     };

@@ -9,6 +9,9 @@
 //! | `stays` | that a declared member which has its volume is removed, or puts its files aside |
 //! | `no-flap` | more than one change of the committed size for a rollout |
 //! | `planned` | that the quorum is lost, or writes stall, without a fault |
+//! | `copies` | that a member deletes an acknowledged write which no quorum of the desired size has |
+//! | `stranger` | that a member serves, lists or reports anything of another deployment, or disturbs that one |
+//! | `auth` | that a client without a user is served although authentication was requested |
 
 use super::Violation;
 use crate::coverage::CoveragePoint;
@@ -88,6 +91,8 @@ struct Volume {
     disk: Disk,
     /// The cluster and the member that have last run on its present files.
     member: Option<(u64, NodeId)>,
+    /// Whether its files were set back, and the cluster has not come to rest with them.
+    is_old_copy: bool,
     /// Whether any member has run on it.
     has_served: bool,
     /// Whether its process was started before the last volume was lost, and so may have fetched a state.
@@ -162,6 +167,11 @@ impl Ledger {
         self.volumes.iter_mut().for_each(|volume| volume.may_have_fetched = volume.disk.is_in_use);
     }
 
+    /// A volume that was just lost is replaced by an earlier copy of itself.
+    pub(crate) fn on_revert(&mut self, at: usize) {
+        self.volumes[at].is_old_copy = true;
+    }
+
     /// A rollout begins.
     pub fn on_rollout(&mut self, size: usize) {
         self.rollouts.push(size);
@@ -190,6 +200,7 @@ impl Ledger {
         (self.undisturbed, self.lost) = (Some(now), BTreeSet::new());
         self.late_rollouts = Some((now, std::mem::take(&mut self.rollouts)));
         self.size_at_rest = self.size();
+        self.volumes.iter_mut().for_each(|volume| volume.is_old_copy &= !volume.disk.is_in_use);
         for cluster in &mut self.clusters {
             cluster.resizes.clear();
             cluster.initial_sizes.clear();
@@ -287,6 +298,10 @@ impl Ledger {
             }
             if new < old {
                 record.initial_sizes.clear();
+                // A fault may hide a machine's larger flags. When it is heard again, the cluster grows once more.
+                let sizes = self.volumes.iter().map(|it| it.declares);
+                let unheard = sizes.filter(|size| *size > new && self.undisturbed.is_none());
+                self.rollouts.extend(unheard.flat_map(|size| [size, new]));
             }
             if !record.initial_sizes.contains(&new) {
                 record.resizes.push(new);
@@ -312,7 +327,12 @@ impl Ledger {
             let at = machine_of(member);
             let is_declared =
                 [sizes.0, sizes.1].iter().all(|size| size.is_none_or(|size| at < size));
-            let may_go = !is_declared || self.lost.contains(id) || !self.volumes[at].holds(*id);
+            // A learner that is silent for long makes way for the next one.
+            let may_be_dead = member.learner && self.undisturbed.is_none();
+            let may_go = !is_declared
+                || may_be_dead
+                || self.lost.contains(id)
+                || !self.volumes[at].holds(*id);
             require(may_go, "stays", || format!("{} is removed, and has its volume", name(at)))?;
             let point = if is_declared { CoveragePoint::Replaced } else { CoveragePoint::Left };
             news.push((point, format!("{} is removed", name(at))));
@@ -328,11 +348,11 @@ impl Ledger {
         volume.disk = disk;
         // With such a note the files do not count any more.
         if disk.drawn.is_some() || !disk.has_files {
-            let may_go = !is_needed || volume.consent.is_some();
+            let may_go = !is_needed || volume.consent.is_some() || volume.is_old_copy;
             require(may_go, "stays", || {
                 format!("{} gives up its files, and is a member", name(at))
             })?;
-            volume.member = None;
+            (volume.member, volume.is_old_copy) = (None, false);
         }
         Ok(())
     }
@@ -429,6 +449,23 @@ impl Ledger {
     #[must_use]
     pub fn size(&self) -> Option<usize> {
         committed_size(&self.clusters.last()?.newest)
+    }
+
+    /// Its newest state.
+    pub(crate) fn newest(&self) -> Option<&View> {
+        self.clusters.last().map(|cluster| &cluster.newest)
+    }
+
+    /// The acknowledged writes of all clusters in their order, each with its cluster's id.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (u64, &Write)> {
+        self.clusters
+            .iter()
+            .flat_map(|it| it.writes.values().map(|write| (it.newest.cluster.id, write)))
+    }
+
+    /// The cluster whose state a restore must yield.
+    pub(crate) fn archived(&self) -> Option<u64> {
+        self.archived.map(|(cluster, _)| cluster)
     }
 
     /// Its revision.

@@ -7,6 +7,7 @@ pub mod autopilot;
 pub mod bounds;
 pub mod check_quorum;
 pub mod committed;
+pub(crate) mod copies;
 pub mod durability;
 pub mod equal;
 pub mod event_rate;

@@ -1,6 +1,8 @@
 //! Plans of the level `autopilot`: first starts in any order, then episodes that may overlap.
 
-use super::{gray, round_to_micros};
+mod surroundings;
+
+use super::{gray, round_to_micros, servers};
 use crate::random::Random;
 use crate::scenario::{Action, Knobs, Level, Scenario, Target};
 use std::time::Duration;
@@ -76,7 +78,9 @@ pub(super) fn draw(seed: u64) -> Scenario {
             author.now = began;
         }
     }
-    author.scenario.actions.retain(|(at, _)| *at < end);
+    author.add_surroundings();
+    servers::add_stops(&mut author.scenario);
+    author.scenario.actions.retain(|(at, _)| *at <= end);
     author.scenario.actions.sort_by_key(|(at, _)| *at);
     author.scenario
 }

@@ -151,9 +151,11 @@ actions! {
     /// Kill the process and empty its disk.
     WipeDisk(these: Target) = "wipe-disk _" | "forget _", on EVERYWHERE;
     /// Copy the disk, for `revert-disk`.
-    CopyDisk(these: Target) = "copy-disk _" | "keep _", on CORE | WORLD;
+    CopyDisk(these: Target) = "copy-disk _" | "keep _", on SIMULATED;
     /// Kill the process and replace its disk with the copy.
-    RevertDisk(these: Target) = "revert-disk _" | "revert _", on CORE | WORLD;
+    RevertDisk(these: Target) = "revert-disk _" | "revert _", on SIMULATED;
+    /// Do that and start the process, once the cluster is at rest and has another voter.
+    RevertDiskAtRest(this: Target) = "revert-disk-at-rest _", on AUTOPILOT;
     /// Let the clock run at this many thousandths of the normal speed: 500 to 1500.
     ClockSpeed(these: Target, per_mille: u64) = "clock-speed _ _" | "drift _ _", on CORE | WORLD;
     /// Set the date back. The monotonic clock does not change.
@@ -180,6 +182,13 @@ actions! {
     Set(knob: String, value: String) = "set _ _" | "turn _ _", on CORE;
     /// Begin a rollout to this number of members. It replaces one that is under way.
     Resize(members: u64) = "resize _", on AUTOPILOT;
+    /// Go back to the size before the last `resize` or `roll-back`, as Helm does: the machines beyond it
+    /// stop at once, whatever the quorum needs.
+    RollBack = "roll-back", on AUTOPILOT;
+    /// Save the cluster's newest state, for `restore-snapshot`.
+    SaveSnapshot = "save-snapshot", on AUTOPILOT;
+    /// If there is a snapshot, wipe all disks, and name it as the source to restore in all later starts.
+    RestoreSnapshot = "restore-snapshot", on AUTOPILOT;
     /// Recover the cluster from the best survivor, if a status page names one.
     Recover = "recover", on AUTOPILOT;
     /// Cut the power, and give the machine another address. DNS keeps the old one until `heal`.
@@ -189,6 +198,19 @@ actions! {
     /// Point the names of the first members to the address of the second.
     RedirectDns(these: Target, that: Target) =
         "redirect-dns _ to _" | "misname _ as _", on AUTOPILOT;
+    /// Start a neighbour in place of the last one: another deployment of one member, with a key of its own,
+    /// that shares the network and the archive's bucket.
+    StartNeighbour = "start-neighbour", on AUTOPILOT;
+    /// Start a neighbour that restores the cluster's newest state.
+    StartRestoredCopy = "start-restored-copy", on AUTOPILOT;
+    /// Start a neighbour on a copy of this member's disk.
+    StartClone(of: Target) = "start-clone _", on AUTOPILOT;
+    /// Start an empty neighbour with this member's URLs. Only the deployment's name differs.
+    StartTwin(of: Target) = "start-twin _", on AUTOPILOT;
+    /// Start a neighbour that answers "410 Gone" at the peer port.
+    StartWebServer = "start-web-server", on AUTOPILOT;
+    /// Do `change-address`, and restart the neighbour at this member's old address.
+    ReuseAddress(of: Target) = "reuse-address _", on AUTOPILOT;
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.

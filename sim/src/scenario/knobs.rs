@@ -134,6 +134,10 @@ knobs! {
     "compact-pause", compact_pause: Duration as Duration = Duration::ZERO, on SIMULATED;
     /// How far an archive of the cluster may be behind; zero means that there is none.
     "archive", archive: Duration as Duration = Duration::ZERO, on CORE | AUTOPILOT;
+    /// Whether the deployment has an `--autopilot-name`: 0 or 1.
+    "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT;
+    /// Whether the members are given root's password, and so must enable authentication: 0 or 1.
+    "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.
     "store-faults", store_faults: u64 as PerMille = 0, on CORE;
     /// Share of requests at which that store loses objects, cuts one short, or does not store one

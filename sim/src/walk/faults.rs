@@ -108,6 +108,16 @@ impl Walk {
             | Action::Recover
             | Action::ChangeAddress(_)
             | Action::BreakDns(_)
+            | Action::RevertDiskAtRest(_)
+            | Action::RollBack
+            | Action::SaveSnapshot
+            | Action::RestoreSnapshot
+            | Action::StartNeighbour
+            | Action::StartRestoredCopy
+            | Action::StartClone(_)
+            | Action::StartTwin(_)
+            | Action::StartWebServer
+            | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::Stop(_) => unreachable!("only whole servers stop gracefully"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),

@@ -46,6 +46,12 @@ impl Addresses {
         self.current[host] = vacant.filter(|_| reuses).unwrap_or(fresh);
     }
 
+    /// Gives a host the address that was given up last, and points its name there.
+    pub(super) fn inherit(&mut self, host: usize) {
+        self.relocate(host, true);
+        self.stale_names.remove(&host);
+    }
+
     /// Points a host's name to an address.
     pub(super) fn misname(&mut self, host: usize, address: IpAddr) {
         self.stale_names.insert(host, address);

@@ -94,7 +94,7 @@ impl RunContext {
             recorded_timeline: RefCell::default(),
             captures: filmed.then(RefCell::default),
             network: RefCell::new(Network::new(Links::new(&scenario.knobs, step(scenario)))),
-            addresses: RefCell::new(Addresses::new(scenario.knobs.machines() + 1)),
+            addresses: RefCell::new(Addresses::new(scenario.knobs.machines() + 2)),
             start_probe: RefCell::default(),
             event_log: RefCell::default(),
             reached_points: RefCell::default(),
@@ -109,8 +109,16 @@ impl RunContext {
         self.knobs.machines()
     }
 
+    /// The host of another deployment, which no fault hits.
+    pub(super) fn neighbour_host(&self) -> usize {
+        self.clients_host() + 1
+    }
+
     /// The faults of a member that are in force.
     pub(super) fn faults_of(&self, member: usize) -> MemberFaults {
+        if member == self.neighbour_host() {
+            return MemberFaults::default();
+        }
         self.monitor.borrow().faults().member(member)
     }
 

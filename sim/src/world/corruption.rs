@@ -6,7 +6,6 @@ use super::machine::Machine;
 use crate::invariants::Violation;
 use keel_core::Instant;
 use keel_core::disk::File;
-use keel_core::planner::{FileOptions, Recovery};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -66,13 +65,6 @@ impl Machine {
     }
 
     fn is_checkpoint_intact(&self) -> bool {
-        let mut device = self.device.borrow_mut();
-        let mut recovery = Recovery::new(FileOptions::default(), device.list());
-        while let Some(file) = recovery.wants() {
-            if recovery.feed(file, device.read_whole(file)).is_err() {
-                return false;
-            }
-        }
-        recovery.finish().is_ok_and(|(_, recovered)| recovered.passed_over.is_none())
+        self.device.borrow_mut().recover().is_some_and(|it| it.passed_over.is_none())
     }
 }

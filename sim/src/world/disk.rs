@@ -13,6 +13,7 @@ use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::startup::Transition;
 use keel_host::disk::UncachedRead;
 use keel_host::etcd_files::EtcdFiles;
+use keel_host::quarantine::Quarantine;
 use keel_storage::disk::{Completion, Disk, DiskFailure};
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -215,12 +216,26 @@ impl Disk for WorldDisk {
         Ok(())
     }
 
+    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
+        self.machine.device.borrow_mut().take_back_copy(number);
+        Ok(())
+    }
+
+    fn quarantine(&self) -> Option<Arc<dyn Quarantine>> {
+        Some(self.machine.device.borrow().quarantine.open())
+    }
+
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
         Some(self.machine.device.borrow().etcds.open(self.context.knobs.sync))
     }
 
     fn remove_own_files(&mut self) -> Result<(), DiskFailure> {
-        self.machine.device.borrow_mut().remove_own_files();
+        let mut device = self.machine.device.borrow_mut();
+        // An import makes them anew from etcd's files.
+        if self.machine.autopilot.borrow().is_some() && !device.etcds.has_database() {
+            device.quarantine.note_deleted(device.clone());
+        }
+        device.remove_own_files();
         Ok(())
     }
 

@@ -104,6 +104,16 @@ impl World {
             | Action::Recover
             | Action::ChangeAddress(_)
             | Action::BreakDns(_)
+            | Action::RevertDiskAtRest(_)
+            | Action::RollBack
+            | Action::SaveSnapshot
+            | Action::RestoreSnapshot
+            | Action::StartNeighbour
+            | Action::StartRestoredCopy
+            | Action::StartClone(_)
+            | Action::StartTwin(_)
+            | Action::StartWebServer
+            | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),
             Action::CorruptNow(these) => self.each(these, |_, machine| {

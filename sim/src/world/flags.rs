@@ -11,6 +11,7 @@ use keel_core::planner::FileOptions;
 use keel_server::Config;
 use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen, WayBackSetting};
 use keel_server::identity::Authentication;
+use keel_server::identity::passwords::{COSTS, Passwords};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -57,7 +58,9 @@ impl Machine {
         let node = member::config_of_start(at, self.boots.get(), knobs);
         // A member without data finds itself in `--initial-cluster` by its name.
         let node = keel_core::Config { id: self.id.get(), name: name(at), ..node };
-        let authentication = Authentication::new(member::INLINE_PASSWORD_THREADS);
+        let passwords = Passwords::new(*COSTS.start(), member::INLINE_PASSWORD_THREADS);
+        let authentication =
+            Authentication { passwords, ..Authentication::new(member::INLINE_PASSWORD_THREADS) };
         Config {
             listen_client: vec![listen(at, 2379)],
             listen_peer: vec![listen(at, 2380)],
@@ -128,6 +131,6 @@ fn shards(count: u64) -> NonZeroUsize {
     usize::try_from(count).ok().and_then(NonZeroUsize::new).expect("a plan has a few shards")
 }
 
-fn listen(at: usize, port: u16) -> Listen {
+pub(super) fn listen(at: usize, port: u16) -> Listen {
     Listen { url: url(at, port), addr: SocketAddr::from(([0, 0, 0, 0], port)).into() }
 }

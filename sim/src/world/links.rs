@@ -1,5 +1,5 @@
-//! What the faults do to packets between hosts. Hosts have their members' numbers, and the clients' host
-//! follows them.
+//! What the faults do to packets between hosts. Hosts have their members' numbers, and those of the clients
+//! and the neighbour follow them.
 
 use super::scheduler::round_up;
 use crate::faults::{Faults, LinkFaults};
@@ -67,7 +67,7 @@ impl Links {
     }
 
     pub(super) fn faults(&self, (from, to): HostPair) -> LinkFaults {
-        match from.max(to) == self.clients_host {
+        match from.max(to) >= self.clients_host {
             true => LinkFaults::default(),
             false => self.faults.link(from, to),
         }

@@ -15,6 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The port on which members listen for peers.
 pub(super) const PEERS: u16 = 2380;
+/// How the neighbour's host names begin.
+pub(super) const NEIGHBOUR: &str = "neighbour";
+/// Its port for clients is another one: no server can help a client that a stale name leads to the wrong cluster.
+pub(super) const NEIGHBOUR_CLIENTS: u16 = 12379;
 
 #[derive(Clone)]
 pub(super) struct WorldNet {
@@ -34,6 +38,9 @@ impl WorldNet {
     }
 
     fn host_named(&self, name: &str) -> Option<usize> {
+        if name.starts_with(NEIGHBOUR) {
+            return Some(self.context.neighbour_host());
+        }
         let host = name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)?;
         (host < self.context.clients_host()).then_some(host)
     }

@@ -28,7 +28,7 @@ pub(super) struct Scheduler {
 /// What the scheduler shares with its task inside the simulation.
 struct Hosts {
     context: Rc<RunContext>,
-    /// By host. The last one has all clients.
+    /// By host.
     processes: RefCell<Vec<HostTasks>>,
     /// From when on a host's process is not suspended.
     runs_at: Box<dyn Fn(usize) -> Instant>,
@@ -45,7 +45,7 @@ impl Scheduler {
         runs_at: impl Fn(usize) -> Instant + 'static,
     ) -> Scheduler {
         let parked = Arc::default();
-        let processes = (0..=context.clients_host()).map(|_| HostTasks::new(&parked)).collect();
+        let processes = (0..=context.neighbour_host()).map(|_| HostTasks::new(&parked)).collect();
         let hosts = Rc::new(Hosts {
             context: Rc::clone(context),
             processes: RefCell::new(processes),

@@ -1,6 +1,6 @@
 //! The world as its gRPC clients see it.
 
-use super::net::{Wire, WorldNet};
+use super::net::{NEIGHBOUR, NEIGHBOUR_CLIENTS, Wire, WorldNet};
 use crate::availability::Monitor;
 use crate::grpc_client::{Testbed, Workload};
 use crate::history::{History, Outcome};
@@ -18,6 +18,9 @@ impl Testbed for WorldNet {
     const KEEPALIVE: Option<Duration> = Some(Duration::from_millis(500));
 
     async fn dial(&self, member: usize) -> io::Result<Wire> {
+        if member == self.context.neighbour_host() {
+            return self.connect(&format!("{NEIGHBOUR}:{NEIGHBOUR_CLIENTS}")).await;
+        }
         self.connect(&format!("{}:2379", name(member))).await
     }
 

@@ -2,15 +2,16 @@
 //!
 //! ```text
 //!   plan ─► faults ──────────────► machines ◄─ writers, one for each
-//!       └─► rollout, operator ──┘     │              │ acknowledgements
-//!                                     ▼              ▼
-//!                                 observer ───► invariants::autopilot
+//!       ├─► rollout, operator ──┘     │              │ acknowledgements
+//!       │                             ▼              ▼
+//!       └─► neighbour ──────────► observer ───► invariants::autopilot
 //! ```
 //!
 //! After the plan all faults end, and an operator does what the status pages ask for, but only where data was lost.
 //! Then the cluster must come to rest at the declared size.
 
 mod archive;
+mod neighbour;
 mod observer;
 mod operator;
 mod rollout;
@@ -21,19 +22,21 @@ use super::machine::Machine;
 use super::net::WorldNet;
 use super::{World, size};
 use crate::device::Device;
+use crate::faults::ResolvedAction;
 use crate::invariants::Violation;
-use crate::invariants::autopilot::{Ledger, majority};
+use crate::invariants::autopilot::Ledger;
 use crate::member::{name, url};
 use crate::random::Random;
-use crate::scenario::{Action, Target};
+use crate::scenario::Action;
 use archive::Archive;
-use keel_core::{Instant, NodeId};
-use keel_server::config::AutopilotConfig;
+use keel_core::autopilot::{Deployment, Peers};
+use keel_core::{Instant, View};
+use keel_server::config::{AutopilotConfig, RootPassword};
 use keel_wire::messages::autopilot::StatusPage;
+use neighbour::{Neighbour, NeighbourKind};
 use rollout::Rollout;
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the cluster may take to come to rest after the last fault and the last step of a rollout. It may need a
@@ -54,13 +57,26 @@ pub(super) fn simulate(world: &mut World) -> Result<(), Violation> {
     world.context.monitor.borrow().check()
 }
 
+/// The peer URLs of a cluster of this size.
+fn peers(size: usize) -> Peers {
+    (0..size).map(|at| url(at, 2380)).collect()
+}
+
 /// The machines, and what an orchestrator knows of them.
 struct Fleet<'a> {
     world: &'a mut World,
     /// By machine: the size in its flags; `None` if it is not deployed.
     declared: Vec<Option<usize>>,
     rollout: Rollout,
-    archive: Arc<Archive>,
+    archive: Archive,
+    /// Whether the operator has agreed to restore it.
+    has_restore_consent: bool,
+    /// Whether the operator has asked for a quarantined copy, which is tried once.
+    has_tried_quarantine: bool,
+    snapshot: Option<View>,
+    neighbour: Option<Neighbour>,
+    /// The machine whose disk is set back when the cluster comes to rest.
+    pending_revert: Option<usize>,
     ledger: Rc<RefCell<Ledger>>,
     /// Whether `heal` has come since the last action whose effect lasts until then.
     is_healed: bool,
@@ -79,7 +95,12 @@ impl Fleet<'_> {
         Fleet {
             declared: (0..machines).map(|at| (at < first).then_some(first)).collect(),
             rollout: Rollout::finished(first),
-            archive: Arc::default(),
+            archive: Archive::default(),
+            has_restore_consent: false,
+            has_tried_quarantine: false,
+            snapshot: None,
+            neighbour: None,
+            pending_revert: None,
             ledger,
             is_healed: true,
             random: Random::stream(world.scenario.knobs.seed, "fleet"),
@@ -113,29 +134,41 @@ impl Fleet<'_> {
     }
 
     fn carry_out(&mut self, action: &Action) {
+        use NeighbourKind::{CloneOf, Cluster, RestoredCopy, TwinOf, WebServer};
         self.note_fault(action);
-        let act: fn(&mut Self, usize) = match *action {
-            Action::Start(_) => Fleet::start,
-            Action::WipeDisk(_) => Fleet::wipe,
-            Action::ChangeAddress(_) => Fleet::relocate,
-            Action::BreakDns(_) => |fleet, at| fleet.misname(at, None),
-            Action::RedirectDns(..) | Action::Resize(_) | Action::Recover | Action::Heal => {
-                |_, _| {}
-            }
-            _ => return self.world.run_action(action),
+        let ResolvedAction { these, those, .. } =
+            ResolvedAction::new(action, |target| self.world.resolve_target(target));
+        let that = those.first().copied();
+        let each = |fleet: &mut Self, act: &dyn Fn(&mut Self, usize)| {
+            fleet.world.record_action(action);
+            these.iter().for_each(|at| act(fleet, *at));
         };
-        self.world.record_action(action);
-        let resolve = |target: Target| self.world.resolve_target(target);
-        let these = action.targets().next().map(resolve).unwrap_or_default();
+        let once = |fleet: &mut Self, act: &dyn Fn(&mut Self)| {
+            fleet.world.record_action(action);
+            act(fleet);
+        };
         match *action {
-            Action::RedirectDns(_, that) => {
-                let that = resolve(that).first().copied();
-                these.into_iter().for_each(|at| self.misname(at, that));
+            Action::Start(_) => each(self, &Fleet::start),
+            Action::WipeDisk(_) => each(self, &Fleet::wipe),
+            Action::RevertDisk(_) => each(self, &Fleet::revert),
+            Action::RevertDiskAtRest(_) => each(self, &|it, at| it.pending_revert = Some(at)),
+            Action::ChangeAddress(_) => each(self, &Fleet::relocate),
+            Action::ReuseAddress(_) => each(self, &Fleet::reuse_address),
+            Action::BreakDns(_) | Action::RedirectDns(..) => {
+                each(self, &|it, at| it.misname(at, that))
             }
-            Action::Resize(count) => self.begin_rollout(size(count)),
-            Action::Recover => self.recover(),
-            Action::Heal => self.heal(),
-            _ => these.into_iter().for_each(|at| act(self, at)),
+            Action::Resize(count) => once(self, &|it| it.begin_rollout(size(count))),
+            Action::RollBack => once(self, &Fleet::roll_back),
+            Action::Recover => once(self, &Fleet::recover),
+            Action::SaveSnapshot => once(self, &Fleet::save_snapshot),
+            Action::RestoreSnapshot => once(self, &Fleet::restore_snapshot),
+            Action::StartNeighbour => once(self, &|it| it.deploy_neighbour(Cluster)),
+            Action::StartRestoredCopy => once(self, &|it| it.deploy_neighbour(RestoredCopy)),
+            Action::StartWebServer => once(self, &|it| it.deploy_neighbour(WebServer)),
+            Action::StartClone(_) => each(self, &|it, at| it.deploy_neighbour(CloneOf(at))),
+            Action::StartTwin(_) => each(self, &|it, at| it.deploy_neighbour(TwinOf(at))),
+            Action::Heal => once(self, &Fleet::heal),
+            _ => self.world.run_action(action),
         }
     }
 
@@ -143,10 +176,25 @@ impl Fleet<'_> {
         use Action as A;
         match action {
             A::Start(_) | A::Resize(_) | A::Heal | A::FixDisk(_) | A::UnthrottleCpu(_) => return,
+            // These must not affect the cluster.
+            A::CopyDisk(_)
+            | A::SaveSnapshot
+            | A::StartNeighbour
+            | A::StartRestoredCopy
+            | A::StartClone(_)
+            | A::StartTwin(_)
+            | A::StartWebServer => return,
             // The record of faults tells when these have ended.
             A::Pause(..) | A::SlowDisk(..) | A::HangDisk(_) | A::ThrottleCpu(..) => {}
             // No cluster is at rest until these machines are back.
-            A::Kill(_) | A::PowerOff(_) | A::WipeDisk(_) => {}
+            A::Kill(_)
+            | A::Stop(_)
+            | A::PowerOff(_)
+            | A::WipeDisk(_)
+            | A::RevertDisk(_)
+            | A::RevertDiskAtRest(_)
+            | A::RestoreSnapshot
+            | A::RollBack => {}
             _ => self.is_healed = false,
         }
         self.ledger.borrow_mut().disturb();
@@ -166,15 +214,31 @@ impl Fleet<'_> {
     /// Starts a machine that is deployed and does not run.
     fn start(&mut self, at: usize) {
         let machine = self.machine(at);
+        if machine.is_stopping.get() {
+            self.world.end_process(&machine, false);
+        }
         let Some(count) = self.declared[at].filter(|_| !machine.should_run.get()) else { return };
-        let mut config = AutopilotConfig::new((0..count).map(|at| url(at, 2380)).collect());
+        let mut config = self.autopilot_config(peers(count), &self.archive);
         config.may_found_alone = self.ledger.borrow().is_blank();
         // Else the operator agrees when it is needed.
-        config.may_restore = self.archive.has_consent() || self.random.happens(500);
-        config.archive = Some(Arc::clone(&self.archive) as _);
-        self.ledger.borrow_mut().on_start(at, count, config.may_restore);
+        config.may_restore = self.has_restore_consent || self.random.happens(500);
+        let may_restore = config.may_restore || config.restore_from.is_some();
+        self.ledger.borrow_mut().on_start(at, count, may_restore);
         machine.autopilot.replace(Some(config));
         self.world.start(&machine);
+    }
+
+    fn autopilot_config(&self, peers: Peers, archive: &Archive) -> AutopilotConfig {
+        let (knobs, mut config) = (&self.world.scenario.knobs, AutopilotConfig::new(peers));
+        if knobs.named > 0 {
+            config.deployment = Deployment::named("production");
+        }
+        if knobs.auth > 0 {
+            let password = RootPassword::new(writer::ROOT_PASSWORD.into());
+            config.root_password = Some(password.expect("it is a valid password"));
+        }
+        archive.configure(&mut config);
+        config
     }
 
     /// Kills a process, and gives its machine an empty volume.
@@ -184,6 +248,15 @@ impl Fleet<'_> {
         machine.device.replace(Device::default());
         machine.unsettled.set(false);
         self.ledger.borrow_mut().on_wipe(at);
+    }
+
+    /// Kills a process, and sets its volume back to the saved copy.
+    fn revert(&mut self, at: usize) {
+        self.wipe(at);
+        let machine = self.machine(at);
+        machine.device.replace(machine.saved_device.borrow().clone().unwrap_or_default());
+        machine.on_process_end(false);
+        self.ledger.borrow_mut().on_revert(at);
     }
 
     fn relocate(&mut self, at: usize) {
@@ -217,7 +290,8 @@ impl Fleet<'_> {
     fn page(&self, at: usize) -> Option<StatusPage> {
         let machine = &self.world.machines[at];
         let config = machine.autopilot.borrow();
-        config.as_ref().filter(|_| machine.should_run.get()).map(|config| config.status.page())
+        let runs = machine.should_run.get() && !machine.is_stopping.get();
+        config.as_ref().filter(|_| runs).map(|config| config.status.page())
     }
 
     fn come_to_rest(&mut self) -> Result<(), Violation> {
@@ -228,10 +302,7 @@ impl Fleet<'_> {
                 return self.check_final_states();
             };
             if self.now() > began.max(self.rollout.last_step).after(CALM) {
-                let cause = self.stale_learner().map(|at| {
-                    format!("; the majority is lost, but a learner reports a leader: {}", name(at))
-                });
-                return Err(Violation::new("liveness", missing + &cause.unwrap_or_default()));
+                return Err(Violation::new("liveness", missing));
             }
             rounds += 1;
             if rounds.is_multiple_of(operator::PATIENCE) {
@@ -257,18 +328,6 @@ impl Fleet<'_> {
             return Err(format!("the pages are at rest, but the voters are {:?}", ledger.voters()));
         }
         self.rollout.is_done().then_some(()).ok_or_else(|| String::from("the rollout does not end"))
-    }
-
-    /// A learner that reports a leader, although too few voters run to have one.
-    fn stale_learner(&self) -> Option<usize> {
-        let is_stale = |machine: &Rc<Machine>| {
-            let Some(handle) = &*machine.handle.borrow() else { return false };
-            let (status, cluster) = (handle.status(), handle.latest().cluster);
-            status.leader != NodeId::NONE
-                && cluster.members.get(&status.id).is_some_and(|member| member.learner)
-        };
-        let is_lost = self.running_voters() < majority(self.ledger.borrow().voters().len());
-        self.world.machines.iter().position(is_stale).filter(|_| is_lost)
     }
 
     fn running_voters(&self) -> usize {

@@ -1,9 +1,10 @@
 //! Tells the ledger after each step what the machines hold and have applied.
 
-use super::Fleet;
+use super::{Fleet, neighbour};
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::autopilot::Disk;
+use crate::invariants::copies::{Holdings, check_deletion};
 use crate::member::name;
 use crate::world::machine::Machine;
 use keel_core::startup::StartStage;
@@ -18,8 +19,10 @@ impl Fleet<'_> {
             self.world.film(&machine);
             self.world.check_power(&machine);
             self.ledger.borrow_mut().on_disk(at, disk(&machine))?;
+            self.check_deletions(&machine)?;
             self.restart_if_ended(&machine)?;
         }
+        self.observe_neighbour()?;
         let running = self.running_voters();
         self.ledger.borrow_mut().check_quorum(self.now(), running, self.election())?;
         if self.ledger.borrow().is_unsettled() && !self.has_faults() && self.check_rest().is_ok() {
@@ -28,7 +31,26 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    fn on_rest(&self) {
+    fn check_deletions(&self, machine: &Machine) -> Result<(), Violation> {
+        let deleted = machine.device.borrow().quarantine.take_deleted();
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        self.log(&format!("{} deletes files", machine.name()));
+        let volumes: Vec<_> =
+            self.world.machines.iter().map(|it| Holdings::of_volume(&it.device.borrow())).collect();
+        let (ledger, deleted) = (self.ledger.borrow(), Holdings::of_files(deleted));
+        let size = ledger.size().unwrap_or(self.rollout.size);
+        check_deletion((machine.at, &deleted), &volumes, ledger.writes().map(|(_, it)| it), size)
+    }
+
+    fn on_rest(&mut self) {
+        if let Some(at) = self.pending_revert.take_if(|_| self.rollout.size > 1) {
+            self.log(&format!("-- {} is set back to its old copy", name(at)));
+            self.ledger.borrow_mut().disturb();
+            self.revert(at);
+            return self.start(at);
+        }
         let (context, size) = (&self.world.context, self.rollout.size);
         self.log("at rest");
         self.ledger.borrow_mut().on_rest(self.now());
@@ -69,6 +91,7 @@ impl Fleet<'_> {
         }
         let (view, mut ledger) = (handle.latest(), self.ledger.borrow_mut());
         machine.id.set(status.id);
+        neighbour::check_state(machine.at, &view)?;
         for (point, line) in ledger.on_view(machine.at, status.id, &view)? {
             self.world.context.count_reached(point);
             self.log(&line);
@@ -76,8 +99,10 @@ impl Fleet<'_> {
         if looked.is_none() {
             ledger.check_writes(machine.at, &view)?;
         }
-        let lag = self.world.scenario.knobs.archive;
-        if !lag.is_zero() && ledger.is_newest(&view) && self.archive.offer(&view, self.now(), lag) {
+        if let Some(config) = &*machine.autopilot.borrow()
+            && ledger.is_newest(&view)
+            && self.archive.offer(config, &view, self.now(), self.world.scenario.knobs.archive)
+        {
             ledger.on_archive(&view);
         }
         machine.looked.replace(Some(view));
@@ -87,6 +112,11 @@ impl Fleet<'_> {
     /// No disk fails here, so a server ends by itself only to be started again.
     fn restart_if_ended(&mut self, machine: &Machine) -> Result<(), Violation> {
         let Some(ended) = machine.ended.borrow().clone() else { return Ok(()) };
+        if ended.is_ok() && machine.is_stopping.get() {
+            self.log(&format!("{} has stopped", machine.name()));
+            self.world.end_process(machine, false);
+            return Ok(());
+        }
         let restarts =
             machine.autopilot.borrow().as_ref().is_some_and(|it| it.restart.is_triggered());
         if ended.is_err() || !restarts {

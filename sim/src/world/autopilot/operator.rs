@@ -1,11 +1,13 @@
 //! What an operator does when the autopilot asks for it.
 
 use super::Fleet;
+use super::archive::Archive;
 use crate::invariants::autopilot::machine_at;
+use crate::invariants::copies::Holdings;
 use crate::member::name;
 use crate::world::net::{PEERS, WorldNet};
 use keel_runtime_tokio::net::Net;
-use keel_wire::messages::autopilot::{RECOVER_PATH, StatusPage};
+use keel_wire::messages::autopilot::{RECOVER_PATH, RESTORE_COPY_PATH, StatusPage};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -40,18 +42,56 @@ impl Fleet<'_> {
         }
     }
 
-    /// No machine has a state: agrees to what the members wait for.
+    /// No machine has a state: does what the members wait for.
     fn begin_anew(&mut self, deployed: &[usize]) {
-        let asks = |at: &usize| {
-            let activity = self.page(*at).map(|page| page.activity).unwrap_or_default();
-            activity.starts_with("waiting for consent") || activity.starts_with("waiting for data")
-        };
-        if deployed.iter().any(asks) {
-            self.log("-- the operator agrees to begin anew");
-            self.archive.give_consent();
-            (0..self.declared.len()).for_each(|at| self.wipe(at));
-            deployed.iter().for_each(|at| self.start(*at));
+        let activities: Vec<_> =
+            deployed.iter().filter_map(|at| Some(self.page(*at)?.activity)).collect();
+        let awaits =
+            |what: &str| activities.iter().any(|it| it.starts_with(&format!("waiting for {what}")));
+        if !["consent", "data", "a named source", "an operator"].into_iter().any(awaits) {
+            return;
         }
+        if !std::mem::replace(&mut self.has_tried_quarantine, true) && self.restore_copy(deployed) {
+            return;
+        }
+        self.log("-- the operator agrees to begin anew");
+        self.has_restore_consent = true;
+        if awaits("a named source") {
+            match self.ledger.borrow().archived() {
+                Some(cluster) => self.archive.request_cluster(cluster, self.now()),
+                None => self.archive = Archive::default(),
+            }
+        }
+        (0..self.declared.len()).for_each(|at| self.wipe(at));
+        deployed.iter().for_each(|at| self.start(*at));
+    }
+
+    /// Asks for a new cluster of a quarantined copy, if there is one.
+    fn restore_copy(&self, deployed: &[usize]) -> bool {
+        let found = deployed.iter().find_map(|at| {
+            let (number, mut files) =
+                self.machine(*at).device.borrow().quarantine.copies().pop()?;
+            Some((*at, number, files.recover()?.owner?.0, Holdings::of_files([files])))
+        });
+        let Some((at, number, cluster, holdings)) = found else { return false };
+        let mut ledger = self.ledger.borrow_mut();
+        let writes = ledger.writes().filter(|(id, _)| *id == cluster).map(|(_, write)| write);
+        let revision = writes.take_while(|it| holdings.has(it)).last().map_or(0, |it| it.revision);
+        self.log(&format!("-- {} is asked to restore its copy with revision {revision}", name(at)));
+        ledger.on_consent(at, cluster, revision);
+        self.request_recovery(at, RESTORE_COPY_PATH, number.to_string());
+        true
+    }
+
+    pub(super) fn save_snapshot(&mut self) {
+        self.snapshot = self.ledger.borrow().newest().cloned();
+    }
+
+    pub(super) fn restore_snapshot(&mut self) {
+        let Some(view) = &self.snapshot else { return };
+        self.archive.request_snapshot(view, self.now());
+        self.ledger.borrow_mut().on_archive(view);
+        (0..self.declared.len()).for_each(|at| self.wipe(at));
     }
 
     /// Asks for a recovery as `etcdctl` does, by the first page that names a survivor.
@@ -68,11 +108,15 @@ impl Fleet<'_> {
             name(at)
         ));
         self.ledger.borrow_mut().on_consent(at, id, revision);
+        self.request_recovery(at, RECOVER_PATH, cluster);
+    }
+
+    fn request_recovery(&self, at: usize, path: &'static str, body: String) {
         let net = WorldNet::of_clients(&self.world.context);
         // The operator's names are right.
         let address = net.context.addresses.borrow().of(at);
         self.world.scheduler.spawn_client(async move {
-            if let Ok(false) = post(&net, &format!("{address}:{PEERS}"), &cluster).await {
+            if let Ok(false) = post(&net, &format!("{address}:{PEERS}"), path, &body).await {
                 net.context.log_event(&format!("{} refuses the recovery", name(at)));
             }
         });
@@ -80,13 +124,10 @@ impl Fleet<'_> {
 }
 
 /// Returns whether the request is accepted.
-async fn post(net: &WorldNet, place: &str, cluster: &str) -> io::Result<bool> {
+async fn post(net: &WorldNet, place: &str, path: &str, body: &str) -> io::Result<bool> {
     let mut stream = net.connect(place).await?;
-    let head = format!(
-        "POST {RECOVER_PATH} HTTP/1.1\r\nhost: {place}\r\ncontent-length: {}",
-        cluster.len()
-    );
-    stream.write_all(format!("{head}\r\n\r\n{cluster}").as_bytes()).await?;
+    let head = format!("POST {path} HTTP/1.1\r\nhost: {place}\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await?;
     let mut status = [0; 12];
     stream.read_exact(&mut status).await?;
     Ok(status.ends_with(b"202"))

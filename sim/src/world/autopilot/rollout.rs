@@ -13,6 +13,8 @@ const PATIENCE: u32 = 15;
 pub(super) struct Rollout {
     /// The size that it leads to.
     pub(super) size: usize,
+    /// That of the rollout before.
+    previous: usize,
     /// When it has last stopped or started a machine.
     pub(super) last_step: Instant,
     steps: VecDeque<Step>,
@@ -30,7 +32,13 @@ enum Step {
 
 impl Rollout {
     pub(super) fn finished(size: usize) -> Rollout {
-        Rollout { size, last_step: Instant(0), steps: VecDeque::new(), stopped: None }
+        Rollout {
+            size,
+            previous: size,
+            last_step: Instant(0),
+            steps: VecDeque::new(),
+            stopped: None,
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -52,9 +60,25 @@ impl Fleet<'_> {
             self.random.shuffle(&mut steps);
         }
         steps.extend(beyond.into_iter().map(Step::TakeAway));
-        self.rollout = Rollout { size, last_step: self.now(), steps: steps.into(), ..self.rollout };
+        self.rollout = Rollout {
+            size,
+            previous: self.rollout.size,
+            last_step: self.now(),
+            steps: steps.into(),
+            ..self.rollout
+        };
         self.ledger.borrow_mut().on_rollout(size);
         self.world.context.serving.borrow_mut().retain(|at| *at < size);
+    }
+
+    /// A StatefulSet deletes the pods beyond its replicas at once, and keeps their volumes.
+    pub(super) fn roll_back(&mut self) {
+        let size = self.rollout.previous;
+        for at in size..self.declared.len() {
+            self.world.end_process(&self.machine(at), false);
+            self.declared[at] = None;
+        }
+        self.begin_rollout(size);
     }
 
     /// Takes the next step, if it is due.
