@@ -20,6 +20,7 @@ async fn lone_member(flags: &[&str]) -> Places {
 fn give_password(places: &mut Places, nth: usize, content: &[u8]) {
     let path = places.dir.path().join("password");
     fs::write(&path, content).expect("there is room");
+    places.launches[nth].extra.push("--bcrypt-cost=4".into());
     places.launches[nth].extra.push(format!("--autopilot-root-password-file={}", path.display()));
 }
 
@@ -34,9 +35,9 @@ async fn assert_first_read_needs_a_user(places: &Places, nth: usize) {
     assert!(answer.contains("user name is empty"), "{answer}");
 }
 
-async fn put_as_root(places: &Places) {
-    let put = || (places.ctl(&[0], "--user=root:sésame put k v").0 == 0).then_some(());
-    places.until("root may write", put).await;
+async fn run_as_root(places: &Places, words: &str) {
+    let words = format!("--user=root:sésame {words}");
+    places.until(&words, || (places.ctl(&[0], &words).0 == 0).then_some(())).await;
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn a_bootstrap_serves_nobody_before_authentication_also_at_a_member_without_the_
             (0..3).for_each(|nth| places.start(nth));
             assert_first_read_needs_a_user(&places, asked).await;
             places.at_rest().await;
-            put_as_root(&places).await;
+            run_as_root(&places, "put k v").await;
             assert!(!places.log(0).contains("sésame"));
             (0..3).for_each(|nth| places.lose(nth));
         }
@@ -68,8 +69,7 @@ fn each_start_enables_authentication_and_root_keeps_its_password() {
             give_password(&mut places, 0, content);
             places.start(0);
             assert_first_read_needs_a_user(&places, 0).await;
-            put_as_root(&places).await;
-            assert_eq!(places.ctl(&[0], "--user=root:sésame auth disable").0, 0);
+            run_as_root(&places, "auth disable").await;
         }
     });
 }
