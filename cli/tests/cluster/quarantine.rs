@@ -1,6 +1,9 @@
 //! The autopilot among strangers and old volumes: which files it gives up, keeps and brings back.
 
 use crate::autopilot::assert_says;
+use keel_core::autopilot::{CopyLabel, QuarantineReason};
+use keel_core::startup::{StartStage, Vacancy};
+use keel_core::{Index, NodeId, Term};
 use keel_testing::autopilot::Places;
 use keel_testing::block_on;
 use keel_testing::server::http_get;
@@ -106,5 +109,39 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
         assert_says(delete("1 --yes -w json"), 0, "\"reason\":\"replaced\"");
         await_gauge(&places, 1, "quarantined_copies 0").await;
         assert!(!places.data(1).join("member.damaged-1").exists());
+    });
+}
+
+#[test]
+fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let cluster = places.start_all().await.cluster;
+        places.kill(2);
+        await_output(&places, 1, "put k acknowledged", "OK").await;
+        places.lose(0);
+        let page = places.shows(1, "it has survived", |page| page.best_survivor.is_some()).await;
+        places.kill(1);
+        // What a member leaves when it has applied its removal.
+        let own = page.members.iter().find(|it| it.url == page.url).expect("it lists itself");
+        let label = CopyLabel {
+            reason: QuarantineReason::Removed,
+            cluster: u64::from_str_radix(&cluster, 16).expect("it is an id"),
+            last: (Term(own.last_term), Index(own.last_index)),
+            successor: 0,
+        };
+        let stage =
+            StartStage::Vacant(Vacancy::after_member(NodeId(7))).encode().expect("it has a text");
+        for (name, text) in [("member/keel.quarantine", label.encode()), ("keel.autopilot", stage)]
+        {
+            fs::write(places.data(1).join(name), text).expect("there is room");
+        }
+        (0..3).for_each(|nth| places.start(nth));
+        await_output(&places, 2, "autopilot recover", "quarantined copy 1 has the newest log")
+            .await;
+        assert_says(places.ctl(&[1], "autopilot recover --yes"), 0, "can take");
+        assert_ne!(places.at_rest().await.cluster, cluster);
+        assert_says(places.ctl(&[2], "get k"), 0, "k acknowledged");
+        await_gauge(&places, 1, "quarantined_copies 0").await;
     });
 }
