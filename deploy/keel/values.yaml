@@ -158,7 +158,7 @@ updateStrategy:
 skipPreflight: false
 # A rollout leaves clients this long to find a member at its new address before it stops the next one. With
 # several members, it is the least delay of the readiness probe.
-minReadySeconds: 15
+minReadySeconds: 20
 terminationGracePeriodSeconds: 30
 livenessProbe:
   enabled: true

@@ -188,7 +188,7 @@ unplanned() { check "$1" lost; }
 common_values() {
   cat <<YAML
 image: {repository: localhost/keel, tag: "1", pullPolicy: Never}
-resources: {requests: {cpu: 150m}}
+resources: {requests: {cpu: 100m}}
 extraEnvVars:
 - {name: ETCD_HEARTBEAT_INTERVAL, value: "200"}
 - {name: ETCD_ELECTION_TIMEOUT, value: "2000"}
@@ -623,7 +623,7 @@ step_released() {
   # With the old chart's defaults, which lack the new values; then with this chart's.
   upgrade --set-string image.tag=1
   settle 3
-  common_values | helm upgrade etcd "$chart" --values - >/dev/null
+  common_values | helm upgrade etcd "$chart" --values - --set minReadySeconds=15 >/dev/null
   is_at_rest 3 || fail "this chart's defaults restart the members"
   planned "a release of the chart 0.2.0 is upgraded"
   uninstall
@@ -648,7 +648,7 @@ removeMemberOnContainerTermination: false
 auth: {rbac: {create: false}}
 livenessProbe: {enabled: false}
 customReadinessProbe: {httpGet: {path: /health, port: client}, periodSeconds: 2, timeoutSeconds: 5}
-resources: {requests: {cpu: 150m}}
+resources: {requests: {cpu: 100m}}
 containerSecurityContext: {capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}
 $(common_values | sed -n '/^extraEnvVars/,$p')
 YAML
