@@ -72,9 +72,16 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
 }
 
 /// The URL of the member whose log is the newest by raft's rule, if the majority is lost: no member knows a
-/// leader, those that run cannot elect one, and none is recovering the cluster already.
+/// leader, those that run cannot elect one, and none is recovering the cluster or has done so.
 #[must_use]
 pub fn best_survivor(survey: &Survey) -> Option<&String> {
+    if survey
+        .own()
+        .running()
+        .is_some_and(|own| survey.knows_removed(NodeId(own.cluster.id)).is_some())
+    {
+        return None;
+    }
     let cluster =
         &survey.best_informed().filter(|_| wait_for_leader(survey) == Wait::Quorum)?.cluster;
     // A removed member waits for a quorum to confirm that, and takes no request for a recovery.

@@ -38,9 +38,9 @@ pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
 #[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
-#[doc(hidden)]
-pub use standing::Standing;
 pub(crate) use standing::has_replacement;
+#[doc(hidden)]
+pub use standing::{RecoveryWatch, Standing};
 pub use wait::Wait;
 
 /// The quorum of a number of voters.

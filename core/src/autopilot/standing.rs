@@ -3,7 +3,7 @@
 //! While its cluster has a live leader that counts on it, only the log does. Otherwise one peer's word makes it
 //! wait, and a live quorum, which holds the replacement, makes it give them up.
 
-use super::{Report, Running, Survey, majority};
+use super::{MemberStage, Report, Running, Survey, majority};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -58,6 +58,41 @@ impl<'a> Standing<'a> {
             true if leader.cluster.id == own.cluster.id => Standing::Removed(url),
             true if is_proven(survey.own()) => Standing::Replaced(url),
             _ => Standing::Disputed(url),
+        }
+    }
+}
+
+/// What a running member remembers of a recovery. If it has seen a fellow member take the operator's request, that
+/// is the second voice: it need not wait for the members that the operator has given up.
+#[derive(Clone, Debug, Default)]
+pub struct RecoveryWatch {
+    recovering: Option<String>,
+}
+
+impl RecoveryWatch {
+    /// Judges each survey of a running member.
+    pub fn judge<'a>(&mut self, survey: &'a Survey) -> Standing<'a> {
+        let Some(own) = survey.own().running() else { return Standing::Undisputed };
+        let mut listed = own.cluster.members.values().flat_map(|it| &it.peer_urls);
+        let stage = |url: &String| survey.reports.get(url).map(|it| &it.stage);
+        if let Some(url) = listed.find(|url| stage(url) == Some(&MemberStage::Recovering)) {
+            self.recovering = Some(url.clone());
+        }
+        match Standing::of(survey) {
+            Standing::Confirmed => {
+                self.recovering = None;
+                Standing::Confirmed
+            }
+            Standing::Disputed(url) if self.recovering.as_ref() == Some(url) => {
+                match survey.reports[url].running() {
+                    Some(it) if it.cluster.id == own.cluster.id => Standing::Disputed(url),
+                    Some(it) if it.cluster.voters().count() > 1 => Standing::Disputed(url),
+                    Some(it) if it.leader == it.id => Standing::Replaced(url),
+                    // It is about to elect itself.
+                    _ => Standing::Undisputed,
+                }
+            }
+            standing => standing,
         }
     }
 }

@@ -59,6 +59,26 @@ fn only_a_live_quorum_replaces_a_cluster_without_a_leader() {
 }
 
 #[test]
+fn a_survivor_that_has_seen_the_recovery_begin_does_not_wait_for_the_lost() {
+    let mut after = survey("voter voter gone gone", 1, 4);
+    let (it, id) = (running_at(&mut after, 2), NodeId(DRAWN));
+    let (members, removed) = (successor(id, &url(2)), [NodeId(CLUSTER)].into());
+    (it.id, it.leader, it.cluster) =
+        (id, id, Cluster { id: 8, members, removed, ..Cluster::default() });
+    assert_eq!(best_survivor(&after), None, "one recovery is enough");
+    let mut watch = RecoveryWatch::default();
+    for (before, is_proven) in [
+        ("voter voter gone gone", false),
+        ("voter voter+recovering gone gone", true),
+        ("voter gone gone gone", true),
+        ("voter voter leader gone", false),
+    ] {
+        watch.judge(&survey(before, 1, 4));
+        assert_eq!(watch.judge(&after) == Standing::Replaced(&url(2)), is_proven, "{before}");
+    }
+}
+
+#[test]
 fn a_volume_that_was_cloned_into_another_deployment_does_not_run() {
     let mut survey = survey("leader voter gone clone", 4, 3);
     running_at(&mut survey, 4).id = NodeId(3);

@@ -212,7 +212,7 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
             let (disk, last) = (&mut driver.disk, driver.node.last_entry());
             result = match driver.void_because {
                 Some(reason) => autopilot.retire(disk, reason, last),
-                None => result.and_then(|()| autopilot.finish(disk)),
+                None => result.and_then(|()| autopilot.finish(disk, last)),
             };
         }
         drop(driver);

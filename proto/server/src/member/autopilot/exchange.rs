@@ -56,6 +56,8 @@ pub(in crate::member) struct Exchange<H> {
     pub(super) best_survivor: RefCell<Option<String>>,
     /// Whether an operator has asked for a recovery since.
     pub(super) must_recover: Cell<bool>,
+    /// Whether the running member has had proof that its cluster has a successor.
+    pub(super) is_replaced: Cell<bool>,
 }
 
 /// Where this member's report comes from.
@@ -95,6 +97,7 @@ impl<H: Host> Exchange<H> {
             is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
+            is_replaced: Cell::new(false),
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) use running::PilotEnd;
 
 use super::Config;
 use config::AutopilotConfig;
-use keel_core::autopilot::{Autopilot, Declaration, MemberSettings, Peers, Survey};
+use keel_core::autopilot::{Autopilot, Declaration, MemberSettings, Peers, RecoveryWatch, Survey};
 use keel_core::members::Cluster;
 use keel_host::{Host, Logger, Time};
 use keel_wire::messages::autopilot::DetailedPage;
@@ -44,6 +44,7 @@ pub(super) struct Pilot<H> {
     exchange: Rc<Exchange<H>>,
     surveyor: Surveyor<H>,
     autopilot: Autopilot,
+    recovery: RecoveryWatch,
     gate: ClientGate,
     /// The pause between two surveys.
     interval: Duration,
@@ -84,6 +85,7 @@ impl<H: Host> Pilot<H> {
             last_survey: None,
             notice: "",
             has_diverged: false,
+            recovery: RecoveryWatch::default(),
             logger: logger.clone(),
             settings,
         })

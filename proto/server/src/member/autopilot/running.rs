@@ -98,12 +98,14 @@ impl<H: Host> Pilot<H> {
         }
     }
 
-    /// Asks the others; `None` if they dispute this member's files, which the next start must judge.
+    /// Asks the others; `None` if they dispute this member's files.
     async fn survey_as_member(&mut self, handle: &Handle) -> Option<Survey> {
         let View { auth, cluster, .. } = handle.latest();
         self.follow_state(&cluster, auth.declaration());
         let survey = self.survey(auth.declaration()).await;
-        let peer = match Standing::of(&survey) {
+        let standing = self.recovery.judge(&survey);
+        self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
+        let peer = match standing {
             Standing::Confirmed | Standing::Undisputed => return Some(survey),
             Standing::Disputed(peer)
             | Standing::Removed(peer)
@@ -184,7 +186,7 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
 }
 
 impl<H: Host> PilotEnd<H> {
-    /// Gives up files that the log has shown to be of no use, and asks the process for another start.
+    /// Gives up files that are proven to be of no use, and asks the process for another start.
     pub(in crate::member) fn retire(
         self,
         disk: &mut impl Disk,
@@ -203,8 +205,15 @@ impl<H: Host> PilotEnd<H> {
         Ok(())
     }
 
-    /// Passes an operator's request for a recovery on to the next start.
-    pub(in crate::member) fn finish(self, disk: &mut impl Disk) -> Result<(), Failure> {
+    /// Tells the next start of a recovery: another member's, or one that an operator wants of this one.
+    pub(in crate::member) fn finish(
+        self,
+        disk: &mut impl Disk,
+        last: (Term, Index),
+    ) -> Result<(), Failure> {
+        if self.exchange.is_replaced.get() {
+            return self.retire(disk, QuarantineReason::Replaced, last);
+        }
         if self.exchange.must_recover.get() {
             let at = self.exchange.host.time().unix().as_secs();
             record(disk, StartStage::Consent { at, copy: self.exchange.copies.requested.get() })?;
