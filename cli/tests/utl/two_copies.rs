@@ -141,6 +141,32 @@ fn copies_with_different_results_are_both_kept_until_the_operator_chooses() {
 }
 
 #[test]
+fn damaged_own_files_are_compared_before_an_import_replaces_them() {
+    run(async |dir| {
+        killed_member(dir).await;
+        edit(&dir.join(DATABASE), "value1", |bytes| bytes[0] ^= 1);
+        fs::remove_file(dir.join("data/member/log/keel.id")).expect("it is there");
+        for error in [refused(dir).await, utl_fails(dir, &["hashkv", "data"])] {
+            assert!(error.contains("differ in revision"), "{error}");
+        }
+        assert_salvages_all(dir);
+    });
+}
+
+#[test]
+fn the_log_of_another_member_is_not_imported() {
+    run(async |dir| {
+        let (log, other) = ("data/member/log", dir.join("other"));
+        killed_member(dir).await;
+        killed_member(&other).await;
+        fs::remove_dir_all(dir.join(log)).expect("it is there");
+        fs::rename(other.join(log), dir.join(log)).expect("a rename");
+        let error = refused(dir).await;
+        assert!(error.contains("belongs to another data directory"), "{error}");
+    });
+}
+
+#[test]
 fn a_stale_database_is_not_restored_and_a_suspended_rollback_is_migrated() {
     run(async |dir| {
         killed_member(dir).await;

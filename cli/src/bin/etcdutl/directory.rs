@@ -39,7 +39,12 @@ impl MemberData {
         let mut data = match stopped.way_back().map(|dir| dir.copy()).transpose()? {
             None => MemberData::recovered(own?)?,
             Some(etcds) => match etcds.reconcile(own.as_ref())? {
-                Reconciled::Import(hard) => MemberData { hard, ..MemberData::import(etcds)? },
+                Reconciled::Import(hard) => {
+                    if own.is_err() {
+                        etcds.compare_salvaged(&stopped.salvage(drop)?.recovered)?;
+                    }
+                    MemberData { hard, ..MemberData::import(etcds)? }
+                }
                 Reconciled::CatchUp(rest) => {
                     let mut own = own?;
                     rest.append_to(&mut own);

@@ -105,6 +105,19 @@ impl EtcdCopy {
         choose_copy(own, &outline, entries).map_err(|divergence| self.diverged(divergence))
     }
 
+    /// Compares the database with what a salvage finds in damaged own files, before an import replaces them.
+    ///
+    /// # Errors
+    ///
+    /// Committed data differs.
+    pub fn compare_salvaged(&self, own: &Recovered) -> Result<(), Failure> {
+        // Moving the state away is how an operator chooses etcd's data.
+        if own.checkpoint.is_none() {
+            return Ok(());
+        }
+        self.compare_results(own, own.hard.commit)
+    }
+
     /// Compares the database with the nearest state that the member's own files give.
     fn compare_results(&self, own: &Recovered, shared: Index) -> Result<(), Failure> {
         let Some(database) = &self.database else { return Ok(()) };

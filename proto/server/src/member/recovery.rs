@@ -6,7 +6,7 @@ use super::failure::{Failure, REPAIR_ADVICE};
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
 use keel_core::mvcc::ReadAhead;
-use keel_core::planner::{FileOptions, Recovered, Recovery};
+use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::{Boot, Index, NodeId, Planner};
 use keel_host::disk::{Disk, DiskFailure, damaged, damaged_at};
 use keel_wire::messages::bootstrap;
@@ -48,6 +48,13 @@ pub(super) fn read_member(
         planner.hold_log(Index(0), log_bytes_max(config));
     }
     Ok((planner, recovered))
+}
+
+/// What is intact in damaged files.
+pub(super) fn salvage_member(disk: &mut impl Disk) -> Result<Recovered, Failure> {
+    let files = disk.list()?.into_iter();
+    let readable = files.filter_map(|(file, len)| Some((file, disk.read(file, 0..len).ok()?)));
+    Ok(salvage(&readable.collect()).recovered)
 }
 
 fn read_files(

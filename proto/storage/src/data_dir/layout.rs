@@ -61,6 +61,13 @@ pub(crate) enum LayoutError {
         .logs.display(), .dir.display()
     )]
     ForeignLog { dir: PathBuf, logs: PathBuf },
+    /// The same in rollback mode, where damage would lead to an import of the other member's log.
+    #[error(
+        "{}: the log there belongs to another data directory than {}: name the directories that belong \
+         together",
+        .logs.display(), .dir.display()
+    )]
+    ForeignEtcdLog { dir: PathBuf, logs: PathBuf },
     #[error("{}: the end of the log is missing", .0.display())]
     LogEndMissing(PathBuf),
     #[error("{}: it has held a member, but member/state/keel.id is missing", .0.display())]
@@ -74,8 +81,15 @@ pub(crate) enum LayoutError {
 impl LayoutError {
     /// Whether something is lost. Otherwise the files may be whole, and must not be replaced.
     pub(crate) fn is_damage(&self) -> bool {
-        use LayoutError::{LogElsewhere, LogInside, NewerFormat, Unreadable};
-        !matches!(self, LogElsewhere { .. } | LogInside { .. } | NewerFormat { .. } | Unreadable(_))
+        use LayoutError::{ForeignEtcdLog, LogElsewhere, LogInside, NewerFormat, Unreadable};
+        !matches!(
+            self,
+            ForeignEtcdLog { .. }
+                | LogElsewhere { .. }
+                | LogInside { .. }
+                | NewerFormat { .. }
+                | Unreadable(_)
+        )
     }
 }
 
@@ -137,6 +151,9 @@ impl Layout<'_> {
         Err(match state.log_dir.clone().filter(holds_own) {
             Some(there) => LayoutError::LogElsewhere { dir, here: logs, there },
             None if segments.is_empty() => LayoutError::LogMissing { dir, logs },
+            None if log_id.is_some() && !self.may_own_log() && self.way_back_marker().exists() => {
+                LayoutError::ForeignEtcdLog { dir, logs }
+            }
             None => LayoutError::ForeignLog { dir, logs },
         })
     }

@@ -83,6 +83,7 @@ impl EtcdStart<'_> {
             Reconciled::CatchUp(rest) => rest,
             Reconciled::Import(hard) => {
                 if let Err(failure) = own {
+                    etcds.compare_salvaged(&recovery::salvage_member(disk)?)?;
                     let text = "this member's own files are damaged; etcd's replace them";
                     self.logger.warn(text, &[("error", failure.to_string().into())]);
                 }
