@@ -233,7 +233,10 @@ impl Planner {
     /// to end.
     #[must_use]
     pub fn has_room_for(&self, chunks: &[ReceivedChunk], free_bytes: u64) -> bool {
-        let demand = Demand::state(self.receptions.room_for(chunks));
+        let demand = Demand::state(match self.space.is_measured() {
+            true => self.receptions.least_room_for(chunks),
+            false => self.receptions.room_for(chunks),
+        });
         // The reserve includes an open reception, so rollback has given way before this refuses.
         let budget = self.budget_of(FreeSpace::shared(free_bytes));
         self.may_allocate() && budget.fits(SpacePriority::Essential, demand)

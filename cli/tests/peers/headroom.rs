@@ -145,7 +145,8 @@ impl Trial {
         assert!(!self.member().has_ended().expect("it is a child"), "it has exited by itself");
         let begun = Instant::now();
         self.member().stop().expect("it stops");
-        eprintln!("stop: {:.1?}\n{}", begun.elapsed(), self.member().last_words());
+        let suspensions = self.member().last_words().matches("suspended rollback").count();
+        eprintln!("stop: {:.1?}, after {suspensions} suspensions of rollback", begun.elapsed());
     }
 
     /// Writes the next keys at a member, and compacts after each round.

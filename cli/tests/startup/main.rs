@@ -12,6 +12,7 @@ mod pages;
 mod released;
 mod rollback;
 mod signals;
+mod snapshot_space;
 
 use keel_load::process::{Launch, Server, free_addr};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};

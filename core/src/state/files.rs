@@ -353,7 +353,7 @@ impl StateFiles {
         first: &mut StateFiles,
         frames: impl Iterator<Item = Frame>,
     ) -> (Vec<DiskOp>, Vec<Placed>) {
-        self.next_file = first.next_file;
+        (self.next_file, self.room.bytes) = (first.next_file, first.room.bytes);
         let stored = self.append_at_once(frames);
         first.next_file = self.next_file;
         stored

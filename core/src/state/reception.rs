@@ -62,6 +62,12 @@ impl Receptions {
         self.files.as_ref().map_or(0, |files| files.room_for(self.bytes + batch, batch))
     }
 
+    /// The same if files are only as long as the room allows.
+    pub(crate) fn least_room_for(&self, chunks: &[ReceivedChunk]) -> u64 {
+        let queued: u64 = self.queued.iter().map(|batch| bytes_of(batch)).sum();
+        self.files.as_ref().map_or(0, |files| files.room_for(0, queued + bytes_of(chunks)))
+    }
+
     pub(crate) fn poll(&mut self, beside: &mut StateFiles) -> Option<Vec<DiskOp>> {
         let frames = self.queued.pop_front()?.into_iter().map(|chunk| chunk.0);
         let (ops, placed) = self.files.as_mut()?.store_beside(beside, frames);

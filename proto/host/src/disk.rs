@@ -504,7 +504,9 @@ impl DiskFailure {
     /// What the operator can do.
     fn advice(&self) -> &'static str {
         match self.source.kind() {
-            _ if self.is_out_of_space() => "free space on that disk, then start the member again",
+            _ if self.is_out_of_space() => {
+                "free space on that disk (or inodes), then start the member again"
+            }
             io::ErrorKind::ReadOnlyFilesystem => {
                 "the file system is read-only: check it, then start the member again"
             }

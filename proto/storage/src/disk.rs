@@ -28,7 +28,7 @@ mod uncached;
 mod worker;
 
 use crate::data_dir::{DataDir, MEMBER_DIR};
-use crate::mapped::{create_spill, too_short};
+use crate::mapped::too_short;
 use bulk::BulkLane;
 use bytes::Bytes;
 use etcd_files::EtcdFilesOnDisk;
@@ -236,7 +236,9 @@ impl Disk for MapDisk {
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
         // A repair may begin in a directory that was refused, where nothing was created.
         self.files.dir().create_inside(MEMBER_DIR).map_err(|failure| failure.source)?;
-        create_spill(&self.files.dir().path().join(MEMBER_DIR))
+        let dir = self.files.dir().path().join(MEMBER_DIR);
+        // A member that does not run yet gives up no files, so waiting gains nothing.
+        spill_threads::budgeted_spill(Arc::downgrade(&self.files), dir, 0)
     }
 
     fn set_aside(&mut self) -> Result<String, DiskFailure> {

@@ -18,12 +18,16 @@ use keel_core::node::Restored;
 use keel_core::state::{ReceivedChunk, Reception, StateDecoder};
 use keel_host::Time;
 use std::collections::VecDeque;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// The bytes of chunks that are written together.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// The batches that may wait for the disk: one is written while the next one arrives.
 const BATCHES_MAX: usize = 2;
+
+/// The leader sends a refused snapshot again at once, so a full disk delays its refusal.
+const REFUSAL_DELAY: Duration = Duration::from_secs(3);
 
 const REPLACED: &str = "another snapshot has begun";
 const NO_ROOM: &str = "the disk has no room for the snapshot: free space on it";
@@ -132,6 +136,9 @@ impl ReceptionTask {
                 PeerInput::SnapshotReceived { from, term, state: Box::new(state), answer }
             }
             Err(why) => {
+                if why == NO_ROOM {
+                    time.sleep(REFUSAL_DELAY).await;
+                }
                 // The sender may be gone, which explains the failure.
                 let _ = answer.send(Err(why.clone()));
                 PeerInput::BadMessage { peer: from, why }

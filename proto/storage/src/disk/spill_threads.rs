@@ -30,11 +30,9 @@ impl SpillThreads {
         let creating = Arc::clone(&self.creating);
         let body = move || {
             let spill = match creating.try_lock() {
-                Ok(_creating) => create_spill(&dir),
+                Ok(_creating) => budgeted_spill(files, dir, ROOM_POLLS),
                 Err(_) => Err(io::Error::other("an earlier snapshot still waits for the disk")),
             };
-            let spill =
-                spill.map(|file| Box::new(BudgetedSpill { file, files, dir, unchecked: 0 }) as _);
             let executor = tokio::runtime::Builder::new_current_thread().build();
             executor.map(|executor| executor.block_on(job(spill)))
         };
@@ -42,25 +40,38 @@ impl SpillThreads {
     }
 }
 
-/// The spill of a running member, which leaves that its reserve.
+/// A spill that leaves the member its reserve. Without room it checks so many more times before it fails.
+pub(super) fn budgeted_spill(
+    files: Weak<Files>,
+    dir: PathBuf,
+    polls: usize,
+) -> io::Result<Box<dyn Spill>> {
+    Ok(Box::new(BudgetedSpill { file: create_spill(&dir)?, files, dir, polls, unchecked: 0 }))
+}
+
 struct BudgetedSpill {
     file: Box<dyn Spill>,
     files: Weak<Files>,
     dir: PathBuf,
+    polls: usize,
     unchecked: usize,
 }
 
 impl BudgetedSpill {
     fn wait_for_room(&self) -> io::Result<()> {
-        let mut polls = 0..ROOM_POLLS;
+        let mut polls = 0..self.polls;
         loop {
             let free = self.files.upgrade().ok_or(io::ErrorKind::Interrupted)?.free_space();
             let budget = DiskBudget::new(&FileOptions::default(), free);
             match budget.admit(SpacePriority::Data, Demand::NONE) {
                 Ok(()) => return Ok(()),
                 Err(_) if polls.next().is_some() => thread::sleep(ROOM_POLL_INTERVAL),
-                Err(shortfall) => {
-                    return Err(io::Error::new(io::ErrorKind::StorageFull, shortfall));
+                Err(_) => {
+                    let dir = self.dir.display();
+                    let line = format!(
+                        "this member's disk has no room for the state: free space at {dir}"
+                    );
+                    return Err(io::Error::new(io::ErrorKind::StorageFull, line));
                 }
             }
         }

@@ -341,8 +341,10 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
         budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
             let at = self.config.data_dir.display();
+            // The free space would mislead: it grows when the fetched copy is dropped.
+            let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
             Failure::new(format!(
-                "{at}: cannot write the member's new state: {shortfall}; free space"
+                "{at}: cannot write the member's new state: free another {missing} MiB of disk space"
             ))
         })
     }
