@@ -305,7 +305,8 @@ impl Lessor {
             return Renewal::Clear;
         }
         lease.is_inherited = false;
-        if !mutant!(RenewsInName) {
+        // The time that a promotion has added covers what a deposed leader may still promise.
+        if now.after(ttl_duration(lease.ttl)) > expiry && !mutant!(RenewsInName) {
             lease.expiry = Some(clock.start(now, id, lease.ttl));
         }
         if self.checkpoints && !clock.checkpoints.contains(id) {

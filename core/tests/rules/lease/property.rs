@@ -187,7 +187,7 @@ impl World {
             Some(known) if known.end <= Some(self.now) => Renewal::Expired,
             Some(known) if known.remaining > 0 || known.is_proposed => Renewal::Clear,
             Some(known) => {
-                known.end = Some(end);
+                known.end = known.end.max(Some(end));
                 Renewal::Granted { ttl: known.ttl }
             }
         };
