@@ -203,6 +203,10 @@ impl LineSearch {
                     Some(mark) if is_enough && self.known_end(end.line).is_some() => {
                         return self.compare(end, mark);
                     }
+                    // This member may have begun it, and lost its turn before the first checkpoint.
+                    Some(_) if self.goal == SearchGoal::Watch && end.heartbeat.is_none() => {
+                        SearchStep::Checkpoints(end)
+                    }
                     Some(_) => SearchStep::Runs(end, RunName::bound(end.last)),
                     None => SearchStep::Checkpoints(end),
                 };
