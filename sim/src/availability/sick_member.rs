@@ -52,7 +52,9 @@ impl Monitor {
                 && (health.counts_for_quorum() || leads);
             let is_cut_off = links.iter().all(|[out, back]| out.is_cut || back.is_cut);
             let has_served = self.leaders.first().is_some_and(|(elected, _)| *elected < time.start);
-            if ignores_disk || is_cut_off && has_served && !health.redirects {
+            // A late or lost message can cost the others their leader, and then nobody serves better.
+            let others_serve = has_served && (self.knobs.straggle, self.knobs.drop) == (0, 0);
+            if ignores_disk || is_cut_off && others_serve && !health.redirects {
                 return Err(Violation::new(
                     "health",
                     format!("the sick member {} has {health:?}; leads: {leads}", name(at)),
