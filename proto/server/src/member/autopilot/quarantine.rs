@@ -91,6 +91,8 @@ impl<H: Host> Pilot<H> {
             return;
         }
         copies.list_due.set(now.after(LIST_INTERVAL));
+        // On glommio a task begins within `spawn`, and this one may finish there.
+        drop(stored);
         let (exchange, logger) = (self.exchange(), self.logger.clone());
         self.host.spawn(async move {
             let result = exchange.copies.update(redundant).await;
