@@ -21,7 +21,7 @@ async fn await_output(places: &Places, nth: usize, words: &str, part: &str) {
 }
 
 #[test]
-fn a_stranger_counts_for_nothing_and_a_removed_members_copy_is_pruned() {
+fn a_stranger_counts_for_nothing_and_a_copy_that_lacks_its_removal_stays() {
     block_on(async {
         let mut places = Places::new(3, 3);
         places.add_flags(&["--autopilot-name=shop", "--strict-reconfig-check=false"]);
@@ -44,9 +44,9 @@ fn a_stranger_counts_for_nothing_and_a_removed_members_copy_is_pruned() {
         // A damaged placeholder is no reason to stop.
         fs::write(places.data(2).join("member/snap/db"), "rot").expect("there is room");
         places.start(2);
-        let is_pruned = || places.log(2).contains("pruned a redundant copy").then_some(());
-        places.until("it prunes", is_pruned).await;
-        assert!(!places.data(2).join("member.damaged-1").exists());
+        places.at_rest().await;
+        await_gauge(&places, 2, "quarantined_unique_copies 1").await;
+        await_output(&places, 0, "autopilot quarantine list", "evicted").await;
     });
 }
 
@@ -83,8 +83,14 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
         }
         await_output(&places, 2, "put k other", "OK").await;
         places.start(0);
+        // The alarm outlasts a kill during the repair.
+        let label = places.data(0).join("member.damaged-1/keel.quarantine");
+        let label = || CopyLabel::decode(&fs::read_to_string(&label).ok()?);
+        places.until("it quarantines its files", label).await;
+        places.kill(0);
+        places.start(0);
         await_output(&places, 1, "alarm list", "CORRUPT").await;
-        await_gauge(&places, 0, "quarantined_unique_copies 1").await;
+        places.until("it notes the alarm", || label().filter(|it| it.is_reported)).await;
         await_output(&places, 1, "autopilot quarantine list", "diverged").await;
 
         let [first, second] = [0, 1].map(|nth| places.launches[nth].peer_url());
@@ -128,7 +134,8 @@ fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() 
             reason: QuarantineReason::Removed,
             cluster: u64::from_str_radix(&cluster, 16).expect("it is an id"),
             last: (Term(own.last_term), Index(own.last_index)),
-            successor: 0,
+            reached: 5_000_000_000,
+            ..CopyLabel::default()
         };
         let stage =
             StartStage::Vacant(Vacancy::after_member(NodeId(7))).encode().expect("it has a text");
@@ -142,6 +149,7 @@ fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() 
         assert_says(places.ctl(&[1], "autopilot recover --yes"), 0, "can take");
         assert_ne!(places.at_rest().await.cluster, cluster);
         assert_says(places.ctl(&[2], "get k"), 0, "k acknowledged");
+        assert_says(places.ctl(&[2], "get k -w json"), 0, "\"revision\":6000000000");
         await_gauge(&places, 1, "quarantined_copies 0").await;
     });
 }

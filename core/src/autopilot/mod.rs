@@ -30,7 +30,7 @@ mod wait;
 pub use admission::{Admission, Founding, Origin, admission};
 pub use declaration::{Declaration, Peers};
 pub use deployment::Deployment;
-pub use founding::{REVISION_BUMP, empty_state, founded, successor};
+pub use founding::{REVISION_BUMP, empty_state, founded, revision_bump, successor};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
 #[doc(hidden)]

@@ -13,8 +13,11 @@ pub enum QuarantineReason {
     /// They have no label.
     #[default]
     Unknown,
-    /// Their member was removed from its cluster.
+    /// Their log reaches the removal of their member.
     Removed,
+    /// Only peers know of that removal. It may be the work of `--force-new-cluster`, which keeps the cluster's id
+    /// and gives the indexes of lost writes to others.
+    Evicted,
     /// They lack entries that the leader has, and that their member has acknowledged.
     Outdated,
     /// A recovery has made a new cluster of their whole log.
@@ -29,9 +32,10 @@ pub enum QuarantineReason {
     Damaged,
 }
 
-const NAMES: [(QuarantineReason, &str); 8] = [
+const NAMES: [(QuarantineReason, &str); 9] = [
     (QuarantineReason::Unknown, "unknown"),
     (QuarantineReason::Removed, "removed"),
+    (QuarantineReason::Evicted, "evicted"),
     (QuarantineReason::Outdated, "outdated"),
     (QuarantineReason::Recovered, "recovered"),
     (QuarantineReason::Replaced, "replaced"),
@@ -58,15 +62,27 @@ pub struct CopyLabel {
     pub last: (Term, Index),
     /// The cluster that a recovery has made of it.
     pub successor: u64,
+    /// The highest revision that its member had seen in any cluster of the deployment.
+    pub reached: i64,
+    /// Whether the cluster has had the alarm for the writes that it has lost.
+    pub is_reported: bool,
 }
 
 impl CopyLabel {
     /// Its text, which has a checksum since it can get the copy deleted.
     #[must_use]
     pub fn encode(&self) -> String {
-        let CopyLabel { reason, cluster, last: (Term(term), Index(index)), successor } = self;
+        let CopyLabel {
+            reason,
+            cluster,
+            last: (Term(term), Index(index)),
+            successor,
+            reached,
+            is_reported,
+        } = self;
         let text = format!(
-            "reason {}\ncluster {cluster:x}\nterm {term}\nindex {index}\nsuccessor {successor:x}\n",
+            "reason {}\ncluster {cluster:x}\nterm {term}\nindex {index}\nsuccessor {successor:x}\n\
+             reached {reached}\nreported {is_reported}\n",
             reason.name()
         );
         format!("{text}crc {:x}\n", crate::wal::checksum(0, &[text.as_bytes()]))
@@ -76,14 +92,24 @@ impl CopyLabel {
     #[must_use]
     pub fn decode(text: &str) -> Option<CopyLabel> {
         let values: Vec<_> = text.split_whitespace().skip(1).step_by(2).collect();
-        let [reason, cluster, term, index, successor, _] = values[..] else { return None };
+        let [reason, cluster, term, index, successor, reached, is_reported, _] = values[..] else {
+            return None;
+        };
         let label = CopyLabel {
             reason: NAMES.iter().find(|(_, name)| *name == reason)?.0,
             cluster: u64::from_str_radix(cluster, 16).ok()?,
             last: (Term(term.parse().ok()?), Index(index.parse().ok()?)),
             successor: u64::from_str_radix(successor, 16).ok()?,
+            reached: reached.parse().ok()?,
+            is_reported: is_reported.parse().ok()?,
         };
         (label.encode() == text).then_some(label)
+    }
+
+    /// Whether this cluster has lost committed writes of the copy, and has not been told.
+    #[must_use]
+    pub fn needs_alarm(&self, cluster: u64) -> bool {
+        self.reason == QuarantineReason::Diverged && self.cluster == cluster && !self.is_reported
     }
 
     /// Whether the copy may hold acknowledged writes that the surveyed cluster lacks.

@@ -185,6 +185,18 @@ impl Boot {
         last.or(self.checkpoint.as_ref().map(|it| (it.term, it.index))).unwrap_or_default()
     }
 
+    /// Whether a member is removed in the checkpoint, or an entry asks for that. This applies no entry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mentions_removal(&self, id: NodeId) -> bool {
+        let removes = |entry: &Entry| match &entry.payload {
+            Payload::Change { change, .. } => change.steps.contains(&ChangeStep::Remove(id)),
+            _ => false,
+        };
+        self.checkpoint.as_ref().is_some_and(|it| it.cluster.removed.contains(&id))
+            || self.entries.iter().any(removes)
+    }
+
     /// Whether nothing beyond this log can have been committed without this member.
     #[doc(hidden)]
     #[must_use]

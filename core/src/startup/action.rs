@@ -123,7 +123,7 @@ pub struct FoundMember {
     pub id: NodeId,
     /// Whether the cluster has raised the alarm `CORRUPT` for it.
     pub is_corrupt: bool,
-    /// Whether it was removed. Only `--force-new-cluster` needs to know.
+    /// Whether its own log removes it.
     pub is_removed: bool,
     /// Whether it is the only voter at the end of its log.
     pub is_sole_voter: bool,

@@ -294,7 +294,10 @@ impl StartMachine {
             }
             Standing::Disputed(witness) => return self.await_proof(survey, witness.clone()),
             Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
-            Standing::Removed(leader) => (REMOVED, QuarantineReason::Removed, leader),
+            Standing::Removed(leader) if self.member.is_removed => {
+                (REMOVED, QuarantineReason::Removed, leader)
+            }
+            Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
             Standing::Replaced(leader) => (REPLACED, QuarantineReason::Replaced, leader),
         };
         self.warn(warning, "reported-by", leader);

@@ -2,7 +2,7 @@
 //! operator has named. Where more than one could be meant, they wait.
 
 use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
-use crate::autopilot::{Founding, MemberStage, REVISION_BUMP, Survey, Wait};
+use crate::autopilot::{Founding, MemberStage, Survey, Wait, revision_bump};
 use crate::members::Cluster;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeSet;
@@ -100,7 +100,7 @@ impl Backup {
     /// By how much its revision is raised. A second restore of one point must not repeat the first one's revisions.
     #[must_use]
     pub fn bump(&self, revision: i64) -> u64 {
-        REVISION_BUMP + self.reached.max(revision).abs_diff(revision)
+        revision_bump(revision, self.reached)
     }
 }
 

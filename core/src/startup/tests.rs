@@ -161,7 +161,10 @@ fn check(table: &str) {
                 (_, action) = machine.step(StartEvent::Done);
             }
             assert_eq!(action.name(), name, "{line}");
-            if matches!(action, StartAction::Run(_) | StartAction::Refuse(_)) {
+            if matches!(
+                action,
+                StartAction::Run(_) | StartAction::Refuse(_) | StartAction::Quarantine(_)
+            ) {
                 assert!(format!("{action:?}").contains(words), "{action:?}: {line}");
             } else if !words.is_empty() {
                 event = answer(&action, words, has_autopilot);
@@ -230,7 +233,8 @@ fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
         autopilot      | inspect(vacant member), read(intact), ask(runs led led), settle, run
         autopilot      | inspect(member), read(intact), ask(runs led removed1), run
         autopilot      | inspect(member), read(intact), ask(runs led+removed1 silent), wait, ask(runs silent runs),
-                         wait, ask(runs led+removed1 led+removed1), record, quarantine
+                         wait, ask(runs led+removed1 led+removed1), record, quarantine(Evicted)
+        autopilot      | inspect(member), read(removed), ask(runs led+removed1 led+removed1), record, quarantine(Removed)
         autopilot      | inspect(member), read(intact), ask(runs removed1 silent), wait, ask(runs empty runs), run
         autopilot      | inspect(member), read(sole), ask(runs ahead silent), ask(damaged led silent), wait
         autopilot      | inspect(member), read(corrupt), ask(runs led led), ask(damaged led led), record, quarantine

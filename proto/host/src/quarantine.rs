@@ -23,6 +23,9 @@ pub trait Quarantine: Send + Sync {
     /// Deletes a copy. After a crash it is whole or gone.
     fn delete(&self, number: u32) -> Pending<()>;
 
+    /// Replaces a copy's label.
+    fn relabel(&self, number: u32, text: String) -> Pending<()>;
+
     /// Labels the files that are about to be quarantined. This blocks.
     fn label(&self, text: &str) -> Result<(), DiskFailure>;
 }

@@ -92,6 +92,11 @@ impl Quarantine for DeviceQuarantine {
         ready(())
     }
 
+    fn relabel(&self, number: u32, text: String) -> Pending<()> {
+        self.lock().copies.entry(number).and_modify(|(_, label)| *label = Some(text));
+        ready(())
+    }
+
     fn label(&self, text: &str) -> Result<(), DiskFailure> {
         self.lock().label = Some(text.to_owned());
         Ok(())

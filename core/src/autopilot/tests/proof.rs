@@ -102,12 +102,17 @@ fn a_learners_leader_counts_only_if_it_answers() {
 #[test]
 fn a_copy_is_redundant_when_a_quorum_of_the_desired_size_has_all_of_it() {
     use QuarantineReason::{
-        Copied, Damaged, Diverged, Outdated, Recovered, Removed, Replaced, Unknown,
+        Copied, Damaged, Diverged, Evicted, Outdated, Recovered, Removed, Replaced, Unknown,
     };
-    let removed =
-        CopyLabel { reason: Removed, cluster: CLUSTER, last: (Term(2), Index(50)), successor: 0 };
+    let removed = CopyLabel {
+        reason: Removed,
+        cluster: CLUSTER,
+        last: (Term(2), Index(50)),
+        reached: 9,
+        ..CopyLabel::default()
+    };
     let recovered = CopyLabel { reason: Recovered, cluster: 6, successor: CLUSTER, ..removed };
-    let kept = [Unknown, Replaced, Diverged, Copied, Damaged, Recovered]
+    let kept = [Unknown, Evicted, Replaced, Diverged, Copied, Damaged, Recovered]
         .map(|reason| ("voter leader voter", CopyLabel { reason, ..removed }, false));
     for (places, label, is_redundant) in kept.into_iter().chain([
         ("learner leader voter", removed, true),

@@ -1,7 +1,7 @@
 //! The choice of a backup, as tables.
 
 use super::*;
-use crate::autopilot::{Admission, Report, Running, admission};
+use crate::autopilot::{Admission, REVISION_BUMP, Report, Running, admission};
 use crate::members::Member;
 
 fn value<'a>(words: &'a str, key: &str) -> Option<&'a str> {

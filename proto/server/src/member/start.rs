@@ -128,8 +128,8 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     if !compactions.is_zero() {
         host.spawn(checks().check_compactions(first.clone(), compactions));
     }
-    if pilot.as_ref().is_some_and(|pilot| pilot.has_diverged) {
-        host.spawn(checks().report_lost_writes(first.clone()));
+    if let Some(pilot) = &pilot {
+        pilot.report_diverged(first.view().cluster.id, checks().report_lost_writes(first.clone()));
     }
     let exchange = pilot.as_ref().map(Pilot::exchange);
     let gate = pilot.as_ref().map(|pilot| pilot.admit_clients(&first, stop.clone()));

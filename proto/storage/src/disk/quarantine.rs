@@ -39,10 +39,14 @@ impl Quarantine for QuarantineDir {
 
     fn delete(&self, number: u32) -> Pending<()> {
         self.on_a_thread(move |this| {
-            let path = |kind| copies_home(&this.dir).join(format!("{MEMBER_DIR}.{kind}{number}"));
-            rename(&path(QUARANTINED), &path(DELETED))?;
+            rename(&this.path(QUARANTINED, number), &this.path(DELETED, number))?;
             this.finish_deletions()
         })
+    }
+
+    fn relabel(&self, number: u32, text: String) -> Pending<()> {
+        let path = self.path(QUARANTINED, number).join(LABEL_FILE);
+        self.on_a_thread(|_| make_all(&DirChange::replace(path, text)))
     }
 
     fn label(&self, text: &str) -> Result<(), DiskFailure> {
@@ -56,6 +60,10 @@ impl QuarantineDir {
     pub(super) fn remove_label(&self) -> Result<(), DiskFailure> {
         let path = self.label_path();
         if path.exists() { DirChange::Remove(path).make() } else { Ok(()) }
+    }
+
+    fn path(&self, kind: &str, number: u32) -> PathBuf {
+        copies_home(&self.dir).join(format!("{MEMBER_DIR}.{kind}{number}"))
     }
 
     fn label_path(&self) -> PathBuf {

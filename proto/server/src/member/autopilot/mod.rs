@@ -54,8 +54,6 @@ pub(super) struct Pilot<H> {
     last_survey: Option<Survey>,
     /// What the page shows in place of "at rest".
     notice: &'static str,
-    /// Whether the start has quarantined committed entries that the cluster lacks.
-    pub(super) has_diverged: bool,
     logger: Logger,
 }
 
@@ -84,7 +82,6 @@ impl<H: Host> Pilot<H> {
             seed: !seed,
             last_survey: None,
             notice: "",
-            has_diverged: false,
             recovery: RecoveryWatch::default(),
             logger: logger.clone(),
             settings,

@@ -4,7 +4,7 @@ use super::exchange::{read_argument, text_response};
 use super::{Exchange, Pilot};
 use crate::api::RequestBody;
 use http::{Request, Response, StatusCode};
-use keel_core::autopilot::{CopyLabel, MemberStage, QuarantineReason, Survey, may_restore_copy};
+use keel_core::autopilot::{CopyLabel, MemberStage, Survey, may_restore_copy};
 use keel_core::{Instant, NodeId};
 use keel_host::disk::Disk;
 use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
@@ -32,9 +32,30 @@ pub(super) struct Copies {
     list_due: Cell<Instant>,
     /// After a failure, pruning waits for the next listing.
     has_failed: Cell<bool>,
+    /// The highest revision in any survey, label or state that this member has read.
+    pub(super) reached: Cell<i64>,
 }
 
 impl Copies {
+    pub(super) fn note_revisions(&self, revisions: impl IntoIterator<Item = i64>) {
+        self.reached.update(|reached| revisions.into_iter().fold(reached, i64::max));
+    }
+
+    fn unreported(&self, cluster: u64) -> Vec<(u32, CopyLabel)> {
+        let stored = self.stored.borrow();
+        let labels = stored.iter().map(|copy| (copy.number, label_of(copy)));
+        labels.filter(|(_, label)| label.needs_alarm(cluster)).collect()
+    }
+
+    async fn mark_reported(&self, cluster: u64) -> Result<(), String> {
+        let Some(store) = &*self.store.lock().await else { return Ok(()) };
+        for (number, label) in self.unreported(cluster) {
+            let text = CopyLabel { is_reported: true, ..label }.encode();
+            outcome(store.relabel(number, text)).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes a copy if one is named, and lists the rest.
     async fn update(&self, unwanted: Option<u32>) -> Result<(), String> {
         let Some(store) = &*self.store.lock().await else { return Ok(()) };
@@ -48,8 +69,8 @@ impl Copies {
 }
 
 impl<H: Host> Pilot<H> {
-    /// Lists the copies, after the start may have changed them. Returns why the newest one was made.
-    pub(in crate::member) async fn load_copies(&self, disk: &impl Disk) -> QuarantineReason {
+    /// Lists the copies, after the start may have changed them.
+    pub(in crate::member) async fn load_copies(&self, disk: &impl Disk) {
         let copies = &self.exchange.copies;
         *copies.store.lock().await = disk.quarantine();
         // Numbers are used again, so an old list must not outlive a failure.
@@ -57,7 +78,30 @@ impl<H: Host> Pilot<H> {
         if let Err(why) = copies.update(None).await {
             self.logger.warn("cannot list the quarantined copies", &[("error", why.into())]);
         }
-        copies.stored.borrow().last().map(label_of).unwrap_or_default().reason
+        copies.note_revisions(copies.stored.borrow().iter().map(|copy| label_of(copy).reached));
+    }
+
+    /// Raises the `alarm` if this cluster has lost writes of a copy. Each start does, until one has succeeded.
+    pub(in crate::member) fn report_diverged(
+        &self,
+        cluster: u64,
+        alarm: impl Future<Output = ()> + 'static,
+    ) {
+        if self.exchange.copies.unreported(cluster).is_empty() {
+            return;
+        }
+        let (exchange, logger) = (self.exchange(), self.logger.clone());
+        self.host.spawn(async move {
+            alarm.await;
+            if let Err(why) = exchange.copies.mark_reported(cluster).await {
+                logger.warn("the next start will raise the alarm again", &[("error", why.into())]);
+            }
+        });
+    }
+
+    /// The highest revision that the deployment is known to have reached.
+    pub(in crate::member) fn reached_revision(&self) -> i64 {
+        self.exchange.copies.reached.get()
     }
 
     /// The copy that an operator has asked for since the last call.
@@ -76,6 +120,7 @@ impl<H: Host> Pilot<H> {
     /// Judges the copies after a survey, and begins to prune one that is redundant at this desired size.
     pub(super) fn review_copies(&self, survey: &Survey, size: usize) {
         let (copies, now) = (&self.exchange.copies, self.host.time().now());
+        copies.note_revisions(survey.running().map(|(_, it)| it.revision));
         let stored = copies.stored.borrow();
         copies.statuses.replace(stored.iter().map(|copy| status(copy, survey)).collect());
         if stored.is_empty() {

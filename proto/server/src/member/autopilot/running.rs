@@ -196,9 +196,10 @@ impl<H: Host> PilotEnd<H> {
         self.logger.warn("this member gives up its files", &[("reason", reason.name().into())]);
         record(disk, StartStage::Vacant(Vacancy::after_member(self.next_id)))?;
         // Only now: files that could still change would outgrow their label.
+        let (cluster, reached) = (self.cluster, self.exchange.copies.reached.get());
         label_files(
             disk,
-            CopyLabel { reason, cluster: self.cluster, last, successor: 0 },
+            CopyLabel { reason, cluster, last, reached, ..CopyLabel::default() },
             &self.logger,
         );
         self.restart.trigger();

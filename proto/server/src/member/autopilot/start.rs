@@ -22,6 +22,7 @@ impl<H: Host> Pilot<H> {
         let cluster =
             Cluster { id: cluster, ..state.map(|it| it.cluster.clone()).unwrap_or_default() };
         self.follow_state(&cluster, state.and_then(|it| it.auth.declaration()));
+        self.exchange.copies.note_revisions(state.map(|it| it.store.revision()));
         let last = boot.last_entry();
         self.announce(MemberStage::Running(Running { id, cluster, last, ..Running::default() }));
     }

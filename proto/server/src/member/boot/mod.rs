@@ -12,7 +12,7 @@ use super::peers::{EarlyPorts, NoPorts};
 use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
 use super::{join, peer_reports, repair};
 use keel_core::autopilot::{
-    CopyLabel, MemberStage, QuarantineReason, REVISION_BUMP, empty_state, founded, successor,
+    CopyLabel, MemberStage, QuarantineReason, empty_state, founded, revision_bump, successor,
 };
 use keel_core::disk::File;
 use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
@@ -249,7 +249,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         (self.kept.label.cluster, self.kept.label.last) =
             (member.owner.0, member.boot.last_entry());
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
-        Ok(StartEvent::Intact(self.kept.member.insert(member).summary(config)))
+        Ok(StartEvent::Intact(self.kept.member.insert(member).summary()))
     }
 
     async fn import(&mut self) -> Result<StartEvent, Failure> {
@@ -320,7 +320,8 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
                     Arc::make_mut(&mut state.cluster).removed.extend(later);
                 }
                 self.kept.label.successor = cluster;
-                let state = bumped(self.disk, &state, REVISION_BUMP).await;
+                let bump = revision_bump(state.kv.revision(), self.reached_revision());
+                let state = bumped(self.disk, &state, bump).await;
                 let members = successor(id, &config.advertise_peer_urls[0]);
                 (id, cluster, members, state.map_err(Failure::new)?)
             }
@@ -369,16 +370,21 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
     async fn quarantine(&mut self, reason: Option<QuarantineReason>) -> Result<(), Failure> {
         let label = std::mem::take(&mut self.kept.label);
         if let Some(reason) = reason {
-            label_files(self.disk, CopyLabel { reason, ..label }, self.logger);
+            let reached = self.reached_revision();
+            label_files(self.disk, CopyLabel { reason, reached, ..label }, self.logger);
         }
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;
         let fields = [("path", self.kept.quarantine.as_str().into())];
         self.logger.warn("put the files of this member aside", &fields);
-        if let Some(pilot) = &mut self.pilot {
-            pilot.has_diverged = pilot.load_copies(self.disk).await == QuarantineReason::Diverged;
+        if let Some(pilot) = &self.pilot {
+            pilot.load_copies(self.disk).await;
         }
         Ok(())
+    }
+
+    fn reached_revision(&self) -> i64 {
+        self.pilot.as_ref().map_or(0, |pilot| pilot.reached_revision())
     }
 
     /// Returns what peers without the autopilot are told.

@@ -85,9 +85,9 @@ impl ReadMember {
         check.at_start(config, &self.boot).await
     }
 
-    pub(super) fn summary(&self, config: &Config) -> FoundMember {
+    pub(super) fn summary(&self) -> FoundMember {
         let (_, id) = self.owner;
-        let is_removed = config.initial == InitialMembership::Alone && is_removed(&self.boot, id);
+        let is_removed = self.boot.mentions_removal(id) && is_removed(&self.boot, id);
         FoundMember {
             id,
             is_corrupt: self.boot.is_corrupt(id),
