@@ -6,6 +6,7 @@ use keel_core::startup::{StartStage, Vacancy};
 use keel_core::{Index, NodeId, Term};
 use keel_testing::autopilot::Places;
 use keel_testing::block_on;
+use keel_testing::disks::small_disk;
 use keel_testing::server::http_get;
 use std::fs;
 use std::process::Command;
@@ -151,5 +152,18 @@ fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() 
         assert_says(places.ctl(&[2], "get k"), 0, "k acknowledged");
         assert_says(places.ctl(&[2], "get k -w json"), 0, "\"revision\":6000000000");
         await_gauge(&places, 1, "quarantined_copies 0").await;
+    });
+}
+
+#[test]
+fn a_member_without_room_for_its_state_waits_and_takes_commands() {
+    let mut places = Places::new(1, 1);
+    let Some(disk) = small_disk(&places.data(0), 1 << 20) else { return };
+    places.launches[0].under = disk.enter();
+    places.add_flags(&["--autopilot-found-alone"]);
+    block_on(async {
+        places.start(0);
+        places.waits_for(0, "MiB of disk space").await;
+        assert_says(places.ctl(&[0], "autopilot quarantine list"), 0, "REASON");
     });
 }

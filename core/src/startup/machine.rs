@@ -7,6 +7,7 @@ use super::StartAction::{
 use super::StartPhase::{
     Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
 };
+use super::backoff::Backoff;
 use super::restore::manual_restore_wait;
 use super::{
     AskedPeer, BackupListing, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past,
@@ -74,6 +75,7 @@ pub struct StartMachine {
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
     agreement: Option<Founding>,
+    backoff: Backoff,
 }
 
 impl StartMachine {
@@ -96,6 +98,7 @@ impl StartMachine {
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,
+            backoff: Backoff::default(),
         }
     }
 
@@ -111,7 +114,7 @@ impl StartMachine {
         }
         match event {
             StartEvent::Done => {}
-            StartEvent::Failed(why) => self.wait(why),
+            StartEvent::Failed(why) => self.retry_later(&why),
             StartEvent::Inspected { stage, contents, now } => self.open(stage, contents, now),
             StartEvent::Intact(member) => self.on_intact(member),
             StartEvent::NeedsImport if self.has_imported => self.on_damage(UNREADABLE.into()),
@@ -399,7 +402,13 @@ impl StartMachine {
 
     fn seek_admission(&mut self, survey: &Survey, has_listened: bool) {
         let vacancy = self.vacancy();
-        match admission(vacancy.id, survey, self.flags.may_bootstrap_alone) {
+        let admission = admission(vacancy.id, survey, self.flags.may_bootstrap_alone);
+        if matches!(admission, Admission::Wait(_) | Admission::DrawId) {
+            self.backoff = Backoff::default();
+        } else if let Some(reason) = self.backoff.skip() {
+            return self.wait(reason);
+        }
+        match admission {
             Admission::Wait(wait) => self.wait(wait),
             Admission::DrawId => {
                 let id = self.draw_id();
@@ -422,7 +431,7 @@ impl StartMachine {
         let agreement = self.agreement.take().expect("the archive is checked after an agreement");
         let backup = match self.flags.restore.choose(&agreement, listing) {
             Ok(backup) => backup,
-            Err(wait) => return self.wait(wait),
+            Err(wait) => return self.retry_later(&wait),
         };
         if self.flags.restore.may_restore && backup.is_none() {
             self.plan.push_back(Warn("the archive is empty: there is nothing to restore", None));
@@ -438,6 +447,11 @@ impl StartMachine {
         let vacancy = self.vacancy();
         self.plan.extend([announce(vacancy, true), Fetch(source), record_vacancy(vacancy, true)]);
         self.plan.extend(INSTALLATION);
+    }
+
+    fn retry_later(&mut self, reason: &str) {
+        self.backoff.on_failure(reason);
+        self.wait(reason);
     }
 
     fn wait(&mut self, reason: impl ToString) {

@@ -13,6 +13,7 @@
 //! between any two actions: the [`StartStage`] on the disk tells the next start which files count.
 
 mod action;
+mod backoff;
 mod evidence;
 mod machine;
 mod restore;

@@ -227,6 +227,21 @@ fn the_autopilot_fills_an_empty_directory() {
 }
 
 #[test]
+fn attempts_that_keep_failing_back_off_until_the_peers_change() {
+    for (peers, attempt) in
+        [("empty empty empty", "check-archive(data)"), ("empty drawn1 silent", "join(fails)")]
+    {
+        let (tries, skips) =
+            (format!("ask({peers}), {attempt}, wait,"), format!("ask({peers}), wait,"));
+        let steps =
+            [0, 0, 1, 2, 4, 8, 16, 32, 32, 1].map(|it| tries.clone() + &skips.repeat(it)).concat();
+        check(&format!(
+            "autopilot | inspect(vacant), record, {steps} ask(empty silent silent), wait, {tries} ask"
+        ));
+    }
+}
+
+#[test]
 fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
     check("
         autopilot      | inspect(member), read(intact), ask(runs silent silent), run

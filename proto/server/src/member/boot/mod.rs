@@ -171,7 +171,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
                 StartAction::Enroll => event = self.enroll().await?,
                 StartAction::CheckArchive => event = self.check_archive().await,
                 StartAction::Fetch(source) => match self.fetch(source).await {
-                    Ok(fetched) => self.keep_if_it_fits(fetched)?,
+                    Ok(fetched) => event = self.keep_if_it_fits(phase, fetched)?,
                     Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
                     Err(AttemptError::Permanent(failure)) => return Err(failure),
                 },
@@ -336,18 +336,31 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
     }
 
     /// Otherwise each start would quarantine another incomplete state.
-    fn keep_if_it_fits(&mut self, fetched: (NodeId, FirstState)) -> Result<(), Failure> {
-        let (_, (_, state)) = self.kept.fetched.insert(fetched);
+    fn keep_if_it_fits(
+        &mut self,
+        phase: StartPhase,
+        fetched: (NodeId, FirstState),
+    ) -> Result<StartEvent, Failure> {
+        let (_, (_, state)) = &fetched;
         let demand = Demand::state(state.kv.usage().in_use.cast_unsigned());
         let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
-        budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
-            let at = self.config.data_dir.display();
-            // The free space would mislead: it grows when the fetched copy is dropped.
-            let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
-            Failure::new(format!(
-                "{at}: cannot write the member's new state: free another {missing} MiB of disk space"
-            ))
-        })
+        let Err(shortfall) = budget.admit(SpacePriority::Data, demand) else {
+            self.kept.fetched = Some(fetched);
+            return Ok(StartEvent::Done);
+        };
+        let at = self.config.data_dir.display();
+        // The free space would mislead: it grows when the fetched copy is dropped.
+        let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
+        let why = format!(
+            "{at}: cannot write the member's new state: free another {missing} MiB of disk space"
+        );
+        match phase {
+            // Only a process that runs can delete its copies for the operator.
+            StartPhase::Vacant => {
+                Ok(StartEvent::Failed(format!("{why}; see `etcdctl autopilot quarantine list`")))
+            }
+            _ => Err(Failure::new(why)),
+        }
     }
 
     async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
