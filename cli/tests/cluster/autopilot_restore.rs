@@ -128,6 +128,11 @@ fn an_archive_without_labels_is_restored() {
         assert!(tar.expect("tar can be run").success());
         let url = format!("--archive-url=file://{}/archive", places.dir.path().display());
         places.add_flags(&[&url, "--autopilot-restore", "--autopilot-found-alone"]);
+        places.add_flags(&["--autopilot-name=shop"]);
+        places.start(0);
+        places.waits_for(0, "had other peer URLs").await;
+        places.kill(0);
+        places.launches[0].extra.pop();
         places.start_all().await;
         assert_eq!(places.ctl(&[0], "get c").1, "c\n3\n");
     });

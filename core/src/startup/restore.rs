@@ -2,7 +2,7 @@
 //! operator has named. Where more than one could be meant, they wait.
 
 use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
-use crate::autopilot::{Founding, MemberStage, Survey, Wait, revision_bump};
+use crate::autopilot::{Founding, MemberStage, Peers, Survey, Wait, revision_bump};
 use crate::members::Cluster;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeSet;
@@ -94,9 +94,27 @@ pub struct Backup {
     pub cluster: Option<u64>,
     /// A revision that the deployment has reached before.
     reached: i64,
+    /// Whether only its state can tell that it is this deployment's.
+    is_presumed: bool,
 }
 
 impl Backup {
+    /// Checks the members of its state against the declared peer URLs. The error is what the members wait for.
+    pub fn verify(&self, archived: &Cluster, declared: &Peers) -> Result<(), String> {
+        // A deployment that is installed again may get peer TLS.
+        let address = |url: &String| url.replacen("https://", "http://", 1);
+        let listed = archived.members.values().flat_map(|it| &it.peer_urls);
+        let (its, ours) = (listed.map(address).collect(), declared.iter().map(address).collect());
+        if !self.is_presumed || is_resize(&its, &ours) {
+            return Ok(());
+        }
+        Err(format!(
+            "waiting for a named source: the archive's last cluster had other peer URLs; to restore it \
+             start with --autopilot-restore-from='URL?cluster={:x}', or see `etcdutl archive status`",
+            self.cluster.unwrap_or(archived.id)
+        ))
+    }
+
     /// By how much its revision is raised. A second restore of one point must not repeat the first one's revisions.
     #[must_use]
     pub fn bump(&self, revision: i64) -> u64 {
@@ -155,17 +173,29 @@ impl RestorePolicy {
                 return Err(QUARANTINED.into());
             }
             let cluster = listing.source?.map(|all| request.choose(&all)).transpose()?;
-            return Ok(Some(Backup { place: BackupPlace::Source, cluster, reached }));
+            return Ok(Some(Backup {
+                place: BackupPlace::Source,
+                cluster,
+                reached,
+                is_presumed: false,
+            }));
         }
         // With the opt-in the operator expects data, and may have moved to another name.
         if all.iter().all(|it| it.is_neighbour_of(&me) && !self.may_restore) {
             return is_first_start.map(|_| None);
         }
-        let cluster = if own.is_empty() { self.adopted(all)? } else { newest_own(&own, all)? };
+        let (cluster, is_presumed) = match self.adopted(all) {
+            _ if !own.is_empty() => (newest_own(&own, all)?, false),
+            Ok(cluster) => (cluster, false),
+            Err(wait) => (last_unlabelled(all, &me).ok_or(wait)?, true),
+        };
         match (self.may_restore, &self.request) {
-            (true, _) => {
-                Ok(Some(Backup { place: BackupPlace::Own, cluster: Some(cluster), reached }))
-            }
+            (true, _) => Ok(Some(Backup {
+                place: BackupPlace::Own,
+                cluster: Some(cluster),
+                reached,
+                is_presumed,
+            })),
             (false, Some(_)) => Err(RESTORED_BEFORE.into()),
             (false, None) => Err(Wait::RestoreConsent.to_string()),
         }
@@ -201,8 +231,7 @@ impl ArchivedCluster {
         if !names(&self.labels).is_empty() {
             return !names(&self.labels).is_disjoint(&names(owner));
         }
-        let (its, theirs) = (peers(&self.labels), peers(owner));
-        !its.is_disjoint(&theirs) && (its.is_subset(&theirs) || theirs.is_subset(&its))
+        is_resize(&peers(&self.labels), &peers(owner))
     }
 
     /// Whether it is certainly another deployment's. A name may be mistyped, and members may move.
@@ -227,6 +256,18 @@ fn names(labels: &BTreeSet<ArchiveLabel>) -> BTreeSet<&str> {
 
 fn peers(labels: &BTreeSet<ArchiveLabel>) -> BTreeSet<&ArchiveLabel> {
     labels.iter().filter(|it| matches!(it, ArchiveLabel::Peer(_))).collect()
+}
+
+fn is_resize<T: Ord>(one: &BTreeSet<T>, other: &BTreeSet<T>) -> bool {
+    !one.is_disjoint(other) && (one.is_subset(other) || other.is_subset(one))
+}
+
+/// The last cluster, if all that may be the owner's were written without labels, one after the other.
+fn last_unlabelled(all: &[ArchivedCluster], owner: &BTreeSet<ArchiveLabel>) -> Option<u64> {
+    let candidates: Vec<_> =
+        all.iter().filter(|it| it.span.is_some() && !it.is_neighbour_of(owner)).collect();
+    let last = last_until(&candidates, RestorePoint::Newest)?;
+    candidates.iter().all(|it| it.labels.is_empty()).then_some(last.id)
 }
 
 fn was_restored(request: &RestoreRequest, own: &[&ArchivedCluster]) -> bool {

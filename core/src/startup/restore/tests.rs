@@ -1,7 +1,7 @@
 //! The choice of a backup, as tables.
 
 use super::*;
-use crate::autopilot::{Admission, REVISION_BUMP, Report, Running, admission};
+use crate::autopilot::{Admission, REVISION_BUMP, Report, Running, admission, successor};
 use crate::members::Member;
 
 fn value<'a>(words: &'a str, key: &str) -> Option<&'a str> {
@@ -70,7 +70,8 @@ fn check(table: &str) {
             Ok(None) => "Bootstrap".into(),
             Ok(Some(it)) => {
                 let floor = it.bump(0) - REVISION_BUMP;
-                format!("{:?} {} above {floor}", it.place, it.cluster.unwrap_or(0))
+                let proof = if it.is_presumed { "presumed" } else { "known" };
+                format!("{:?} {} above {floor} {proof}", it.place, it.cluster.unwrap_or(0))
             }
             Err(wait) => wait,
         };
@@ -95,16 +96,31 @@ fn a_deployment_restores_only_its_own_archive() {
         name=shop may | name=shop until=29, name=shop     | | several clusters
         name=shop may | name=shop, released               | | several clusters
         name=shop may | released, name=shop               | | Own 2
-        name=shop may | released                          | | named source
+        name=shop may | released, name=bank at=x          | | Own 1 above 0 presumed
         may           | at=a+b+c until=22, at=x           | | Own 1
         may           | at=a+x                            | | named source
         may           | at=x copy, at=x+y copy            | | Own 2
         may           | at=x copy, at=y copy              | | named source
         may           | name=bank copy                    | | named source
         may           | released                          | | Own 1
-        may           | released, released                | | named source
+        may           | released, released                | | Own 2 above 0 presumed
+        may           | released until=29, released       | | named source
+        may           | released, at=x                    | | named source
         ",
     );
+}
+
+#[test]
+fn a_presumed_backup_must_list_the_declared_peers() {
+    let backup =
+        Backup { place: BackupPlace::Own, cluster: Some(1), reached: 0, is_presumed: true };
+    let archived = Cluster { members: successor(NodeId(1), "http://a"), ..Cluster::default() };
+    for (declared, is_own) in
+        [("http://a", true), ("https://a https://b", true), ("http://b", false)]
+    {
+        let peers = declared.split(' ').map(String::from).collect();
+        assert_eq!(backup.verify(&archived, &peers).is_ok(), is_own, "{declared}");
+    }
 }
 
 #[test]

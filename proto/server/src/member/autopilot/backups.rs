@@ -51,6 +51,7 @@ impl AutopilotConfig {
         backup: Backup,
     ) -> Result<Checkpoint, String> {
         let state = self.reader().read(backup).await.map_err(|why| unread(backup.place, &why))?;
+        backup.verify(&state.cluster, &self.peers)?;
         let mut state = Arc::unwrap_or_clone(state);
         Arc::make_mut(&mut state.cluster).removed.extend(self.archive_owner().receipt);
         Ok(state)
