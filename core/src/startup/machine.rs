@@ -292,6 +292,11 @@ impl StartMachine {
             Standing::Undisputed => {
                 return match self.witness.take().filter(|it| !survey.reports.contains_key(it)) {
                     Some(witness) => self.await_proof(survey, witness),
+                    // It needs nobody to serve, and nothing tells which of the two is wanted.
+                    None if self.member.is_sole_voter && has_rival(survey) => {
+                        self.plan.push_back(Announce(Some(survey.own().stage.clone())));
+                        self.wait(autopilot::Wait::TwoClusters);
+                    }
                     None => self.use_files(survey),
                 };
             }
@@ -506,6 +511,16 @@ fn record_vacancy(vacancy: Vacancy, has_void_files: bool) -> StartAction {
 
 fn record_recovery(has_void_files: bool) -> StartAction {
     Record(StartStage::Recovering { has_void_files })
+}
+
+/// Whether another cluster, which this member's has not replaced, lists a member in its place.
+fn has_rival(survey: &Survey) -> bool {
+    let Some(own) = survey.own().running().map(|it| &it.cluster) else { return false };
+    survey.running().map(|(_, it)| &it.cluster).any(|other| {
+        other.id != own.id
+            && !own.removed.contains(&NodeId(other.id))
+            && other.members.values().any(|it| it.peer_urls.contains(&survey.me))
+    })
 }
 
 /// A member of the same cluster that has applied entries beyond this one's log.

@@ -167,8 +167,9 @@ impl Ledger {
         self.volumes.iter_mut().for_each(|volume| volume.may_have_fetched = volume.disk.is_in_use);
     }
 
-    /// A volume that was just lost is replaced by an earlier copy of itself.
-    pub(crate) fn on_revert(&mut self, at: usize) {
+    /// A volume that was just lost is replaced by an earlier copy of itself, with the files of this member.
+    pub(crate) fn on_revert(&mut self, at: usize, owner: Option<(u64, NodeId)>) {
+        self.volumes[at].member = owner;
         self.volumes[at].is_old_copy = true;
     }
 
@@ -493,7 +494,8 @@ impl Ledger {
     /// Whether a majority of its voters have their volumes, on these machines.
     #[must_use]
     pub fn has_majority_among(&self, machines: &[usize]) -> bool {
-        self.living_voters(|at| machines.contains(&at), false) >= majority(self.voters().len())
+        let counts = |at: usize| machines.contains(&at) && !self.volumes[at].is_old_copy;
+        self.living_voters(counts, false) >= majority(self.voters().len())
     }
 
     /// Whether a machine holds one of its voters.
@@ -512,8 +514,8 @@ impl Ledger {
     /// Whether it holds a member of a cluster that has been replaced.
     #[must_use]
     pub fn holds_former_cluster(&self, at: usize) -> bool {
-        let held = self.volumes[at].member.and_then(|(cluster, _)| self.position(cluster));
-        held.is_some_and(|position| position + 1 < self.clusters.len())
+        let held = self.volumes[at].member.zip(self.newest());
+        held.is_some_and(|((cluster, _), newest)| cluster != newest.cluster.id)
     }
 
     /// Whether no volume has ever held a member.

@@ -256,7 +256,8 @@ impl Fleet<'_> {
         let machine = self.machine(at);
         machine.device.replace(machine.saved_device.borrow().clone().unwrap_or_default());
         machine.on_process_end(false);
-        self.ledger.borrow_mut().on_revert(at);
+        let owner = machine.device.borrow_mut().recover().and_then(|it| it.owner);
+        self.ledger.borrow_mut().on_revert(at, owner);
     }
 
     fn relocate(&mut self, at: usize) {
