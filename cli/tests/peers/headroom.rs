@@ -4,7 +4,6 @@
 //! limits. `KEEL_MEGABYTES` sets the size of the store. Memory is limited only in the cgroup that `KEEL_CGROUP`
 //! names.
 
-use crate::takeover::begin;
 use crate::with_peers;
 use futures_util::future::join_all;
 use keel_load::cluster::Cluster;
@@ -26,6 +25,7 @@ const VALUE_BYTES: usize = 10_000;
 const CLIENTS: usize = 20;
 /// How often the store is compacted while each key is written once.
 const ROUNDS: usize = 10;
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[test]
@@ -36,6 +36,7 @@ fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
         let etcd = &release.etcd;
         let Some(disk) = freezable_disk() else { return };
         let needed = Trial::start(etcd, disk.path(), keys).await.run(etcd, Vec::new()).await;
+        eprintln!("etcd: {needed:?}");
         drop(disk);
 
         let Some(disk) = freezable_disk() else { return };
@@ -44,7 +45,7 @@ fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
         fallocate(ballast, FallocateFlags::empty(), 0, excess).expect("it fits");
         let under = limit_memory(needed.memory * 3 / 2);
         let used = Trial::start(etcd, disk.path(), keys).await.run(&ours(), under).await;
-        eprintln!("etcd: {needed:?}\nkeel: {used:?}");
+        eprintln!("keel: {used:?}");
     });
 }
 
@@ -92,6 +93,7 @@ impl Trial {
             format!("--snapshot-catchup-entries={}", (keys / 10).min(5_000)),
             String::from("--quota-backend-bytes=8000000000"),
             String::from("--election-timeout=3000"),
+            String::from("--log-level=warn"),
         ];
         let mut launches = Cluster::plan(dir.path(), &vec![etcd.into(); 3], None, &flags)
             .expect("there are ports");
@@ -137,7 +139,13 @@ impl Trial {
 
     async fn launch(&mut self, stage: &str, launch: &Launch) {
         let begun = Instant::now();
-        begin(self.member(), launch.clone()).await;
+        let member = self.member();
+        *member = Server::launch(launch.clone()).expect("it can be started");
+        while let Err(error) = member.ready().await {
+            let may_go_on =
+                begun.elapsed() < START_TIMEOUT && member.has_ended().is_ok_and(|it| !it);
+            assert!(may_go_on, "{stage}: {error}\n{}", member.last_words());
+        }
         eprintln!("{stage}: {:.1?}", begun.elapsed());
     }
 

@@ -138,13 +138,16 @@ impl Files {
 
     /// The bytes that this user may still write, on the file systems of the log and the state.
     pub(super) fn free_space(&self) -> FreeSpace {
+        /// ext4 reports up to so many blocks as free that it gives to nobody, not even to root.
+        const EXT4_OWN_BLOCKS: u64 = 4096;
         let is_root = rustix::process::geteuid().is_root();
         let measure = |home: PathBuf| {
             // Before an import the directory may not exist.
             let (home, found) = home.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
             // Some file systems do not count their blocks.
             let about = rustix::fs::statvfs(home).ok().filter(|about| about.f_blocks > 0)?;
-            let blocks = if is_root { about.f_bfree } else { about.f_bavail };
+            let for_root = about.f_bfree.saturating_sub(EXT4_OWN_BLOCKS).max(about.f_bavail);
+            let blocks = if is_root { for_root } else { about.f_bavail };
             Some((found.dev(), blocks.saturating_mul(about.f_frsize)))
         };
         let layout = self.dir.layout();
