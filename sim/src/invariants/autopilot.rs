@@ -235,8 +235,11 @@ impl Ledger {
         let is_heir = |(cluster, _): &(u64, i64)| {
             let former =
                 self.position(*cluster).map(|former| &self.clusters[former].newest.cluster);
-            let knew = |id| {
-                former.is_some_and(|it| it.members.contains_key(id) || it.removed.contains(id))
+            // A quarantined copy may be of a cluster that has never run.
+            let knew = |id: &NodeId| {
+                id.0 == *cluster
+                    || former
+                        .is_some_and(|it| it.members.contains_key(id) || it.removed.contains(id))
             };
             view.cluster.members.len() == 1 && view.cluster.removed.iter().any(knew)
         };

@@ -242,6 +242,13 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
                 return Ok(StartEvent::NeedsImport);
             }
         };
+        let (_, recovered, _) = &files;
+        // It would pass for a new member, and become an empty cluster that replaces all others.
+        if self.kept.is_copy && recovered.checkpoint.is_none() && recovered.entries.is_empty() {
+            return Ok(StartEvent::Damaged(
+                "it holds no data: restore another copy or a backup".into(),
+            ));
+        }
         let member = ReadMember::new(files, (cluster, node), self.disk, config, logger)?;
         if let Some(pilot) = &self.pilot {
             pilot.announce_rollback(member.way_back.mode(config, &member.boot));
