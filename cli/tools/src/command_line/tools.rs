@@ -1,15 +1,25 @@
 //! The commands of etcd's tools, so that each program can name another one that has what it lacks.
 
 /// The commands of etcdctl, in alphabetical order.
-pub const ETCDCTL: [&str; 61] = [
+#[must_use]
+pub fn etcdctl_commands() -> Vec<&'static str> {
+    let added = [
+        "autopilot quarantine delete",
+        "autopilot quarantine list",
+        "autopilot quarantine restore",
+    ];
+    let mut all = [&ETCDCTL[..], &added].concat();
+    all.sort_unstable();
+    all
+}
+
+/// Those of version 0.2.0. Its length is part of its type, so only [`etcdctl_commands`] grows.
+pub const ETCDCTL: [&str; 58] = [
     "alarm disarm",
     "alarm list",
     "auth disable",
     "auth enable",
     "auth status",
-    "autopilot quarantine delete",
-    "autopilot quarantine list",
-    "autopilot quarantine restore",
     "autopilot recover",
     "autopilot status",
     "check datascale",
@@ -96,7 +106,7 @@ pub(super) fn elsewhere(tool: &str, names: &[&str]) -> Option<String> {
     let is_named = |command: &&str| {
         command.strip_prefix(&*name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
-    let tools: [(&str, &[&str]); 2] = [("etcdctl", &ETCDCTL), ("etcdutl", &ETCDUTL)];
+    let tools: [(&str, &[&str]); 2] = [("etcdctl", &etcdctl_commands()), ("etcdutl", &ETCDUTL)];
     let mut others = tools.into_iter().filter(|(other, _)| *other != tool);
     let (other, _) = others.find(|(_, commands)| commands.iter().any(is_named))?;
     Some(format!("{other} {name}"))
