@@ -117,6 +117,10 @@ impl ArchiveThread {
         self.planner.done(self.clock.now(), TaskResult::Failed);
         self.tell_leader();
         self.planner.finish(self.clock.now());
+        // The planner learns of its turn in a step. When all members stop, the leader has only just handed it over.
+        if self.parts.turn.writes() {
+            self.step().await;
+        }
         while !self.planner.is_finished(self.clock.now(), self.applied()) && self.step().await {}
     }
 
