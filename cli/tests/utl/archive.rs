@@ -5,7 +5,8 @@ use crate::restore::{get, hash, hashkv, restored_by, run};
 use crate::{utl, utl_fails};
 use keel_core::archive::{CheckpointFolder, RunName};
 use keel_load::cluster::{Cluster, leader};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal};
+use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry, wait_until_equal};
+use keel_testing::members::member_id;
 use keel_testing::minio::{BUCKET, Minio};
 use keel_testing::ours;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -77,6 +78,33 @@ fn a_lost_cluster_comes_back_from_its_archive() {
         assert_eq!(get(&cluster.addrs()[0], "2/19").await.as_deref(), Some("value"));
         let output = utl(dir, &["archive", "verify", &url]);
         assert!(output.starts_with("sound: "), "{output}");
+    });
+}
+
+#[test]
+fn a_leader_that_stops_right_after_a_handover_archives_the_last_writes() {
+    run(async |dir| {
+        let mut cluster = archived_cluster(dir, 3).await;
+        wait_for_revision(dir, 1).await;
+        let next = (leader(&cluster).await.expect("there is a leader") + 1) % 3;
+        let request = pb::MoveLeaderRequest { target_id: member_id(&cluster.members[next]).await };
+        let (addrs, begun) = (cluster.addrs(), Instant::now());
+        loop {
+            let present = leader(&cluster).await.expect("there is a leader");
+            if present == next {
+                break;
+            }
+            assert!(begun.elapsed() < TIMEOUT, "the leadership does not move");
+            let _: Result<pb::MoveLeaderResponse, _> =
+                call(&addrs[present], "/etcdserverpb.Maintenance/MoveLeader", &request).await;
+        }
+        let last = put(&addrs[next], "key", "value").await;
+        for other in [next + 1, next + 2] {
+            cluster.members[other % 3].kill().expect("it runs");
+        }
+        cluster.members[next].stop().expect("it stops");
+        let revision = format!("--revision={last}");
+        utl(dir, &["archive", "restore", &url(dir), "--data-dir=restored", &revision]);
     });
 }
 
