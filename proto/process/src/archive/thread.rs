@@ -66,6 +66,8 @@ struct ArchiveThread {
     clock: SystemClock,
     log: ArchiveLog,
     age: SharedAge,
+    /// Whether it archives its last entries as a member without a leader does.
+    rescues: bool,
     /// The labels of the last claim, and when the next one is due; `None` until one has succeeded.
     claimed: Option<(BTreeSet<ArchiveLabel>, Instant)>,
 }
@@ -95,6 +97,7 @@ impl ArchiveThread {
             log,
             age,
             claimed: None,
+            rescues: false,
         }
     }
 
@@ -117,10 +120,9 @@ impl ArchiveThread {
         self.planner.done(self.clock.now(), TaskResult::Failed);
         self.tell_leader();
         self.planner.finish(self.clock.now());
-        // The planner learns of its turn in a step. When all members stop, the leader has only just handed it over.
-        if self.parts.turn.writes() {
-            self.step().await;
-        }
+        // When all members stop, the turn has only just come. Taking over the line would need a quorum's answer.
+        self.rescues = self.parts.turn.writes() && self.planner.archived().is_none();
+        while self.rescues && self.step().await {}
         while !self.planner.is_finished(self.clock.now(), self.applied()) && self.step().await {}
     }
 
@@ -129,7 +131,7 @@ impl ArchiveThread {
     }
 
     fn tell_leader(&mut self) {
-        let is_leaderless = self.parts.handle.status().leader == NodeId::NONE;
+        let is_leaderless = self.rescues || self.parts.handle.status().leader == NodeId::NONE;
         self.planner.set_leaderless(self.clock.now(), is_leaderless);
     }
 
@@ -137,7 +139,8 @@ impl ArchiveThread {
     async fn step(&mut self) -> bool {
         self.tell_leader();
         let date = u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX);
-        let task = self.planner.poll(self.clock.now(), date, self.parts.turn.writes());
+        let writes = self.parts.turn.writes() && !self.rescues;
+        let task = self.planner.poll(self.clock.now(), date, writes);
         let found = task.is_some();
         if let Some(task) = task {
             self.carry_out(task).await;
