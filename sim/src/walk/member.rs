@@ -356,6 +356,8 @@ impl Walk {
                 self.reference.record_entries(&write);
                 if life.led.is_some() {
                     self.renew_beside_checkpoints(at, &write.entries);
+                    // The leader of two voters stores the commit of a removal before it reports that.
+                    self.committed(life, write.hard.map_or(Index(0), |hard| hard.commit))?;
                 }
                 self.note_own_alarms(at, life, write.entries.iter().map(|entry| &entry.payload));
                 if write.cut_from.is_some() {
