@@ -451,7 +451,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 Output::Note(note) => {
                     match note {
                         Note::LogLost { leader, committed, last } => {
-                            self.void_because.get_or_insert(QuarantineReason::Outdated);
+                            // A sole voter has led by itself, so it may have writes that the leader lacks.
+                            let reason = match self.node.view().cluster.voters().count() {
+                                1 => QuarantineReason::Copied,
+                                _ => QuarantineReason::Outdated,
+                            };
+                            self.void_because.get_or_insert(reason);
                             self.failure = Some(log_lost(leader, committed, last));
                         }
                         Note::LogDiverged { index } if self.has_autopilot => {
