@@ -388,7 +388,8 @@ fn only_the_peers_credentials_count_and_users_play_no_part() {
         let ([cert, key], [strange_cert, strange_key]) =
             (authority.sign("peer", 1), other.sign("stranger", 2));
         places.add_flags(&authority.peer_flags(&[cert.clone(), key.clone()]));
-        places.add_flags(&["--bcrypt-cost=4"]);
+        // Unoptimised handshakes can outlast the usual timeouts on a busy machine.
+        places.add_flags(&["--bcrypt-cost=4", "--election-timeout=1500"]);
         let writer = Writer::begin(&places);
         places.start_all().await;
         writer.goes_on(&places).await;
