@@ -13,6 +13,10 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
+/// Longer than a busy machine needs to simulate the delay of a frame.
+const CANCELLED_STREAM_MEMORY: Duration = Duration::from_secs(30);
+const CANCELLED_STREAMS_MAX: usize = 1500;
+
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -34,6 +38,10 @@ impl Connection {
         keepalive: Option<Duration>,
     ) -> io::Result<Connection> {
         let mut builder = Builder::new(LocalExecutor);
+        // h2 forgets a cancelled stream by the machine's clock, and then answers its late frames.
+        builder
+            .reset_stream_duration(CANCELLED_STREAM_MEMORY)
+            .max_concurrent_reset_streams(CANCELLED_STREAMS_MAX);
         if let Some(interval) = keepalive {
             builder
                 .timer(TokioTimer::new())

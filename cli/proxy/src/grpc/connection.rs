@@ -21,6 +21,11 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 
+/// How long the late frames of a cancelled call are ignored. h2 times that by the machine's clock, so its default
+/// of a second would change a simulation on a busy machine.
+const CANCELLED_STREAM_MEMORY: Duration = Duration::from_secs(30);
+const CANCELLED_STREAMS_MAX: usize = 1500;
+
 /// Flow control window of a call, in bytes.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 /// That of a watch. There are many, and all get an event at once.
@@ -98,6 +103,8 @@ impl MemberConnection {
             .keep_alive_interval(bounds.probe)
             .keep_alive_timeout(bounds.patience)
             .keep_alive_while_idle(bounds.idle)
+            .reset_stream_duration(CANCELLED_STREAM_MEMORY)
+            .max_concurrent_reset_streams(CANCELLED_STREAMS_MAX)
             .handshake(stream)
             .await
             .map_err(io::Error::other)?;
