@@ -138,8 +138,9 @@ impl Files {
 
     /// The bytes that this user may still write, on the file systems of the log and the state.
     pub(super) fn free_space(&self) -> FreeSpace {
-        /// ext4 reports up to so many blocks as free that it gives to nobody, not even to root.
-        const EXT4_OWN_BLOCKS: u64 = 4096;
+        /// ext4 reports up to so many blocks as free that it gives to nobody, not even to root: see its
+        /// `reserved_clusters` in sysfs, which depends on the kernel.
+        const EXT4_OWN_BLOCKS: u64 = 16_384;
         let is_root = rustix::process::geteuid().is_root();
         let measure = |home: PathBuf| {
             // Before an import the directory may not exist.
