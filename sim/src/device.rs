@@ -336,6 +336,13 @@ impl Device {
                 self.image(*file).write(*at, &half(bytes));
                 return Err(Fault::Broken);
             }
+            // It gains slots when a start retains more checkpoints than the one before.
+            DiskOp::Write { file: File::Manifest, at, bytes } => {
+                let image = self.image(File::Manifest);
+                let start = usize::try_from(*at).expect("a simulated file fits into memory");
+                image.len = image.len.max(start + op.written());
+                image.write(*at, bytes);
+            }
             DiskOp::Write { file, at, bytes } => self.image(*file).write(*at, bytes),
             DiskOp::Sync { file } if self.broken => {
                 self.image(*file).drop_dirty();
