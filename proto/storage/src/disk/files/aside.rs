@@ -109,6 +109,8 @@ impl Files {
         let mark = self.dir.path().join(REPAIR_MARKER);
         let setting = fs::read(&mark).map_err(cannot("read", &mark))?;
         if !setting.is_empty() {
+            // This start may have written one already, which would count as lost.
+            self.expected.forget(&self.dir.layout().way_back_marker());
             // No rename: `member` may be another file system.
             make_all(&DirChange::replace(
                 self.dir.layout().way_back_marker(),
