@@ -10,11 +10,11 @@
 //!
 //! etcdctl and etcdutl also run on macOS and Windows, the others need Linux.
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub mod server;
 
 // The paths that these had in released versions.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 #[doc(hidden)]
 pub use keel_load as load;
 #[doc(hidden)]

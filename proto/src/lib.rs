@@ -14,7 +14,7 @@ pub mod files {
 }
 
 cfg_if::cfg_if! {
-    if #[cfg(target_os = "linux")] {
+    if #[cfg(unix)] {
         pub use keel_http2 as http2;
         pub use keel_server::{
             Calls, DriverCall, Handle, HubCall, HubHandle, HubRunner, MemberInfo, Metrics,

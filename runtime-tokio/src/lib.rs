@@ -25,7 +25,7 @@
 //! The server runs on Linux, the tools also on macOS and Windows.
 
 // What only the server calls is unused elsewhere.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(not(unix), allow(dead_code))]
 
 pub mod clock;
 mod connect;
@@ -40,13 +40,13 @@ pub use keel_storage::{
 
 /// The archive of a cluster: its objects, and the thread of a server that writes it.
 pub mod archive {
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     pub use keel_process::ObjectArchive;
     pub use keel_storage::ArchiveStore;
 }
 
 cfg_if::cfg_if! {
-    if #[cfg(target_os = "linux")] {
+    if #[cfg(unix)] {
         mod discovery;
         pub mod embed;
         mod health;
@@ -77,7 +77,7 @@ cfg_if::cfg_if! {
 }
 
 /// The names that [`Config`] and its parts had in commit 5aaa49b.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 #[allow(missing_docs, reason = "it stands at the new names")]
 mod renamed {
     #[deprecated(note = "renamed to `CommitMethod`")]
@@ -96,7 +96,7 @@ mod renamed {
     pub type Ground = super::ServerSetup;
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 #[allow(deprecated, reason = "programs that use them are told")]
 #[doc(hidden)]
 pub use renamed::{Backend, Checks, Ground, Initial, Journal, Log, Recording};

@@ -2,7 +2,7 @@
 //! the formats of their output. What only one program needs is in its folder.
 
 // What only the server calls is unused elsewhere.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(not(unix), allow(dead_code))]
 
 pub mod archive;
 pub mod command_line;

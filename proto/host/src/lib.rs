@@ -2,7 +2,7 @@
 //! [`Time`], [`disk::Disk`]), and what builds on them: TLS, the logger, signals, and errors for an operator.
 
 // What only the server calls is unused elsewhere.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+#![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
 pub mod connect;
 mod date;

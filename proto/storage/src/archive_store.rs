@@ -10,7 +10,7 @@ use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, PutPayload};
 use std::fmt;
 use std::sync::Arc;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 use {crate::mapped::JoinedFiles, object_store::GetResultPayload};
 
 /// An archive in an object store. Names are relative to its URL; folders end with `/`.
@@ -131,7 +131,7 @@ impl ArchiveStore {
 
     /// Objects of these names and lengths, one behind the other and where they are. `None` if they are not
     /// files that can be read like that.
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     pub async fn map(&self, objects: &[(String, usize)]) -> Option<Bytes> {
         if !self.url.starts_with("file:") {
             return None;
@@ -146,7 +146,7 @@ impl ArchiveStore {
     }
 
     /// Objects are only read in place on Linux.
-    #[cfg(not(target_os = "linux"))]
+    #[cfg(not(unix))]
     #[expect(clippy::unused_async, reason = "it opens files on Linux")]
     pub async fn map(&self, _: &[(String, usize)]) -> Option<Bytes> {
         None

@@ -1,23 +1,23 @@
 //! The data directory: its lock, and where its files are.
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod autopilot_note;
 pub(crate) mod change;
 mod identity;
 mod layout;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod server;
 pub(crate) mod stand_ins;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, unix))]
 mod tests;
 pub(crate) mod volume;
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub(crate) use layout::segments_in;
 pub(crate) use layout::{Layout, LayoutError};
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub use server::LockWait;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub(crate) use server::{lock_for_server, log_waiting_once};
 pub use stand_ins::{WAL_STAND_IN, is_stand_in_file};
 

@@ -9,7 +9,7 @@
 //! - [`encryption`]: of both, to public keys
 
 // What only the server calls is unused elsewhere.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(not(unix), allow(dead_code))]
 
 mod archive_store;
 mod background_sync;
@@ -32,7 +32,7 @@ pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, lock};
 pub use etcd_dir::EtcdDir;
 
 cfg_if::cfg_if! {
-    if #[cfg(target_os = "linux")] {
+    if #[cfg(unix)] {
         mod compat;
         pub mod disk;
         mod import;

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 use {
     crate::disk::NamedMapping,
     memmap2::MmapMut,
@@ -31,7 +31,7 @@ pub(crate) fn map_locked(file: fs::File) -> io::Result<Bytes> {
     #[cfg(unix)]
     map.advise(memmap2::Advice::Sequential)?;
     Ok(Bytes::from_owner(LockedMap {
-        #[cfg(target_os = "linux")]
+        #[cfg(unix)]
         _named: NamedMapping::new(&file, map.as_ptr(), map.len()),
         map,
         _file: file,
@@ -40,7 +40,7 @@ pub(crate) fn map_locked(file: fs::File) -> io::Result<Bytes> {
 
 /// A mapping, and the descriptor that holds the lock.
 struct LockedMap {
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     _named: NamedMapping,
     map: Mmap,
     _file: fs::File,
@@ -80,7 +80,7 @@ impl Spill for SpillFile {
 
 /// Files in memory, one behind the other. Only a file whose length is a multiple of the machine's pages
 /// can have another one behind it.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub(crate) struct JoinedFiles {
     /// The addresses of all files; those that are not mapped yet have no memory.
     reserved: MmapMut,
@@ -88,7 +88,7 @@ pub(crate) struct JoinedFiles {
     named: Vec<NamedMapping>,
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 impl JoinedFiles {
     /// Reserves addresses for files of this total length.
     pub(crate) fn reserve(len: usize) -> io::Result<JoinedFiles> {
@@ -123,7 +123,7 @@ impl JoinedFiles {
     }
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 impl AsRef<[u8]> for JoinedFiles {
     fn as_ref(&self) -> &[u8] {
         &self.reserved[..self.mapped]

@@ -43,7 +43,7 @@ fn tree() -> clap::Command {
 }
 
 /// As in the server: a database is built from millions of small allocations.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
 }
 
 fn work(args: UtlArgs) -> Result<(), ExitError> {
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     keel_storage::disk::name_unreadable_files();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // Windows ends processes by itself.

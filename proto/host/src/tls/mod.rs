@@ -49,7 +49,7 @@ pub use stream::Stream;
 pub use suites::Suites;
 
 cfg_if::cfg_if! {
-    if #[cfg(target_os = "linux")] {
+    if #[cfg(unix)] {
         mod hello;
         mod inspect;
         mod origin;

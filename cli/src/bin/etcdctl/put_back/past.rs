@@ -33,7 +33,7 @@ pub(super) struct PastState {
 
 impl PastState {
     pub(super) async fn read(args: &PutBack) -> Result<PastState, ExitError> {
-        #[cfg(target_os = "linux")]
+        #[cfg(unix)]
         keel_storage::disk::name_unreadable_files();
         let sink = Box::new(std::io::stderr());
         let logger = Logger::new(Level::Info, LogFormat::Console, Clock::machine(), vec![sink]);

@@ -23,7 +23,7 @@ pub(super) use certificate::{Certificate, Purpose};
 pub(super) use chains::Roots;
 
 cfg_if::cfg_if! {
-    if #[cfg(target_os = "linux")] {
+    if #[cfg(unix)] {
         mod revocation;
 
         pub(super) use der::Malformed;
