@@ -11,7 +11,7 @@
 # The runtime image has no base: only the files that etcd needs are copied into it.
 #
 # With `--platform`, all of this runs on that platform, so on another machine the compiler is emulated, and takes
-# hours. `--build-arg DIST=--built` takes programs that were built outside instead: see docs/operating.md.
+# hours. `--build-arg DIST=--built` takes programs that were built outside instead: see docs/getting-started/install.md.
 ARG BUILD_BASE=rust:1.95-bookworm
 ARG DEV_BASE=debian:bookworm
 

@@ -1,6 +1,6 @@
 # Three members on one machine: run `docker compose up` and connect to localhost:2379. The variable IMAGE
 # selects the image, which is built if it is missing.
-# A member that loses its volume is repaired: see docs/autopilot.md.
+# A member that loses its volume is repaired: see docs/reference/autopilot.md.
 x-member: &member
   image: ${IMAGE:-keel}
   restart: unless-stopped

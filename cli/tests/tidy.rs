@@ -25,7 +25,7 @@ fn root() -> PathBuf {
 fn sources() -> Vec<Source> {
     let mut found = Vec::new();
     for room in ["core", "proto", "runtime-tokio", "runtime-glommio", "sim", "cli"] {
-        walk(&root().join(room), &mut found);
+        walk(&root().join(room), "rs", &mut found);
     }
     found.retain(|path| !path.starts_with(root().join(GENERATED)));
     found.sort();
@@ -33,12 +33,12 @@ fn sources() -> Vec<Source> {
     found.into_iter().map(read).collect()
 }
 
-fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
+fn walk(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a readable directory") {
         let path = entry.expect("a directory entry").path();
         if path.is_dir() {
-            walk(&path, found);
-        } else if path.extension().is_some_and(|ending| ending == "rs") {
+            walk(&path, extension, found);
+        } else if path.extension().is_some_and(|ending| ending == extension) {
             found.push(path);
         }
     }
@@ -351,17 +351,10 @@ fn a_type_name_stands_once_in_a_crate() {
 /// Comments and pages cite the literature, and files of this repository that exist.
 #[test]
 fn what_is_cited_exists() {
-    let mut texts: Vec<(String, String)> =
-        sources().into_iter().map(|source| (source.path, source.text)).collect();
-    for dir in [root(), root().join("docs")] {
-        for entry in fs::read_dir(dir).expect("a readable directory") {
-            let path = entry.expect("a directory entry").path();
-            if path.extension().is_some_and(|ending| ending == "md") {
-                let name = path.strip_prefix(root()).expect("below the root").display().to_string();
-                texts.push((name, fs::read_to_string(path).expect("a text file")));
-            }
-        }
-    }
+    let mut pages = vec![root().join("README.md")];
+    walk(&root().join("docs"), "md", &mut pages);
+    let files = sources().into_iter().chain(pages.into_iter().map(read));
+    let texts: Vec<_> = files.map(|source| (source.path, source.text)).collect();
     let mut complaints = Vec::new();
     for (path, text) in texts.iter().filter(|(path, _)| path != "cli/tests/tidy.rs") {
         for (at, line) in text.lines().enumerate() {
@@ -395,7 +388,7 @@ fn what_is_cited_exists() {
 /// `REWRITE=1` updates the page.
 #[test]
 fn the_page_of_settings_is_what_the_flag_table_says() {
-    let path = root().join("docs/configuration.md");
+    let path = root().join("docs/reference/configuration.md");
     let page = fs::read_to_string(&path).expect("there is a page");
     let end = page.find("-->\n").expect("the mark behind which the tables stand") + 4;
     let written = format!("{}{}{}", &page[..end], flags::reference(), gates::reference());
@@ -404,6 +397,6 @@ fn the_page_of_settings_is_what_the_flag_table_says() {
     }
     assert!(
         page == written || std::env::var_os("REWRITE").is_some(),
-        "docs/configuration.md is behind"
+        "docs/reference/configuration.md is behind"
     );
 }

@@ -1,4 +1,4 @@
-# docs/kubernetes.md is the manual. A value that Bitnami's etcd chart also has means the same here; unsupported.yaml
+# docs/guides/kubernetes.md is the manual. A value that Bitnami's etcd chart also has means the same here; unsupported.yaml
 # lists the others of that chart.
 
 # The number of pods, from 1 to 9. Three members survive one failure, five survive two.
@@ -37,7 +37,7 @@ commonAnnotations: {}
 logLevel: info
 autoCompactionMode: ""
 autoCompactionRetention: ""
-# Any other flag of docs/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
+# Any other flag of docs/reference/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
 extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
@@ -86,7 +86,7 @@ certManager:
   issuerRef: {}  # {name: my-ca, kind: ClusterIssuer}; it has to supply ca.crt
   extraDnsNames: []  # of the clients' port
 
-# The continuous backup of docs/archive.md.
+# The continuous backup of docs/reference/archive.md.
 archive:
   url: ""
   existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID

@@ -24,7 +24,7 @@ fn scenario(text: &str) -> Scenario {
 
 #[test]
 fn each_outage_ends_as_expected_and_is_in_the_manual() {
-    let (outages, manual) = (folder("outages"), include_str!("../../docs/outages.md"));
+    let (outages, manual) = (folder("outages"), include_str!("../../docs/reference/outages.md"));
     assert!(outages.len() >= 12);
     for (name, file) in outages {
         let source = file.scenario.why.iter().find_map(|line| line.strip_prefix("Source: "));
@@ -40,7 +40,7 @@ fn each_outage_ends_as_expected_and_is_in_the_manual() {
 #[test]
 fn one_sick_member_of_three_or_five_costs_what_the_manual_says() {
     for (name, mut file) in folder("sick") {
-        assert!(include_str!("../../docs/sick-members.md").contains(&name), "{name}");
+        assert!(include_str!("../../docs/reference/sick-members.md").contains(&name), "{name}");
         for members in [3, 5] {
             (file.scenario.knobs.members, file.scenario.knobs.clients) = (members, 5);
             let report = file.scenario.run();

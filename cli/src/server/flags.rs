@@ -1,5 +1,5 @@
 //! Every server flag, declared once: its name, type, default, place in a file and help. The command
-//! line, the environment, the configuration file, `--help` and `docs/configuration.md` come from here.
+//! line, the environment, the configuration file, `--help` and `docs/reference/configuration.md` come from here.
 //!
 //! No flag is ignored in silence. One whose feature does not exist is refused when it is set to anything
 //! but its default; one that tunes what this server does without is accepted, and the log says so.
@@ -183,7 +183,7 @@ pub fn help() -> String {
     text
 }
 
-/// The same as tables for `docs/configuration.md`.
+/// The same as tables for `docs/reference/configuration.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::new();

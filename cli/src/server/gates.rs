@@ -35,7 +35,7 @@ const BETA: &str = "BETA";
 /// Gates that set all gates of a stage, except those that are set by name.
 const ALL: [(&str, &str); 2] = [("AllAlpha", ALPHA), ("AllBeta", BETA)];
 
-/// The feature gates as a table for `docs/configuration.md`.
+/// The feature gates as a table for `docs/reference/configuration.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(

@@ -90,7 +90,7 @@ start_cluster() {
   check "$1"
 }
 
-# upgrade_to_keel NAME TIMEOUT [PATCH]: as docs/installers.md describes it
+# upgrade_to_keel NAME TIMEOUT [PATCH]: as docs/guides/installers.md describes it
 upgrade_to_keel() {
   run kubectl --namespace kube-system get configmap kubeadm-config --output yaml |
     sed "s/imageTag: $etcd_tag/imageTag: $keel_tag/" | run kubectl replace --filename - >/dev/null

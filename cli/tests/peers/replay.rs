@@ -109,7 +109,7 @@ struct Workload {
     channel: Channel,
     tokens: Vec<String>,
     revision: i64,
-    /// etcd 3.5 heeds only the alarm that has changed last; see `docs/migration.md`.
+    /// etcd 3.5 heeds only the alarm that has changed last; see `docs/guides/migration.md`.
     has_two_alarms: bool,
 }
 

@@ -320,7 +320,7 @@ fn the_manuals_query_finds_each_change_of_a_key() {
         assert!(done.expect("our own tool can be run").status.success(), "{words:?}");
     }
     let lines = audited.new_lines();
-    let manual = include_str!("../../../docs/operating.md");
+    let manual = include_str!("../../../docs/guides/audit-log.md");
     let query = &manual[manual.find("jq -cR").expect("the manual has the query")..];
     let (query, _) = query.split_once("/var/log/").expect("it names a file");
     let mut shell = Command::new("sh");

@@ -64,7 +64,7 @@ fn a_manifest_is_read_as_it_was_written_and_any_change_is_seen() {
     }
 }
 
-/// Objects of version 1, made from their description in `docs/archive.md` and not by this program.
+/// Objects of version 1, made from their description in `docs/reference/archive.md` and not by this program.
 const RUN: &str = "6b65656c2e72756e01000000f0f93b8b070000000000000010000000000000000200000000000000\
         e80300000000000003000000000000000700000001000000636f6d6d616e64e70300000000000003\
         0000000000000006000000030000006368616e6765";

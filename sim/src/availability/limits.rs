@@ -1,4 +1,4 @@
-//! The limits within which a majority must serve. `docs/fault-testing.md` states them for users.
+//! The limits within which a majority must serve. `docs/guides/fault-testing.md` states them for users.
 
 use crate::faults::{Faults, LinkFaults, MemberFaults};
 use crate::scenario::Knobs;

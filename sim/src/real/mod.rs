@@ -1,4 +1,4 @@
-//! Scenarios on real processes: keel, etcd, or both in one cluster. `docs/real-clusters.md` is the manual.
+//! Scenarios on real processes: keel, etcd, or both in one cluster. `docs/guides/real-clusters.md` is the manual.
 //!
 //! ```text
 //!   actions ─► Faults ─┬─► relay: every connection of a peer or a client passes it

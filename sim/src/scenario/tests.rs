@@ -109,7 +109,7 @@ fn a_plan_keeps_its_released_spelling_and_drops_nothing_silently() {
 /// `REWRITE=1` updates the page.
 #[test]
 fn the_manual_has_the_generated_reference() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scenarios.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/scenarios.md");
     if std::env::var_os("REWRITE").is_some() {
         std::fs::write(page, reference()).expect("the page can be written");
     }

@@ -89,7 +89,7 @@ impl ExperimentalFlag {
     }
 }
 
-/// The flags as a table for `docs/configuration.md`.
+/// The flags as a table for `docs/reference/configuration.md`.
 pub(super) fn reference() -> String {
     let mut text = String::from(
         "\n## Flags of etcd 3.5 and 3.6\n\n\
