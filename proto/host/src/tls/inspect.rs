@@ -1,7 +1,9 @@
 //! What a server or a proxy checks in its own certificate files before it starts.
 
 use super::files::certificates;
-use super::x509::{Certificate, KeyKind};
+use super::x509::{Certificate, KeyKind, PublicKey, rsa_bits};
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::pem::PemObject;
 use std::path::Path;
 
 /// The common name in a certificate file, if it has one.
@@ -28,4 +30,20 @@ pub fn key_advice(path: &Path) -> Option<&'static str> {
         KeyKind::Curve(224) => Some("a key on the curve P-224 works with TLS 1.2 only: use P-256"),
         _ => None,
     }
+}
+
+/// The first public key in a PEM file, without its algorithm. It may be in a certificate. As in Go, its
+/// bytes tell its form.
+#[must_use]
+pub fn public_key(pem: &[u8]) -> Option<(KeyKind, Vec<u8>)> {
+    const LABEL: &str = " PUBLIC KEY-----";
+    let text = String::from_utf8_lossy(&crate::text::without_marks(pem)).into_owned();
+    let text = text.replace(" RSA PUBLIC KEY-----", LABEL).replace(" CERTIFICATE-----", LABEL);
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    let der = SubjectPublicKeyInfoDer::from_pem_slice(lines.join("\n").as_bytes()).ok()?;
+    if let Some(bits) = rsa_bits(&der) {
+        return Some((KeyKind::Rsa(bits), der.to_vec()));
+    }
+    let key = PublicKey::parse(&der).or_else(|| Some(Certificate::parse(&der).ok()?.key))?;
+    Some((key.kind, key.bytes.to_vec()))
 }

@@ -47,6 +47,8 @@ pub use expiry::Expiries;
 pub use files::{CertificateSource, CertifiedPair};
 pub use stream::Stream;
 pub use suites::Suites;
+#[doc(hidden)]
+pub use x509::KeyKind;
 
 cfg_if::cfg_if! {
     if #[cfg(unix)] {
@@ -57,6 +59,8 @@ cfg_if::cfg_if! {
         mod server;
 
         pub use hello::offers_http1;
+        #[doc(hidden)]
+        pub use inspect::public_key;
         pub use inspect::{common_name, key_advice};
         pub use self_signed::SelfSigned;
         pub use server::{ClientRequirements, ServerTls};

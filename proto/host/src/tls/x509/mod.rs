@@ -21,13 +21,14 @@ mod public_key;
 
 pub(super) use certificate::{Certificate, Purpose};
 pub(super) use chains::Roots;
+pub use public_key::KeyKind;
 
 cfg_if::cfg_if! {
     if #[cfg(unix)] {
         mod revocation;
 
         pub(super) use der::Malformed;
-        pub(super) use public_key::KeyKind;
+        pub(super) use public_key::{PublicKey, rsa_bits};
         pub(super) use revocation::{is_cut_short, revoked_serials};
     }
 }

@@ -19,9 +19,13 @@ const UNCOMPRESSED: u8 = 4;
 
 /// The kinds of keys, with their lengths in bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::tls) enum KeyKind {
+#[non_exhaustive]
+pub enum KeyKind {
+    /// RSA.
     Rsa(usize),
+    /// ECDSA on one of NIST's curves.
     Curve(usize),
+    /// EdDSA.
     Ed25519,
     /// A key that verifies no signature.
     Other,
@@ -50,7 +54,7 @@ struct RsaKey<'a> {
 }
 
 impl<'a> PublicKey<'a> {
-    pub(super) fn parse(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
+    pub(in crate::tls) fn parse(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
         let KeyInfo { algorithm, key } = read(encoded)?;
         let bytes = whole_bytes(&key)?;
         let kind = match algorithm.id {
@@ -76,7 +80,8 @@ impl<'a> PublicKey<'a> {
     }
 }
 
-fn rsa_bits(key: &[u8]) -> Option<usize> {
+/// The length of a key in PKCS #1.
+pub(in crate::tls) fn rsa_bits(key: &[u8]) -> Option<usize> {
     let RsaKey { modulus, exponent } = read(key)?;
     let modulus = super::der::without_zeros(modulus.as_bytes());
     let bits = 8 * modulus.len() - modulus.first()?.leading_zeros() as usize;
