@@ -120,6 +120,26 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
 }
 
 #[test]
+fn a_clone_does_not_claim_an_archive_that_has_no_name_yet() {
+    block_on(async {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let [mut shop, mut clone] = ["shop", "clone"].map(|name| deployment(name, dir.path()));
+        shop.launches[0].extra.retain(|flag| flag != "--autopilot-name=shop");
+        shop.start_all().await;
+        put(&shop, "unnamed", dir.path()).await;
+        shop.kill(0);
+        let copied = Command::new("cp").arg("-aT").args([shop.data(0), clone.data(0)]).status();
+        assert!(copied.expect("cp runs").success());
+        clone.start(0);
+        let is_refused = || clone.log(0).contains("was written at other peer URLs");
+        clone.until("it does not archive", || is_refused().then_some(())).await;
+        shop.add_flags(&["--autopilot-name=shop"]);
+        shop.start_all().await;
+        put(&shop, "named", dir.path()).await;
+    });
+}
+
+#[test]
 fn an_archive_without_labels_is_restored() {
     block_on(async {
         let mut places = Places::new(1, 1);

@@ -108,9 +108,18 @@ pub struct ArchiveOwner {
     pub name: Option<String>,
     /// That of `--autopilot-restore-from`.
     pub receipt: Option<NodeId>,
+    /// `--autopilot-peers`.
+    pub declared: BTreeSet<String>,
 }
 
 impl ArchiveOwner {
+    /// Whether the cluster lists none of the declared peer URLs, as on a volume of another deployment.
+    #[must_use]
+    pub fn may_be_clone(&self, cluster: &Cluster) -> bool {
+        let mut listed = cluster.members.values().flat_map(|member| &member.peer_urls);
+        !self.declared.is_empty() && !listed.any(|url| self.declared.contains(url))
+    }
+
     /// All labels but that of the archive's URL.
     #[must_use]
     pub fn labels(&self, cluster: &Cluster) -> BTreeSet<ArchiveLabel> {

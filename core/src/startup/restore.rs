@@ -159,7 +159,7 @@ impl RestorePolicy {
         agreement: &Founding,
         listing: BackupListing,
     ) -> Result<Option<Backup>, String> {
-        let owner = ArchiveOwner { name: self.name.clone(), receipt: None };
+        let owner = ArchiveOwner { name: self.name.clone(), ..ArchiveOwner::default() };
         let me =
             owner.labels(&Cluster { members: agreement.members.clone(), ..Cluster::default() });
         let all = &listing.own[..];

@@ -1,6 +1,6 @@
 //! Keeps the labels of a cluster in its archive.
 
-use keel_core::archive::ArchiveLabel;
+use keel_core::archive::{ArchiveLabel, cluster_folder};
 use keel_host::Failure;
 use keel_storage::ArchiveStore;
 use std::collections::BTreeSet;
@@ -10,6 +10,7 @@ pub(super) async fn claim(
     store: &ArchiveStore,
     cluster: u64,
     labels: &BTreeSet<ArchiveLabel>,
+    may_be_clone: bool,
 ) -> Result<(), Failure> {
     let folder = ArchiveLabel::folder(cluster);
     let stored = ArchiveLabel::all(&store.objects(&folder, "", "").await?);
@@ -18,6 +19,13 @@ pub(super) async fn claim(
             "this cluster's archive in {store} belongs to the deployment {rival}: give a copy another \
              --archive-url; after a change of --autopilot-name, delete {folder}{}",
             ArchiveLabel::of_name(rival)
+        )));
+    }
+    let adds_name = labels.difference(&stored).any(|it| it.name().is_some());
+    if may_be_clone && adds_name && !store.folders(&cluster_folder(cluster)).await?.is_empty() {
+        return Err(Failure::new(format!(
+            "this cluster's archive in {store} was written at other peer URLs: give a copy another \
+             --archive-url; after a move, run `etcdctl member update`"
         )));
     }
     for label in labels.difference(&stored) {

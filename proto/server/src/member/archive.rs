@@ -59,6 +59,13 @@ impl ArchiveParts {
         self.turn.0.owner.labels(&self.handle.latest().cluster)
     }
 
+    /// Whether the member's volume may be a copy of another deployment's.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_clone(&self) -> bool {
+        self.turn.0.owner.may_be_clone(&self.handle.latest().cluster)
+    }
+
     /// Commits a command that changes nothing: a request for the alarms. Returns whether it was applied.
     pub async fn commit_nothing(&self) -> bool {
         let command = Command::Alarm { action: AlarmAction::Get, member: NodeId::NONE, kind: None };

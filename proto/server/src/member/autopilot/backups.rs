@@ -26,6 +26,7 @@ impl AutopilotConfig {
         ArchiveOwner {
             name: self.deployment.is_named().then(|| self.deployment.name().to_owned()),
             receipt: self.restore_from.as_ref().map(|request| request.receipt),
+            declared: self.peers.clone(),
         }
     }
 
