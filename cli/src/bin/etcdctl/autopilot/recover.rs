@@ -16,7 +16,7 @@ use keel_wire::messages::autopilot::{
     CopyStatus, DetailedPage, MemberStatus, RECOVER_PATH, RESTORE_COPY_PATH, StatusPage,
 };
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The variables for `--peer-cacert`, `--peer-cert` and `--peer-key`.
 pub(crate) const PEER_VARIABLES: [&str; 3] =
@@ -24,6 +24,8 @@ pub(crate) const PEER_VARIABLES: [&str; 3] =
 
 /// The pause between two questions for the new cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a recovery may show no sign of life. A member is silent while it stops and reads its files.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Arguments of the commands that change a member through its peer port.
 #[derive(Debug, Args)]
@@ -207,7 +209,8 @@ pub(super) async fn new_cluster(
 }
 
 async fn poll_for_leader(client: &CtlClient, old: &StatusPage) -> Result<StatusPage, ExitError> {
-    loop {
+    let mut last_sign = Instant::now();
+    while last_sign.elapsed() < SILENCE_MAX {
         match best_page(client).await {
             Ok(page) if page.failure_tolerance.is_some() && page.cluster != old.cluster => {
                 return Ok(page);
@@ -217,7 +220,14 @@ async fn poll_for_leader(client: &CtlClient, old: &StatusPage) -> Result<StatusP
                     "the old cluster has its majority again: see `etcdctl autopilot status`",
                 ));
             }
-            _ => tokio::time::sleep(POLL_INTERVAL).await,
+            Ok(page) if page.members.iter().any(|it| it.state == "recovering") => {
+                last_sign = Instant::now()
+            }
+            _ => {}
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Err(ExitError::new(
+        "no member is recovering the cluster: see the survivor's log and `etcdctl autopilot status`",
+    ))
 }
