@@ -120,6 +120,60 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
 }
 
 #[test]
+fn a_volume_that_has_led_alone_is_not_spliced_into_the_log() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let old = places.dir.path().join("old");
+        recover_alone(&mut places).await;
+        places.kill(0);
+        let copied = Command::new("cp").arg("-a").args([&places.data(0), &old]).status();
+        assert!(copied.expect("cp runs").success());
+        places.start_all().await;
+        for key in 0..10 {
+            await_output(&places, 1, &format!("put k{key} together"), "OK").await;
+        }
+        (1..3).for_each(|nth| places.kill(nth));
+        places.lose(0);
+        fs::rename(&old, places.data(0)).expect("it is there");
+        places.start(0);
+        for _ in 0..10 {
+            await_output(&places, 0, "put k0 alone", "OK").await;
+        }
+        (1..3).for_each(|nth| places.start(nth));
+        await_gauge(&places, 0, "quarantined_unique_copies 1").await;
+        await_output(&places, 0, "get k0", "k0 together").await;
+    });
+}
+
+#[test]
+fn of_two_recovered_clusters_the_smaller_one_waits() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        recover_alone(&mut places).await;
+        places.kill(0);
+        places.start(1);
+        await_output(&places, 1, "autopilot recover --yes", "can take").await;
+        fs::remove_dir_all(places.data(2)).expect("it is there");
+        places.start(2);
+        await_gauge(&places, 2, "healthy_voters 2").await;
+        (1..3).for_each(|nth| places.kill(nth));
+        places.start(0);
+        await_output(&places, 0, "put k alone", "OK").await;
+        (1..3).for_each(|nth| places.start(nth));
+        places.waits_for(0, "two clusters").await;
+        assert!(!places.answers(0, "/readyz"));
+        await_output(&places, 1, "put k together", "OK").await;
+    });
+}
+
+/// Starts three members, kills two, and recovers the cluster from the first.
+async fn recover_alone(places: &mut Places) {
+    places.start_all().await;
+    (1..3).for_each(|nth| places.kill(nth));
+    await_output(places, 0, "autopilot recover --yes", "can take").await;
+}
+
+#[test]
 fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() {
     block_on(async {
         let mut places = Places::new(3, 3);

@@ -81,8 +81,9 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     let sources = survey.running().filter(|(url, it)| {
         it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
     });
-    // The leader has enough to do.
-    let source = sources.max_by_key(|(_, it)| (it.leader != it.id, it.applied));
+    // One without a leader may still be starting, and the leader has enough to do.
+    let source =
+        sources.max_by_key(|(_, it)| (it.leader != NodeId::NONE, it.leader != it.id, it.applied));
     let decided = match (Evidence::of_survey(survey, source.is_some()).past(), source) {
         (Past::New, Some((url, it))) => {
             Ok(Admission::Join { from: url.clone(), source: it.id, cluster: it.cluster.id })

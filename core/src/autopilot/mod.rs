@@ -22,6 +22,7 @@ mod leader;
 mod quarantine;
 mod report;
 mod settings;
+mod split;
 mod standing;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,9 @@ pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
 #[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
+#[doc(hidden)]
+pub use split::must_yield;
+pub(crate) use split::{ahead_of_own_log, has_rival, is_misplaced};
 pub(crate) use standing::has_replacement;
 #[doc(hidden)]
 pub use standing::{RecoveryWatch, Standing};

@@ -6,6 +6,7 @@
 
 mod desired;
 mod proof;
+mod split;
 
 use super::*;
 use crate::members::{Cluster, Member};

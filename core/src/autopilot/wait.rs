@@ -55,6 +55,10 @@ pub enum Wait {
     Rollout([(String, usize); 2]),
     /// This peer says that the member's files are not wanted, and no quorum agrees.
     Proof(String),
+    /// All who answer are empty, but this peer had data when it last answered.
+    Survivor(String),
+    /// The member's files list none of the declared peer URLs.
+    Misplaced,
 }
 
 impl fmt::Display for Wait {
@@ -116,6 +120,15 @@ impl fmt::Display for Wait {
                 f,
                 "a quorum to confirm what {url} says: that this member was removed or its cluster \
                  replaced; start the other members, or restart this one if that peer is gone for good"
+            ),
+            Wait::Survivor(url) => write!(
+                f,
+                "data: {url} had some when it last answered; start it, or restart this member if it \
+                 is gone for good"
+            ),
+            Wait::Misplaced => f.write_str(
+                "an operator: this member's files list none of the peer URLs in its flags; correct the \
+                 flags, or empty its data directory if that is a copy",
             ),
             Wait::TwoClusters => f.write_str("an operator: the peers belong to two clusters; stop one"),
         }

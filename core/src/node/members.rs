@@ -216,7 +216,7 @@ impl Node {
             self.checkpoints.require(self.applied.0.next());
         }
         let learners_max = stated.unwrap_or(self.config.learners_max);
-        let reply = match self.validate_change(change, learners_max) {
+        let reply = match self.cluster.validate_change(change, self.raft.config(), learners_max) {
             Ok(()) => {
                 self.raft.apply_change(change);
                 self.change_members(change);
@@ -232,79 +232,8 @@ impl Node {
         }
     }
 
-    /// The checks at apply time, which give the same result on every member.
-    fn validate_change(&self, change: &Change, learners_max: usize) -> Result<(), Refusal> {
-        let requested = change.member.as_ref();
-        let urls = || requested.map(|member| member.peer_urls.as_slice()).unwrap_or_default();
-        for step in &change.steps {
-            let (ChangeStep::AddVoter(id)
-            | ChangeStep::AddLearner(id)
-            | ChangeStep::Remove(id)
-            | ChangeStep::Update(id)) = *step;
-            if self.cluster.removed.contains(&id) {
-                return Err(Refusal::MemberNotFound);
-            }
-            let known = self.cluster.members.get(&id);
-            match step {
-                ChangeStep::AddVoter(_) if change.promote => match known {
-                    None => return Err(Refusal::MemberNotFound),
-                    Some(member) if !member.learner => return Err(Refusal::NotLearner),
-                    Some(_) => {}
-                },
-                ChangeStep::AddVoter(_) | ChangeStep::AddLearner(_) => {
-                    if known.is_some() {
-                        return Err(Refusal::MemberExists);
-                    }
-                    self.check_peer_urls(urls(), id)?;
-                    let learners = self.cluster.members.values().filter(|m| m.learner).count();
-                    if matches!(step, ChangeStep::AddLearner(_)) && learners >= learners_max {
-                        return Err(Refusal::TooManyLearners);
-                    }
-                }
-                ChangeStep::Remove(_) if known.is_none() => return Err(Refusal::MemberNotFound),
-                // Its proposer has not known of an earlier removal. etcd panics at such an entry.
-                ChangeStep::Remove(_) if self.raft.config().only_voter_is(id) => {
-                    return Err(Refusal::NotEnoughStarted);
-                }
-                ChangeStep::Remove(_) => {}
-                ChangeStep::Update(_) if known.is_none() => return Err(Refusal::MemberNotFound),
-                ChangeStep::Update(_) => self.check_peer_urls(urls(), id)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that no other member has one of these peer URLs.
-    fn check_peer_urls(&self, urls: &[String], id: NodeId) -> Result<(), Refusal> {
-        let mut others = self.cluster.members.iter().filter(|(other, _)| **other != id);
-        if others.any(|(_, member)| member.peer_urls.iter().any(|url| urls.contains(url))) {
-            return Err(Refusal::PeerUrlExists);
-        }
-        Ok(())
-    }
-
     fn change_members(&mut self, change: &Change) {
-        let cluster = Arc::make_mut(&mut self.cluster);
-        for step in &change.steps {
-            let requested = || change.member.clone().unwrap_or_default();
-            match *step {
-                ChangeStep::AddVoter(id) => {
-                    cluster.members.entry(id).or_insert_with(requested).learner = false;
-                }
-                ChangeStep::AddLearner(id) => {
-                    cluster.members.entry(id).or_insert_with(requested).learner = true;
-                }
-                ChangeStep::Remove(id) => {
-                    cluster.members.remove(&id);
-                    cluster.removed.insert(id);
-                }
-                ChangeStep::Update(id) => {
-                    if let Some(member) = cluster.members.get_mut(&id) {
-                        member.peer_urls = requested().peer_urls;
-                    }
-                }
-            }
-        }
+        Arc::make_mut(&mut self.cluster).apply_change(change);
         self.emit_members();
         self.update_cluster_version();
         self.disarm_orphans();

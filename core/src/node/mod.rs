@@ -27,6 +27,7 @@ mod large_write;
 mod leadership;
 mod lease_times;
 mod members;
+mod membership;
 mod offline;
 mod proposals;
 mod quota;

@@ -195,6 +195,15 @@ impl Raft {
         self.acknowledge_log(from, if mutant!(AcksWholeLog) { self.log.last() } else { last });
     }
 
+    /// Whether a sole voter hears from a leader that it has not elected. Then its files are an old copy, and it
+    /// may have given the same terms to other entries, which no append would reveal.
+    pub(super) fn is_second_leader(&self, term: Term, body: &Body) -> bool {
+        matches!(body, Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. })
+            && (term > self.term || term == self.term && self.leads())
+            && self.config.only_voter_is(self.options.id)
+            && self.log.changes(self.log.applied, self.log.last()).next().is_none()
+    }
+
     /// A committed entry that has another term in an append.
     fn contradicted(&self, prev: (Index, Term), entries: &[Entry]) -> Option<Index> {
         let sent = core::iter::once(prev).chain(entries.iter().map(|it| (it.index, it.term)));

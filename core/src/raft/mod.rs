@@ -293,6 +293,9 @@ impl Raft {
             return self.on_proposals_of_term(from, message);
         }
         let Message { term, body } = message;
+        if self.is_second_leader(term, &body) {
+            self.note(Note::LogDiverged { index: self.log.commit });
+        }
         if term > self.term {
             if !self.on_higher_term(from, term, &body) {
                 return;

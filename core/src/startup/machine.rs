@@ -15,8 +15,9 @@ use super::{
     TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Founding, MemberStage, QuarantineReason, Standing, Survey, admission,
-    best_survivor, has_replacement, may_restore_copy, wait_for_leader,
+    self, Admission, Founding, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
+    ahead_of_own_log, best_survivor, has_replacement, has_rival, is_misplaced, may_restore_copy,
+    wait_for_leader,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
@@ -69,6 +70,8 @@ pub struct StartMachine {
     wanted_copy: Option<u32>,
     /// The peer that has said that the files are not wanted.
     witness: Option<String>,
+    /// The peers that had files when they last answered.
+    holders: Peers,
     /// Why the files wait for a replacement.
     defect: Option<(QuarantineReason, String)>,
     member: FoundMember,
@@ -94,6 +97,7 @@ impl StartMachine {
             has_consent: false,
             wanted_copy: None,
             witness: None,
+            holders: Peers::new(),
             defect: None,
             member: FoundMember::default(),
             voted_until: Term::default(),
@@ -279,8 +283,7 @@ impl StartMachine {
 
     fn vet(&mut self, survey: &Survey) {
         if let Some(reason) = manual_restore_wait(survey) {
-            self.plan.push_back(Announce(Some(survey.own().stage.clone())));
-            return self.wait(reason);
+            return self.wait_with_files(survey, reason);
         }
         if let Some(peer) = ahead_of_own_log(survey).filter(|_| self.member.is_sole_voter) {
             // It would elect itself, and begin a second history.
@@ -290,21 +293,19 @@ impl StartMachine {
             Standing::Confirmed => return self.use_files(survey),
             // Silence takes nothing back: the old members must not elect a leader while the witness restarts.
             Standing::Undisputed => {
-                return match self.witness.take().filter(|it| !survey.reports.contains_key(it)) {
+                let is_away = |url: &String| {
+                    survey.reports.get(url).is_none_or(|it| it.stage == MemberStage::Recovering)
+                };
+                return match self.witness.take().filter(is_away) {
                     Some(witness) => self.await_proof(survey, witness),
-                    // It needs nobody to serve, and nothing tells which of the two is wanted.
-                    None if self.member.is_sole_voter && has_rival(survey) => {
-                        self.plan.push_back(Announce(Some(survey.own().stage.clone())));
-                        self.wait(autopilot::Wait::TwoClusters);
-                    }
                     None => self.use_files(survey),
                 };
             }
+            Standing::Disputed(peer) | Standing::Removed(peer) if self.member.is_removed => {
+                (REMOVED, QuarantineReason::Removed, peer)
+            }
             Standing::Disputed(witness) => return self.await_proof(survey, witness.clone()),
             Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
-            Standing::Removed(leader) if self.member.is_removed => {
-                (REMOVED, QuarantineReason::Removed, leader)
-            }
             Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
             Standing::Replaced(leader) => (REPLACED, QuarantineReason::Replaced, leader),
         };
@@ -313,13 +314,22 @@ impl StartMachine {
     }
 
     fn await_proof(&mut self, survey: &Survey, witness: String) {
-        (self.witness, self.has_consent) = (Some(witness.clone()), false);
+        self.witness = Some(witness.clone());
+        self.wait_with_files(survey, autopilot::Wait::Proof(witness));
+    }
+
+    fn wait_with_files(&mut self, survey: &Survey, reason: impl ToString) {
+        self.has_consent = false;
         self.plan.push_back(Announce(Some(survey.own().stage.clone())));
-        self.wait(autopilot::Wait::Proof(witness));
+        self.wait(reason);
     }
 
     fn use_files(&mut self, survey: &Survey) {
-        if self.member.is_corrupt && self.may_repair() {
+        if has_rival(survey, self.member.is_sole_voter) {
+            self.wait_with_files(survey, autopilot::Wait::TwoClusters);
+        } else if is_misplaced(survey) {
+            self.wait_with_files(survey, autopilot::Wait::Misplaced);
+        } else if self.member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else if !self.has_consent {
             self.run();
@@ -407,7 +417,11 @@ impl StartMachine {
 
     fn seek_admission(&mut self, survey: &Survey, has_listened: bool) {
         let vacancy = self.vacancy();
-        let admission = admission(vacancy.id, survey, self.flags.may_bootstrap_alone);
+        self.note_holders(survey);
+        let mut admission = admission(vacancy.id, survey, self.flags.may_bootstrap_alone);
+        if let (Admission::Found(_), Some(holder)) = (&admission, self.holders.first()) {
+            admission = Admission::Wait(autopilot::Wait::Survivor(holder.clone()));
+        }
         if matches!(admission, Admission::Wait(_) | Admission::DrawId) {
             self.backoff = Backoff::default();
         } else if let Some(reason) = self.backoff.skip() {
@@ -429,6 +443,16 @@ impl StartMachine {
                 self.fill(StateSource::Join { id: vacancy.id, cluster, peer, url });
             }
             Admission::Repair { id, cluster } => self.fill(StateSource::Repair { id, cluster }),
+        }
+    }
+
+    /// A bootstrap needs no answer of undeclared members, but one with the data may only be restarting.
+    fn note_holders(&mut self, survey: &Survey) {
+        for (url, report) in &survey.reports {
+            match report.stage {
+                MemberStage::Empty { .. } => self.holders.remove(url),
+                _ => self.holders.insert(url.clone()),
+            };
         }
     }
 
@@ -511,21 +535,4 @@ fn record_vacancy(vacancy: Vacancy, has_void_files: bool) -> StartAction {
 
 fn record_recovery(has_void_files: bool) -> StartAction {
     Record(StartStage::Recovering { has_void_files })
-}
-
-/// Whether another cluster, which this member's has not replaced, lists a member in its place.
-fn has_rival(survey: &Survey) -> bool {
-    let Some(own) = survey.own().running().map(|it| &it.cluster) else { return false };
-    survey.running().map(|(_, it)| &it.cluster).any(|other| {
-        other.id != own.id
-            && !own.removed.contains(&NodeId(other.id))
-            && other.members.values().any(|it| it.peer_urls.contains(&survey.me))
-    })
-}
-
-/// A member of the same cluster that has applied entries beyond this one's log.
-fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
-    let own = survey.own().running()?;
-    let mut peers = survey.running().filter(|(_, it)| it.cluster.id == own.cluster.id);
-    peers.find(|(_, it)| it.applied > own.last.1).map(|(url, _)| url)
 }

@@ -5,7 +5,8 @@ use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::boot::record;
 use keel_core::autopilot::{
-    CopyLabel, QuarantineReason, Removal, Standing, Step, Survey, best_survivor, wait_for_leader,
+    CopyLabel, QuarantineReason, Removal, Standing, Step, Survey, best_survivor, must_yield,
+    wait_for_leader,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_declaration;
@@ -106,7 +107,10 @@ impl<H: Host> Pilot<H> {
         let standing = self.recovery.judge(&survey);
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
         let peer = match standing {
-            Standing::Confirmed | Standing::Undisputed => return Some(survey),
+            Standing::Confirmed | Standing::Undisputed => match must_yield(&survey) {
+                Some(peer) => peer,
+                None => return Some(survey),
+            },
             Standing::Disputed(peer)
             | Standing::Removed(peer)
             | Standing::Replaced(peer)

@@ -19,12 +19,18 @@ impl<H: Host> Pilot<H> {
     /// Reports the member that the files hold.
     pub(in crate::member) fn announce_member(&self, (cluster, id): (u64, NodeId), boot: &Boot) {
         let state = boot.checkpoint.as_ref();
-        let cluster =
-            Cluster { id: cluster, ..state.map(|it| it.cluster.clone()).unwrap_or_default() };
+        let cluster = Cluster { id: cluster, ..boot.committed_cluster() };
         self.follow_state(&cluster, state.and_then(|it| it.auth.declaration()));
         self.exchange.copies.note_revisions(state.map(|it| it.store.revision()));
-        let last = boot.last_entry();
-        self.announce(MemberStage::Running(Running { id, cluster, last, ..Running::default() }));
+        // Among members without a leader, the highest applied index marks the newest membership.
+        let (last, applied) = (boot.last_entry(), boot.hard.commit);
+        self.announce(MemberStage::Running(Running {
+            id,
+            cluster,
+            applied,
+            last,
+            ..Running::default()
+        }));
     }
 
     /// Reports the rollback mode of the member that the files hold.
