@@ -164,6 +164,11 @@ impl DiskBudget {
         short.map_or(Ok(()), |(needed, free)| Err(Shortfall { needed, free }))
     }
 
+    /// The budget after the removal of files.
+    pub(crate) fn freeing(self, removed: Demand) -> DiskBudget {
+        DiskBudget { free: self.free.freeing(removed), ..self }
+    }
+
     pub(crate) fn fits(&self, priority: SpacePriority, demand: Demand) -> bool {
         self.admit(priority, demand).is_ok()
     }

@@ -153,7 +153,11 @@ impl Trial {
         assert!(!self.member().has_ended().expect("it is a child"), "it has exited by itself");
         let begun = Instant::now();
         self.member().stop().expect("it stops");
-        let suspensions = self.member().last_words().matches("suspended rollback").count();
+        let log = self.member().last_words();
+        for warning in ["database is stale", "rollback is suspended"] {
+            assert!(!log.contains(warning), "{log}");
+        }
+        let suspensions = log.matches("suspended rollback").count();
         eprintln!("stop: {:.1?}, after {suspensions} suspensions of rollback", begun.elapsed());
     }
 

@@ -7,6 +7,7 @@ use keel_testing::disks::small_disk;
 use keel_testing::server::http_get;
 use keel_testing::{block_on, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::path::Path;
 use std::{fs, io};
 
@@ -80,6 +81,29 @@ fn a_growing_store_suspends_rollback_then_refuses_puts_and_a_compaction_ends_bot
         let revision = put(&server).await;
         server.stop().expect("it stops");
         assert_copy_has(&server, &disk.path_from_outside(), &format!("\"revision\":{revision},"));
+    });
+}
+
+#[test]
+fn a_stop_without_room_for_a_second_database_replaces_the_first() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let Some(disk) = small_disk(&dir.path().join("data"), 512 << 20) else { return };
+    block_on(async {
+        let mut server = in_rollback(dir.path(), runtimes()[0], disk.enter()).await;
+        let (data, large) =
+            (disk.path_from_outside(), put_request("large", &"v".repeat(1_000_000)));
+        for _ in 0..64 {
+            retry::<pb::PutResponse>(&server.addr, PUT, &large).await;
+        }
+        server.stop().expect("it stops");
+        server.revive().await.expect("it starts");
+        let revision = put(&server).await;
+        let other = fs::File::create(data.join("other")).expect("there is room");
+        let about = statvfs(&data).expect("it is mounted");
+        let excess = about.f_bavail * about.f_frsize - (48 << 20);
+        fallocate(other, FallocateFlags::empty(), 0, excess).expect("it fits");
+        server.stop().expect("it stops");
+        assert_copy_has(&server, &data, &format!("\"revision\":{revision},"));
     });
 }
 

@@ -98,8 +98,9 @@ pub struct Rollback {
     bulk_flight: Option<JobKind>,
     events: VecDeque<RollbackEvent>,
     cost: RenewalCost,
-    /// The expected length of the next database.
+    /// The expected length of the next database, and the length of the last.
     next_bytes: u64,
+    database_bytes: u64,
     /// The members and versions of the database in place.
     stored_cluster: Arc<Cluster>,
     /// Since when the database in place lacks an applied entry, and since when the one under way does.
@@ -121,9 +122,9 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    /// Continues durable files.
+    /// Continues durable files, whose database has this length.
     #[must_use]
-    pub fn active(options: &FileOptions, end: EtcdFilesEnd) -> Rollback {
+    pub fn active(options: &FileOptions, end: EtcdFilesEnd, database_bytes: u64) -> Rollback {
         Rollback {
             options: options.clone(),
             phase: Active,
@@ -138,6 +139,7 @@ impl Rollback {
             events: VecDeque::new(),
             cost: RenewalCost::UNKNOWN,
             next_bytes: 0,
+            database_bytes,
             stale_since: None,
             next_stale_since: None,
             is_postponed: false,
@@ -155,7 +157,11 @@ impl Rollback {
     #[must_use]
     pub fn suspended(options: &FileOptions) -> Rollback {
         let events = [RollbackEvent::Suspended(None)].into();
-        Rollback { phase: Suspended, events, ..Rollback::active(options, EtcdFilesEnd::default()) }
+        Rollback {
+            phase: Suspended,
+            events,
+            ..Rollback::active(options, EtcdFilesEnd::default(), 0)
+        }
     }
 
     /// What a budget allows etcd's files.
@@ -366,9 +372,15 @@ impl Rollback {
             return;
         }
         if let Some(attempts) = &mut self.finishing {
-            // Without room the stale files stay: after a kill, etcd could not start on unfinished ones.
+            // Backup scripts copy a stale database without notice. So the old files make room, if that is enough.
+            let old =
+                Demand::state(self.database_bytes).and(Demand::log(self.planner.end.log_bytes));
+            let new = Demand::state(self.next_bytes).and(budget.margin());
+            let fits_alone = budget.freeing(old).fits(SpacePriority::Rollback, new);
             if core::mem::take(&mut attempts.beside_old) {
                 self.planner.write_database(node.checkpoint());
+            } else if attempts.alone && fits_alone && node.unapplied_log().is_some() {
+                self.suspend();
             }
             return;
         }
@@ -468,7 +480,7 @@ impl Rollback {
         {
             self.cost.learn(record_bytes, bytes);
             if let JobOutcome::Wrote(_) = outcome {
-                self.cost.took = now.since(begun);
+                (self.cost.took, self.database_bytes) = (now.since(begun), bytes);
             }
         }
         match outcome {

@@ -50,7 +50,8 @@ impl FoundWayBack {
         let rollback = match end.zip(marker) {
             Some(((end, ..), marker)) => {
                 store_version(&writer, marker)?;
-                Rollback::active(&config.files, end)
+                let database_bytes = writer.files.read(EtcdFile::Database)?.len() as u64;
+                Rollback::active(&config.files, end, database_bytes)
             }
             None => open(&writer, &config.files, boot, free_space)?,
         };
@@ -113,8 +114,8 @@ fn open(
     };
     let (ops, end) = opening(state, boot.hard, &boot.entries);
     let limits = Rollback::limits(options, &DiskBudget::new(options, free_space()));
-    if let JobOutcome::Wrote(_) = writer.run(RollbackJob::Open(ops, limits))? {
-        return Ok(Rollback::active(options, end));
+    if let JobOutcome::Wrote(database_bytes) = writer.run(RollbackJob::Open(ops, limits))? {
+        return Ok(Rollback::active(options, end, database_bytes));
     }
     clear(&*writer.files)?;
     Ok(Rollback::suspended(options))
