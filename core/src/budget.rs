@@ -9,9 +9,10 @@
 //! clients. Changes take half of the budget, in the checkpoint that is being written and behind it, and the log
 //! takes the other half.
 
+use crate::command::Event;
 use crate::limits::{
     CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES, FOLLOW_UP_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
-    REQUEST_BYTES_MAX,
+    REQUEST_BYTES_MAX, WATCH_STEP_MAX,
 };
 
 /// What the machine of a member has at its start. The default has no limit.
@@ -25,15 +26,17 @@ pub struct Resources {
     pub is_disk_full: bool,
     /// See [`monitored`](Resources::monitored).
     pub is_monitored: bool,
+    /// See [`spilling`](Resources::spilling).
+    pub can_spill: bool,
 }
 
-crate::code::code!(struct Resources { memory_bytes, is_disk_full, is_monitored });
+crate::code::code!(struct Resources { memory_bytes, is_disk_full, is_monitored, can_spill });
 
 impl Resources {
     /// The resources of a member with this budget of memory.
     #[must_use]
     pub fn new(memory_bytes: usize, is_disk_full: bool) -> Resources {
-        Resources { memory_bytes, is_disk_full, is_monitored: false }
+        Resources { memory_bytes, is_disk_full, is_monitored: false, can_spill: false }
     }
 
     /// The same for a member that monitors its [health](crate::Node::health). Its driver must keep the node's
@@ -41,6 +44,22 @@ impl Resources {
     #[must_use]
     pub fn monitored(self) -> Resources {
         Resources { is_monitored: true, ..self }
+    }
+
+    /// The same for a member that keeps even one huge write, or a long uncommitted log, within its budget. Its
+    /// driver must answer [`Output::Spill`](crate::Output::Spill), and take batches that
+    /// [omit events](crate::Batch::omits_events).
+    #[must_use]
+    pub fn spilling(self) -> Resources {
+        Resources { can_spill: true, ..self }
+    }
+
+    /// The events that a large write may hold. A hub would read more than a step's from the history anyway.
+    pub(crate) fn events_max(self) -> usize {
+        match self.can_spill {
+            true => WATCH_STEP_MAX.min(self.checkpoint_bytes() / size_of::<Event>()),
+            false => usize::MAX,
+        }
     }
 
     /// The bytes of changes after which a checkpoint is due.

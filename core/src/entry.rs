@@ -1,7 +1,7 @@
 //! The entries of the raft log.
 
 use crate::auth::Identity;
-use crate::command::Command;
+use crate::command::{Command, Op, Txn};
 use crate::types::{Index, Term, Ticket};
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -52,6 +52,20 @@ impl Payload {
             Payload::Command(proposal) => &proposal.bytes,
             Payload::Change { bytes, .. } => bytes,
         }
+    }
+
+    /// The memory of a long transaction's operations, which may be ten times their encoded size. Short ones
+    /// count as nothing, like other commands: the number of entries bounds those.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        const SHORT_BYTES: usize = 16 * size_of::<Op>();
+        fn of_txn(txn: &Txn) -> usize {
+            let of_op =
+                |op: &Op| size_of::<Op>() + if let Op::Txn(inner) = op { of_txn(inner) } else { 0 };
+            let ops: usize = txn.success.iter().chain(&txn.failure).map(of_op).sum();
+            ops + size_of_val(txn.compares.as_slice())
+        }
+        let Some(Command::Txn(txn)) = self.command() else { return 0 };
+        of_txn(txn).saturating_sub(SHORT_BYTES)
     }
 
     /// The type that the entry is encoded with.

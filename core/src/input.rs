@@ -166,6 +166,8 @@ pub enum Input {
         /// Whether dead versions take much of it.
         defragments: bool,
     },
+    /// The answer to [`Output::Spill`](crate::Output::Spill): the copy, or an empty batch if there is none.
+    Spilled(Box<crate::SpillBatch>),
 }
 
 crate::code::code!(enum Input {
@@ -195,6 +197,7 @@ crate::code::code!(enum Input {
     22 DiskFreed,
     23 DiskFull,
     24 ReclaimDisk { defragments },
+    25 Spilled(copy),
 });
 
 /// Requests to the node itself.

@@ -53,6 +53,7 @@ pub mod planner;
 pub mod raft;
 pub mod recording;
 pub mod rng;
+mod spill;
 #[doc(hidden)]
 pub mod startup;
 pub mod state;
@@ -73,6 +74,7 @@ pub use node::{Boot, Config, Node, Status};
 pub use note::Note;
 pub use output::{Batch, Output};
 pub use planner::{Plan, Planner};
+pub use spill::SpillBatch;
 pub use types::{Index, Instant, LeaseId, Mark, NodeId, Revision, Term, Ticket};
 pub use view::View;
 

@@ -298,6 +298,9 @@ mutants! {
     CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",
     ScrubIgnoresDamage: "The scrub does not report a damaged state file.",
 
+    // Large writes.
+    OmittedEventsLost: "Watches do not read the events that a batch omits.",
+
     // Restores.
     RestoresAnyDeployment: "Empty members take any cluster of a shared archive for their own.",
     RestoresSourceAgain: "A named source is restored again, although the own archive is newer.",

@@ -4,11 +4,14 @@ use crate::auth::Token;
 use crate::command::{Event, Refusal, Reply};
 use crate::entry::Write;
 use crate::members::Cluster;
+use crate::mvcc::OmittedEvents;
 use crate::note::Note;
 use crate::raft::Message;
+use crate::spill::SpillBatch;
 use crate::state::Checkpoint;
 use crate::types::{Mark, NodeId, Ticket};
 use crate::view::View;
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -67,6 +70,9 @@ pub enum Output {
     Leave,
     /// An event to log or count. It may be dropped.
     Note(Note),
+    /// Copy data to a temporary file, then report [`Input::Spilled`](crate::Input::Spilled), even after a
+    /// failure. Only a [spilling](crate::Resources::spilling) member asks for this.
+    Spill(Box<SpillBatch>),
 }
 
 /// The changes of one or more committed entries, and the state after them.
@@ -76,6 +82,19 @@ pub struct Batch {
     pub view: View,
     /// The store's main revision before the changes. The previous batch ended there.
     pub before: i64,
-    /// The changes of the key space, in revision order.
+    /// The changes of the key space, in revision order, except those that it [omits](Batch::omits_events).
     pub events: Vec<Event>,
+}
+
+impl Batch {
+    /// Whether the events of a very large revision are only in the view's history. That happens only on a
+    /// [spilling](crate::Resources::spilling) member.
+    #[must_use]
+    pub fn omits_events(&self) -> bool {
+        self.omitted().is_some()
+    }
+
+    pub(crate) fn omitted(&self) -> Option<&OmittedEvents> {
+        self.view.kv.omitted_after(self.before)
+    }
 }

@@ -212,7 +212,7 @@ fn a_watch_on_a_follower_receives_everything_across_a_change_of_leaders() {
     });
 }
 
-async fn next_response(conn: &mut Conn) -> pb::WatchResponse {
+pub(crate) async fn next_response(conn: &mut Conn) -> pb::WatchResponse {
     let next = tokio::time::timeout(TIMEOUT, conn.next()).await.expect("an answer in time");
     match next.expect("the member lives") {
         ConnectionEvent::Message(_, message) => {

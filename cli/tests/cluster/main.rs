@@ -10,6 +10,7 @@ mod desired;
 mod discovery;
 mod handover;
 mod health;
+mod large_deletion;
 mod leases;
 mod life;
 mod membership;

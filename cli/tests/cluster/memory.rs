@@ -9,7 +9,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 const BUDGET: u64 = 16 << 20;
-const FLAGS: [&str; 1] = ["--client-memory-bytes=16777216"];
+pub(crate) const FLAGS: [&str; 1] = ["--client-memory-bytes=16777216"];
 
 /// Clients get the budget, and so do entries and changes. The allocator keeps some of what they free.
 const GROWTH_MAX: u64 = 4 * BUDGET;
@@ -19,7 +19,10 @@ fn put(key: String, bytes: usize) -> pb::PutRequest {
 }
 
 /// Runs writers, and checks the heaps meanwhile.
-async fn assert_within_budget(cluster: &Cluster, writers: impl Iterator<Item = impl Future>) {
+pub(crate) async fn assert_within_budget(
+    cluster: &Cluster,
+    writers: impl Iterator<Item = impl Future>,
+) {
     let heap = |member: &Server| member.usage().expect("it lives").anonymous;
     let before: Vec<u64> = cluster.members.iter().map(heap).collect();
     let check = async {

@@ -29,6 +29,7 @@ mod snapshot;
 mod spans;
 mod takeover;
 mod tls;
+mod uncommitted;
 mod users;
 mod way_back;
 mod workload;

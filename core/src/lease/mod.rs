@@ -9,7 +9,7 @@ mod timers;
 
 use crate::command::{Event, LeaseLife, Refusal};
 use crate::limits::LEASE_TTL_MAX;
-use crate::mvcc::record;
+use crate::mvcc::{LeasedKeys, record};
 use crate::state::LeaseRecord;
 use crate::types::{Instant, LeaseId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -95,15 +95,19 @@ impl Lessor {
         leases: &[LeaseRecord],
         attached: impl Iterator<Item = (LeaseId, Bytes)>,
     ) {
+        self.restore_with(leases, attached.collect());
+    }
+
+    /// The same without a second copy of the keys.
+    pub(crate) fn restore_with(&mut self, leases: &[LeaseRecord], mut attached: LeasedKeys) {
         self.clock = None;
-        self.leases =
-            leases.iter().map(|record| (record.lease, self.restore_lease(record))).collect();
-        for (id, key) in attached {
-            if !mutant!(RestoreForgetsKeys)
-                && let Some(lease) = self.leases.get_mut(&id)
-            {
-                lease.keys.insert(Bytes::copy_from_slice(&key));
+        self.leases.clear();
+        for record in leases {
+            let mut lease = self.restore_lease(record);
+            if !mutant!(RestoreForgetsKeys) {
+                lease.keys = attached.take(record.lease);
             }
+            self.leases.insert(record.lease, lease);
         }
     }
 

@@ -14,6 +14,7 @@ use super::checksum::PrefixChecksum;
 use super::record::{self, Fields};
 use crate::types::Revision;
 use crate::varint;
+use alloc::borrow::Cow;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -170,7 +171,11 @@ pub(super) enum ChunkBody {
 pub(super) struct ChunkRecords {
     pub(super) base: i64,
     pub(super) present: u64,
-    pub(super) body: ChunkBody,
+    body: ChunkBody,
+    /// The positions that the body has records for. A thinned chunk has more than are present.
+    in_body: u64,
+    /// Whether the body is a part of a file, so that a smaller copy would take memory instead of freeing it.
+    is_mapped: bool,
     /// The CRC-32 of the encoded chunk when it was made; `None` while it is being restored.
     pub(super) crc: Option<u32>,
 }
@@ -178,12 +183,28 @@ pub(super) struct ChunkRecords {
 impl ChunkRecords {
     /// A chunk of records that are known to be intact.
     pub(super) fn new(base: i64, present: u64, body: ChunkBody) -> ChunkRecords {
-        let chunk = ChunkRecords { base, present, body, crc: None };
+        let chunk =
+            ChunkRecords { base, present, body, in_body: present, is_mapped: false, crc: None };
         ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
     }
 
+    /// Replaces the body by the encoded chunk in a file.
+    pub(super) fn map_to(&mut self, bytes: Bytes) {
+        (self.body, self.in_body, self.is_mapped) = (ChunkBody::Packed(bytes), self.present, true);
+    }
+
+    /// A body with just the present records.
+    fn exact_body(&self) -> Cow<'_, ChunkBody> {
+        if self.in_body == self.present {
+            return Cow::Borrowed(&self.body);
+        }
+        // A record that damage has made unreadable shows in the checksum.
+        let records = set_bits(self.present).map(|slot| self.share(slot).unwrap_or_default());
+        Cow::Owned(ChunkBody::Unpacked(Arc::new(records.collect()), PrefixChecksum::default()))
+    }
+
     pub(super) fn compute_crc(&self) -> u32 {
-        match &self.body {
+        match &*self.exact_body() {
             ChunkBody::Packed(bytes) => crc32fast::hash(bytes),
             ChunkBody::Unpacked(records, checksum) => {
                 let mut front = Vec::new();
@@ -207,7 +228,7 @@ impl ChunkRecords {
         match &self.body {
             ChunkBody::Unpacked(records, _) => records.get(at).map(AsRef::as_ref),
             ChunkBody::Packed(bytes) => {
-                let (from, to) = bounds(bytes, self.present, at)?;
+                let (from, to) = bounds(bytes, self.in_body, at)?;
                 bytes.get(from..to)
             }
         }
@@ -219,7 +240,7 @@ impl ChunkRecords {
         match &self.body {
             ChunkBody::Unpacked(records, _) => records.get(at).cloned(),
             ChunkBody::Packed(bytes) => {
-                let (from, to) = bounds(bytes, self.present, at)?;
+                let (from, to) = bounds(bytes, self.in_body, at)?;
                 (from <= to && to <= bytes.len()).then(|| bytes.slice(from..to))
             }
         }
@@ -227,18 +248,20 @@ impl ChunkRecords {
 
     /// The bytes before the records of a packed chunk.
     pub(super) fn front(&self) -> Option<&[u8]> {
-        self.packed_bytes()?.get(..HEADER + 4 * self.present.count_ones() as usize)
+        self.packed_bytes()?.get(..HEADER + 4 * self.in_body.count_ones() as usize)
     }
 
     fn nth(&self, slot: u32) -> Option<usize> {
         let bit = 1_u64 << slot;
-        (self.present & bit != 0).then(|| (self.present & (bit - 1)).count_ones() as usize)
+        (self.present & bit != 0).then(|| (self.in_body & (bit - 1)).count_ones() as usize)
     }
 
     /// The size of the records in bytes.
     pub(super) fn weight(&self) -> usize {
-        match &self.body {
-            ChunkBody::Packed(bytes) => bytes.len(),
+        match &*self.exact_body() {
+            ChunkBody::Packed(bytes) => {
+                bytes.len() - HEADER - 4 * self.present.count_ones() as usize
+            }
             ChunkBody::Unpacked(records, _) => records.iter().map(Bytes::len).sum(),
         }
     }
@@ -252,8 +275,11 @@ impl ChunkRecords {
         dead > 0 && dead * parts >= dead + bytes(self.present & live)
     }
 
-    /// A copy of the chunk with only the records in `live`.
+    /// The chunk with only the records in `live`. If it is in the heap, a copy releases the others.
     pub(super) fn copy_live(&self, live: u64) -> ChunkRecords {
+        if self.is_mapped {
+            return self.thinned(live);
+        }
         let (present, kept) = self.select_live(live);
         let body = pack(self.base, present, kept, PrefixChecksum::default());
         ChunkRecords::new(self.base, present, body)
@@ -263,9 +289,19 @@ impl ChunkRecords {
     /// the old memory, which is therefore not released.
     pub(super) fn share_live(&self, live: u64) -> ChunkRecords {
         let taken = u64::from(mutant!(DefragmentationTakesLiving)) << live.trailing_zeros();
+        if self.packed_bytes().is_some() {
+            return self.thinned(live & !taken);
+        }
         let (present, kept) = self.select_live(live & !taken);
         let body = ChunkBody::Unpacked(Arc::new(kept), PrefixChecksum::default());
         ChunkRecords::new(self.base, present, body)
+    }
+
+    /// Hides the dead records of a packed body. That takes no memory, however many chunks a compaction or a
+    /// defragmentation rewrites before the next checkpoint.
+    fn thinned(&self, live: u64) -> ChunkRecords {
+        let chunk = ChunkRecords { present: self.present & live, ..self.clone() };
+        ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
     }
 
     fn select_live(&self, live: u64) -> (u64, Vec<Bytes>) {
@@ -275,7 +311,7 @@ impl ChunkRecords {
 
     /// The chunk encoded as in a file.
     pub(super) fn to_bytes(&self) -> Bytes {
-        match &self.body {
+        match &*self.exact_body() {
             ChunkBody::Packed(bytes) => bytes.clone(),
             ChunkBody::Unpacked(records, _) => packed(self.base, self.present, records),
         }
@@ -284,7 +320,7 @@ impl ChunkRecords {
     /// The same bytes as the chunk with this number; large records are shared.
     pub(super) fn scattered(&self, number: u64) -> ScatteredChunk {
         let (version, crc) = (self.present, self.expected_crc());
-        match &self.body {
+        match &*self.exact_body() {
             ChunkBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
                 let mut front = Vec::new();
                 append_front(self.base, self.present, records, &mut front);
@@ -304,7 +340,9 @@ impl ChunkRecords {
     pub(super) fn from_front(bytes: Bytes) -> Option<ChunkRecords> {
         let base = i64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
         let present = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
-        let chunk = ChunkRecords { base, present, body: ChunkBody::Packed(bytes), crc: None };
+        let body = ChunkBody::Packed(bytes);
+        let chunk =
+            ChunkRecords { base, present, body, in_body: present, is_mapped: true, crc: None };
         set_bits(present).all(|slot| chunk.get(slot).is_some()).then_some(chunk)
     }
 

@@ -5,6 +5,7 @@ use super::record;
 use super::view::KvView;
 use crate::command::Event;
 use crate::types::{LeaseId, Revision};
+use alloc::borrow::ToOwned;
 use alloc::vec::Vec;
 
 /// The event for a version.
@@ -29,6 +30,31 @@ pub(super) fn event(history: &History, found: &VersionRef<'_>) -> Event {
 /// The events for all changes from a position on.
 pub(super) fn events_from(history: &History, from: u64) -> Vec<Event> {
     history.scan(from).map(|found| event(history, &found)).collect()
+}
+
+/// Stands for events that are too many for the memory. Watches read them from the history.
+#[derive(Debug)]
+pub(crate) struct OmittedEvents {
+    /// The last of their revisions.
+    pub(crate) revision: i64,
+    /// The bounds of their keys. These are copies, which keep no file mapped.
+    pub(crate) lowest: Vec<u8>,
+    pub(crate) highest: Vec<u8>,
+}
+
+impl OmittedEvents {
+    pub(crate) fn of(event: &Event) -> OmittedEvents {
+        let (lowest, highest) = (event.key.to_vec(), event.key.to_vec());
+        OmittedEvents { revision: event.revision.main, lowest, highest }
+    }
+
+    pub(crate) fn include(&mut self, key: &[u8]) {
+        if key < self.lowest.as_slice() {
+            key.clone_into(&mut self.lowest);
+        } else if key > self.highest.as_slice() {
+            key.clone_into(&mut self.highest);
+        }
+    }
 }
 
 /// A change in the history, of which nothing is copied until its event is wanted.
@@ -56,6 +82,11 @@ impl<'a> ChangeRef<'a> {
 }
 
 impl KvView {
+    /// What the batch with this view lacks, given the revision before it.
+    pub(crate) fn omitted_after(&self, revision: i64) -> Option<&OmittedEvents> {
+        self.state().omitted.as_deref().filter(|omitted| omitted.revision > revision)
+    }
+
     /// The changes from a revision on, which must not be compacted.
     pub(crate) fn changes(&self, from: Revision) -> impl Iterator<Item = ChangeRef<'_>> {
         assert!(from.main >= self.compacted(), "compacted changes are not asked for");

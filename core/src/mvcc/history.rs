@@ -16,8 +16,8 @@ mod recording;
 
 use super::checksum::PrefixChecksum;
 use super::chunk::{
-    CHUNK_POSITIONS, Chunk, ChunkBody, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk,
-    append_packed, front_of, pack, set_bits, step_back,
+    CHUNK_POSITIONS, Chunk, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk, append_packed,
+    front_of, pack, set_bits, step_back,
 };
 use super::meter::VisitMeter;
 use super::read_ahead::ReadAhead;
@@ -339,7 +339,7 @@ impl History {
         else {
             return;
         };
-        let before = chunk_record_bytes(records) as u64;
+        let before = records.weight() as u64;
         if live == 0 {
             self.total_bytes -= before;
             self.chunks.remove(chunk);
@@ -352,7 +352,7 @@ impl History {
             return;
         }
         *records = keep(records, live);
-        self.total_bytes = self.total_bytes - before + chunk_record_bytes(records) as u64;
+        self.total_bytes = self.total_bytes - before + records.weight() as u64;
     }
 
     /// The newest version with a revision up to `main`, among the one at `at` and the key's earlier
@@ -471,6 +471,13 @@ impl History {
         })
     }
 
+    /// The same without those that are too large to be copied in a step.
+    pub(super) fn small_chunks_from(&self, first: u64) -> impl Iterator<Item = Chunk> {
+        let small =
+            self.chunks.iter_from(first).filter(|(_, it)| it.weight() as u64 <= STEP_REWRITE_BYTES);
+        small.filter_map(|(number, _)| self.chunks_from(number).next())
+    }
+
     /// The first of [`History::chunks_from`], without a copy of large values.
     pub(super) fn first_chunk_from(&self, first: u64) -> Option<ScatteredChunk> {
         self.chunks.first_from(first).map(|(number, records)| records.scattered(number))
@@ -511,13 +518,22 @@ impl History {
     }
 
     /// Marks the records as dead that [`History::dead`] listed.
-    pub(super) fn restore_dead(&mut self, dead: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn restore_dead(
+        &mut self,
+        dead: &[u8],
+        read_ahead: Option<ReadAhead>,
+    ) -> Result<(), &'static str> {
         let (numbers, rest) = dead.as_chunks::<8>();
         let (pairs, odd) = numbers.as_chunks::<2>();
         if !rest.is_empty() || !odd.is_empty() {
             return Err("the list of what died in the history is damaged");
         }
-        for [number, live] in pairs {
+        for (nth, [number, live]) in pairs.iter().enumerate() {
+            if let Some(read_ahead) = read_ahead.filter(|_| nth.is_multiple_of(STEP_KEYS)) {
+                let next =
+                    pairs[nth..].iter().take(STEP_KEYS).map(|[it, _]| u64::from_le_bytes(*it));
+                read_ahead(&mut next.filter_map(|number| self.chunks.get(number)?.front()));
+            }
             let (number, live) = (u64::from_le_bytes(*number), u64::from_le_bytes(*live));
             if number > self.sealed {
                 return Err("the list of what died names a chunk that is not there");
@@ -536,7 +552,7 @@ impl History {
             return false;
         }
         let segment = self.chunks.get_mut(chunk.number).expect("the chunk was found above");
-        segment.body = ChunkBody::Packed(chunk.bytes.clone());
+        segment.map_to(chunk.bytes.clone());
         true
     }
 
@@ -593,7 +609,7 @@ impl History {
     }
 
     fn count(&mut self, segment: &ChunkRecords) {
-        let weight = chunk_record_bytes(segment) as u64;
+        let weight = segment.weight() as u64;
         self.live_bytes += weight;
         self.total_bytes += weight;
         self.live_records += u64::from(segment.present.count_ones());
@@ -615,14 +631,6 @@ impl<'a> Iterator for Scan<'a> {
             history.get(self.from).or_else(|| history.get(history.next_live(self.from)?))?;
         self.from = found.position + 1;
         Some(found)
-    }
-}
-
-/// The size of a chunk's records alone, whether packed or not.
-fn chunk_record_bytes(segment: &ChunkRecords) -> usize {
-    match &segment.body {
-        ChunkBody::Unpacked(..) => segment.weight(),
-        ChunkBody::Packed(bytes) => bytes.len() - 16 - 4 * segment.present.count_ones() as usize,
     }
 }
 

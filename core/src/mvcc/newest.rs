@@ -1,18 +1,11 @@
-//! The newest version of each key in a history, in key order, from which the index is built.
+//! Sorts versions by their keys, for an index to be built from.
 //!
-//! The history may be larger than the memory, so it is read once and in order, and the keys are copied.
-//! They are sorted by 24 bytes at a time: held as numbers, these decide most comparisons without a cache
+//! Keys are sorted by 24 bytes at a time: held as numbers, these decide most comparisons without a cache
 //! miss. Keys with equal bytes are then sorted by the following ones.
 
-use super::history::History;
 use super::leaf::{Slot, common_prefix_len, head};
-use super::read_ahead::ReadAhead;
-use super::record;
-use super::sparse::Positions;
-use crate::types::{LeaseId, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::ops::Range;
 
 /// The number of bytes that are compared at a time.
@@ -33,93 +26,7 @@ impl<'a> NewestVersion<'a> {
     }
 }
 
-/// What a store needs to know of a restored history.
-#[derive(Debug, Default)]
-pub(super) struct HistorySurvey {
-    /// The keys of the versions that have no later one, one after the other.
-    keys: Vec<u8>,
-    /// The end of each of these keys, and its version.
-    slots: Vec<(usize, Slot)>,
-    /// Those of these versions that have a lease: the lease, and the version's place in `slots`.
-    leased: Vec<(LeaseId, usize)>,
-    /// The versions up to the compacted revision that make others or themselves dead, the newest first.
-    pub(super) untrimmed: Vec<u64>,
-    /// The number and the checksum of each chunk.
-    pub(super) checksums: Vec<(u64, u32)>,
-}
-
-impl HistorySurvey {
-    /// Reads a history. Fails if it is damaged, is not in revision order or goes beyond `revision`.
-    pub(super) fn of(
-        history: &History,
-        revision: i64,
-        compacted: i64,
-        read_ahead: Option<ReadAhead>,
-    ) -> Result<HistorySurvey, &'static str> {
-        let mut survey = HistorySurvey::default();
-        // In reverse order, so that versions with a later one are skipped.
-        let mut followed = Positions::default();
-        let mut later = Revision { main: revision, sub: i64::MAX };
-        survey.checksums = history.check_back(read_ahead, |found| {
-            if found.revision() >= later || found.revision() <= Revision::default() {
-                return Err("the history is out of the order of revisions");
-            }
-            later = found.revision();
-            let prev = found.prev().filter(|prev| history.is_live(*prev));
-            if let Some(prev) = prev {
-                followed.insert(prev);
-            }
-            if found.link.main <= compacted && (prev.is_some() || found.link.tombstone) {
-                survey.untrimmed.push(found.position);
-            }
-            if !followed.contains(found.position) && !found.record.is_empty() {
-                let slot = Slot { position: found.position, tombstone: found.link.tombstone };
-                survey.add(&record::fields(found.record), slot);
-            }
-            Ok(())
-        })?;
-        Ok(survey)
-    }
-
-    fn add(&mut self, fields: &record::Fields<'_>, slot: Slot) {
-        if fields.lease != LeaseId::NONE && !slot.tombstone {
-            self.leased.push((fields.lease, self.slots.len()));
-        }
-        self.keys.extend_from_slice(fields.key);
-        self.slots.push((self.keys.len(), slot));
-    }
-
-    fn version(&self, nth: usize) -> NewestVersion<'_> {
-        let start = nth.checked_sub(1).map_or(0, |before| self.slots[before].0);
-        let (end, slot) = self.slots[nth];
-        NewestVersion::new(&self.keys[start..end], slot)
-    }
-
-    /// The newest version of each key, in key order.
-    pub(super) fn newest(&self) -> Vec<NewestVersion<'_>> {
-        let mut all = (0..self.slots.len()).map(|nth| self.version(nth)).collect::<Vec<_>>();
-        let repeated = sort(&mut all);
-        keep_newest(&mut all, repeated);
-        all
-    }
-
-    /// The keys that are attached to leases, given the result of [`newest`](HistorySurvey::newest).
-    pub(super) fn leased(&self, newest: &[NewestVersion<'_>]) -> Vec<(LeaseId, Bytes)> {
-        let is_newest = |version: &NewestVersion<'_>| {
-            newest.len() == self.slots.len()
-                || newest
-                    .binary_search_by_key(&version.key, |it| it.key)
-                    .is_ok_and(|at| newest[at].slot == version.slot)
-        };
-        let all = self.leased.iter().map(|(lease, nth)| (*lease, self.version(*nth)));
-        all.filter(|(_, version)| is_newest(version))
-            .map(|(lease, version)| (lease, Bytes::copy_from_slice(version.key)))
-            .collect()
-    }
-}
-
-/// Keeps only the newest version of each key, in a sorted list. A key may occur more than once if a
-/// version between two others is dead and its links are lost.
+/// Keeps only the newest version of each key, in a sorted list.
 pub(super) fn keep_newest(all: &mut Vec<NewestVersion<'_>>, mut repeated: Vec<Range<usize>>) {
     if repeated.is_empty() {
         return;

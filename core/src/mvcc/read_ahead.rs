@@ -67,8 +67,19 @@ impl State {
     pub(super) fn announce<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
         let State { tree, history, read_ahead: Some(read_ahead), .. } = self else { return };
         let positions = || keys.clone().flat_map(|key| tree.candidates(key)).take(APPLY_MAX);
-        read_ahead(&mut positions().filter_map(|at| history.front_at(at)));
-        let versions = positions().filter_map(|at| history.bytes_at(at));
+        history.announce_keys(*read_ahead, positions);
+    }
+}
+
+impl History {
+    /// Announces that the keys at these positions are read.
+    pub(super) fn announce_keys<I: Iterator<Item = u64>>(
+        &self,
+        read_ahead: ReadAhead,
+        positions: impl Fn() -> I,
+    ) {
+        read_ahead(&mut positions().filter_map(|at| self.front_at(at)));
+        let versions = positions().filter_map(|at| self.bytes_at(at));
         read_ahead(&mut versions.map(|bytes| &bytes[..bytes.len().min(SEARCHED_BYTES)]));
     }
 }

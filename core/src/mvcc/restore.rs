@@ -2,12 +2,11 @@
 
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
-use super::newest::HistorySurvey;
 use super::read_ahead::ReadAhead;
 use super::state::State;
 use super::store::Store;
-use super::tree::Tree;
-use crate::types::LeaseId;
+use super::survey::{HistorySurvey, LeasedKeys};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -57,7 +56,7 @@ impl Store {
         let revisions = at.revision.max(0).cast_unsigned();
         let mut history = History::restore(revisions, &at.chunks, at.tail, read_ahead)?;
         if !mutant!(DeadLiveAgain) {
-            history.restore_dead(&at.dead)?;
+            history.restore_dead(&at.dead, read_ahead)?;
         }
         let mut store = Store::from_history(history, at.revision, at.compacted);
         store.set_read_ahead(read_ahead);
@@ -89,22 +88,23 @@ impl Store {
         let State { tree, history, revision, read_ahead, .. } = &mut self.state;
         let survey = HistorySurvey::of(history, *revision, compacted, *read_ahead)?;
         history.set_checksums(&survey.checksums);
-        let newest = survey.newest();
-        *tree = Tree::of(&newest);
+        *tree = survey.tree;
         if mutant!(RestoreLosesRevision) {
             *revision = history.scan(0).last().map_or(1, |found| found.link.main.max(1));
         }
         for at in survey.untrimmed.iter().rev() {
             trim(tree, history, *at, compacted);
         }
-        self.restored_leased = Some(survey.leased(&newest));
+        self.restored_leased = Some(Arc::new(survey.leased));
         Ok(())
     }
 
     /// The keys that are attached to leases, with their leases. A store that was just restored knows them
     /// without reading its history again.
-    pub(crate) fn take_leased(&mut self) -> Vec<(LeaseId, Bytes)> {
-        self.restored_leased.take().unwrap_or_else(|| self.view().leased().collect())
+    pub(crate) fn take_leased(&mut self) -> LeasedKeys {
+        self.restored_leased
+            .take()
+            .map_or_else(|| self.view().leased().collect(), Arc::unwrap_or_clone)
     }
 
     /// Removes all versions that compactions up to a revision have made dead.

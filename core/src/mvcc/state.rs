@@ -6,6 +6,7 @@ use super::visit::Moment;
 use crate::command::{Keys, Put, Refusal};
 use crate::limits::LEASE_BYTES;
 use crate::types::LeaseId;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The size that an empty store reports: that of the manifest.
@@ -26,6 +27,8 @@ pub(crate) struct State {
     pub(super) unfinished: Option<super::UnfinishedCompaction>,
     /// The revision before the last [`LargeWrite`](super::LargeWrite).
     pub(super) large_write_from: i64,
+    /// The latest events that a batch has lacked.
+    pub(super) omitted: Option<Arc<super::OmittedEvents>>,
     /// The number of leases, where a node has said so.
     pub(super) leases: u64,
     pub(super) read_ahead: Option<super::ReadAhead>,

@@ -6,12 +6,12 @@ use super::events;
 use super::history::History;
 use super::operations::{OperationCounter, Operations};
 use super::state::{State, Usage};
+use super::survey::LeasedKeys;
 use super::tree::Tree;
 use super::view::KvView;
 use crate::command::Event;
-use crate::types::LeaseId;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
 
 /// The key space.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct Store {
     /// The operations since [`take_operations`](Store::take_operations).
     pub(super) operations: OperationCounter,
     /// The keys with leases in a restored store, until its first change.
-    pub(super) restored_leased: Option<Vec<(LeaseId, Bytes)>>,
+    pub(super) restored_leased: Option<Arc<LeasedKeys>>,
 }
 
 impl Default for Store {
@@ -53,6 +53,7 @@ impl Store {
             hashes,
             unfinished,
             large_write_from: revision,
+            omitted: None,
             leases: 0,
             read_ahead: None,
         };
@@ -127,6 +128,11 @@ impl Store {
         let end = self.state.history.end().saturating_sub(u64::from(mutant!(EventsTwice)));
         let from = core::mem::replace(&mut self.next_event, end);
         events::events_from(&self.state.history, from)
+    }
+
+    /// Notes in the views from now on which events their batch lacks.
+    pub(crate) fn set_omitted(&mut self, omitted: Option<events::OmittedEvents>) {
+        self.state.omitted = omitted.map(Arc::new);
     }
 
     /// The number of operations since the last call.

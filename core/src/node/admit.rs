@@ -100,6 +100,7 @@ impl Node {
             }
             Input::FileDamaged => self.on_file_damaged(),
             Input::StoreDamaged => self.on_store_damaged(),
+            Input::Spilled(copy) => self.on_spilled(*copy),
             Input::Persisted { mark } => self.raft.persisted(self.now, mark),
             Input::Stored { mark, chunks } => self.on_checkpoint_stored(mark, &chunks),
         }

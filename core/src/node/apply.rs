@@ -57,11 +57,13 @@ impl Node {
     }
 
     pub(super) fn may_apply(&self) -> bool {
-        !self.is_heap_full() && !self.raft.is_damaged()
+        !self.is_heap_full() && !self.raft.is_damaged() && !self.awaits_spill()
     }
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {
-        let (entry_bytes, earlier_events) = (entry.payload.bytes().len(), self.events.len());
+        // A start holds all entries since the last checkpoint, and holds them parsed.
+        let entry_bytes = entry.payload.bytes().len().max(entry.payload.parsed_bytes());
+        let earlier_events = self.events.len();
         match entry.payload {
             Payload::Empty if entry.term > self.applied.1 || mutant!(PromotesAgain) => {
                 self.on_term_begun(entry.term)

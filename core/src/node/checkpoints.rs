@@ -163,7 +163,7 @@ impl Node {
                 self.store.adopt(chunk);
             }
             if let Some(prepared) = &mut self.prepared {
-                prepared.adopt(chunks);
+                prepared.write.adopt(chunks);
             }
             self.changed |= !chunks.is_empty();
         }

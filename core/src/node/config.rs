@@ -141,7 +141,9 @@ impl Restored {
         Restored::read(image, None)
     }
 
-    fn read(
+    /// The same for files that may be larger than the memory; see [`Store::set_read_ahead`].
+    #[doc(hidden)]
+    pub fn read(
         image: RestoredImage,
         read_ahead: Option<mvcc::ReadAhead>,
     ) -> Result<Restored, &'static str> {

@@ -54,6 +54,7 @@ impl DecisionDigest {
             Output::Note(_) => self.mix(9),
             Output::Token(_) => self.mix(10),
             Output::Defragment => self.mix(11),
+            Output::Spill(_) => self.mix(12),
         }
     }
 

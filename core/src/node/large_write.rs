@@ -5,52 +5,44 @@
 //! other, in one step that takes this result.
 
 use super::Node;
-use crate::command::{Command, Op, Refusal, Reply, Txn};
+use crate::command::{Command, Event, Refusal, Reply};
 use crate::entry::{Entry, Payload, Proposal};
 use crate::lease::Lessor;
 use crate::limits::{SMALL_REQUEST_KEYS, STEP_KEYS};
-use crate::mvcc::{Chunk, LargeWrite};
-use crate::steps::Steps;
-use crate::types::LeaseId;
-use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use crate::mvcc::{LargeWrite, OmittedEvents};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The next entry, while its result is prepared. The store must not change meanwhile.
 #[derive(Debug)]
 pub(super) struct PreparedWrite {
-    stage: Stage,
+    pub(super) write: LargeWrite,
     is_revocation: bool,
-    /// Chunks that the store has adopted since it was copied.
-    adopted: Vec<Chunk>,
-}
-
-#[derive(Debug)]
-enum Stage {
-    Writing(Steps<LargeWrite>),
-    /// The leases know of this many of its events.
-    Leasing(Box<LargeWrite>, usize),
+    /// All its events, or none once they are omitted.
+    events: Vec<Event>,
+    omitted: Option<OmittedEvents>,
+    /// The size of the omitted records.
+    omitted_bytes: usize,
 }
 
 impl PreparedWrite {
     /// Runs one step. Returns whether the result is complete.
-    fn step(&mut self, lessor: &mut Lessor) -> bool {
-        if let Stage::Writing(steps) = &mut self.stage {
-            let Some(write) = steps.step() else { return false };
-            self.stage = Stage::Leasing(Box::new(write), 0);
+    fn step(&mut self, lessor: &mut Lessor, events_max: usize) -> bool {
+        for event in self.write.step(&|lease| lessor.knows(lease)) {
+            lessor.follow(&event);
+            self.events.push(event);
         }
-        let Stage::Leasing(write, known) = &mut self.stage else { unreachable!("it is written") };
-        let events = write.events.as_deref().unwrap_or_default();
-        for event in events.iter().skip(*known).take(STEP_KEYS) {
-            lessor.follow(event);
-            *known += 1;
+        if self.omitted.is_some() || self.events.len() > events_max {
+            self.omit_events();
         }
-        *known == events.len()
+        self.write.is_complete()
     }
 
-    pub(super) fn adopt(&mut self, chunks: &[Chunk]) {
-        self.adopted.extend_from_slice(chunks);
+    pub(super) fn omit_events(&mut self) {
+        for event in core::mem::take(&mut self.events) {
+            self.omitted.get_or_insert_with(|| OmittedEvents::of(&event)).include(&event.key);
+            self.omitted_bytes += event.record.len();
+        }
     }
 }
 
@@ -78,11 +70,9 @@ impl Node {
             if self.steps_owed > 0 || self.has_answerable_requests() {
                 return None;
             }
-            let stage = Stage::Writing(self.begin_large_write(proposal));
-            let is_revocation = matches!(*proposal.command, Command::Revoke { .. });
-            self.prepared = Some(PreparedWrite { stage, is_revocation, adopted: Vec::new() });
+            self.prepared = Some(self.begin_large_write(proposal));
         }
-        let is_complete = self.prepared.as_mut()?.step(&mut self.lessor);
+        let is_complete = self.prepared.as_mut()?.step(&mut self.lessor, self.events_max);
         is_complete.then_some(STEP_KEYS as u64)
     }
 
@@ -100,30 +90,31 @@ impl Node {
         }
     }
 
-    fn begin_large_write(&mut self, proposal: &Proposal) -> Steps<LargeWrite> {
-        let mut leases = BTreeSet::new();
-        match &*proposal.command {
+    fn begin_large_write(&mut self, proposal: &Proposal) -> PreparedWrite {
+        let (write, is_revocation) = match *proposal.command {
             Command::Revoke { lease } => {
-                return self.store.begin_large_removal(self.lessor.take_keys(*lease));
+                (self.store.begin_large_removal(self.lessor.take_keys(lease)), true)
             }
-            Command::Txn(txn) => find_known_leases(txn, &self.lessor, &mut leases),
-            _ => {}
-        }
-        self.store.begin_large_write(Arc::clone(&proposal.command), leases)
+            _ => (self.store.begin_large_write(&proposal.command), false),
+        };
+        PreparedWrite { write, is_revocation, events: Vec::new(), omitted: None, omitted_bytes: 0 }
     }
 
     /// Takes the prepared result of a proposal.
     pub(super) fn finish_large_write(
         &mut self,
         proposal: &Proposal,
-        PreparedWrite { stage, adopted, .. }: PreparedWrite,
+        PreparedWrite { write, mut events, omitted, omitted_bytes, .. }: PreparedWrite,
     ) -> Result<Reply, Refusal> {
-        let Stage::Leasing(write, _) = stage else { unreachable!("the result is complete") };
-        self.store = write.store;
-        for chunk in &adopted {
-            self.store.adopt(chunk);
+        let (store, refusal) = write.finish();
+        self.store = store;
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
-        let mut events = write.events?;
+        if let Some(omitted) = omitted {
+            self.add_omitted(omitted);
+            self.checkpoints.count_applied(omitted_bytes);
+        }
         // After several steps the earlier events are published, and these need no copy.
         if self.events.is_empty() {
             self.events = events;
@@ -140,15 +131,13 @@ impl Node {
             }
         }
     }
-}
 
-/// Adds the existing leases that the puts of a transaction name.
-fn find_known_leases(txn: &Txn, lessor: &Lessor, known: &mut BTreeSet<LeaseId>) {
-    for op in txn.success.iter().chain(&txn.failure) {
-        match op {
-            Op::Put(put) if lessor.knows(put.lease) => _ = known.insert(put.lease),
-            Op::Txn(txn) => find_known_leases(txn, lessor, known),
-            Op::Put(_) | Op::Range(_) | Op::Delete(_) => {}
+    /// Adds to what the next batch lacks.
+    fn add_omitted(&mut self, mut omitted: OmittedEvents) {
+        if let Some(earlier) = self.store.view().omitted_after(self.before) {
+            omitted.include(&earlier.lowest);
+            omitted.include(&earlier.highest);
         }
+        self.store.set_omitted(Some(omitted));
     }
 }

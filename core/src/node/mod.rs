@@ -38,6 +38,7 @@ mod renewals;
 mod repair;
 mod retry;
 mod snapshot;
+mod spill;
 mod start;
 mod tickets;
 mod timers;
@@ -45,15 +46,15 @@ mod timers;
 pub use change_fields::with_declaration;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
 pub(crate) use members::LINK_UPTIME_MIN;
-#[doc(hidden)]
-pub use offline::idle_config;
 pub use offline::{EntryReplay, begin_anew, reborn, still};
+#[doc(hidden)]
+pub use offline::{idle_config, still_for_check};
 pub(crate) use quota::adds_data;
 pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
 
 use crate::auth::Auth;
-use crate::budget::{Budget, Resources};
+use crate::budget::Resources;
 use crate::command::{Event, Refusal, Reply};
 use crate::entry::Proposal;
 use crate::input::Input;
@@ -118,6 +119,10 @@ pub struct Node {
     applied: (Index, Term),
     /// The next one, if it is a large write that has begun.
     prepared: Option<PreparedWrite>,
+    /// A large write with more events omits them from its batch.
+    events_max: usize,
+    /// Whether an [`Output::Spill`] is not answered yet.
+    is_spilling: bool,
     /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
     /// tick, so that the many inputs of one turn do not add up to a long one.
     is_apply_behind: bool,
@@ -190,7 +195,7 @@ impl Node {
         }
         let start = start::initial_state(&config, boot);
         let mut raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now)
-            .with_budget(Budget(resources.memory_bytes));
+            .with_resources(resources);
         if resources.is_monitored {
             raft.start_monitor();
         }
@@ -213,6 +218,8 @@ impl Node {
             transfers: Vec::new(),
             applied: start.applied,
             prepared: None,
+            events_max: resources.events_max(),
+            is_spilling: false,
             is_apply_behind: false,
             replies_with_views: false,
             tickets: PendingTickets::new(start::request_timeout(&config)),
@@ -275,6 +282,7 @@ impl Node {
         if !self.is_apply_behind {
             self.apply_committed_within(APPLY_LARGE_BYTES);
         }
+        self.spill_if_due();
         self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes());
         self.review_shortage();
         if core::mem::take(&mut self.versions_moved) {

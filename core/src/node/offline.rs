@@ -16,11 +16,34 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+/// The most that one entry may write for a check. Nothing is spilled here, and the member has to start
+/// within the memory in which it has run.
+const CHECKED_WRITE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// What entries are applied for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReplayGoal {
+    Events,
+    State,
+    /// A comparison, for which an earlier state will do.
+    Check,
+}
+
 /// The state in a member's data directory: its checkpoint plus the log entries that are known to be
 /// committed. If the member is the only voter, all its entries are committed, whatever its commit
 /// index says. Nothing is written, sent or proposed.
 #[must_use]
-pub fn still(me: NodeId, cluster_id: u64, mut boot: Boot) -> Arc<Checkpoint> {
+pub fn still(me: NodeId, cluster_id: u64, boot: Boot) -> Arc<Checkpoint> {
+    replay_log(me, cluster_id, boot, ReplayGoal::State)
+}
+
+/// The same as [`still`], or the state before an entry whose changes would take much memory.
+#[must_use]
+pub fn still_for_check(me: NodeId, cluster_id: u64, boot: Boot) -> Arc<Checkpoint> {
+    replay_log(me, cluster_id, boot, ReplayGoal::Check)
+}
+
+fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> Arc<Checkpoint> {
     if let Some(state) = &mut boot.checkpoint {
         state.config = state.cluster.mended(&state.config);
     }
@@ -28,21 +51,26 @@ pub fn still(me: NodeId, cluster_id: u64, mut boot: Boot) -> Arc<Checkpoint> {
     let rest = boot.entries.split_off(committed);
     // Without an id the node does not campaign.
     let mut node = Node::new(idle_config(NodeId::NONE, cluster_id), boot, 0, Instant(0));
-    apply_all(&mut node);
+    apply_all(&mut node, goal);
     for entry in rest {
         // Only applying a membership change tells whether it is refused.
-        if !node.raft.config().only_voter_is(me) {
+        if node.raft.has_committed() || !node.raft.config().only_voter_is(me) {
             break;
         }
         node.raft.push_committed(entry);
-        apply_all(&mut node);
+        apply_all(&mut node, goal);
     }
     node.checkpoint()
 }
 
-fn apply_all(node: &mut Node) {
-    while node.raft.has_committed() {
+fn apply_all(node: &mut Node, goal: ReplayGoal) {
+    node.events_max = if goal == ReplayGoal::Events { usize::MAX } else { 0 };
+    let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
+    while node.raft.has_committed() && node.unspilled_write_bytes() <= bytes_max {
         node.apply_committed();
+        if goal != ReplayGoal::Events {
+            node.events.clear();
+        }
     }
 }
 
@@ -119,15 +147,34 @@ impl EntryReplay {
 
     /// Applies the next entry, which must follow the last one. Returns its changes of keys.
     pub fn apply(&mut self, entry: Entry) -> Vec<Event> {
+        self.run(entry, ReplayGoal::Events);
+        core::mem::take(&mut self.0.events)
+    }
+
+    /// The same without the changes, of which one entry may have millions.
+    #[doc(hidden)]
+    pub fn advance(&mut self, entry: Entry) {
+        self.run(entry, ReplayGoal::State);
+    }
+
+    /// The same, unless the changes would take much memory. Then it returns `false`, the state stays the one
+    /// before the entry, and no other may follow.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advance_for_check(&mut self, entry: Entry) -> bool {
+        self.run(entry, ReplayGoal::Check);
+        !self.0.raft.has_committed()
+    }
+
+    fn run(&mut self, entry: Entry, goal: ReplayGoal) {
         let node = &mut self.0;
         node.raft.push_committed(entry);
-        apply_all(node);
+        apply_all(node, goal);
         while node.store.compacting() {
             node.store.compact_step(COMPACT_MAX);
         }
         node.outputs.clear();
         node.replies.clear();
-        core::mem::take(&mut node.events)
     }
 
     /// The number of the first chunk of the history that is not sealed.

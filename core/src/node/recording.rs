@@ -22,6 +22,8 @@ crate::code::code!(struct Node {
     lineage,
     transfers,
     applied,
+    events_max,
+    is_spilling,
     tickets,
     own,
     reads,

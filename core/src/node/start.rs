@@ -9,7 +9,6 @@ use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::raft;
 use crate::types::{Index, Term};
-use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The timeout of requests, as in etcd.
@@ -72,8 +71,10 @@ pub(super) fn initial_state(config: &Config, boot: Boot) -> StartState {
     let Restored { index, term, mut store, leases, alarms, cluster, auth, config: voting } =
         restored;
     // The keys of a lease are not stored with it: the records of the keys name their lease.
-    let leased = if leases.is_empty() { Vec::new() } else { store.take_leased() };
-    lessor.restore(&leases, leased.into_iter());
+    if !leases.is_empty() {
+        lessor.restore_with(&leases, store.take_leased());
+    }
+    store.set_omitted(None);
     store.set_leases(lessor.len());
     let raft =
         raft::Start { hard, config: voting, snapshot: (index, term), entries, applied: index };

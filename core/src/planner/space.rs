@@ -9,6 +9,7 @@ use crate::disk::{DiskOp, File};
 use crate::disk_budget::SpacePriority::{Data, Essential, Optional};
 use crate::disk_budget::{Demand, DiskBudget, FreeSpace};
 use crate::input::Input;
+use crate::spill::SpillBatch;
 use crate::types::{Instant, Mark};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -126,6 +127,12 @@ impl Planner {
         let state = if self.is_disk_full { Input::DiskFull } else { Input::DiskFreed };
         let changed = (self.is_disk_full != was_full).then_some(state);
         changed.into_iter().chain(self.reclaim(now)).collect()
+    }
+
+    /// Whether a spill leaves room for the checkpoint that releases it.
+    #[must_use]
+    pub fn has_room_to_spill(&self, batch: &SpillBatch) -> bool {
+        self.budget().fits(Data, Demand::state(batch.bytes() as u64 + batch.reserve_bytes))
     }
 
     /// Whether optional files are given up.

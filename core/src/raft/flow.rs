@@ -3,16 +3,20 @@
 //! - A member with a backlog holds back new writes: first the large ones, then all.
 //! - A follower with a backlog, or with many entries that wait for a quorum, ignores appends. To its leader they
 //!   are lost, so this works with etcd's, too.
+//! - It has to take any number of uncommitted entries of older terms, so it spills those.
 //! - A leader keeps the log for followers that respond, and holds back large writes for a while when one is
 //!   about to need a snapshot. It does not wait for a learner, or for one that is less than half as fast.
 
 use super::progress::Window;
 use super::{Body, Raft, RaftRole};
-use crate::budget::Budget;
+use crate::budget::{Budget, Resources};
+use crate::entry::Entry;
 use crate::limits::{
     FOLLOWER_WAIT_MAX, LONE_LOG_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE,
 };
+use crate::spill::SpillBatch;
 use crate::types::{Index, Instant, NodeId};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
@@ -20,6 +24,7 @@ use core::time::Duration;
 #[derive(Debug)]
 pub(super) struct Flow {
     budget: Budget,
+    can_spill: bool,
     /// The bytes of changes that wait behind a checkpoint that is still written.
     checkpoint_backlog: usize,
     /// Since when they hold back writes.
@@ -33,6 +38,7 @@ pub(super) struct Flow {
 
 crate::code::code!(struct Flow {
     budget,
+    can_spill,
     checkpoint_backlog,
     lagging_since,
     is_full,
@@ -44,6 +50,7 @@ impl Flow {
     pub(super) fn new(budget: Budget) -> Flow {
         Flow {
             budget,
+            can_spill: false,
             checkpoint_backlog: 0,
             lagging_since: None,
             is_full: false,
@@ -98,8 +105,13 @@ impl FollowerPace {
 }
 
 impl Raft {
-    pub(crate) fn with_budget(self, budget: Budget) -> Raft {
-        Raft { flow: Flow::new(budget), ..self }
+    pub(crate) fn with_resources(self, resources: Resources) -> Raft {
+        let flow = Flow::new(Budget(resources.memory_bytes));
+        Raft { flow: Flow { can_spill: resources.can_spill, ..flow }, ..self }
+    }
+
+    pub(crate) fn can_spill(&self) -> bool {
+        self.flow.can_spill
     }
 
     pub(crate) fn budget(&self) -> Budget {
@@ -168,7 +180,28 @@ impl Raft {
     /// The backlog, or the entries that wait for a quorum, whichever is more. Leaders of ours keep the latter
     /// small, while one of etcd sends whatever its clients write.
     fn fullness(&self) -> usize {
-        (self.flow.checkpoint_backlog + self.log.backlog_bytes()).max(self.uncommitted_bytes())
+        let backlog = self.flow.checkpoint_backlog + self.log.backlog_bytes();
+        backlog.max(self.uncommitted_bytes()).max(self.spillable_bytes())
+    }
+
+    /// The entries in the heap that cannot get a quorum without another append.
+    fn spillable_bytes(&self) -> usize {
+        if self.flow.can_spill && !self.ends_in_this_term() {
+            self.log.unspilled_bytes()
+        } else {
+            0
+        }
+    }
+
+    /// These entries, once they are enough to keep a full follower from [resuming](Raft::resume_appends).
+    pub(crate) fn take_spill(&mut self) -> Option<SpillBatch> {
+        let is_due = self.spillable_bytes() > self.flow.budget.follower_backlog() / 2;
+        // The disk budget has reserved the space for their checkpoint since they were logged.
+        is_due.then(|| SpillBatch { entries: self.log.begin_spill(), ..SpillBatch::default() })
+    }
+
+    pub(crate) fn spilled(&mut self, copies: Vec<Entry>) {
+        self.log.end_spill(copies);
     }
 
     /// The entries that wait for a quorum, if they can get it without another append. Those of an older term

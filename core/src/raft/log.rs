@@ -33,6 +33,10 @@ pub(super) struct RaftLog {
     pub(super) memory_max: usize,
     /// A follower lacks the entries after this one. They stay until the log takes this much memory.
     pub(super) needed: Option<(Index, usize)>,
+    /// Entries up to here need no spill: they were read from a file, or have had theirs.
+    spilled: Index,
+    /// The same once the spill in progress has ended.
+    spilling: Index,
 }
 
 crate::code::code!(struct RaftLog {
@@ -48,6 +52,8 @@ crate::code::code!(struct RaftLog {
     sums,
     memory_max,
     needed,
+    spilled,
+    spilling,
 });
 
 impl RaftLog {
@@ -81,6 +87,8 @@ impl RaftLog {
             sums,
             memory_max: usize::MAX,
             needed: None,
+            spilled: last,
+            spilling: last,
         }
     }
 
@@ -177,6 +185,8 @@ impl RaftLog {
         self.entries.truncate(kept);
         self.sums.truncate(kept + 1);
         self.durable = self.durable.min(from.prev());
+        self.spilled = self.spilled.min(from.prev());
+        self.spilling = self.spilling.min(from.prev());
         if from <= self.written {
             self.written = from.prev();
             self.cut_from = Some(self.cut_from.map_or(from, |cut| cut.min(from)));
@@ -257,6 +267,28 @@ impl RaftLog {
     pub(super) fn backlog_bytes(&self) -> usize {
         self.memory_between(self.handed, self.commit.min(self.durable))
             + self.memory_between(self.durable, self.last())
+    }
+
+    /// The memory of the uncommitted entries that were not spilled.
+    pub(super) fn unspilled_bytes(&self) -> usize {
+        self.memory_between(self.commit.max(self.spilled), self.last())
+    }
+
+    /// Hands out these entries.
+    pub(super) fn begin_spill(&mut self) -> Vec<Entry> {
+        self.spilling = self.last();
+        self.between(self.commit.max(self.spilled), self.last()).cloned().collect()
+    }
+
+    /// Replaces entries by their copies, as far as the log still has them.
+    pub(super) fn end_spill(&mut self, copies: Vec<Entry>) {
+        self.spilled = self.spilling;
+        for copy in copies {
+            if self.nth(copy.index).is_some_and(|entry| entry.term == copy.term) {
+                let nth = usize::try_from(copy.index.0 - self.first().0).expect("it is in memory");
+                self.entries[nth] = copy;
+            }
+        }
     }
 
     pub(super) fn has_committed(&self) -> bool {
@@ -409,6 +441,17 @@ mod tests {
         log.applied = Index(20);
         log.free_compacted(512);
         assert_eq!(log.first(), Index(16));
+    }
+
+    #[test]
+    fn a_spill_brings_back_no_entry_that_was_replaced_meanwhile() {
+        let mut log = applied(1);
+        (0..3).for_each(|_| push(&mut log));
+        let copies = log.begin_spill();
+        log.splice(alloc::vec![Entry { term: Term(2), index: Index(3), payload: Payload::Empty }]);
+        log.end_spill(copies);
+        assert_eq!((log.last(), log.last_term()), (Index(3), Term(2)));
+        assert_eq!(log.unspilled_bytes(), ENTRY_OVERHEAD_BYTES);
     }
 
     #[test]

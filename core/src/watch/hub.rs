@@ -473,7 +473,11 @@ impl Hub {
         // Every revision has an event, so if there is no gap, the last event has the revision of
         // the view.
         let last = batch.events.last().map(|event| event.revision.main);
+        let last = last.max(batch.omitted().map(|omitted| omitted.revision));
         let gap = batch.before != before || last != Some(self.revision);
+        if let Some(omitted) = batch.omitted().filter(|_| !mutant!(OmittedEventsLost)) {
+            self.make_unsynced_between(before + 1, &omitted.lowest, &omitted.highest);
+        }
         let is_sent = (!gap || mutant!(GapUnnoticed))
             && (self.send_to_synced(&batch.events)
                 || self

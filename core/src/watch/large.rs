@@ -81,11 +81,16 @@ impl Hub {
             }
         }
         let (lowest, highest) = bounds?;
+        self.make_unsynced_between(from, lowest, highest);
+        Some(small)
+    }
+
+    /// Lets the watches that may have a key within these bounds read the history from a revision on.
+    pub(super) fn make_unsynced_between(&mut self, from: i64, lowest: &[u8], highest: &[u8]) {
         self.make_unsynced_where(from, |watcher| {
             let keys = keys_of(watcher);
             keys.contain(lowest) || (lowest..=highest).contains(&keys.start())
         });
-        Some(small)
     }
 
     /// Begins a scan for the watches that need this revision next, unless another one runs.

@@ -127,6 +127,7 @@ impl World {
                 Output::Members(_)
                 | Output::Leave
                 | Output::Defragment
+                | Output::Spill(_)
                 | Output::SendState { .. } => {}
                 Output::Token(token) => self.tokens.push(token),
                 // Learners never answer.

@@ -379,6 +379,7 @@ impl Walk {
                 life.planner_has_input = true;
             }
             Output::Defragment => life.planner.defragment(),
+            Output::Spill(batch) => self.begin_spill(at, life, *batch),
             Output::Applied(batch) => {
                 let log = &self.members[at].durable;
                 self.once.check_applied_once(batch.view.index, |index| log.term(index))?;

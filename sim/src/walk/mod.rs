@@ -30,6 +30,7 @@ mod renewals;
 mod repair;
 mod roster;
 mod serve;
+mod spill;
 mod start;
 mod timeline;
 mod users;
@@ -94,6 +95,8 @@ enum WalkEvent {
     Sample { is_first: bool },
     /// The first operation of a disk lane is finished.
     Disk { member: usize, boot: u64, lane: Lane },
+    /// A spill ends.
+    Spilled { member: usize, boot: u64, copy: Box<keel_core::SpillBatch> },
     /// A message or notification reaches a member.
     Arrive { to: usize, what: bus::NetworkEvent },
     /// One that came while the process was suspended is delivered.
@@ -312,6 +315,7 @@ impl Walk {
             }
             WalkEvent::AnyRequest => self.send_any_request(),
             WalkEvent::Disk { member, boot, lane } => self.disk_done(member, boot, lane),
+            WalkEvent::Spilled { member, boot, copy } => self.end_spill(member, boot, copy),
             WalkEvent::Arrive { to, what } => self.on_arrival(to, what),
             WalkEvent::Postponed { to, what } => self.deliver_or_postpone(to, what),
             WalkEvent::Act { client } => {

@@ -79,7 +79,7 @@ impl Walk {
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
         let memory = memory_of_start(at, member.boot, knobs);
         let resources = Resources::new(memory, planner.is_disk_full());
-        let resources = if is_monitored { resources.monitored() } else { resources };
+        let resources = if is_monitored { resources.monitored().spilling() } else { resources };
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });

@@ -3,7 +3,7 @@
 
 use super::super::chunk::{ChunkRecords, RecordLink, set_bits};
 use super::super::record;
-use super::{CHUNK_POSITIONS, History, HistoryTail, chunk_record_bytes};
+use super::{CHUNK_POSITIONS, History, HistoryTail};
 use crate::code::{Code, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -45,7 +45,7 @@ impl History {
             if live & !records.present != 0 || live == 0 {
                 return None;
             }
-            history.total_bytes += chunk_record_bytes(&records) as u64;
+            history.total_bytes += records.weight() as u64;
             history.count_live(live, |slot| records.get(slot));
             history.push_chunk(records, live);
         }

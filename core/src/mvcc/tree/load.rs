@@ -3,6 +3,7 @@
 use super::{FANOUT, Inner, Separators, Tree, TreeNode};
 use crate::mvcc::leaf::{LEAF_KEYS_MAX, Leaf, common_prefix_len};
 use crate::mvcc::newest::NewestVersion;
+use crate::mvcc::runs::SortedKey;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -20,7 +21,32 @@ struct BuiltNode {
 impl Tree {
     /// Builds the index of these keys, which must be unique and in key order.
     pub(in crate::mvcc) fn of(keys: &[NewestVersion<'_>]) -> Tree {
-        let mut parts = leaves(keys);
+        Tree::of_leaves(leaves(keys))
+    }
+
+    /// The same for keys that are not all in memory at once.
+    pub(in crate::mvcc) fn of_sorted<'a>(mut keys: impl Iterator<Item = SortedKey<'a>>) -> Tree {
+        let (mut parts, mut before) = (Vec::new(), None);
+        loop {
+            let mut run: Vec<_> = keys.by_ref().take(LEAF_FILLED).collect();
+            let Some((first, last)) = run.first().zip(run.last()) else {
+                return Tree::of_leaves(parts);
+            };
+            let separator_len = before.map_or(0, |before| first.common_prefix_len(&before) + 1);
+            let head_end = first.common_prefix_len(last) + size_of::<u64>();
+            let starts: Vec<_> = run
+                .iter()
+                .map(|key| NewestVersion::new(key.at_least(head_end), key.slot))
+                .collect();
+            parts.push(BuiltNode {
+                separator: first.at_least(separator_len)[..separator_len].to_vec(),
+                node: TreeNode::Leaf(Arc::new(Leaf::of(&starts))),
+            });
+            before = run.pop();
+        }
+    }
+
+    fn of_leaves(mut parts: Vec<BuiltNode>) -> Tree {
         while parts.len() > 1 {
             parts = build_parents(parts);
         }
@@ -75,8 +101,8 @@ mod tests {
     use super::*;
     use crate::mvcc::history::History;
     use crate::mvcc::leaf::Slot;
-    use crate::mvcc::newest::HistorySurvey;
     use crate::mvcc::record::Fields;
+    use crate::mvcc::survey::HistorySurvey;
     use crate::types::Revision;
     use std::collections::BTreeMap;
     use std::format;
@@ -141,7 +167,7 @@ mod tests {
         let inner = leaf * FANOUT_FILLED;
         for keys in [0, 1, 2, leaf, leaf + 1, inner, inner + 1, inner * FANOUT_FILLED + 1] {
             let both = load_keys(keys);
-            let tree = Tree::of(&both.survey().newest());
+            let tree = both.survey().tree;
             both.compare(&tree);
         }
     }
@@ -149,7 +175,7 @@ mod tests {
     #[test]
     fn it_takes_and_loses_keys_as_any_index() {
         let mut both = load_keys(3_000);
-        let mut tree = Tree::of(&both.survey().newest());
+        let mut tree = both.survey().tree;
         for nth in 0..3_000 {
             let key = format!("/pods/{}/new-{}", nth % 5, nth * 31 % 3_000);
             let slot = both.write(key.clone(), nth % 9 == 0);
@@ -175,7 +201,7 @@ mod tests {
         let tombstone = both.write(String::from("a"), true);
         let newest_one = both.write(String::from("a"), false);
         both.history.mark_dead(tombstone.position);
-        let slots: Vec<Slot> = both.survey().newest().iter().map(|one| one.slot).collect();
+        let slots: Vec<Slot> = both.survey().tree.iter(&both.history, b"").collect();
         assert_eq!(slots, [newest_one]);
     }
 

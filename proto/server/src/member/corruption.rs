@@ -9,7 +9,7 @@ use crate::peer::headers::PeerIdentity;
 use http::Method;
 use keel_core::members::{Cluster, Member};
 use keel_core::mvcc::Hash;
-use keel_core::node::still;
+use keel_core::node::still_for_check;
 use keel_core::{Boot, NodeId};
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::logger::Logger;
@@ -44,7 +44,7 @@ impl<H: Host> Corruption<H> {
     /// an alarm names it, or a majority agrees on another hash.
     pub(super) async fn at_start(&self, config: &Config, boot: &Boot) -> Result<(), Failure> {
         let me = self.me.member;
-        let state = still(me, self.me.cluster, boot.clone());
+        let state = still_for_check(me, self.me.cluster, boot.clone());
         // Without a yield: no client is served yet.
         let mine = state.kv.hash(0).expect("the newest revision is there");
         let (mut other, mut voters) = (None, Vec::new());

@@ -9,6 +9,7 @@ mod files;
 mod final_database;
 mod scrub;
 mod snapshots;
+mod spill;
 
 pub(super) use scrub::Scrubber;
 
@@ -28,13 +29,16 @@ use crate::{DriverCall, PendingRequests};
 use keel_core::autopilot::QuarantineReason;
 use keel_core::raft::Body;
 use keel_core::wal::GroupCommit;
-use keel_core::{Index, Input, Instant, Mark, NodeId, Note, Order, Output, Planner, Term, Ticket};
+use keel_core::{
+    Index, Input, Instant, Mark, NodeId, Note, Order, Output, Planner, SpillBatch, Term, Ticket,
+};
 use keel_host::disk::{Completion, Disk};
 use keel_host::{Failure, Host, Stop, Time};
-use std::iter;
+use spill::PendingSpill;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::time::Duration;
+use std::{io, iter};
 use tokio::sync::mpsc;
 
 /// Inputs that are processed before outputs are carried out: one sync of the disk then serves them
@@ -76,6 +80,8 @@ pub(super) struct Driver<H, D> {
     pub(super) health_log: HealthLog,
     /// Looks for damage in the state files.
     pub(super) scrubber: Scrubber,
+    /// Data on its way out of the heap.
+    pub(super) spill: PendingSpill,
     /// Requests of services.
     pub(super) inbox: mpsc::Receiver<DriverCall>,
     /// Requests that need no log entry, and so do not wait behind writes.
@@ -132,6 +138,8 @@ enum WakeReason {
     Disk(Completion),
     /// Operations on etcd's files are complete.
     EtcdFiles(EtcdCompletion),
+    /// A spill has ended.
+    Spilled(io::Result<SpillBatch>),
     /// A timer is due.
     Time,
     /// The driver is told to end.
@@ -218,6 +226,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
             biased;
             completion = self.disk.done() => WakeReason::Disk(completion),
             Some(completion) = WayBack::done(&mut self.way_back) => WakeReason::EtcdFiles(completion),
+            Some(copy) = self.spill.done() => WakeReason::Spilled(copy),
             () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
             // Before clients, so that their load cannot silence a leader.
             Some(input) = self.peer_inputs.recv() => WakeReason::PeerInput(input),
@@ -237,6 +246,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         match wake {
             WakeReason::Disk(completion) => self.completed(completion)?,
             WakeReason::EtcdFiles(completion) => self.etcd_files_completed(completion)?,
+            WakeReason::Spilled(copy) => self.end_spill(copy),
             WakeReason::Call(call) => {
                 self.step_calls(Some(call), |driver| driver.inbox.try_recv().ok())
             }
@@ -443,6 +453,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
                         None => self.plan(output),
                     }
                 }
+                Output::Spill(batch) => self.begin_spill(*batch),
                 Output::Applied(batch) => self.publisher.publish(&batch, self.node.status()),
                 Output::Reply { ticket, .. } if ticket == self.final_ticket => {
                     self.shutdown = ShutdownPhase::Done

@@ -83,8 +83,9 @@ impl Engine {
         let first = first_id(unix, mine.id);
         let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
-        let resources =
-            Resources::new(config.limits.memory_bytes, planner.is_disk_full()).monitored();
+        let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full())
+            .monitored()
+            .spilling();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
         node.reply_with_views();
@@ -153,6 +154,7 @@ impl Engine {
         )
         .with_logger(logger.clone());
         let driver = Driver {
+            spill: Default::default(),
             scrubber: Scrubber::new(config, logger, &metrics),
             deferred: DeferredInputs::default(),
             receptions: Receptions::new(config.authentication.passwords),

@@ -179,6 +179,11 @@ impl Notes {
         }
     }
 
+    pub(super) fn spill_failed(&self, error: &std::io::Error) {
+        let text = "cannot write a temporary file; its data stays in memory, beyond the budget";
+        self.logger.warn(text, &[("error", error.to_string().into())]);
+    }
+
     /// Logs that there is no trusted connection to a peer.
     pub fn log_tls_failure(&self, peer: NodeId, why: &str) {
         let fields = [("remote-peer-id", peer.to_string().into()), ("error", why.into())];

@@ -156,7 +156,7 @@ async fn apply(
     let (mut unspilled, mut first_chunk) = (0, replay.sealed_chunks());
     for entry in entries {
         unspilled += memory(&entry);
-        replay.apply(decode(entry)?);
+        replay.advance(decode(entry)?);
         if unspilled > TAIL_BYTES_MAX {
             let chunks: Vec<_> = replay.view().kv.chunks_from(first_chunk).collect();
             chunks.iter().try_for_each(|chunk| spill.append_chunk(chunk))?;

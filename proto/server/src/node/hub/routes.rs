@@ -82,7 +82,7 @@ impl HubRoute {
         let revision = batch.events.last().map_or(batch.before, |event| event.revision.main);
         let keeps_users = before.as_ref().is_some_and(|it| Arc::ptr_eq(&it.auth, &batch.view.auth));
         // A snapshot has no events, and a change of users may end any watch.
-        match keeps_users && revision == batch.view.kv.revision() {
+        match keeps_users && revision == batch.view.kv.revision() && !batch.omits_events() {
             true => router.route(&batch.events, send),
             false => router.hubs().for_each(&mut send),
         }

@@ -1,0 +1,223 @@
+//! Writes that are too large for one step.
+//!
+//! A large write changes a copy of the store, which takes the store's place at the end. Until then reads,
+//! checkpoints and snapshots find the state before it.
+
+use super::chunk::Chunk;
+use super::read_ahead::ReadWindow;
+use super::record;
+use super::store::Store;
+use super::txn::BranchPath;
+use super::visit::Moment;
+use crate::command::{Command, Delete, Event, Keys, Op, Put, Refusal, Txn};
+use crate::limits::{STEP_BYTES_PER_KEY, STEP_KEYS};
+use crate::steps::Steps;
+use crate::types::LeaseId;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// A large write in progress.
+#[derive(Debug)]
+pub(crate) struct LargeWrite {
+    store: Store,
+    tasks: VecDeque<WriteTask>,
+    refusal: Option<Refusal>,
+    /// The live bytes and the keys of the store before it.
+    bytes_before: u64,
+    keys_before: u64,
+    /// The first chunk that was not handed out to be spilled, and the written bytes at that time.
+    next_chunk: u64,
+    spilled_bytes: u64,
+}
+
+#[derive(Debug)]
+enum WriteTask {
+    /// Evaluates the compares of a transaction.
+    Choose(Arc<Command>, Steps<BranchPath>),
+    Put(Put),
+    /// Deletes those of the keys that still exist.
+    Delete(Keys, ReadWindow),
+    /// Deletes the keys of a lease.
+    Remove(BTreeSet<Bytes>),
+}
+
+impl Store {
+    /// Begins a deletion or a transaction.
+    pub(crate) fn begin_large_write(&mut self, command: &Arc<Command>) -> LargeWrite {
+        let mut write = self.copy_to_write();
+        if let Command::Delete(delete) = &**command {
+            write.queue_delete(delete);
+            return write;
+        }
+        let (state, txn) = (self.state.clone(), Arc::clone(command));
+        let choice = Steps::of(|mut pace| async move {
+            state.choose_branches(txn_of(&txn), Moment::Now, &mut pace).await
+        });
+        write.tasks.push_back(WriteTask::Choose(Arc::clone(command), choice));
+        write
+    }
+
+    /// Begins to delete the keys of a lease.
+    pub(crate) fn begin_large_removal(&mut self, keys: BTreeSet<Bytes>) -> LargeWrite {
+        LargeWrite { tasks: [WriteTask::Remove(keys)].into(), ..self.copy_to_write() }
+    }
+
+    fn copy_to_write(&mut self) -> LargeWrite {
+        let mut store = self.clone();
+        store.state.large_write_from = self.state.revision;
+        // They are reported once, from the copy.
+        self.operations.take();
+        LargeWrite {
+            store,
+            tasks: VecDeque::new(),
+            refusal: None,
+            bytes_before: self.state.history.live_bytes,
+            keys_before: self.state.tree.live(),
+            next_chunk: self.state.history.sealed(),
+            spilled_bytes: 0,
+        }
+    }
+}
+
+impl LargeWrite {
+    /// Runs one step, and returns its changes.
+    pub(crate) fn step(&mut self, lease_known: &dyn Fn(LeaseId) -> bool) -> Vec<Event> {
+        let mut left = STEP_KEYS;
+        while left > 0
+            && let Some(task) = self.tasks.pop_front()
+        {
+            let cost = match task {
+                WriteTask::Choose(command, choice) => self.choose(command, choice, lease_known),
+                WriteTask::Put(put) => self.put(&put),
+                WriteTask::Delete(keys, window) => self.delete(keys, window, left),
+                WriteTask::Remove(keys) => self.remove_first(keys),
+            };
+            left = left.saturating_sub(cost);
+        }
+        self.store.take_events()
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// The store after the write, and why it has changed nothing, if it was refused.
+    pub(crate) fn finish(mut self) -> (Store, Option<Refusal>) {
+        assert!(self.is_complete(), "a write takes effect as a whole");
+        self.store.finish();
+        (self.store, self.refusal)
+    }
+
+    /// Like the other tasks, it queues what is left of it, and returns its cost in keys.
+    fn choose(
+        &mut self,
+        command: Arc<Command>,
+        mut choice: Steps<BranchPath>,
+        lease_known: &dyn Fn(LeaseId) -> bool,
+    ) -> usize {
+        let Some(path) = choice.step() else {
+            self.tasks.push_front(WriteTask::Choose(command, choice));
+            return STEP_KEYS;
+        };
+        match self.store.begin_txn(txn_of(&command), &path, lease_known) {
+            Ok(()) => self.queue_branch(txn_of(&command), &path),
+            Err(refusal) => self.refusal = Some(refusal),
+        }
+        STEP_KEYS
+    }
+
+    /// Queues the changes of a transaction, and none of its reads.
+    fn queue_branch(&mut self, txn: &Txn, path: &BranchPath) {
+        let mut inner = path.inner.iter();
+        for op in path.branch(txn) {
+            match op {
+                Op::Range(_) => self.store.operations.add_ranges(1),
+                Op::Put(put) => self.tasks.push_back(WriteTask::Put(put.clone())),
+                Op::Delete(delete) => self.queue_delete(delete),
+                Op::Txn(txn) => self.queue_branch(txn, inner.next().expect("a path a transaction")),
+            }
+        }
+    }
+
+    fn queue_delete(&mut self, delete: &Delete) {
+        self.store.operations.add_delete(delete.prev_kv);
+        self.tasks.push_back(WriteTask::Delete(delete.keys.clone(), ReadWindow::default()));
+    }
+
+    fn put(&mut self, put: &Put) -> usize {
+        let before = self.written_bytes();
+        self.store.write_put(put);
+        cost_of((self.written_bytes() - before) as usize)
+    }
+
+    /// Each step may begin at the start of the range, because the index skips deleted keys by subtrees.
+    fn delete(&mut self, keys: Keys, window: ReadWindow, cost_max: usize) -> usize {
+        let state = &self.store.state;
+        let mut visit = state.visit(&keys, &[], Moment::Now);
+        visit.window = window;
+        let (mut found, mut cost) = (Vec::new(), 0);
+        while cost < cost_max
+            && let Some(key) = visit.next()
+        {
+            let version = key.version.expect("keys that are deleted already are not visited");
+            found.push((version.position, state.history.share(&version)));
+            cost += cost_of(key.key.len());
+        }
+        let window = visit.window;
+        for (position, record) in found {
+            self.store.write_tombstone(record::key_of(&record), position);
+        }
+        if cost >= cost_max {
+            self.tasks.push_front(WriteTask::Delete(keys, window));
+        }
+        cost.max(1)
+    }
+
+    fn remove_first(&mut self, mut keys: BTreeSet<Bytes>) -> usize {
+        let Some(key) = keys.pop_first() else { return 0 };
+        let cost = cost_of(key.len());
+        self.store.write_delete(&Delete { keys: Keys::One(key), prev_kv: false });
+        self.tasks.push_front(WriteTask::Remove(keys));
+        cost
+    }
+
+    fn written_bytes(&self) -> u64 {
+        self.store.state.history.live_bytes - self.bytes_before
+    }
+
+    /// An estimate of all that it writes, if it goes on to delete every key.
+    pub(crate) fn expected_bytes(&self) -> u64 {
+        let mean = self.written_bytes() / self.store.txn_changes.max(1).cast_unsigned();
+        mean.saturating_mul(self.keys_before).min(self.bytes_before).max(self.written_bytes())
+    }
+
+    pub(crate) fn unspilled_bytes(&self) -> u64 {
+        self.written_bytes() - self.spilled_bytes
+    }
+
+    /// The chunks that it has sealed since the last call.
+    pub(crate) fn take_sealed(&mut self) -> Vec<Chunk> {
+        self.spilled_bytes = self.written_bytes();
+        let history = &self.store.state.history;
+        let first = core::mem::replace(&mut self.next_chunk, history.sealed());
+        history.small_chunks_from(first).collect()
+    }
+
+    /// See [`Store::adopt`].
+    pub(crate) fn adopt(&mut self, chunks: &[Chunk]) {
+        for chunk in chunks {
+            self.store.adopt(chunk);
+        }
+    }
+}
+
+fn cost_of(bytes: usize) -> usize {
+    1 + bytes / STEP_BYTES_PER_KEY
+}
+
+fn txn_of(command: &Command) -> &Txn {
+    let Command::Txn(txn) = command else { unreachable!("{:?} is no large write", command.kind()) };
+    txn
+}

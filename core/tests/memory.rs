@@ -1,0 +1,284 @@
+//! The peak of the heap, measured at two sizes. It may grow with the index, and not with the data.
+
+use allocation_counter::{measure, opt_out};
+use bytes::Bytes;
+use keel_core::command::{Delete, Put};
+use keel_core::mvcc::{Chunk, RestoredStore, Store};
+use keel_core::node::{Restored, idle_config, still_for_check};
+use keel_core::raft::{Body, Configuration, Message};
+use keel_core::rng::Rng;
+use keel_core::state::{LeaseRecord, StateEncoder};
+use keel_core::{
+    Boot, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Node, NodeId, Output,
+    Payload, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket,
+};
+use std::sync::Arc;
+
+const BUDGET: usize = 512 * 1024;
+const KEY_BYTES: usize = 256;
+const SIZES: [u64; 2] = [3_000, 9_000];
+
+/// What a key takes in the index, with its share of the table of chunks.
+const INDEX_BYTES: u64 = 28;
+/// The latter alone.
+const CHUNK_TABLE_BYTES: u64 = 4;
+
+const ME: NodeId = NodeId(1);
+const LEADER: NodeId = NodeId(2);
+const LEASE: LeaseId = LeaseId(7);
+
+/// Fails if each further item adds more than so many bytes to a measurement.
+#[track_caller]
+fn assert_growth(bytes_max: u64, measured: impl Fn(u64) -> u64) {
+    let [small, large] = SIZES.map(measured);
+    let growth = large.saturating_sub(small) / (SIZES[1] - SIZES[0]);
+    println!("{small} and {large} bytes: {growth} for each item");
+    assert!(growth <= bytes_max, "{growth} bytes for each item");
+}
+
+fn peak(work: impl FnOnce()) -> u64 {
+    measure(work).bytes_max
+}
+
+/// Stands for a mapped file: its memory is not counted.
+fn mapped<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
+    let (pieces, mut file): (Vec<_>, _) = (pieces.into_iter().collect(), Bytes::new());
+    opt_out(|| file = Bytes::from_static(pieces.concat().leak()));
+    file
+}
+
+/// A store of random keys, the worst case for a start. So many eighths of them have a second version.
+fn files(keys: u64, lease: LeaseId, eighths: u64) -> RestoredStore {
+    let mut store = Store::new();
+    for nth in (0..keys).chain((0..keys).filter(|nth| nth % 8 < eighths)) {
+        let key = Rng::new(nth).next_u64().to_be_bytes().repeat(KEY_BYTES / 8).into();
+        store.put(&Put { key, lease, ..Put::default() }, &|_| true).expect("a plain put");
+    }
+    let view = store.view();
+    RestoredStore {
+        chunks: view.chunks().map(|it| (it.number, mapped([&*it.bytes]))).collect(),
+        tail: view.tail(),
+        dead: view.dead(),
+        revision: view.revision(),
+        compacted: view.compacted(),
+    }
+}
+
+/// A follower's state, with a committed command in its log.
+fn boot(files: RestoredStore, logged: Option<Command>) -> Boot {
+    let checkpoint = Restored {
+        index: Index(1),
+        term: Term(1),
+        store: Store::restore(files).expect("they are intact"),
+        leases: vec![LeaseRecord { lease: LEASE, ttl: 60, remaining: 0 }],
+        alarms: Vec::new(),
+        cluster: Default::default(),
+        auth: Default::default(),
+        config: Configuration { voters: [ME, LEADER].into(), ..Configuration::default() },
+    };
+    let entries = Vec::from_iter(logged.map(|it| entry(Index(2), Term(1), Bytes::new(), it)));
+    let hard = HardState { term: Term(2), vote: LEADER, commit: Index(1 + entries.len() as u64) };
+    Boot { hard, checkpoint: Some(checkpoint), entries, unwritten: None }
+}
+
+fn entry(index: Index, term: Term, bytes: Bytes, command: Command) -> Entry {
+    let proposal =
+        Proposal { bytes, ticket: Ticket(index.0), command: Arc::new(command), by: None };
+    Entry { term, index, payload: Payload::Command(proposal) }
+}
+
+/// An entry whose bytes are the key that it puts.
+fn put_entry(index: Index, key: Bytes) -> Entry {
+    entry(index, Term(1), key.clone(), Command::Put(Put { key, ..Put::default() }))
+}
+
+fn delete_all() -> Command {
+    Command::Delete(Delete { keys: Keys::All, prev_kv: true })
+}
+
+/// A follower whose spills end only when it has nothing else to do.
+struct Follower {
+    node: Node,
+    spill: Option<Box<SpillBatch>>,
+    has_disk_space: bool,
+    stored_chunks: u64,
+}
+
+impl Follower {
+    fn start(boot: Boot) -> Follower {
+        let resources = Resources::new(BUDGET, false).spilling();
+        let node = Node::with_resources(idle_config(ME, 0), boot, 1, Instant(0), resources);
+        let stored_chunks = node.view().kv.chunks_end();
+        Follower { node, spill: None, has_disk_space: true, stored_chunks }
+    }
+
+    fn step(&mut self, input: Input) {
+        self.node.step(Instant(0), input);
+        while let Some(output) = self.node.poll() {
+            match output {
+                Output::Persist { mark, .. } => {
+                    self.node.step(Instant(0), Input::Persisted { mark })
+                }
+                Output::Spill(batch) => assert!(self.spill.replace(batch).is_none()),
+                Output::Store { mark, checkpoint } => {
+                    let new = checkpoint.kv.chunks_from(self.stored_chunks);
+                    let chunks =
+                        new.map(|it| Chunk { bytes: mapped([&*it.bytes]), ..it }).collect();
+                    self.stored_chunks = checkpoint.kv.chunks_end();
+                    self.node.step(Instant(0), Input::Stored { mark, chunks });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn settle(&mut self) {
+        loop {
+            while self.node.deadline() == Some(Instant(0)) {
+                self.step(Input::Tick);
+            }
+            let Some(batch) = self.spill.take() else { return };
+            let file = mapped(batch.pieces());
+            let copy = batch.moved_to(file, |raw: RawEntry| Some(put_entry(raw.index, raw.bytes)));
+            let copy = if self.has_disk_space { copy } else { SpillBatch::default() };
+            self.step(Input::Spilled(Box::new(copy)));
+        }
+    }
+
+    /// Sends an entry, and once more if it was ignored.
+    fn append(&mut self, entry: Entry, commit: Index) {
+        let (prev_term, prev) = self.node.last_entry();
+        for _ in 0..2 {
+            let body = Body::Append { prev, prev_term, entries: vec![entry.clone()], commit };
+            self.step(Input::Peer { from: LEADER, message: Message { term: Term(2), body } });
+            if self.node.last_entry().1 == entry.index {
+                return;
+            }
+            self.settle();
+        }
+        panic!("{:?} is never taken", entry.index);
+    }
+
+    fn apply(&mut self, command: Command) {
+        let index = self.node.last_entry().1.next();
+        self.append(entry(index, Term(2), Bytes::new(), command), index);
+        self.settle();
+        assert_eq!(self.node.status().applied, index);
+    }
+
+    fn compact(&mut self) {
+        self.apply(Command::Compact { revision: self.node.view().kv.revision(), physical: false });
+    }
+
+    fn take_uncommitted(&mut self, entries: u64, bytes: usize) {
+        for index in 2..2 + entries {
+            let key = index.to_be_bytes().repeat(bytes / 8).into();
+            self.append(put_entry(Index(index), key), Index(1));
+        }
+    }
+
+    fn keys(&self) -> u64 {
+        self.node.view().kv.usage().keys
+    }
+}
+
+#[test]
+fn a_start_takes_at_most_a_second_index() {
+    for lease in [LeaseId::NONE, LEASE] {
+        assert_growth(INDEX_BYTES, |keys| {
+            let (files, mut started) = (files(keys, lease, 1), None);
+            let heap = measure(|| started = Some(Follower::start(boot(files, None))));
+            assert_eq!(started.map(|it| it.keys()), Some(keys));
+            heap.bytes_max - heap.bytes_current.cast_unsigned()
+        });
+    }
+}
+
+#[test]
+fn a_deletion_or_a_revocation_and_its_compaction_take_at_most_a_second_index() {
+    for (lease, command) in
+        [(LeaseId::NONE, delete_all()), (LEASE, Command::Revoke { lease: LEASE })]
+    {
+        // A revocation frees more of the lease's keys than that.
+        assert_growth(if lease == LEASE { 0 } else { INDEX_BYTES }, |keys| {
+            let mut follower = Follower::start(boot(files(keys, lease, 0), None));
+            peak(|| {
+                follower.apply(command.clone());
+                follower.apply(Command::Put(Put { key: "k".into(), ..Put::default() }));
+                follower.compact();
+                assert_eq!(follower.node.view().kv.usage().records, 1);
+            })
+        });
+    }
+}
+
+#[test]
+fn a_deletion_takes_no_more_when_a_start_replays_it() {
+    assert_growth(INDEX_BYTES, |keys| {
+        let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
+        peak(|| {
+            let mut follower = Follower::start(boot);
+            follower.settle();
+            assert_eq!(follower.keys(), 0);
+        })
+    });
+}
+
+#[test]
+fn a_check_at_the_start_stops_before_a_huge_deletion() {
+    for (keys, left) in [(1_000, 0), (40_000, 40_000)] {
+        let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
+        assert_eq!(still_for_check(ME, 0, boot).kv.usage().keys, left);
+    }
+}
+
+#[test]
+fn a_compaction_and_a_defragmentation_copy_no_records() {
+    // The first leaves chunks that are less than half dead to the second.
+    for eighths in [1, 5] {
+        assert_growth(CHUNK_TABLE_BYTES, |keys| {
+            let mut follower = Follower::start(boot(files(keys, LeaseId::NONE, eighths), None));
+            peak(|| {
+                follower.compact();
+                follower.step(Input::Defragment { ticket: Ticket(0) });
+                follower.settle();
+                let usage = follower.node.view().kv.usage();
+                assert!(usage.records == keys && usage.total < usage.in_use + 1024, "{usage:?}");
+            })
+        });
+    }
+}
+
+#[test]
+fn a_hash_and_a_snapshot_copy_no_records() {
+    assert_growth(CHUNK_TABLE_BYTES, |keys| {
+        let mut follower = Follower::start(boot(files(keys, LeaseId::NONE, 1), None));
+        follower.compact();
+        peak(|| {
+            let state = follower.node.checkpoint();
+            state.kv.hash(0).expect("it is intact");
+            assert!(StateEncoder::new(&state).count() > 0);
+        })
+    });
+}
+
+#[test]
+fn of_an_older_terms_uncommitted_entries_only_the_headers_stay_in_the_heap() {
+    const ENTRY_BYTES: usize = 4096;
+    assert_growth(ENTRY_BYTES as u64 / 8, |entries| {
+        let mut follower = Follower::start(boot(files(0, LeaseId::NONE, 0), None));
+        peak(|| follower.take_uncommitted(entries, ENTRY_BYTES))
+    });
+}
+
+#[test]
+fn the_state_is_the_same_whether_spills_succeed_or_not() {
+    let [spilled, held] = [true, false].map(|has_disk_space| {
+        let boot = boot(files(0, LeaseId::NONE, 0), None);
+        let mut follower = Follower { has_disk_space, ..Follower::start(boot) };
+        follower.take_uncommitted(2_000, KEY_BYTES);
+        follower.apply(delete_all());
+        follower.node.view().kv.records().collect::<Vec<_>>()
+    });
+    assert!(spilled.len() == 4_000 && spilled == held);
+}
