@@ -3,13 +3,14 @@
 use super::etcd_copy::EtcdCopy;
 use crate::Failure;
 use bytes::Bytes;
+use keel_core::mvcc::ReadAhead;
 use keel_core::node::{EntryReplay, Restored, idle_config};
 use keel_core::planner::Recovered;
 use keel_core::state::Checkpoint;
 use keel_core::way_back::{
     CopyChoice, DatabaseOutline, Divergence, EtcdOutline, NewestCopy, choose_copy, compare_overlap,
 };
-use keel_core::{HardState, Index, RawEntry};
+use keel_core::{Entry, HardState, Index, RawEntry};
 use keel_wire::files::bbolt::{Backend, Damage};
 use keel_wire::files::import::decode;
 use std::sync::Arc;
@@ -122,8 +123,14 @@ impl EtcdCopy {
     fn compare_results(&self, own: &Recovered, shared: Index) -> Result<(), Failure> {
         let Some(database) = &self.database else { return Ok(()) };
         let damaged = |path: &str, why: String| self.refusal(Some(&format!("{path}: {why}")));
-        let state =
-            replay(own, shared.min(database.last.0)).map_err(|why| damaged(&self.dir, why))?;
+        let stored = own.checkpoint.clone().map(Restored::of).transpose();
+        let stored = stored.map_err(|why| damaged(&self.dir, why.into()))?;
+        // An import follows, so no entry is left out, whatever memory it takes.
+        let state = replay(own, stored, shared.min(database.last.0), |replay, entry| {
+            replay.advance(entry);
+            true
+        });
+        let state = state.map_err(|why| damaged(&self.dir, why))?;
         let found = compare_database(&state, &database.bytes);
         let found = found.map_err(|why| damaged(&database.path, why.to_string()))?;
         found.map_or(Ok(()), |divergence| Err(self.diverged(divergence)))
@@ -131,18 +138,26 @@ impl EtcdCopy {
 
     /// Adds to the [damage](EtcdCopy::damage) if a database that no etcd has changed differs from the member's
     /// own files, which have caught up. It has no checksums, so nothing else shows a changed value.
-    pub fn verify_database(&mut self, own: &Recovered) {
-        let Some(database) = self.database.as_ref().filter(|_| !self.has_etcd_run()) else {
-            return;
-        };
+    ///
+    /// Returns the state of the member's checkpoint if it had to be read, which takes a pass over all of it.
+    pub fn verify_database(
+        &mut self,
+        own: &Recovered,
+        read_ahead: Option<ReadAhead>,
+    ) -> Option<Restored> {
+        let database = self.database.as_ref().filter(|_| !self.has_etcd_run())?;
         // Own files that give no state stop the start by themselves.
-        let Ok(state) = replay(own, database.last.0) else { return };
+        let stored = own.checkpoint.clone().map(|image| Restored::read(image, read_ahead));
+        let stored = stored.transpose().ok()?;
+        let state =
+            replay(own, stored.clone(), database.last.0, EntryReplay::advance_for_check).ok()?;
         let why = match compare_database(&state, &database.bytes) {
-            Ok(None) => return,
+            Ok(None) => return stored,
             Ok(Some(divergence)) => format!("it differs from keel's own files in {divergence}"),
             Err(damage) => damage.to_string(),
         };
         self.damage.push(format!("{}: {why}", database.path));
+        stored
     }
 
     fn diverged(&self, divergence: Divergence) -> Failure {
@@ -155,13 +170,23 @@ impl EtcdCopy {
     }
 }
 
-/// The state after the checkpoint and the entries up to an index.
-fn replay(own: &Recovered, until: Index) -> Result<Arc<Checkpoint>, String> {
+/// The state after the checkpoint and the entries up to an index, or before the first that `apply` declines.
+fn replay(
+    own: &Recovered,
+    mut stored: Option<Restored>,
+    until: Index,
+    apply: fn(&mut EntryReplay, Entry) -> bool,
+) -> Result<Arc<Checkpoint>, String> {
+    // A replay would copy the keys of all leases.
+    if let Some(reached) = stored.take_if(|stored| stored.index >= until) {
+        return Ok(Arc::new(reached.checkpoint()));
+    }
     let (cluster, me) = own.owner.unwrap_or_default();
-    let stored = own.checkpoint.clone().map(Restored::of).transpose()?;
     let mut replay = EntryReplay::of_member(&idle_config(me, cluster), stored);
     for entry in own.entries.iter().take_while(|entry| entry.index <= until) {
-        replay.apply(decode(entry.clone())?);
+        if !apply(&mut replay, decode(entry.clone())?) {
+            break;
+        }
     }
     Ok(replay.state())
 }

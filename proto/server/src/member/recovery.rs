@@ -6,6 +6,7 @@ use super::failure::{Failure, REPAIR_ADVICE};
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::entry::HardState;
 use keel_core::mvcc::ReadAhead;
+use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::{Boot, Index, NodeId, Planner};
 use keel_host::disk::{Disk, DiskFailure, damaged, damaged_at};
@@ -107,9 +108,11 @@ fn unread(failure: DiskFailure) -> Failure {
     }
 }
 
-/// What a node starts from: the recovered state, or the first entries of a new cluster.
+/// What a node starts from: the recovered state, or the first entries of a new cluster. `restored` is
+/// its checkpoint, if that was read already.
 pub(super) fn boot(
     recovered: Recovered,
+    restored: Option<Restored>,
     config: &Config,
     read_ahead: Option<ReadAhead>,
 ) -> Result<Boot, Failure> {
@@ -140,6 +143,9 @@ pub(super) fn boot(
         })
     });
     let entries = entries.collect::<Result<_, _>>()?;
+    if restored.is_some() {
+        return Ok(Boot { hard: recovered.hard, checkpoint: restored, entries, unwritten: None });
+    }
     Boot::recovered_with(recovered, entries, read_ahead).map_err(|why| {
         Failure::damage(format!("{at}: the state is damaged: {why}; {REPAIR_ADVICE}"))
     })

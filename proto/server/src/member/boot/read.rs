@@ -40,7 +40,7 @@ pub(super) struct ReadMember {
 impl ReadMember {
     /// `owner` counts if the files name none.
     pub(super) fn new(
-        (planner, recovered, way_back): (Planner, Recovered, FoundWayBack),
+        (planner, recovered, mut way_back): (Planner, Recovered, FoundWayBack),
         owner: (u64, NodeId),
         disk: &impl Disk,
         config: &Config,
@@ -58,7 +58,7 @@ impl ReadMember {
             logger.warn(text, &fields);
         }
         let owner = recovered.owner.unwrap_or(owner);
-        let mut boot = boot(recovered, config, disk.read_ahead())?;
+        let mut boot = boot(recovered, way_back.restored.take(), config, disk.read_ahead())?;
         if let Some(state) = &mut boot.checkpoint {
             mend_voters(state, config, logger)?;
             if let Err(why) = check_names(&state.auth) {

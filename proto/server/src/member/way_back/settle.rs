@@ -25,7 +25,7 @@ impl FoundWayBack {
         free_space: impl Fn() -> FreeSpace,
         logger: &Logger,
     ) -> Result<Option<WayBack>, Failure> {
-        let FoundWayBack { files, marker, end } = self;
+        let FoundWayBack { files, marker, end, .. } = self;
         let version = match (config.way_back, marker) {
             (None | Some(WayBackSetting::Off), None) => return Ok(None),
             (Some(WayBackSetting::Off), Some(_)) => {

@@ -11,6 +11,7 @@ use super::import::PendingImport;
 use super::marker::{Marker, WayBackSetting};
 use crate::member::config::Config;
 use crate::member::recovery;
+use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered};
 use keel_core::way_back::{EtcdFile, EtcdFilesEnd};
 use keel_core::{Mark, Planner, Write};
@@ -35,6 +36,8 @@ pub(in crate::member) struct FoundWayBack {
     pub(super) marker: Option<Marker>,
     /// Where etcd's files stand, if they count and are intact.
     pub(super) end: Option<(EtcdFilesEnd, EtcdFile, WalTail)>,
+    /// The member's checkpoint, if the comparison with etcd's database has read it.
+    pub(in crate::member) restored: Option<Restored>,
 }
 
 /// What reading a directory leads to.
@@ -52,7 +55,8 @@ pub(in crate::member) async fn recover<D: Disk>(
     config: &Config,
     logger: &Logger,
 ) -> Result<Reading, Failure> {
-    let mut found = FoundWayBack { files: disk.etcd_files(), marker: None, end: None };
+    let mut found =
+        FoundWayBack { files: disk.etcd_files(), marker: None, end: None, restored: None };
     if let Some(files) = found.files.clone() {
         let listed = files.list()?;
         found.marker =
@@ -98,14 +102,15 @@ impl EtcdStart<'_> {
         planner.persist(Mark(0), self.write_of(&rest)?);
         recovery::write_log(disk, &mut planner).await?;
         rest.append_to(&mut own);
-        etcds.verify_database(&own);
+        let restored = etcds.verify_database(&own, disk.read_ahead());
         for damage in etcds.damage() {
             let text = "etcd's files are damaged; this member's own are complete and replace them";
             self.logger.warn(text, &[("error", damage.into())]);
         }
         let is_intact = etcds.damage().next().is_none();
         let end = is_intact.then(|| self.resume(etcds)).transpose()?;
-        let found = FoundWayBack { files: Some(self.files), marker: Some(self.marker), end };
+        let found =
+            FoundWayBack { files: Some(self.files), marker: Some(self.marker), end, restored };
         Ok(Reading::Ready(Box::new((planner, own, found))))
     }
 
