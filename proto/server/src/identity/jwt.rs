@@ -152,6 +152,27 @@ mod tests {
         }
     }
 
+    /// etcd 3.7 has issued them, with the keys in the same folder.
+    #[test]
+    fn etcds_tokens_are_verified_with_every_method_and_form_of_key() {
+        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keys");
+        for line in include_str!("../../tests/keys/tokens.txt").lines() {
+            let words: Vec<&str> = line.split(' ').collect();
+            let [method, file, token] = words[..] else { panic!("{line}") };
+            let key = std::fs::read(dir.join(file)).expect("a key");
+            let keys = match file.ends_with(".pem") {
+                true => keys(method, None, Some(&key)),
+                false => keys(method, Some(&key), None),
+            };
+            assert_eq!(keys.verify_token(token, NOW).expect(line).user, "root");
+            let parts: Vec<&str> = token.split('.').collect();
+            let other = URL_SAFE_NO_PAD.encode(r#"{"username":"ann","revision":7}"#);
+            for altered in [[parts[0], &other, parts[2]], [parts[0], parts[1], ""]] {
+                assert_eq!(keys.verify_token(&altered.join("."), NOW), None, "{method}");
+            }
+        }
+    }
+
     #[test]
     fn a_token_of_another_method_is_none() {
         let secret = Some(&b"a secret of some length"[..]);
