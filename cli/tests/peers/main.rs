@@ -16,6 +16,7 @@ mod hashes;
 mod headroom;
 mod import;
 mod json;
+mod json_errors;
 mod metrics;
 mod mixed;
 mod nesting;

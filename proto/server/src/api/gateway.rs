@@ -15,7 +15,8 @@ use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
 use crate::admission::{Account, Charge, IDLE_RESERVATION};
 use crate::deadline;
 use bytes::Bytes;
-use conversion::{CUT_OFF, FRAME, body_error, error, frame, is_refusal, parse_whole_body, to_json};
+use conversion::{CUT_OFF, FRAME, body_error, frame, is_refusal, parse_whole_body, to_json};
+use errors::ErrorFormat;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
@@ -28,11 +29,12 @@ use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use requests::RequestMessages;
 use routes::{OLD_ROOT, ROOT, route};
 use std::time::Duration;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::StdError;
-use tonic::{Code, Status};
 
 mod conversion;
+mod errors;
 mod json;
 mod large;
 mod lines;
@@ -103,6 +105,8 @@ where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<StdError> + Send + 'static,
 {
+    let error_response =
+        |status: &Status, streams| ErrorFormat::of(services).response(status, streams);
     let (head, body) = request.into_parts();
     let Some(method) = route(&paths::decoded(head.uri.path())) else {
         drain_body(body).await;
@@ -221,7 +225,7 @@ async fn call_and_encode(
     }
     let output = method.output();
     let body = if method.is_server_streaming() {
-        match ResponseLines::begin(body, output, account).await? {
+        match ResponseLines::begin(body, output, account, ErrorFormat::of(services)).await? {
             Some(lines) => lines,
             None => return Ok(Response::new(Body::empty())),
         }
@@ -290,27 +294,3 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// The content type of the gRPC response, which etcd passes on, too.
 const CALL_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
-
-fn error_response(status: &Status, streams: bool) -> Response<Body> {
-    let code = match status.code() {
-        Code::Ok => 200,
-        Code::Cancelled => 499,
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
-        Code::DeadlineExceeded => 504,
-        Code::NotFound => 404,
-        Code::AlreadyExists | Code::Aborted => 409,
-        Code::PermissionDenied => 403,
-        Code::Unauthenticated => 401,
-        Code::ResourceExhausted => 429,
-        Code::Unimplemented => 501,
-        Code::Unavailable => 503,
-        Code::Unknown | Code::Internal | Code::DataLoss => 500,
-    };
-    let code = StatusCode::from_u16(code).expect("the table has valid HTTP status codes");
-    let mut response = super::page_response(code, "application/json", error(status, streams));
-    if code == StatusCode::UNAUTHORIZED && !streams {
-        let why = HeaderValue::from_str(status.message()).ok();
-        response.headers_mut().extend(why.map(|why| (header::WWW_AUTHENTICATE, why)));
-    }
-    response
-}

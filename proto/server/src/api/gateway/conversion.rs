@@ -1,11 +1,10 @@
-//! Converts between JSON and the messages of a call, and a call's errors to JSON.
+//! Converts between JSON and the messages of a call.
 
 use super::json;
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body_util::LengthLimitError;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
-use serde_json::Value;
 use tonic::codegen::StdError;
 use tonic::{Code, Status};
 
@@ -58,15 +57,6 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes) -> Result<Vec<u8
         .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
         .map_err(|error| unreadable(&error))?;
     Ok(text)
-}
-
-/// A status as etcd's gateway writes it: for a stream, in a line of its own.
-pub(super) fn error(status: &Status, streams: bool) -> String {
-    let status = serde_json::json!({"code": status.code() as i32, "message": status.message()});
-    match streams {
-        true => format!("{}\n", Value::from_iter([("error", status)])),
-        false => status.to_string(),
-    }
 }
 
 /// The error for a body that was not received completely.

@@ -1,6 +1,7 @@
 //! A stream's responses as lines of JSON. A large one is converted as the client takes it.
 
-use super::conversion::{CUT_OFF, FRAME, error, is_refusal, to_json};
+use super::conversion::{CUT_OFF, FRAME, is_refusal, to_json};
+use super::errors::ErrorFormat;
 use super::large::JsonConverter;
 use crate::admission::Account;
 use crate::api::pieces::PIECE_BYTES;
@@ -34,16 +35,17 @@ impl ResponseLines {
         body: Body,
         kind: MessageDescriptor,
         account: Account,
+        errors: ErrorFormat,
     ) -> Result<Option<Body>, Status> {
         let mut lines = ResponseLines { body, kind, account, rest: BytesMut::new(), large: None };
         let Some(first) = lines.next().await? else { return Ok(None) };
-        let later = stream::unfold(Some(lines), async |lines| {
+        let later = stream::unfold(Some(lines), move |lines| async move {
             let mut lines = lines?;
             Some(match lines.next().await {
                 Ok(piece) => (Ok(piece?), Some(lines)),
                 // Within a line nothing can be said.
                 Err(status) if lines.large.is_some() => (Err(status), None),
-                Err(status) => (Ok(error(&status, true).into()), None),
+                Err(status) => (Ok(errors.line(&status).into()), None),
             })
         });
         let pieces = stream::iter([Ok(first)]).chain(later);
