@@ -6,6 +6,7 @@ mod chains;
 mod clients;
 mod files;
 mod forms;
+mod server_names;
 mod tool;
 
 use keel_testing::certificates::Authority;

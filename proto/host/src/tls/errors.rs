@@ -2,7 +2,9 @@
 
 use std::error::Error as StdError;
 use std::io;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, Error, PeerIncompatible, PeerMisbehaved,
+};
 
 /// The error in one line. Errors that Go does not have keep their own text.
 #[must_use]
@@ -42,6 +44,10 @@ fn tls_error_text(error: &Error) -> String {
         Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
             String::from("tls: peer doesn't support any of the certificate's signature algorithms")
         }
+        // Go takes any text there. rustls has no option for that, and the handshake's hash covers the name.
+        Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => String::from(
+            "tls: the client's server name (SNI) is invalid: set it to a host name without a port",
+        ),
         Error::General(why) => why.clone(),
         Error::InvalidMessage(_) => {
             String::from("tls: first record does not look like a TLS handshake")

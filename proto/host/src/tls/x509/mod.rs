@@ -17,6 +17,7 @@ mod der;
 mod extensions;
 mod names;
 mod policies;
+mod pss;
 mod public_key;
 
 pub(super) use certificate::{Certificate, Purpose};

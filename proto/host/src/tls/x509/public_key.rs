@@ -1,11 +1,12 @@
 //! The public key of a certificate, and the signatures that it verifies.
 
 use super::der::{Algorithm, Oid, read, whole_bytes};
+use super::pss;
 use asn1::{Asn1Read, BigUint, BitString, Tlv};
 use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 
 const RSA: Oid<'_> = Oid(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1]);
-const RSA_PSS: Oid<'_> = Oid(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10]);
+pub(super) const RSA_PSS: Oid<'_> = Oid(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10]);
 const ELLIPTIC_CURVE: Oid<'_> = Oid(&[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1]);
 const ED25519: Oid<'_> = Oid(&[0x2b, 101, 112]);
 
@@ -105,9 +106,14 @@ impl Algorithm<'_> {
     /// PKCS #1 may have any parameters: old versions of Java write NULL where none belong.
     pub(super) fn names(&self, that: &dyn SignatureVerificationAlgorithm) -> bool {
         let that = that.signature_alg_id();
+        let Ok((id, parameters)) = asn1::strip_tlv(&that) else { return false };
         match self.id {
-            RSA_PSS | ED25519 => self.encoded == &*that,
-            id => asn1::strip_tlv(&that).is_ok_and(|(first, _)| first.data() == id.0),
+            own if own.0 != id.data() => false,
+            RSA_PSS => {
+                self.parameters.is_some_and(|own| pss::are_equivalent(own.full_data(), parameters))
+            }
+            ED25519 => self.parameters.is_none(),
+            _ => true,
         }
     }
 }
