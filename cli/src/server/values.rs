@@ -3,22 +3,26 @@
 use super::flags::{Flag, Kind};
 use keel_tools::command_line::values::{boolean, duration, integer, unsigned};
 use keel_tools::duration::parse_with_days;
+use keel_tools::size;
 use serde_json::Value;
 
 impl Flag {
     /// [`Kind::read`], for this flag.
     pub(super) fn read(&self, text: &str) -> Result<String, &'static str> {
-        self.kind.read(text).or_else(|why| self.read_days(text).ok_or(why))
+        self.kind.read(text).or_else(|why| self.read_with_unit(text).ok_or(why))
     }
 
     /// [`Kind::read_in_file`], for this flag.
     pub(super) fn read_in_file(&self, value: &Value) -> Result<String, String> {
-        let days = || self.read_days(value.as_str()?);
-        self.kind.read_in_file(value).or_else(|why| days().ok_or(why))
+        let with_unit = || self.read_with_unit(value.as_str()?);
+        self.kind.read_in_file(value).or_else(|why| with_unit().ok_or(why))
     }
 
-    /// The archive's retention may have days, which etcd's flags refuse.
-    fn read_days(&self, text: &str) -> Option<String> {
+    /// Our own flags take units that etcd's refuse: of sizes, and days.
+    fn read_with_unit(&self, text: &str) -> Option<String> {
+        if [flag!("client-memory-bytes"), flag!("recorder-size")].contains(&self.name) {
+            return size::parse(text).ok().map(|bytes| bytes.to_string());
+        }
         let span = parse_with_days(text).filter(|_| self.name == flag!("archive-retention"))?;
         Some(format!("{}s", span.as_secs_f64()))
     }
@@ -92,6 +96,20 @@ fn whole(number: &serde_json::Number) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn only_our_own_sizes_take_units() {
+        for (name, expected) in [
+            ("client-memory-bytes", Some("268435456")),
+            ("recorder-size", Some("268435456")),
+            ("quota-backend-bytes", None),
+        ] {
+            let flag =
+                crate::server::flags::flags().find(|flag| flag.name == name).expect("a flag");
+            assert_eq!(flag.read("256Mi").ok().as_deref(), expected, "{name}");
+            assert_eq!(flag.read_in_file(&json!("256Mi")).ok().as_deref(), expected, "{name}");
+        }
+    }
 
     #[test]
     fn command_lines_are_read_as_by_go() {

@@ -25,6 +25,8 @@ pub mod progress;
 pub mod received;
 #[doc(hidden)]
 pub mod redirects;
+#[doc(hidden)]
+pub mod size;
 pub mod snapshot_location;
 pub mod status;
 pub mod stdout;
