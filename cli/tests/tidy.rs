@@ -190,6 +190,7 @@ fn nothing_breaks_replay() {
     // and a bug that the simulator plants.
     let exempt = [
         "runtime-tokio/src/clock.rs",
+        "proto/host/src/net/dns.rs",
         "proto/process/src/clock.rs",
         "proto/storage/src/entropy.rs",
         "proto/process/src/entropy.rs",

@@ -6,16 +6,16 @@ use futures_io::{AsyncRead as _, AsyncWrite as _};
 use glommio::net::{TcpListener, TcpStream};
 use glommio::{GlommioError, Latency, Shares, TaskQueueHandle};
 use hyper_util::rt::TokioIo;
-use keel_host::connect::keepalive;
+use keel_host::net::{dial, resolve_first, tune};
 use keel_host::tls::Connector;
-use keel_host::{BoxedTask, Host, yield_now};
+use keel_host::{BoxedTask, Host, Time, yield_now};
 use keel_process::ports::bind_socket;
 use keel_server::config::{ListenAddress, SOCKET_CLIENT};
 use keel_server::{Listener, ServerRuntime, SocketFile};
 use keel_wire::messages::urls::socket_path;
 use std::cell::RefCell;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::path::Path;
 use std::pin::Pin;
@@ -79,16 +79,16 @@ impl Host for Ring {
     }
 
     async fn connect(&self, to: &str) -> io::Result<TokioIo<Stream>> {
-        let stream = match (socket_path(to), self.local) {
-            (Some(path), _) => connect_to_file(path),
-            (None, Some(local)) => connect_from(local, addresses(to).await?).await,
-            (None, None) => connect_to_any(&addresses(to).await?).await,
+        let connect = |address| connect_to_address(address, self.local);
+        let stream = match socket_path(to) {
+            Some(path) => connect_to_file(path),
+            None => dial(to, self.local, connect, |span| self.clock.sleep(span)).await,
         };
         stream.map(TokioIo::new)
     }
 
     async fn look_up(&self, place: &str) -> io::Result<SocketAddr> {
-        addresses(place).await?.first().copied().ok_or_else(|| io::ErrorKind::NotFound.into())
+        resolve_first(place).await
     }
 
     fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
@@ -144,70 +144,31 @@ fn spawn_into(queue: TaskQueueHandle, task: BoxedTask) {
     glommio::spawn_local_into(task, queue).expect("this executor has the queue").detach();
 }
 
-/// All addresses of a `host:port`.
-async fn addresses(place: &str) -> io::Result<Vec<SocketAddr>> {
-    match place.parse() {
-        Ok(addr) => Ok(vec![addr]),
-        Err(_) => {
-            let place = place.to_owned();
-            on_thread("keel-resolve", move || Ok(place.to_socket_addrs()?.collect())).await
-        }
+async fn connect_to_address(to: SocketAddr, local: Option<IpAddr>) -> io::Result<Stream> {
+    if let Some(local) = local {
+        return connect_from(local, to).await;
     }
+    let stream = TcpStream::connect(to).await.map_err(to_io_error)?;
+    // SAFETY: the stream keeps the descriptor open while it is borrowed.
+    let socket = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
+    tune((&socket).into());
+    Ok(Stream::new(stream))
 }
 
-/// Runs a function that blocks, such as the system's resolver, on a thread of its own: the executor
-/// must not wait for it, and the process could not exit while a thread of the executor's pool does.
-async fn on_thread<T: Send + 'static>(
-    name: &str,
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let (answer, found) = oneshot::channel();
-    let ask = move || {
+/// Connects from an address of this machine. glommio does not connect bound sockets, so a thread does:
+/// not one of the executor's pool, for which an exit would wait.
+async fn connect_from(local: IpAddr, to: SocketAddr) -> io::Result<Stream> {
+    let socket =
+        socket2::Socket::new(socket2::Domain::for_address(to), socket2::Type::STREAM, None)?;
+    socket.bind(&SocketAddr::new(local, 0).into())?;
+    let (result, connected) = oneshot::channel();
+    std::thread::Builder::new().name(String::from("keel-connect")).spawn(move || {
         // The caller may have given up.
-        let _ = answer.send(work());
-    };
-    std::thread::Builder::new().name(name.to_owned()).spawn(ask)?;
-    found.await.map_err(io::Error::other)?
-}
-
-/// Connects from an address of this machine. glommio does not connect bound sockets.
-async fn connect_from(local: IpAddr, addrs: Vec<SocketAddr>) -> io::Result<Stream> {
-    let connect = move || {
-        let mut last = io::ErrorKind::AddrNotAvailable.into();
-        for addr in addrs.into_iter().filter(|addr| addr.is_ipv4() == local.is_ipv4()) {
-            let domain = socket2::Domain::for_address(addr);
-            let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
-            socket.set_tcp_keepalive(&keepalive())?;
-            socket.bind(&SocketAddr::new(local, 0).into())?;
-            match socket.connect_timeout(&addr.into(), CONNECT_TIMEOUT) {
-                Ok(()) => return Ok(OwnedFd::from(socket)),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    };
-    let stream = Stream::from_socket(on_thread("keel-connect", connect).await?);
-    stream.socket.set_nodelay(true).map_err(to_io_error)?;
-    Ok(stream)
-}
-
-/// Connects to the first address that accepts: a name may have addresses where no server listens,
-/// as `localhost` often has for IPv6.
-async fn connect_to_any(addrs: &[SocketAddr]) -> io::Result<Stream> {
-    let mut last = io::ErrorKind::NotFound.into();
-    for addr in addrs {
-        match TcpStream::connect(addr).await.map_err(to_io_error) {
-            Ok(stream) => {
-                stream.set_nodelay(true).map_err(to_io_error)?;
-                // SAFETY: the stream keeps the descriptor open while it is borrowed.
-                let socket = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
-                socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive())?;
-                return Ok(Stream::new(stream));
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+        let _ = result.send(socket.connect_timeout(&to.into(), CONNECT_TIMEOUT).map(|()| socket));
+    })?;
+    let socket = connected.await.map_err(io::Error::other)??;
+    tune((&socket).into());
+    Ok(Stream::from_socket(socket.into()))
 }
 
 /// Connects to a Unix socket, which succeeds or fails at once.

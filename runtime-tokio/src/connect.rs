@@ -2,9 +2,8 @@
 
 use crate::clock::Clock;
 use hyper_util::rt::TokioIo;
-use keel_host::connect::keepalive;
 use keel_host::tls::Connector;
-use keel_host::{BoxedTask, Host};
+use keel_host::{BoxedTask, Host, net};
 use keel_wire::messages::urls::socket_path;
 use std::io;
 use std::net::SocketAddr;
@@ -43,11 +42,11 @@ impl Host for ClientHost {
     }
 
     async fn connect(&self, to: &str) -> io::Result<TokioIo<TcpStream>> {
-        Ok(TokioIo::new(connect(to).await?))
+        Ok(TokioIo::new(connect_as_client(to).await?))
     }
 
     fn look_up(&self, place: &str) -> impl Future<Output = io::Result<SocketAddr>> {
-        look_up(place)
+        net::resolve_first(place)
     }
 
     fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
@@ -64,10 +63,21 @@ pub async fn connect(to: &str) -> io::Result<TcpStream> {
     if let Some(path) = socket_path(to) {
         return connect_to_file(path).await;
     }
-    let stream = TcpStream::connect(to).await?;
-    stream.set_nodelay(true)?;
-    socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive())?;
-    Ok(stream)
+    net::connect(to, None).await
+}
+
+/// The same through the proxy of `HTTPS_PROXY`, where etcd's client would use it. Members do not call this:
+/// they may have that variable for their archive, and must still reach each other.
+///
+/// # Errors
+///
+/// The system's error, or the proxy's refusal.
+#[doc(hidden)]
+pub async fn connect_as_client(to: &str) -> io::Result<TcpStream> {
+    match net::proxy_for(to) {
+        Some(proxy) => net::tunnel(&proxy, to).await,
+        None => connect(to).await,
+    }
 }
 
 #[cfg(unix)]
@@ -87,10 +97,4 @@ async fn connect_to_file(path: &Path) -> io::Result<TcpStream> {
 #[cfg(unix)]
 pub(crate) fn as_tcp(stream: tokio::net::UnixStream) -> io::Result<std::net::TcpStream> {
     Ok(std::os::fd::OwnedFd::from(stream.into_std()?).into())
-}
-
-/// Resolves a `host:port`.
-pub(crate) async fn look_up(place: &str) -> io::Result<SocketAddr> {
-    let mut found = tokio::net::lookup_host(place).await?;
-    found.next().ok_or_else(|| io::ErrorKind::NotFound.into())
 }

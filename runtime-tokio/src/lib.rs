@@ -31,7 +31,7 @@ pub mod clock;
 mod connect;
 pub mod offline;
 
-pub use connect::{ClientHost, connect};
+pub use connect::{ClientHost, connect, connect_as_client};
 pub use keel_host::logger::{Level, LogFormat};
 pub use keel_host::{Failure, FailureKind, Logger};
 pub use keel_storage::{

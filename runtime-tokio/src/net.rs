@@ -1,10 +1,9 @@
 //! The network that a server uses: the machine's TCP, or the simulator's.
 
 use crate::clock::Clock;
-use crate::connect::{as_tcp, connect, look_up};
+use crate::connect::{as_tcp, connect};
 use crate::timer::MovableTimer;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use keel_host::connect::keepalive;
 use keel_host::tls::Connector;
 use keel_host::{BoxedTask, Host};
 use keel_process::ports::{self, bind_socket};
@@ -207,25 +206,11 @@ impl Net for TcpNet {
     }
 
     async fn connect_from(&self, local: IpAddr, to: &str) -> io::Result<tokio::net::TcpStream> {
-        let mut last = io::ErrorKind::AddrNotAvailable.into();
-        let found = tokio::net::lookup_host(to).await?;
-        for addr in found.filter(|addr| addr.is_ipv4() == local.is_ipv4()) {
-            let socket = match local {
-                IpAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
-                IpAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
-            };
-            socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive())?;
-            socket.bind(SocketAddr::new(local, 0))?;
-            match socket.connect(addr).await {
-                Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        keel_host::net::connect(to, Some(local)).await
     }
 
     async fn look_up(&self, place: &str) -> io::Result<SocketAddr> {
-        look_up(place).await
+        keel_host::net::resolve_first(place).await
     }
 }
 

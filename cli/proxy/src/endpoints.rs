@@ -4,7 +4,7 @@ use clap::{ArgAction, Args};
 use hyper_util::rt::TokioIo;
 use keel_host::Logger;
 use keel_host::tls::{Stream, go_error_text};
-use keel_runtime_tokio::net::{Net, TcpNet};
+use keel_runtime_tokio::connect_as_client;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_tools::{dns_srv, go_errors};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// Timeout for connecting, including the TLS handshake.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The flags that name the endpoints.
 #[derive(Debug, Args)]
@@ -142,7 +142,7 @@ pub(super) async fn connect(
     protocol: Option<&[u8]>,
 ) -> io::Result<Stream<TokioIo<TcpStream>>> {
     let connected = async {
-        let stream = TokioIo::new(TcpNet.connect(&address.place).await?);
+        let stream = TokioIo::new(connect_as_client(&address.place).await?);
         match &address.tls {
             None => Ok(Stream::Plain(stream)),
             Some(tls) => tls.secure(&address.place, stream, protocol).await,

@@ -1,23 +1,21 @@
 //! `etcd gateway start`: forwards each connection to a reachable endpoint, byte by byte, so TLS is
 //! between the client and the server.
 
-use super::endpoints::{Endpoint, EndpointFlags, connect, unbound, unreached};
+use super::endpoints::{Endpoint, EndpointFlags, PATIENCE, unbound, unreached};
 use clap::Args;
-use keel_host::tls::Stream;
+use keel_host::net::{lookup_host, resolve_listener};
 use keel_host::{Logger, go_duration};
 use keel_process::{InitDaemon, in_both_families};
 use keel_tools::command_line;
-use keel_tools::connection::Address;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
 /// How long failed endpoints are skipped if `--retry-delay` is zero, as in etcd.
@@ -52,10 +50,9 @@ impl Gateway {
         let endpoints = self.named.find(authorities, &logger).await?;
         let targets = endpoints.iter().map(GatewayTarget::of).collect::<Result<Vec<_>, _>>()?;
         refuse_circles(&self.listen_addr, &targets).await?;
-        let listener = match self.listen_addr.parse() {
+        let listener = match resolve_listener(&self.listen_addr).await {
             Ok(addr) => TcpListener::bind(in_both_families(addr)).await,
-            // It is a host name.
-            Err(_) => TcpListener::bind(&self.listen_addr).await,
+            Err(error) => Err(error),
         };
         let listener = listener.map_err(|error| unbound(&self.listen_addr, &error))?;
         let rest = if self.retry_delay.is_zero() { REST } else { self.retry_delay };
@@ -111,13 +108,9 @@ impl GatewayTarget {
         })
     }
 
+    /// Never through an HTTP proxy, as in etcd's gateway.
     async fn dial(&self) -> io::Result<TcpStream> {
-        let address = Address { place: self.place.clone(), tls: None };
-        let stream = connect(&address, None).await?;
-        let Stream::Plain(stream) = stream else {
-            unreachable!("a connection without TLS settings")
-        };
-        Ok(stream.into_inner())
+        tokio::time::timeout(PATIENCE, keel_runtime_tokio::connect(&self.place)).await?
     }
 }
 
@@ -219,11 +212,11 @@ async fn refuse_circles(listen: &str, targets: &[GatewayTarget]) -> Result<(), E
     let (host, Some(port)) = split_host_port(listen) else {
         return Err(ExitError::new(format!("failed to validate listen address: {listen}")));
     };
-    let own = addresses(host).await;
+    let own = lookup_host(host).await;
     let own = own.map_err(|_| ExitError::new(format!("failed to resolve listen host: {host}")))?;
     for target in targets.iter().filter(|target| socket_path(&target.place).is_none()) {
         let (host, target_port) = split_host_port(&target.place);
-        let found = addresses(host).await;
+        let found = lookup_host(host).await;
         let found = found
             .map_err(|_| ExitError::new(format!("failed to resolve endpoint host: {host}")))?;
         if target_port != Some(port) {
@@ -237,10 +230,6 @@ async fn refuse_circles(listen: &str, targets: &[GatewayTarget]) -> Result<(), E
         }
     }
     Ok(())
-}
-
-async fn addresses(host: &str) -> io::Result<Vec<IpAddr>> {
-    Ok(lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
 }
 
 #[cfg(test)]

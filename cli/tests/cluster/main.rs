@@ -15,6 +15,7 @@ mod leases;
 mod life;
 mod membership;
 mod memory;
+mod names;
 mod net;
 mod partition;
 mod quarantine;

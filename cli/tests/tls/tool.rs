@@ -62,7 +62,7 @@ fn the_memory_of_a_server_with_certificates_can_be_checked() {
 fn a_name_that_leads_nowhere_is_no_matter_of_certificates() {
     let done = ctl(&["--endpoints=https://host.invalid:1", "--command-timeout=10s", "get", "a"]);
     let why = String::from_utf8_lossy(&done.stderr).into_owned();
-    assert!(why.starts_with("transport: failed to lookup"), "{why}");
+    assert!(why.starts_with("transport: lookup host.invalid"), "{why}");
     assert!(!why.contains("handshake"), "{why}");
 }
 

@@ -13,6 +13,8 @@ pub mod fixed;
 mod host;
 pub mod http1;
 pub mod logger;
+#[doc(hidden)]
+pub mod net;
 mod peer_urls;
 #[doc(hidden)]
 pub mod quarantine;

@@ -23,14 +23,17 @@ fn any_port() -> SocketAddr {
 }
 
 #[test]
-fn a_name_is_reached_where_only_its_last_address_listens() {
+fn a_refusal_keeps_its_kind_with_any_source_address() {
     with_executor(async {
         let deaf = bind_socket(any_port(), true).expect("the loopback has ports");
         let deaf = deaf.local_addr().expect("it is bound").as_socket().expect("it is TCP's");
         let (_listener, addr) = listen();
-        connect_to_any(&[deaf, addr]).await.expect("the second one listens");
-        let refused = connect_to_any(&[deaf, deaf]).await.expect_err("nobody listens");
-        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+        for local in [None, Some(addr.ip())] {
+            let ring = Ring { local, ..Ring::machine() };
+            ring.connect(&addr.to_string()).await.expect("it listens");
+            let refused = ring.connect(&deaf.to_string()).await.expect_err("nobody listens");
+            assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+        }
     });
 }
 

@@ -23,12 +23,10 @@ use keel_server::{BoxedService, ClientBudget, HttpServer, Timing, peers};
 use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::lookup_host;
 use tokio::task::spawn_local;
 
 /// Maximum number of client connections.
@@ -293,8 +291,7 @@ async fn resolved(place: &str) -> Result<ListenAddress, ExitError> {
     if let Some(path) = socket_path(place) {
         return Ok(ListenAddress::Unix(path.to_path_buf()));
     }
-    let found = lookup_host(place).await.map(|mut found| found.next());
-    let found = found.and_then(|found| found.ok_or_else(|| ErrorKind::NotFound.into()));
+    let found = keel_host::net::resolve_listener(place).await;
     found.map(|addr| in_both_families(addr).into()).map_err(|error| unbound(place, &error))
 }
 

@@ -7,7 +7,7 @@
 
 use hyper_util::rt::TokioIo;
 use keel_host::tls::{Connector, Stream, go_error_text};
-use keel_runtime_tokio::connect;
+use keel_runtime_tokio::connect_as_client;
 use keel_tools::connection::Address;
 use std::io;
 use std::pin::Pin;
@@ -138,7 +138,7 @@ pub(super) struct GreetedStream {
 
 impl GreetedStream {
     async fn by(Address { place, tls }: Address) -> io::Result<GreetedStream> {
-        let stream = connect(&place).await?;
+        let stream = connect_as_client(&place).await?;
         let secure = tls.is_some();
         let greeted = GreetedStream::on(TokioIo::new(stream), &place, tls).await;
         greeted.map_err(|error| match error.get_ref() {

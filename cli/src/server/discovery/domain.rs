@@ -4,7 +4,7 @@ use crate::server::settings::Settings;
 use keel_tools::dns_srv::{ServiceTarget, look_up};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
 /// The members, in the format of `--initial-cluster`.
 pub(super) fn members(settings: &Settings, domain: &str) -> Result<String, ExitError> {
@@ -56,8 +56,7 @@ impl OwnUrl {
 }
 
 fn addresses(place: &str) -> Result<Vec<SocketAddr>, String> {
-    let found = place.to_socket_addrs().map_err(|error| format!("lookup {place}: {error}"))?;
-    Ok(found.collect())
+    keel_host::net::resolve_blocking(place).map_err(|error| error.to_string())
 }
 
 /// Names and URLs of the members at these targets. DNS does not know the members' names: this

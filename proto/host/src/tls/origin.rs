@@ -2,11 +2,9 @@
 //! stolen key is of no use elsewhere.
 
 use super::x509::Certificate;
+use crate::net::{lookup_host, lookup_names};
 use crate::tls::UnauthorizedClient;
-use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
-use std::thread;
-use tokio::sync::oneshot;
+use std::net::IpAddr;
 
 /// Looks for the client's address in the certificate, and then among the addresses of its host
 /// names.
@@ -25,44 +23,35 @@ pub(super) async fn check(
         let why = format!("x509: certificate is valid for {}, not {from}", addresses.join(", "));
         return Err(UnauthorizedClient { why, addresses, names });
     }
-    match leads_to(names.clone(), from).await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
-            let why = format!("tls: \"{from}\" does not match any of DNSNames {names:?}");
-            Err(UnauthorizedClient { why, addresses, names })
+    if is_one_of(from, &names).await {
+        return Ok(());
+    }
+    let why = format!("tls: \"{from}\" does not match any of DNSNames {names:?}");
+    Err(UnauthorizedClient { why, addresses, names })
+}
+
+/// Whether one of these names resolves to an address, or the address to one of the names. Both are
+/// asked at once, since DNS may take long to say that it lacks either kind of record.
+async fn is_one_of(address: IpAddr, names: &[String]) -> bool {
+    let forward = async {
+        for name in names.iter().filter(|name| !name.starts_with("*.")) {
+            let found = lookup_host(name).await.unwrap_or_default();
+            if found.iter().any(|found| found.to_canonical() == address) {
+                return true;
+            }
         }
-        Err(error) => Err(UnauthorizedClient {
-            why: format!("cannot start a thread: {error}"),
-            addresses,
-            names,
-        }),
-    }
-}
-
-/// Whether one of these names belongs to an address. The system's resolver blocks, so it has a
-/// thread of its own.
-async fn leads_to(names: Vec<String>, address: IpAddr) -> io::Result<bool> {
-    let (answer, found) = oneshot::channel();
-    let ask = move || {
-        // The caller may have given up.
-        let _ = answer.send(is_one_of(address, &names));
+        false
     };
-    thread::Builder::new().name(String::from("keel-resolve")).spawn(ask)?;
-    Ok(found.await.unwrap_or(false))
-}
-
-/// Whether one of these names resolves to an address, or the address to one of the names. Most
-/// peers are found in the first way, and a DNS without reverse records may take long to respond.
-fn is_one_of(address: IpAddr, names: &[String]) -> bool {
-    let plain = names.iter().filter(|name| !name.starts_with("*."));
-    let mut found = plain.filter_map(|name| (name.as_str(), 0).to_socket_addrs().ok()).flatten();
-    if found.any(|found| found.ip().to_canonical() == address) {
-        return true;
+    let reverse = async {
+        let found = lookup_names(address).await;
+        found.iter().any(|called| names.iter().any(|name| fits(name, called)))
+    };
+    tokio::select! {
+        biased;
+        true = forward => true,
+        true = reverse => true,
+        else => false,
     }
-    let called = dns_lookup::lookup_addr(&address).ok();
-    // An address without a name resolves to its digits.
-    let called = called.filter(|name| name.parse::<IpAddr>().is_err());
-    called.is_some_and(|called| names.iter().any(|name| fits(name, &called)))
 }
 
 /// Whether a host name matches a name in a certificate, which may begin with `*.`.

@@ -10,11 +10,10 @@ use async_trait::async_trait;
 use http::Uri;
 use http_body_util::BodyExt;
 use hyper_timeout::TimeoutConnector;
-use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use keel_host::net;
 use keel_host::tls::{Connector, Stream, go_error_text};
 use object_store::client::{
     ClientConfigKey, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest,
@@ -67,10 +66,6 @@ impl HttpConnector for StoreConnector {
                 return Err(self.invalid(key, "is not supported"));
             }
         }
-        let mut tcp = TcpConnector::new();
-        // TLS is negotiated above it.
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
         let proxies = match options.get_config_value(&ClientConfigKey::ProxyUrl) {
             None => Matcher::from_env(),
             Some(proxy) => {
@@ -78,7 +73,7 @@ impl HttpConnector for StoreConnector {
                 Matcher::builder().all(proxy).no(except.unwrap_or_default()).build()
             }
         };
-        let dialer = StoreDialer { tcp, proxies: Arc::new(proxies), tls: self.tls.clone() };
+        let dialer = StoreDialer { proxies: Arc::new(proxies), tls: self.tls.clone() };
         let mut timed = TimeoutConnector::new(dialer);
         timed.set_connect_timeout(self.duration(options, ClientConfigKey::ConnectTimeout)?);
         // For each read and write, so that a large object may take longer.
@@ -197,7 +192,6 @@ struct UntrustedStore(String);
 /// Connects to a store, or to the proxy in front of it.
 #[derive(Clone, Debug)]
 struct StoreDialer {
-    tcp: TcpConnector,
     proxies: Arc<Matcher>,
     tls: Connector,
 }
@@ -207,23 +201,30 @@ impl Service<Uri> for StoreDialer {
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<StoreStream, BoxError>> + Send>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.tcp.poll_ready(cx).map_err(Into::into)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let mut dialer = self.clone();
+        let dialer = self.clone();
         Box::pin(async move {
+            let is_secure = to.scheme_str() == Some("https");
+            let port = to.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+            let place = format!("{}:{port}", to.host().ok_or("the URL has no host")?);
             // Without TLS a server is nearby: the cloud's own for credentials, or one that is tried out.
-            if to.scheme_str() != Some("https") {
-                return Ok(Stream::Plain(dialer.tcp.call(to).await?));
+            if !is_secure {
+                return Ok(Stream::Plain(TokioIo::new(net::connect(&place, None).await?)));
             }
-            let host = to.authority().map(ToString::to_string).unwrap_or_default();
-            let stream = match dialer.proxies.intercept(&to) {
-                None => dialer.tcp.call(to).await?,
-                Some(proxy) => tunnel(dialer.tcp, &proxy)?.call(to).await?,
-            };
-            dialer.tls.secure(&host, stream, None).await.map_err(|error| match error.kind() {
+            let stream = TokioIo::new(match dialer.proxies.intercept(&to) {
+                None => net::connect(&place, None).await?,
+                Some(proxy) if proxy.uri().scheme_str() == Some("http") => {
+                    net::tunnel(&proxy, &place).await?
+                }
+                Some(_) => {
+                    return Err(UntrustedStore("the proxy is not an http:// URL".into()).into());
+                }
+            });
+            dialer.tls.secure(&place, stream, None).await.map_err(|error| match error.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::Other => {
                     UntrustedStore(go_error_text(&error)).into()
                 }
@@ -231,15 +232,4 @@ impl Service<Uri> for StoreDialer {
             })
         })
     }
-}
-
-fn tunnel(tcp: TcpConnector, proxy: &Intercept) -> Result<Tunnel<TcpConnector>, BoxError> {
-    if proxy.uri().scheme_str() != Some("http") {
-        return Err(UntrustedStore(String::from("the proxy is not an http:// URL")).into());
-    }
-    let tunnel = Tunnel::new(proxy.uri().clone(), tcp);
-    Ok(match proxy.basic_auth() {
-        Some(credentials) => tunnel.with_auth(credentials.clone()),
-        None => tunnel,
-    })
 }

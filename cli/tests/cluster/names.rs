@@ -1,0 +1,208 @@
+//! Members and tools reach each other with every hosts file, name server and HTTP proxy that etcd works
+//! with. Each test has a network namespace, and so can use fixed ports.
+
+use crate::net::Net;
+use keel_load::process::{Launch, Server};
+use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
+use keel_testing::certificates::Authority;
+use keel_testing::{block_on, ours, program, runtimes};
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::process::{Child, Command};
+use std::sync::mpsc;
+use std::time::Instant;
+use std::{fs, thread};
+use tempfile::TempDir;
+
+/// Runs the following command with the files of a folder in place of those in /etc.
+const WITH_FILES: &str = r#"for file in hosts resolv.conf nsswitch.conf; do
+    [ ! -e /etc/$file ] || mount --bind "$0/$file" /etc/$file || exit; done; exec "$@""#;
+
+const GET: [&str; 4] = ["--dial-timeout=20s", "--command-timeout=20s", "get", "k"];
+
+/// A loopback network and a resolver configuration of its own.
+struct Machine {
+    dir: TempDir,
+    _net: Net,
+}
+
+impl Machine {
+    fn with_hosts(hosts: &str) -> Option<Machine> {
+        let net = Net::enter(1, 0)?;
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        // A silent name server takes far longer than any test waits.
+        let resolver = "nameserver 127.0.0.1\nsearch a b c\noptions timeout:30 attempts:5\n";
+        for (file, text) in
+            [("hosts", hosts), ("resolv.conf", resolver), ("nsswitch.conf", "hosts: files dns\n")]
+        {
+            fs::write(dir.path().join(file), text).expect("there is room");
+        }
+        Some(Machine { dir, _net: net })
+    }
+
+    fn wrapper(&self) -> Vec<String> {
+        let dir = self.dir.path().to_str().expect("a plain path");
+        ["unshare", "--mount", "sh", "-c", WITH_FILES, dir].map(String::from).into()
+    }
+
+    /// Member `mN`, with client port `237N` and peer port `238N`.
+    fn member(&self, nth: usize, cluster: &str, extra: &[String]) -> Server {
+        let dir = self.dir.path().join(nth.to_string());
+        fs::create_dir(&dir).expect("there is room");
+        let launch = Launch {
+            name: format!("m{nth}"),
+            client: format!("127.0.0.1:237{nth}"),
+            peer: format!("127.0.0.1:238{nth}"),
+            cluster: cluster.to_owned(),
+            under: self.wrapper(),
+            ..Launch::alone(&ours(), &dir, extra).expect("there are ports")
+        };
+        Server::launch(launch).expect("it can be started")
+    }
+
+    /// Two members that know each other by this name, one on each runtime.
+    fn pair(&self, origin: &str, extra: &[String]) -> [Server; 2] {
+        let cluster = format!("m0={origin}:2380,m1={origin}:2381");
+        let runtimes = runtimes();
+        let mut members = [0, 1].map(|nth| {
+            let url = format!("--initial-advertise-peer-urls={origin}:238{nth}");
+            let own = [url, runtimes[nth % runtimes.len()].into(), "--log-level=info".into()];
+            self.member(nth, &cluster, &[extra, &own].concat())
+        });
+        for member in &mut members {
+            // One direction would be enough for a cluster.
+            wait_until("each dials the other", || {
+                member.last_words().lines().any(|line| {
+                    line.contains("established TCP streaming") && line.contains("stream-reader")
+                })
+            });
+            block_on(member.ready()).expect("they form a cluster");
+        }
+        members
+    }
+
+    fn run(&self, name: &str, variables: &[(&str, &str)], words: &[&str]) -> Running {
+        let wrapper = self.wrapper();
+        let mut command = Command::new(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(program(name)).args(words).current_dir(self.dir.path());
+        for inherited in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
+            command.env_remove(inherited);
+        }
+        Running(command.envs(variables.iter().copied()).spawn().expect("it can be started"))
+    }
+
+    fn reads(&self, endpoint: &str, variables: &[(&str, &str)]) -> bool {
+        self.run("etcdctl", variables, &[&["--endpoints", endpoint], &GET[..]].concat()).succeeds()
+    }
+}
+
+/// A process that ends with the test.
+struct Running(Child);
+
+impl Running {
+    fn succeeds(mut self) -> bool {
+        wait_until("it ends", || self.0.try_wait().expect("it is a child").is_some());
+        self.0.wait().expect("it has ended").success()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_done() {
+        assert!(begun.elapsed() < TIMEOUT, "waited in vain until {what}");
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[test]
+fn a_silent_address_does_not_hide_the_next_line_of_the_hosts_file() {
+    let Some(machine) = Machine::with_hosts("127.0.0.2 a.test\n127.0.0.1 a.test\n") else { return };
+    // The kernel ignores whoever dials a listener with a full backlog.
+    let _silent = [2370, 2380, 2381].map(|port| {
+        let listener = TcpListener::bind(("127.0.0.2", port)).expect("it is free");
+        rustix::net::listen(&listener, 0).expect("a backlog can shrink");
+        (listener, TcpStream::connect(("127.0.0.2", port)).expect("one fits"))
+    });
+    let _members = machine.pair("http://a.test", &[]);
+    assert!(machine.reads("a.test:2370", &[]));
+    for (kind, port) in [("gateway", "127.0.0.1:2390"), ("grpc-proxy", "127.0.0.1:2391")] {
+        let words = [kind, "start", "--endpoints=a.test:2370", "--listen-addr", port];
+        let _proxy = machine.run("etcd", &[], &words);
+        assert!(machine.reads(port, &[]), "{kind}");
+    }
+}
+
+#[test]
+fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
+    let Some(machine) = Machine::with_hosts("127.0.0.1 a a.peers.test\n") else { return };
+    // Nobody waits for the lookup of the certificate's other name.
+    let _silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
+    let authority = Authority::new(machine.dir.path(), "ca");
+    let flags = authority.peer_flags(&authority.sign_for("peer", 1, &["b.test", "*.peers.test"]));
+    let _members = machine.pair("https://a.peers.test", &flags);
+    assert!(machine.reads("a:2370", &[]));
+}
+
+#[test]
+fn a_silent_name_server_delays_no_exit() {
+    let Some(machine) = Machine::with_hosts("") else { return };
+    for (nth, runtime) in runtimes().into_iter().enumerate() {
+        let silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
+        silent.set_read_timeout(Some(TIMEOUT)).expect("it is open");
+        let cluster = format!("m{nth}=http://127.0.0.1:238{nth},other=http://other.test:2380");
+        let mut member = machine.member(nth, &cluster, &[runtime.into()]);
+        silent.recv(&mut [0; 512]).expect("the member asks");
+        let words = ["--endpoints=other.test:1", "--command-timeout=300ms", "get", "k"];
+        assert!(!machine.run("etcdctl", &[], &words).succeeds());
+        member.signal("TERM").expect("it lives");
+        wait_until("the member ends", || member.has_ended().expect("it is a child"));
+    }
+}
+
+#[test]
+fn clients_use_https_proxy_unless_no_proxy_names_the_server() {
+    let Some(machine) = Machine::with_hosts("127.0.0.1 near.test\n") else { return };
+    let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
+    block_on(member.ready()).expect("it serves");
+    let requests = http_proxy("127.0.0.1:3128", "127.0.0.1:2370");
+    let variables = [("https_proxy", "http://me:p%40ss@near.test:3128"), ("NO_PROXY", "near.test")];
+    for direct in ["near.test:2370", "127.0.0.1:2370"] {
+        assert!(machine.reads(direct, &variables) && requests.try_recv().is_err(), "{direct}");
+    }
+    assert!(machine.reads("far.test:1", &variables));
+    let expected = [
+        "CONNECT far.test:1 HTTP/1.1",
+        "Host: far.test:1",
+        "Proxy-Authorization: Basic bWU6cEBzcw==",
+    ];
+    assert_eq!(requests.try_recv().expect("the proxy was asked"), expected);
+    let words = ["grpc-proxy", "start", "--endpoints=far.test:1", "--listen-addr=127.0.0.1:2390"];
+    let _proxy = machine.run("etcd", &variables, &words);
+    assert!(machine.reads("127.0.0.1:2390", &[]));
+}
+
+/// An HTTP proxy whose tunnels all lead to one server. It reports the lines of each request.
+fn http_proxy(address: &str, server: &'static str) -> mpsc::Receiver<Vec<String>> {
+    let listener = TcpListener::bind(address).expect("it is free");
+    let (report, requests) = mpsc::channel();
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (mut near, _) = listener.accept()?;
+            let lines = BufReader::new(&near).lines().map_while(Result::ok);
+            let head = lines.take_while(|line| !line.is_empty()).collect();
+            report.send(head).map_err(io::Error::other)?;
+            near.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+            let far = TcpStream::connect(server)?;
+            for (mut from, mut to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
+                thread::spawn(move || io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    requests
+}
