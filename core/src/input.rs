@@ -141,6 +141,11 @@ pub enum Input {
     /// [`Node::damage`](crate::Node::damage) reports a damaged chunk. Other threads may find it, so the node
     /// acts only on this input, which a recording holds.
     StoreDamaged,
+    /// The [budget of memory](crate::Resources::memory_bytes) has changed.
+    MemoryBudget {
+        /// The new budget.
+        bytes: usize,
+    },
     /// How fast compactions remove old versions from now on. Without this input they run as fast as
     /// other inputs permit.
     CompactionPace {
@@ -192,6 +197,7 @@ crate::code::code!(enum Input {
     19 PeerChecksTerm { peer, checks },
     40 FileDamaged,
     41 StoreDamaged,
+    50 MemoryBudget { bytes },
     20 CompactionPace { versions, pause },
     21 PeerTakesExtensions { peer, takes },
     22 DiskFreed,

@@ -110,6 +110,10 @@ impl ServerRuntime for Ring {
         }
     }
 
+    fn memory_budget(&self, first: usize) -> Option<usize> {
+        keel_process::current_budget(first)
+    }
+
     fn timer(&self) -> MovableTimer {
         MovableTimer::new(self.clock)
     }

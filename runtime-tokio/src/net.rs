@@ -149,6 +149,10 @@ impl<N: Net> ServerRuntime for TokioHost<N> {
         self.net.listen_on(addr)
     }
 
+    fn memory_budget(&self, first: usize) -> Option<usize> {
+        keel_process::current_budget(first)
+    }
+
     fn timer(&self) -> MovableTimer {
         MovableTimer::new(self.clock.clone())
     }

@@ -60,11 +60,7 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
     let request_bytes = settings.parsed(flag!("max-request-bytes"))?;
     let limits = Limits {
         request_bytes,
-        memory_bytes: keel_process::client_memory(
-            settings.parsed(flag!("client-memory-bytes"))?,
-            request_bytes,
-        )
-        .map_err(ExitError::new)?,
+        memory_bytes: memory_budget(settings, request_bytes)?,
         txn_ops: settings.parsed(flag!("max-txn-ops"))?,
         concurrent_streams: settings.parsed(flag!("max-concurrent-streams"))?,
         keepalive_interval: settings.duration(flag!("grpc-keepalive-interval"))?,
@@ -197,6 +193,16 @@ fn between_compaction_checks(
         return Err(ExitError::new("--compact-hash-check-time must be >0 (set to 0s)"));
     }
     Ok(if gates.on("CompactHashCheck") { every } else { Duration::ZERO })
+}
+
+fn memory_budget(settings: &Settings, request_bytes: usize) -> Result<usize, ExitError> {
+    let limit = settings.parsed(flag!("memory-limit-bytes"))?;
+    match (limit, settings.parsed(flag!("client-memory-bytes"))?) {
+        (0, quarter) => keel_process::client_memory(quarter, request_bytes),
+        (limit, 0) => keel_process::budget_within(limit, request_bytes),
+        _ => Err("--memory-limit-bytes replaces --client-memory-bytes: set only one".into()),
+    }
+    .map_err(ExitError::new)
 }
 
 /// The pauses of compactions, if there are any.

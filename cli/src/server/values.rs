@@ -20,7 +20,9 @@ impl Flag {
 
     /// Our own flags take units that etcd's refuse: of sizes, and days.
     fn read_with_unit(&self, text: &str) -> Option<String> {
-        if [flag!("client-memory-bytes"), flag!("recorder-size")].contains(&self.name) {
+        let sizes =
+            [flag!("memory-limit-bytes"), flag!("client-memory-bytes"), flag!("recorder-size")];
+        if sizes.contains(&self.name) {
             return size::parse(text).ok().map(|bytes| bytes.to_string());
         }
         let span = parse_with_days(text).filter(|_| self.name == flag!("archive-retention"))?;

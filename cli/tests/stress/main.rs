@@ -1,8 +1,10 @@
 //! A server that clients treat badly continues to serve.
 
 mod garbage;
+mod limit;
 mod load;
 mod neighbours;
+mod ordinary;
 mod watches;
 
 use keel_load::http2::{Method, once};

@@ -16,7 +16,7 @@ pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 const BUDGET: u64 = 32 << 20;
-pub(crate) const FLAGS: [&str; 1] = ["--client-memory-bytes=33554432"];
+pub(crate) const FLAGS: [&str; 1] = ["--memory-limit-bytes=134217728"];
 
 pub(crate) fn put(key: String, size: usize) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: vec![b'v'; size].into(), ..Default::default() }
@@ -70,7 +70,7 @@ pub(crate) async fn assert_others_are_served(server: &Server, heap_before: u64) 
 }
 
 /// The sizes of the responses to this many calls.
-async fn responses(conn: &mut Conn, calls: usize) -> Vec<usize> {
+pub(crate) async fn responses(conn: &mut Conn, calls: usize) -> Vec<usize> {
     let (mut sizes, mut ended) = (Vec::new(), 0);
     while ended < calls {
         match conn.next().await.expect("the server lives") {
@@ -100,11 +100,11 @@ fn lists_that_nobody_reads_cost_their_windows() {
 fn large_puts_wait_for_memory_and_none_fails() {
     with_flags(&FLAGS, async |server| {
         let mut conn = Conn::connect(&server.addr).await.expect("a connection");
-        // Their first windows fit into the connection's share, and the whole requests do not.
-        for _ in 0..60 {
-            conn.call(&Method::new(PUT), &put("/large".into(), 300_000).encode_to_vec());
+        // Together they are larger than the budget.
+        for _ in 0..300 {
+            conn.call(&Method::new(PUT), &put("/large".into(), 150_000).encode_to_vec());
         }
-        assert_eq!(responses(&mut conn, 60).await.len(), 60);
+        assert_eq!(responses(&mut conn, 300).await.len(), 300);
         assert!(
             metric(server, "keel_held_back_total{", r#"outcome="waited",resource="memory""#) > 0
         );
@@ -132,13 +132,13 @@ fn requests_that_stop_halfway_lose_their_memory_to_those_who_wait() {
         let before = server.usage().expect("it lives").anonymous;
         let mut conns = Vec::new();
         // They read nothing, so they never learn that they may send the rest.
-        for size in [[1_400_000; 8], [200_000; 8]].concat() {
+        for _ in 0..120 {
             let mut conn = Conn::connect(&server.addr).await.expect("a connection");
-            conn.call(&Method::new(PUT), &put("/large".into(), size).encode_to_vec());
+            conn.call(&Method::new(PUT), &put("/large".into(), 500_000).encode_to_vec());
             conn.flush().await.expect("it is open");
             conns.push(conn);
         }
-        until_held_back(server, &mut conns[0], r#"resource="memory""#).await;
+        until_held_back(server, &mut conns[0], "refused").await;
         assert_others_are_served(server, before).await;
     });
 }

@@ -63,6 +63,7 @@ impl Node {
             Input::CompactionPace { versions, pause } => {
                 self.compaction_pace = CompactionPace::new(versions, pause);
             }
+            Input::MemoryBudget { bytes } => self.raft.set_budget(bytes),
             Input::Gone { peer } => self.raft.peer_gone(self.now, peer),
             Input::Lost { peer } => self.raft.link_down(peer),
             Input::Propose { proposal } => self.admit_proposal(proposal),

@@ -114,6 +114,10 @@ impl Raft {
         self.flow.can_spill
     }
 
+    pub(crate) fn set_budget(&mut self, bytes: usize) {
+        self.flow.budget = Budget(bytes);
+    }
+
     pub(crate) fn budget(&self) -> Budget {
         self.flow.budget
     }

@@ -364,6 +364,19 @@ fn small_writes_pass_while_the_leader_waits_for_a_follower() {
 }
 
 #[test]
+fn a_budget_that_shrinks_under_load_takes_effect_and_writes_go_on() {
+    let mut cluster = Cluster::new();
+    cluster.run(ELECTION / 4, &[0]);
+    cluster.members[0].node.step(cluster.now, Input::MemoryBudget { bytes: BUDGET / 2 });
+    let before = cluster.answered();
+    cluster.run(ELECTION / 4, &[0]);
+    assert!(cluster.answered() > before);
+    cluster.run(ELECTION, &[]);
+    let allowance = |nth: usize| cluster.members[nth].node.proposal_allowance();
+    assert_eq!(2 * allowance(0), allowance(1));
+}
+
+#[test]
 fn a_leader_whose_checkpoint_stalls_hands_over() {
     let mut cluster = Cluster::new();
     cluster.members[0].checkpoints.speed = 0;

@@ -75,6 +75,8 @@ pub enum Event<'a, H> {
 pub struct Http2Connection<H> {
     prepare: Box<dyn Fn(Request<()>) -> H>,
     streams_max: usize,
+    /// The window of new streams that the client is told.
+    stream_window: u32,
     decoder: Decoder,
     /// The newest heads, whose blocks did not change the decoder's table.
     heads: VecDeque<KnownHead<H>>,
@@ -149,8 +151,20 @@ impl<H> Http2Connection<H> {
         streams_max: Option<u32>,
         prepare: impl Fn(Request<()>) -> H + 'static,
     ) -> Http2Connection<H> {
+        Http2Connection::with_stream_window(streams_max, STREAM_WINDOW, prepare)
+    }
+
+    /// The same with a smaller window for new streams. [`STREAM_WINDOW`] is still tolerated: a client may send
+    /// before it has read the settings.
+    #[doc(hidden)]
+    pub fn with_stream_window(
+        streams_max: Option<u32>,
+        stream_window: u32,
+        prepare: impl Fn(Request<()>) -> H + 'static,
+    ) -> Http2Connection<H> {
+        assert!(stream_window <= STREAM_WINDOW, "more would not be tolerated");
         let mut output = Output::new();
-        let mut settings = vec![(INITIAL_WINDOW_SIZE, STREAM_WINDOW)];
+        let mut settings = vec![(INITIAL_WINDOW_SIZE, stream_window)];
         settings.extend(streams_max.map(|most| (MAX_CONCURRENT_STREAMS, most)));
         settings.push((MAX_HEADER_LIST_SIZE, FIELDS_MAX as u32));
         frame::begin(&mut output.bytes, kind::SETTINGS, 0, 0, 6 * settings.len());
@@ -163,6 +177,7 @@ impl<H> Http2Connection<H> {
         Http2Connection {
             prepare: Box::new(prepare),
             streams_max: streams_max.map_or(usize::MAX, |most| most as usize),
+            stream_window,
             decoder: Decoder::new(),
             heads: VecDeque::new(),
             block: None,
@@ -219,7 +234,7 @@ impl<H> Http2Connection<H> {
     pub fn release(&mut self, key: StreamKey, bytes: u32) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         stream.released += bytes;
-        if stream.released >= STREAM_WINDOW / 2 {
+        if stream.released >= self.stream_window / 2 {
             let more = std::mem::take(&mut stream.released);
             self.widen(key, more);
         }
@@ -386,6 +401,20 @@ impl<H> Http2Connection<H> {
     /// The bytes of responses that wait for the client's windows, or for their turn.
     pub fn unsent(&self) -> usize {
         self.output.unsent
+    }
+
+    /// A count of bytes that stands still while the client holds a stream up: the stream's own if its window is
+    /// closed, and otherwise that of all streams, with which it takes turns.
+    #[doc(hidden)]
+    pub fn progress(&self, key: StreamKey) -> u64 {
+        self.streams[key].outbox.progress(&self.output)
+    }
+
+    /// The memory of the open streams, without their data.
+    #[doc(hidden)]
+    pub fn stream_bytes(&self) -> usize {
+        // The slab and the map are about half full.
+        2 * self.streams.len() * size_of::<Http2Stream>()
     }
 
     /// The bytes to write. The caller removes what it has written.

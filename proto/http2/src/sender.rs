@@ -26,6 +26,8 @@ pub(super) struct Output {
     pub(super) waiting: VecDeque<usize>,
     /// The data of all streams that is not in `bytes` yet. What is partly there counts whole: its memory is one.
     pub(super) unsent: usize,
+    /// The data that has left the outboxes of all streams.
+    sent: u64,
     /// Whether the client has made its table of headers smaller, which the next block must confirm.
     pub(super) owes_table_size: bool,
 }
@@ -38,6 +40,8 @@ pub(super) struct Outbox {
     data: Bytes,
     /// The length that `data` had at first.
     counted: usize,
+    /// The data that has left it.
+    sent: u64,
     end: Option<End>,
     /// Whether the stream is among those that wait for their turn.
     is_waiting: bool,
@@ -69,6 +73,7 @@ impl Output {
             window: WINDOW,
             waiting: VecDeque::new(),
             unsent: 0,
+            sent: 0,
             owes_table_size: false,
         }
     }
@@ -95,7 +100,7 @@ impl Output {
 
 impl Outbox {
     pub(super) fn new(window: i64) -> Outbox {
-        Outbox { window, data: Bytes::new(), counted: 0, end: None, is_waiting: false }
+        Outbox { window, data: Bytes::new(), counted: 0, sent: 0, end: None, is_waiting: false }
     }
 
     /// Whether everything was sent, so that there may be more.
@@ -131,6 +136,10 @@ impl Outbox {
         self.room(output) > 0 && self.window.min(output.window) >= bytes as i64
     }
 
+    pub(super) fn progress(&self, output: &Output) -> u64 {
+        if self.window > 0 { output.sent } else { self.sent }
+    }
+
     /// Enters the queue of streams that wait for their turn, if the stream could use one.
     pub(super) fn queue(&mut self, key: usize, output: &mut Output) {
         if !self.is_waiting && !self.is_empty() && (self.window > 0 || self.data.is_empty()) {
@@ -151,6 +160,8 @@ impl Outbox {
             output.bytes.extend_from_slice(&now);
             self.window -= now.len() as i64;
             output.window -= now.len() as i64;
+            self.sent += now.len() as u64;
+            output.sent += now.len() as u64;
         }
         if !self.data.is_empty() {
             return Sent::Partly;

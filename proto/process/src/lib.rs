@@ -21,7 +21,7 @@ pub use clock::executor;
 pub use entropy::seed;
 pub use init_daemon::InitDaemon;
 pub use listen_address::{in_both_families, listen_address};
-pub use memory_limit::client_memory;
+pub use memory_limit::{budget_within, client_memory, current_budget};
 pub use password_threads::aside;
 pub use recorder::Recorder;
 pub use setup::{

@@ -1,14 +1,18 @@
 //! The budget for the memory of clients, and the process's own limit from which it follows.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 /// The part of the process's memory that clients get. The rest is for the index, the newest changes and the
 /// cache of the state files.
-const SHARE: u64 = 4;
+const SHARE: usize = 4;
 
 /// The least budget, in bytes and in largest requests.
 const BYTES_MIN: usize = 16 << 20;
 const REQUESTS_MIN: usize = 8;
+
+/// The first budget that was derived from the limit of the process, and the least that it may become.
+static DERIVED: OnceLock<(usize, usize)> = OnceLock::new();
 
 /// The budget for a value of `--client-memory-bytes`, and the size of the largest request.
 ///
@@ -16,17 +20,51 @@ const REQUESTS_MIN: usize = 8;
 ///
 /// The value is too small.
 pub fn client_memory(flag: usize, request_bytes: usize) -> Result<usize, String> {
-    let least = BYTES_MIN.max(request_bytes.min(keel_core::limits::ENTRY_BYTES_MAX) * REQUESTS_MIN);
+    let least = least_budget(request_bytes);
     match flag {
         0 => {
-            let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
-            Ok(usize::try_from(limit / SHARE).unwrap_or(usize::MAX).max(least))
+            let budget = share_of_limit().unwrap_or(usize::MAX / SHARE).max(least);
+            DERIVED.get_or_init(|| (budget, least));
+            Ok(budget)
         }
         bytes if bytes >= least => Ok(bytes),
         bytes => Err(format!(
             "--client-memory-bytes[{bytes}] is too small, and should be at least {least} bytes"
         )),
     }
+}
+
+/// The same for a value of `--memory-limit-bytes`.
+///
+/// # Errors
+///
+/// The value is too small.
+#[doc(hidden)]
+pub fn budget_within(limit: usize, request_bytes: usize) -> Result<usize, String> {
+    let least = least_budget(request_bytes).saturating_mul(SHARE);
+    if limit < least {
+        return Err(format!(
+            "--memory-limit-bytes[{limit}] is too small, and should be at least {least} bytes"
+        ));
+    }
+    Ok(limit / SHARE)
+}
+
+/// What a budget is now, if [`client_memory`] has derived it from the limit of the process, and that is known.
+#[doc(hidden)]
+pub fn current_budget(first: usize) -> Option<usize> {
+    let (_, least) = DERIVED.get().filter(|(derived, _)| *derived == first)?;
+    Some(share_of_limit()?.max(*least))
+}
+
+fn least_budget(request_bytes: usize) -> usize {
+    BYTES_MIN.max(request_bytes.min(keel_core::limits::ENTRY_BYTES_MAX) * REQUESTS_MIN)
+}
+
+/// `None` if nothing can be read, as when the process has run out of descriptors.
+fn share_of_limit() -> Option<usize> {
+    let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
+    (limit < u64::MAX).then(|| usize::try_from(limit).unwrap_or(usize::MAX) / SHARE)
 }
 
 /// The least of the machine's memory, the limit of the process's data, and those of its cgroups.
@@ -40,19 +78,18 @@ fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
     let machine = number_after("/proc/meminfo", "MemTotal:").map(|kib| kib.saturating_mul(1024));
     let mut limits = vec![machine, number_after("/proc/self/limits", "Max data size")];
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+        let (root, files, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..]
+        {
+            [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
             [_, controllers, group] if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group)
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
             }
             _ => continue,
         };
         // A container may see its own group as the root.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            limits.push(
-                read(&Path::new(root).join(group).join(file))
-                    .and_then(|text| text.trim().parse().ok()),
-            );
+            let limit = |file| read(&Path::new(root).join(group).join(file))?.trim().parse().ok();
+            limits.extend(files.iter().map(limit));
         }
     }
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
@@ -69,8 +106,9 @@ mod tests {
             ("/proc/self/cgroup", "0::/pod/etcd\n"),
             ("/proc/self/cgroup", "3:cpu:/\n4:memory:/x\n"),
         );
-        let table: [(&[(&str, &str)], u64); 6] = [
+        let table: [(&[(&str, &str)], u64); 7] = [
             (&[], u64::MAX),
+            (&[machine, v2, ("/sys/fs/cgroup/pod/etcd/memory.high", "400\n")], 400),
             (&[machine, v2, ("/sys/fs/cgroup/pod/etcd/memory.max", "max\n")], 1_024_000),
             (&[machine, v2, ("/sys/fs/cgroup/pod/memory.max", "500\n")], 500),
             (&[machine, v1, ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "600\n")], 600),

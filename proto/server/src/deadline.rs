@@ -72,6 +72,22 @@ pub(crate) fn call_within<T: Time, R: 'static>(
     )
 }
 
+/// Runs a part of a call within what is left of its timeout, and deducts the time that it took.
+pub(crate) async fn spend<R>(
+    time: &AnyTime,
+    left: &mut Duration,
+    part: impl Future<Output = Result<R, Status>>,
+) -> Result<R, Status> {
+    // A deadline beyond the clock's range is none.
+    if u64::try_from(left.as_nanos()).is_err() {
+        return part.await;
+    }
+    let begun = time.now();
+    let result = time.within(*left, part).await;
+    *left = left.saturating_sub(time.now().since(begun));
+    result.unwrap_or_else(|TimedOut| Err(exceeded()))
+}
+
 /// The timeout of a JSON call, which may have any number of digits; zero is no timeout.
 pub(crate) fn json_call_timeout(head: &Parts) -> Result<Option<(AnyTime, Duration)>, Status> {
     let time = head.extensions.get::<AnyTime>();

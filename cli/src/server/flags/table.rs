@@ -533,7 +533,12 @@ const OWN: &[Flag] = &[
     count(
         "client-memory-bytes",
         "0",
-        "Memory for the requests, responses and watches of all clients, and again for unwritten changes; 0 is a quarter of the process's limit.",
+        "A quarter of --memory-limit-bytes, which replaces this flag.",
+    ),
+    count(
+        "memory-limit-bytes",
+        "0",
+        "Memory that the member sizes itself for; 0 follows the limit of its cgroup, or the machine.",
     ),
     text("recorder-dir", "", "Directory in which the flight recorder keeps this member's inputs."),
     count(

@@ -85,7 +85,7 @@ impl<H> Http2Connection<H> {
         if stream.is_answered {
             stream.released += size;
             // It gets no other window, but is told to stop.
-            let is_enough = stream.released >= STREAM_WINDOW / 2;
+            let is_enough = stream.released >= self.stream_window / 2;
             if ends {
                 self.remove(key);
             } else if is_enough {

@@ -2,22 +2,27 @@
 //!
 //! | what is short | who waits | where |
 //! |---|---|---|
-//! | memory | a connection that holds more than its share of one budget | `memory` |
+//! | memory in transit | large requests and sorted lists; stalled ones are ended | `memory`, `stall` |
+//! | memory for lasting state | nobody: the newcomer is refused | `caps` |
 //! | a shard's time | large reads, whose steps take turns between everything else | `turns` |
 //! | the log | writes beyond what the node allows in flight | `member/write_gate.rs` |
 //!
 //! Those who wait are served by `queue`: fairly by user and connection, and by cost.
 
+mod caps;
 mod held_back;
 mod memory;
 mod queue;
+mod stall;
 mod turns;
 mod views;
 mod waiters;
 
+pub(crate) use caps::Overloaded;
 pub(crate) use held_back::{HeldBack, Outcome, Resource};
-pub(crate) use memory::{Charge, IDLE_RESERVATION, Overloaded};
+pub(crate) use memory::{Charge, Grant, Stage};
 pub(crate) use queue::{FairQueue, Flow, Place};
+pub(crate) use stall::StallTimer;
 pub(crate) use views::KeptView;
 
 use crate::telemetry::metrics::Metrics;
@@ -25,9 +30,9 @@ use held_back::HeldBackClients;
 use keel_core::Instant;
 use keel_core::mvcc::KvView;
 use keel_host::Host;
-use memory::{ConnectionMemory, MemoryBudget};
+use memory::{ConnectionMemory, MemoryBudget, Pool};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use turns::Turns;
 use views::KeptViews;
 
@@ -43,8 +48,6 @@ pub struct Admission {
 struct MemberShares {
     memory: MemoryBudget,
     views: KeptViews,
-    /// See [`Account::for_snapshots`].
-    snapshots: Mutex<Weak<AccountState>>,
     held_back: HeldBackClients,
     connections: AtomicU64,
 }
@@ -63,20 +66,20 @@ struct AccountState {
     host: Arc<str>,
     /// The user of its last call; empty if there is none.
     user: Mutex<Arc<str>>,
-    /// See [`Account::second`].
-    second: OnceLock<Account>,
+    /// Set if the connection came beyond the cap.
+    refusal: OnceLock<Overloaded>,
 }
 
 impl Admission {
     /// For a member whose clients may make it hold so many bytes.
     pub(crate) fn new(memory_bytes: usize, metrics: &Metrics) -> Admission {
         let member = MemberShares {
-            memory: MemoryBudget::new(memory_bytes),
+            memory: MemoryBudget::default(),
             views: KeptViews::default(),
-            snapshots: Mutex::default(),
             held_back: HeldBackClients::new(metrics.clone()),
             connections: AtomicU64::new(1),
         };
+        member.memory.resize(memory_bytes);
         Admission { member: Some(Arc::new(member)), turns: None }
     }
 
@@ -95,22 +98,31 @@ impl Admission {
                 number: member.connections.fetch_add(1, Ordering::Relaxed),
                 host: address.rsplit_once(':').map_or(address, |(host, _)| host).into(),
                 user: Mutex::default(),
-                second: OnceLock::new(),
+                refusal: OnceLock::new(),
             })
         }))
     }
 
-    /// Refuses those who have waited too long for memory. To be called about once a second.
+    /// Changes the budget. What is held stays.
+    pub(crate) fn resize(&self, memory_bytes: usize) {
+        if let Some(member) = &self.member {
+            member.memory.resize(memory_bytes);
+        }
+    }
+
+    /// Hands out room that lasting state has left, and forgets old waits. To be called about once a second.
     pub(crate) fn tick(&self, now: Instant) {
         if let Some(member) = &self.member {
-            member.memory.tick(now);
+            member.memory.serve_waiters();
             member.held_back.tick(now);
         }
     }
 
-    /// The bytes that clients hold, and their limit.
+    /// The bytes in transit, and the budget.
     pub(crate) fn memory(&self) -> (usize, usize) {
-        self.member.as_ref().map_or((0, 0), |member| member.memory.usage())
+        self.member
+            .as_ref()
+            .map_or((0, 0), |it| (it.memory.used.of(Pool::Transit), it.memory.bytes()))
     }
 
     /// Sets the gauges before a scrape.
@@ -118,6 +130,7 @@ impl Admission {
         let (used, limit) = self.memory();
         metrics.show_client_memory(used, limit);
         if let Some(member) = &self.member {
+            metrics.show_client_state(member.memory.used.lasting());
             member.held_back.show_in(metrics);
         }
     }
@@ -136,28 +149,6 @@ impl Account {
         if **user != *name {
             *user = name.into();
         }
-    }
-
-    /// Another account of the same connection, for memory that must not wait for what this one has reserved.
-    pub(crate) fn second(&self) -> Account {
-        let Some(account) = &self.0 else { return Account::default() };
-        let (member, turns) = (Some(Arc::clone(&account.member)), account.turns.clone());
-        account
-            .second
-            .get_or_init(|| Admission { member, turns }.open(&format!("{}:", account.host)))
-            .clone()
-    }
-
-    /// The account that the snapshots of all connections share.
-    fn for_snapshots(&self) -> Account {
-        let Some(account) = &self.0 else { return Account::default() };
-        let mut shared = lock(&account.member.snapshots);
-        let open = || {
-            Admission { member: Some(Arc::clone(&account.member)), turns: None }.open("snapshots").0
-        };
-        let state = shared.upgrade().or_else(open);
-        *shared = state.as_ref().map(Arc::downgrade).unwrap_or_default();
-        Account(state)
     }
 
     /// Keeps a view for as long as the client needs to read a response from it.
@@ -190,3 +181,6 @@ fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing under these locks can panic halfway.
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@
 //! nobody.
 
 use super::waiters::Waiters;
-use super::{Account, Charge, Outcome, Overloaded, Resource};
+use super::{Account, Grant, Outcome, Overloaded, Resource, Stage};
 use keel_core::steps::Steps;
 use keel_host::{Host, yield_now, yield_to_sockets};
 use std::sync::Arc;
@@ -57,13 +57,14 @@ impl Account {
 
     /// Runs work of the core in turns, with the memory that it asks for. Returns its result, and what that
     /// still holds.
-    pub(crate) async fn run<T>(&self, mut steps: Steps<T>) -> Result<(T, Charge), Overloaded> {
-        let mut memory = self.reserve(0).await?;
+    pub(crate) async fn run<T>(&self, mut steps: Steps<T>) -> Result<(T, Grant), Overloaded> {
+        let mut memory = self.enter(Stage::Response);
         loop {
             self.turn().await;
             for _ in 0..STEPS_PER_TURN {
                 let result = steps.step();
-                memory.resize(steps.memory()).await?;
+                self.check_size(steps.memory())?;
+                memory.resize(steps.memory()).await;
                 if let Some(result) = result {
                     return Ok((result, memory));
                 }

@@ -29,20 +29,20 @@ impl<R, G> Waiters<R, G> {
         self.has_any.load(Ordering::SeqCst)
     }
 
-    /// Waits for a grant; `None` if the request is refused. `entered` is called once it is in the queue,
+    /// Waits for a grant. `entered` is called once it is in the queue,
     /// and is told whether other connections wait, too.
     pub(super) async fn wait(
         &self,
         (flow, cost): (Flow, usize),
         request: R,
         entered: impl FnOnce(bool),
-    ) -> Option<G> {
+    ) -> G {
         let (grant, granted) = oneshot::channel();
         let (has_others, place) = self
             .change(|queue| (queue.has_others(&flow), queue.push(flow, cost, (request, grant))));
         let _entered = Entered(self, place);
         entered(has_others);
-        granted.await.ok()
+        granted.await.expect("only a grant or this call takes it out of the queue")
     }
 
     /// Grants the first `most` requests for which `decide` has a grant. Returns their number.
@@ -60,16 +60,6 @@ impl<R, G> Waiters<R, G> {
         // Outside of the lock: a grant that nobody takes is returned.
         served.into_iter().for_each(|((_, waiter), grant)| drop(waiter.send(grant)));
         count
-    }
-
-    /// Refuses the requests for which this holds.
-    pub(super) fn refuse(&self, is_refused: impl Fn(&R) -> bool) {
-        let refused: Vec<_> = self.change(|queue| {
-            let places = queue.iter().filter(|(_, (request, _))| is_refused(request));
-            let places: Vec<Place> = places.map(|(place, _)| place).collect();
-            places.into_iter().filter_map(|place| queue.remove(place)).collect()
-        });
-        drop(refused);
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut FairQueue<(R, oneshot::Sender<G>)>) -> T) -> T {

@@ -12,17 +12,17 @@
 use super::pages::text;
 use super::pieces::PIECE_BYTES;
 use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
-use crate::admission::{Account, Charge, IDLE_RESERVATION};
-use crate::deadline;
+use crate::admission::{Account, Grant};
+use crate::{deadline, rpcs};
 use bytes::Bytes;
-use conversion::{CUT_OFF, FRAME, body_error, frame, is_refusal, parse_whole_body, to_json};
+use conversion::{CUT_OFF, FRAME, frame, is_refusal, parse_whole_body, to_json};
 use errors::ErrorFormat;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
+use keel_host::AnyTime;
 use keel_host::tls::CommonName;
-use keel_host::{AnyTime, Time};
 use large::JsonConverter;
 use lines::ResponseLines;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -40,6 +40,7 @@ mod large;
 mod lines;
 mod requests;
 mod routes;
+mod upload;
 mod websocket;
 
 pub(super) use routes::is_gateway_path;
@@ -117,80 +118,63 @@ where
         return error_response(&Status::unimplemented("Method Not Allowed"), false);
     }
     // Before the call is made there is no stream, so a refusal is a plain response.
-    let granted = match deadline::json_call_timeout(&head) {
+    let mut granted = match deadline::json_call_timeout(&head) {
         Ok(granted) => granted,
         Err(status) => {
             drain_body(body).await;
             return error_response(&status, false);
         }
     };
-    let memory = match reserve_for(services, &method, &head, body.size_hint().upper()).await {
-        Ok(memory) => memory,
-        Err(status) => return error_response(&status, false),
+    let received = messages(services, &method, &head, body);
+    let received = match &mut granted {
+        Some((time, left)) => deadline::spend(time, left, received).await,
+        None => received.await,
     };
-    let messages = tokio::select! {
-        biased;
-        messages = messages(services, &method, body) => messages,
-        refusal = until_wanted(&head, &memory) => Err(refusal),
-    };
-    let messages = match messages {
-        Ok(messages) => messages,
+    let (messages, memory) = match received {
+        Ok(received) => received,
         Err(status) => return error_response(&status, false),
     };
     let answered = call_and_encode(services, &method, &head, messages, granted).await;
+    let answered = answered.map(|response| response.map(|body| holding(body, memory)));
     answered.unwrap_or_else(|status| error_response(&status, method.is_server_streaming()))
 }
 
-/// Waits for the memory to read and convert a request of this length.
-async fn reserve_for(
-    services: &Services,
-    method: &MethodDescriptor,
-    head: &Parts,
-    len: Option<u64>,
-) -> Result<Charge, Status> {
-    let most = request_limit(services);
-    let len = len.and_then(|len| usize::try_from(len).ok()).map_or(most, |len| len.min(most));
-    if method.is_client_streaming() || len <= PIECE_BYTES {
-        return Ok(Charge::default());
-    }
-    // The text, its values and the message.
-    Ok(account(head).reserve(3 * len).await?)
-}
-
-/// Waits until a request has kept its reservation for too long, while others wait for memory.
-async fn until_wanted(head: &Parts, memory: &Charge) -> Status {
-    let Some(time) = head.extensions.get::<AnyTime>().filter(|_| memory.bytes() > 0) else {
-        return std::future::pending().await;
-    };
-    loop {
-        // It has to arrive and be converted.
-        time.sleep_until(time.now().after(3 * IDLE_RESERVATION)).await;
-        if let Err(overloaded) = memory.account().check_idle() {
-            return overloaded.into();
-        }
-    }
+/// A body that keeps the memory of its request until it is sent.
+fn holding(body: Body, memory: Option<[Grant; 2]>) -> Body {
+    Body::new(body.map_err(move |status| {
+        let _until_dropped = &memory;
+        status
+    }))
 }
 
 fn account(head: &Parts) -> Account {
     head.extensions.get().cloned().unwrap_or_default()
 }
 
-/// Converts the request's JSON to the call's messages.
+/// Converts the request's JSON to the call's messages. Also returns the memory that the call keeps.
 async fn messages<B>(
     services: &Services,
     method: &MethodDescriptor,
+    head: &Parts,
     body: B,
-) -> Result<Body, Status>
+) -> Result<(Body, Option<[Grant; 2]>), Status>
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<StdError> + Send + 'static,
 {
-    let most = request_limit(services);
-    if method.is_client_streaming() {
-        return Ok(Body::new(RequestMessages::new(body, method.input(), most)));
+    let (most, account) = (request_limit(services), account(head));
+    if let Err(overloaded) = account.check_admitted() {
+        drain_body(body).await;
+        return Err(overloaded.into());
     }
-    let body = Limited::new(body, most).collect().await.map_err(body_error)?.to_bytes();
-    Ok(Body::new(http_body_util::Full::new(frame(&parse_whole_body(&method.input(), &body)?)?)))
+    if method.is_client_streaming() {
+        let messages = RequestMessages::new(body, method.input(), most, account.admit_call(0)?);
+        return Ok((Body::new(messages), None));
+    }
+    let (text, memory) = upload::receive(body, most, &account, head.extensions.get()).await?;
+    let message = http_body_util::Full::new(frame(&parse_whole_body(&method.input(), &text)?)?);
+    // Other calls may wait for other clients, which nobody may do with a grant.
+    Ok((Body::new(message), (method.parent_service().full_name() == rpcs::KV).then_some(memory)))
 }
 
 /// The largest request, in bytes: the call has a limit of its own, and JSON is at least a third

@@ -29,6 +29,9 @@ const SESSION_TTL: i64 = 60;
 /// in the end.
 const LEAVE_TRIES: usize = 8;
 
+/// The memory of a caller that waits, besides its call, its keys and its value.
+const WAITER_BYTES: usize = 8 * 1024;
+
 /// A request to wait in a queue until its key is the first.
 pub(super) struct QueueRequest {
     pub(super) name: Bytes,
@@ -80,6 +83,8 @@ impl ServiceContext {
         wish: QueueRequest,
         mut caller: Caller,
     ) -> Result<QueueHead, Status> {
+        let bytes = WAITER_BYTES + 4 * wish.name.len() + wish.value.as_ref().map_or(0, Bytes::len);
+        let _memory = by.account.admit_watch(bytes)?;
         let session = self.session(by, wish.lease).await?;
         let queue = queue_of(&wish.name);
         loop {

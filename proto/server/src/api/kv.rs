@@ -4,12 +4,11 @@ use super::ServiceContext;
 use super::identity::CallerIdentity;
 use super::pieces::{LargeResponse, Outlined, WithRecords};
 use super::range_stream::RangeStream;
-use crate::admission::{Account, Charge};
+use crate::admission::Account;
 use keel_core::command::{
-    Command, DeleteReply, Kind, Op, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget,
-    Txn, TxnReply,
+    Command, DeleteReply, Kind, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn,
+    TxnReply,
 };
-use keel_core::limits::SMALL_REQUEST_KEYS;
 use keel_core::node::put_cost;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_wire::messages::convert::{Operation, propose, request};
@@ -18,9 +17,6 @@ use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as Inner;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
-
-/// The memory of one operation or compare of a transaction, with its part of the response.
-const OP_BYTES: usize = 1024;
 
 #[tonic::async_trait]
 impl pb::KvService for ServiceContext {
@@ -173,16 +169,15 @@ impl ServiceContext {
             Ok(txn) => txn,
             Err(bad) => return Err(self.reject_bad_request(txn_cost(&request), bad).await),
         };
-        let memory = charge_ops(&by.account, &txn)?;
         if read_only {
             let begun = self.info.timing.now();
             let answer = self.read_txn(&by, serializable, txn).await;
             self.record_read_txn(&request, begun, &answer);
-            return Ok(answer?.holding(memory));
+            return answer;
         }
         let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
         let answer = self.propose_and_answer(&by, Command::Txn(txn), operation.into()).await?;
-        Ok(answer.holding(memory).map(|reply| match reply {
+        Ok(answer.map(|reply| match reply {
             Reply::Txn(reply) => txn_response(self.header_now(reply.revision), reply),
             other => unreachable!("a transaction is not answered with {other:?}"),
         }))
@@ -331,24 +326,10 @@ async fn read_written(
     view: View,
     command: Arc<Command>,
 ) -> Result<Outlined<Reply>, Status> {
-    // "Too many requests" would tell the client that nothing was written.
-    let why = "the transaction was executed, but there is no memory for its response";
+    // A refusal would tell the client that nothing was written.
+    let why = "the transaction was executed, but its response is too large for the memory limit";
     let read = account.run(view.kv.outline_written(command)).await;
     Ok(Outlined::of(read.map_err(|_| Status::resource_exhausted(why))?, |reply| reply))
-}
-
-/// Counts the memory of a transaction with many operations, which is far more than its request's.
-fn charge_ops(account: &Account, txn: &Txn) -> Result<Charge, Status> {
-    fn count(txn: &Txn) -> usize {
-        let inside = |op: &Op| if let Op::Txn(inner) = op { 1 + count(inner) } else { 1 };
-        txn.compares.len() + txn.success.iter().chain(&txn.failure).map(inside).sum::<usize>()
-    }
-    let ops = count(txn);
-    if ops as u64 <= SMALL_REQUEST_KEYS / 8 {
-        return Ok(Charge::default());
-    }
-    account.check_limit()?;
-    Ok(account.charge(ops * OP_BYTES))
 }
 
 /// The bytes that a transaction may add to the database, even if it is invalid: those of its more

@@ -161,7 +161,7 @@ impl pb::MaintenanceService for ServiceContext {
         let account = self.extract_caller(&request).account;
         let store_bytes =
             usize::try_from(self.handle.latest().kv.usage().total).unwrap_or(usize::MAX);
-        let reading = (account.reserve_view(store_bytes).await?, self.metrics.long_read());
+        let reading = (account.reserve_view(store_bytes).await, self.metrics.long_read());
         let state = self.export().await?;
         check_names(&state.auth).map_err(Status::failed_precondition)?;
         let mut survey: Survey = survey(Contents::of(&state));

@@ -27,6 +27,7 @@ mod paths;
 mod pieces;
 mod range_stream;
 mod redirect;
+mod request_size;
 mod slow_requests;
 mod span_attributes;
 mod splice;
@@ -43,6 +44,7 @@ pub(crate) use pages::StartupPages;
 pub use paths::redirect;
 pub(crate) use pieces::PIECE_BYTES;
 pub(crate) use redirect::ConnectionRedirects;
+pub(crate) use request_size::{SMALL_EXECUTION_BYTES, execution_bytes};
 pub(crate) use unary::{KvCall, KvMethod, KvOutput};
 
 use crate::admission::Admission;
@@ -236,7 +238,7 @@ impl Services {
         context.open_streams.record_leader_check(context.handle.status().leader != NodeId::NONE);
     }
 
-    /// Ends the wait of calls for memory that does not come, and keeps the shard's hub from holding an old state.
+    /// Does what is due for admission, and keeps the shard's hub from holding an old state.
     pub(crate) fn tick(&self, now: Instant) {
         self.context.admission.tick(now);
         self.context.hub.advance();

@@ -6,7 +6,7 @@ use super::event_source::EventFields;
 use super::splice::Splice;
 use super::unary::PREFIX;
 use super::version_source::VersionSource;
-use crate::admission::{Account, Charge, KeptView};
+use crate::admission::{Account, Charge, Grant, KeptView};
 use crate::node::handle::Handle;
 use bytes::Bytes;
 use flate2::Compression;
@@ -54,8 +54,8 @@ pub(super) struct Outlined<T> {
     pub(super) message: T,
     /// The records of its ranges and deletions, in their order; none if the message has them.
     pub(super) lists: Vec<RecordList>,
-    /// What it takes.
-    memory: Vec<Charge>,
+    /// What the lists take.
+    memory: Option<Grant>,
 }
 
 /// A message with records.
@@ -98,7 +98,9 @@ pub(super) struct Pieces {
     sent: usize,
     per_turn: usize,
     compression: WhenCompressed,
-    memory: Vec<Charge>,
+    memory: Option<Charge>,
+    /// What its lists take.
+    _grant: Option<Grant>,
 }
 
 /// What becomes of a message if its call is compressed. Its length comes first, so all of it has to be
@@ -125,21 +127,15 @@ pub(super) struct LargeResponse(Arc<Mutex<Option<Messages>>>);
 impl<T> Outlined<T> {
     /// A response that has its records.
     pub(super) fn whole(message: T) -> Outlined<T> {
-        Outlined { message, lists: Vec::new(), memory: Vec::new() }
+        Outlined { message, lists: Vec::new(), memory: None }
     }
 
     /// A response from the result of work in steps.
     pub(super) fn of<R>(
-        (outline, memory): (Outline<R>, Charge),
+        (outline, memory): (Outline<R>, Grant),
         message: impl FnOnce(R) -> T,
     ) -> Outlined<T> {
-        Outlined { message: message(outline.reply), lists: outline.lists, memory: vec![memory] }
-    }
-
-    /// The same, and it keeps more memory until it is sent.
-    pub(super) fn holding(mut self, memory: Charge) -> Outlined<T> {
-        self.memory.extend((memory.bytes() > 0).then_some(memory));
-        self
+        Outlined { message: message(outline.reply), lists: outline.lists, memory: Some(memory) }
     }
 
     /// The same with another message, which has the same ranges and deletions.
@@ -161,17 +157,13 @@ impl<T: WithRecords> Outlined<T> {
     }
 
     /// `latest` is a view that is not older than the response.
-    pub(super) fn into_pieces(
-        mut self,
-        account: &Account,
-        latest: &KvView,
-    ) -> Result<Pieces, Status> {
+    pub(super) fn into_pieces(self, account: &Account, latest: &KvView) -> Result<Pieces, Status> {
         let mut encoding = self.message.encoding(&mut self.lists.into_iter());
         let mut kept = 0;
         let parts = encoding.parts.into_iter().map(|part| part.detach(account, latest, &mut kept));
         encoding.parts = parts.collect();
-        self.memory.push(account.charge(usize::try_from(kept).unwrap_or(usize::MAX)));
-        Pieces::new(encoding, false, account, self.memory)
+        let kept = Some(account.charge(usize::try_from(kept).unwrap_or(usize::MAX)));
+        Ok(Pieces { _grant: self.memory, ..Pieces::new(encoding, false, account, kept)? })
     }
 
     /// The message for tonic: an empty one if `large` takes the response. A call of another service has
@@ -271,7 +263,7 @@ impl Pieces {
         mut encoding: Encoding,
         is_compressed: bool,
         account: &Account,
-        memory: Vec<Charge>,
+        memory: Option<Charge>,
     ) -> Result<Pieces, Status> {
         let len = encoding.len;
         if len > MESSAGE_MAX {
@@ -281,7 +273,15 @@ impl Pieces {
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
         let (account, compression) = (account.clone(), WhenCompressed::Charge);
-        Ok(Pieces { encoding, account, sent: 0, per_turn: PIECES_PER_TURN, compression, memory })
+        Ok(Pieces {
+            encoding,
+            account,
+            sent: 0,
+            per_turn: PIECES_PER_TURN,
+            compression,
+            memory,
+            _grant: None,
+        })
     }
 
     /// A watch response, of which `fields` has all but the events. `memory` is what they take, if they
@@ -299,7 +299,7 @@ impl Pieces {
             Some(_) => (WhenCompressed::Replace, EVENT_PIECES_PER_TURN),
             None => (WhenCompressed::Skip, PIECES_PER_TURN),
         };
-        let pieces = Pieces::new(encoding, false, account, Vec::from_iter(memory))?;
+        let pieces = Pieces::new(encoding, false, account, memory)?;
         Ok(Pieces { compression, per_turn, ..pieces })
     }
 
@@ -312,7 +312,7 @@ impl Pieces {
         let len = version.left() as u64;
         let version = Encoding { parts: [Part::Version(Box::new(version))].into(), len };
         let pieces =
-            Pieces::new(Encoding::of(fields).message(number, version), false, account, Vec::new())?;
+            Pieces::new(Encoding::of(fields).message(number, version), false, account, None)?;
         Ok(Pieces { compression: WhenCompressed::Skip, ..pieces })
     }
 
@@ -367,7 +367,7 @@ impl Pieces {
         let encoding = Encoding { parts: pieces.collect(), len: bytes.len() as u64 };
         let memory = match self.compression {
             WhenCompressed::Replace => take(&mut self.memory),
-            WhenCompressed::Charge | WhenCompressed::Skip => vec![memory],
+            WhenCompressed::Charge | WhenCompressed::Skip => Some(memory),
         };
         Pieces::new(encoding, true, &self.account, memory)
     }

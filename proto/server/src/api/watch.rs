@@ -165,9 +165,6 @@ impl WatchStream {
 
     /// Creates a watch, or begins the check of its permission.
     fn begin_creation(&mut self, create: pb::WatchCreateRequest) {
-        if let Err(overloaded) = self.by.account.check_limit() {
-            return self.refuse(&overloaded.into());
-        }
         let view = self.context.handle.latest();
         // The hub refuses a negative start revision without a permission check.
         if view.auth.is_enabled() && create.start_revision >= 0 {
@@ -179,11 +176,14 @@ impl WatchStream {
     }
 
     fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
+        let bytes = WATCH_BYTES + 2 * (create.key.len() + create.range_end.len());
+        let memory = match self.by.account.admit_watch(bytes) {
+            Ok(memory) => memory,
+            Err(overloaded) => return self.refuse(&overloaded.into()),
+        };
         self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
         let span =
             if self.by.span.is_recorded() { self.by.watch(&create) } else { Span::default() };
-        let memory =
-            self.by.account.charge(WATCH_BYTES + 3 * (create.key.len() + create.range_end.len()));
         self.watches.pending.push_back(OpenWatch {
             _span: span,
             _memory: memory,

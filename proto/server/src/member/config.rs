@@ -398,8 +398,8 @@ pub struct Limits {
     pub watch_progress: Duration,
     /// The most requests that wait for the driver; more are refused as in etcd.
     pub inbox: usize,
-    /// The memory that the requests, responses and watches of all clients may take, in bytes
-    /// (`--client-memory-bytes`). Log entries and unwritten changes may take as much again.
+    /// A quarter of `--memory-limit-bytes`. It bounds the clients' requests, responses and events, and again log
+    /// entries and unwritten changes. The caps on watches, calls and connections follow from it.
     pub memory_bytes: usize,
     /// The durations from which on requests are logged as slow.
     pub slow: SlowThresholds,

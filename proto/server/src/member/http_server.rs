@@ -4,12 +4,14 @@ use super::config::Limits;
 use super::http2;
 use super::listener::{HEAD_TIMEOUT, Transport};
 use super::shared_stream::SharedStream;
+use super::stall_guard::StallGuard;
 use crate::Services;
-use crate::admission::Admission;
+use crate::admission::{Account, Admission};
 use crate::api::ConnectionRedirects;
 use crate::api::{OverTls, RequestBody, WebSocketCall};
 use crate::deadline::respond_within_timeout;
 use crate::telemetry::audit::ClientInfo;
+use futures_util::future::OptionFuture;
 use http::{Extensions, Request, Response, header};
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -37,6 +39,9 @@ use tonic::body::Body;
 /// The shortest and the longest pause after a failed accept, doubling each time: a lack of file
 /// descriptors, for example, passes.
 const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+
+/// How long a connection beyond the cap may stay.
+const REFUSED_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The first byte of a TLS handshake, with which no HTTP request begins.
 const HANDSHAKE: u8 = 22;
@@ -175,9 +180,26 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         transport: Transport,
         stream: impl Read + Write + Unpin + 'static,
         peer: String,
-        mut turned: impl FnMut(&mut Context<'_>),
+        turned: impl FnMut(&mut Context<'_>),
     ) {
         let account = self.answer.admission().open(&peer);
+        let Some(_memory) = account.admit_connection() else { return };
+        let end =
+            account.check_admitted().is_err().then(|| self.host.time().sleep(REFUSED_LIFETIME));
+        tokio::select! {
+            biased;
+            () = self.serve(transport, stream, (peer, account), turned) => {}
+            Some(()) = OptionFuture::from(end) => {}
+        }
+    }
+
+    async fn serve(
+        &self,
+        transport: Transport,
+        stream: impl Read + Write + Unpin + 'static,
+        (peer, account): (String, Account),
+        mut turned: impl FnMut(&mut Context<'_>),
+    ) {
         if self.tls.is_some() {
             // A handshake takes as long as a step of a large read.
             account.turn().await;
@@ -201,7 +223,8 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
                 extensions.insert(who.clone());
             }
         };
-        let mut stream = TokioIo::new(stream);
+        let mut stream =
+            StallGuard::new(TokioIo::new(stream), self.host.time().clone(), account.clone());
         let read = tokio::select! {
             biased;
             () = self.stop.triggered() => return,

@@ -39,6 +39,12 @@ pub trait ServerRuntime: Host {
         true
     }
 
+    /// What a budget of memory has become, if it was derived from the limit of the process.
+    #[doc(hidden)]
+    fn memory_budget(&self, _first: usize) -> Option<usize> {
+        None
+    }
+
     /// The runtime for a shard that serves clients, on whose thread this is called.
     #[must_use]
     fn on_shard(&self) -> Self {

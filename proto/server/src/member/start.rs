@@ -15,7 +15,7 @@ use super::engine::Engine;
 use super::runtime::ServerRuntime;
 use super::shard::{Ready, Shard, ShardResults};
 use super::startup::Handover;
-use super::{Config, Corruption, OpenRecorder};
+use super::{Config, Corruption, OpenRecorder, memory_limit};
 use crate::admission::Admission;
 use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
@@ -112,6 +112,10 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
     let admission = Admission::new(config.limits.memory_bytes, &metrics);
+    if host.memory_budget(config.limits.memory_bytes).is_some() {
+        let (first, users) = (config.limits.memory_bytes, (admission.clone(), handle.clone()));
+        host.spawn(memory_limit::follow(host.clone(), first, users, logger.clone(), stop.clone()));
+    }
     let services = |hub| {
         Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone())
             .with_admission(admission.clone())

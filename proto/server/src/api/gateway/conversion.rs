@@ -2,7 +2,6 @@
 
 use super::json;
 use bytes::{BufMut, Bytes, BytesMut};
-use http_body_util::LengthLimitError;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use tonic::codegen::StdError;
@@ -61,11 +60,7 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes) -> Result<Vec<u8
 
 /// The error for a body that was not received completely.
 pub(super) fn body_error(error: StdError) -> Status {
-    if error.is::<LengthLimitError>() {
-        too_large()
-    } else {
-        Status::invalid_argument(error.to_string())
-    }
+    Status::invalid_argument(error.to_string())
 }
 
 pub(super) fn too_large() -> Status {

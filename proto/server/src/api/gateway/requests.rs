@@ -1,6 +1,7 @@
 //! Converts a client's stream of JSON values to the messages of a call.
 
 use super::conversion::{body_error, frame, parse, too_large};
+use crate::admission::Charge;
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
 use prost_reflect::MessageDescriptor;
@@ -19,12 +20,19 @@ pub(super) struct RequestMessages<B> {
     read: JsonSplitter,
     /// The largest value, in bytes.
     most: usize,
+    /// What `rest` has taken at most: it keeps its buffer.
+    memory: Charge,
 }
 
 impl<B> RequestMessages<B> {
-    pub(super) fn new(body: B, kind: MessageDescriptor, most: usize) -> RequestMessages<B> {
+    pub(super) fn new(
+        body: B,
+        kind: MessageDescriptor,
+        most: usize,
+        memory: Charge,
+    ) -> RequestMessages<B> {
         let (rest, read) = (BytesMut::new(), JsonSplitter::default());
-        RequestMessages { body: Some(Box::pin(body)), kind, rest, read, most }
+        RequestMessages { body: Some(Box::pin(body)), kind, rest, read, most, memory }
     }
 
     /// The next message, if its value is complete.
@@ -103,6 +111,8 @@ where
                     if let Ok(mut data) = frame.into_data() {
                         let data = data.copy_to_bytes(data.remaining());
                         self.rest.extend_from_slice(&data);
+                        let bytes = self.memory.bytes().max(self.rest.len());
+                        self.memory.resize_stream(bytes)?;
                     }
                 }
                 Some(Err(error)) => return Poll::Ready(Some(Err(body_error(error.into())))),

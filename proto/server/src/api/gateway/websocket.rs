@@ -5,7 +5,7 @@
 //! turns send what was written.
 
 use super::{dispatch_json_call, request_limit, route};
-use crate::admission::Account;
+use crate::admission::{Account, Charge};
 use crate::api::Services;
 use crate::api::pages::text;
 use base64::Engine as _;
@@ -20,10 +20,11 @@ use keel_host::{Stop, yield_now};
 use sha1::{Digest, Sha1};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io;
 use std::mem::replace;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, Join, ReadBuf, join, split};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame as WebSocketFrame;
@@ -41,6 +42,9 @@ const VERSION: &str = "13";
 
 /// The size of a connection's read buffer: most requests are short.
 const READ_BUFFER: usize = 4096;
+
+/// The bytes before the payload of a client's ping or pong.
+const CONTROL_HEADER: usize = 6;
 
 /// Headers of the client that the call gets, too.
 const FORWARDED: [HeaderName; 3] = [header::ORIGIN, header::REFERER, header::AUTHORIZATION];
@@ -146,6 +150,9 @@ impl WebSocketCall {
             .read_buffer_size(READ_BUFFER)
             .max_message_size(most)
             .max_frame_size(most);
+        let Ok(memory) = self.account.admit_call(READ_BUFFER) else { return };
+        let (reader, writer) = split(stream);
+        let stream = join(MeteredReader { reader, unfinished: 0, memory }, writer);
         let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await;
         let (sender, frames) = mpsc::channel(1);
         let requests = ClientRequests { sender, held: None };
@@ -169,8 +176,8 @@ impl WebSocketCall {
 
 /// Passes requests to the call and its responses to the client. Returns the reason for the server's
 /// close, or `None` if the client has closed the connection.
-async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
-    socket: &mut WebSocketStream<S>,
+async fn pass_on<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    socket: &mut WebSocketStream<Join<MeteredReader<R>, W>>,
     mut requests: ClientRequests,
     mut responses: ResponseFrames<'_>,
     stop: &Stop,
@@ -183,14 +190,23 @@ async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
             () = stop.triggered() => return Some(CloseCode::Away),
             () = requests.pass_held(), if requests.held.is_some() => {}
             message = socket.next(), if requests.held.is_none() => match message? {
-                Ok(Message::Text(text)) => requests.held = Some(text.into()),
-                Ok(Message::Binary(bytes)) => requests.held = Some(bytes),
+                Ok(message @ (Message::Text(_) | Message::Binary(_))) => {
+                    socket.get_mut().reader_mut().unfinished = 0;
+                    requests.held = Some(message.into_data());
+                }
                 // The library queues an answer to each ping, without a limit: a client that sends
                 // pings and reads nothing has to wait.
-                Ok(Message::Ping(_)) => socket.flush().await.ok()?,
+                Ok(Message::Ping(payload) | Message::Pong(payload)) => {
+                    let unfinished = &mut socket.get_mut().reader_mut().unfinished;
+                    *unfinished = unfinished.saturating_sub(CONTROL_HEADER + payload.len());
+                    socket.flush().await.ok()?;
+                }
                 // The library answers the client's close.
                 Ok(_) => {}
                 Err(Error::Capacity(_)) => return Some(CloseCode::Size),
+                Err(Error::Io(error)) if error.kind() == io::ErrorKind::OutOfMemory => {
+                    return Some(CloseCode::Again);
+                }
                 Err(_) => return None,
             },
             response = poll_fn(|cx| responses.poll_next(cx)) => {
@@ -208,6 +224,29 @@ async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
                 yield_now().await;
             }
         }
+    }
+}
+
+/// Counts the library's buffer as lasting state: it grows with the largest message, and stays.
+struct MeteredReader<R> {
+    reader: R,
+    /// The bytes since the last whole request.
+    unfinished: usize,
+    memory: Charge,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for MeteredReader<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let bytes = self.memory.bytes().max(self.unfinished);
+        self.memory.resize_stream(bytes).map_err(|_| io::ErrorKind::OutOfMemory)?;
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.reader).poll_read(cx, buf))?;
+        self.unfinished += buf.filled().len() - before;
+        Poll::Ready(Ok(()))
     }
 }
 

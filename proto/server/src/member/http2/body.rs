@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use keel_http2::STREAM_WINDOW;
 use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,8 +11,8 @@ use tonic::Status;
 /// Data that is copied: a larger buffer is passed on as it is.
 const COPY_BYTES_MAX: usize = 4096;
 
-/// Bytes read elsewhere after which the connection is woken: a part of the stream's window.
-const REPORT_BYTES: u32 = STREAM_WINDOW / 4;
+/// Bytes read elsewhere after which the connection is woken: a part of the smallest window.
+const REPORT_BYTES: u32 = super::calls::WINDOW_MIN / 4;
 
 /// About the largest value that a reader accepts, with the default limit for requests.
 const COLLECTED_MAX: usize = 4 * 1024 * 1024;
@@ -116,10 +115,15 @@ impl BodySender {
         mem::take(&mut lock(&self.0).read)
     }
 
-    /// The memory that the body may take, here and in its reader.
+    /// The memory that the body may take, here and in its reader. The gateway counts what it collects itself.
     pub(super) fn memory(&self) -> usize {
         let state = lock(&self.0);
-        state.data.len() + state.collected.most
+        state.data.len() + if state.collected.has_messages { state.collected.most } else { 0 }
+    }
+
+    /// The length of its longest message or value so far.
+    pub(super) fn longest(&self) -> usize {
+        lock(&self.0).collected.most
     }
 }
 

@@ -1,23 +1,24 @@
 //! The calls of a connection.
 
 use super::body::{BodySender, request_body};
-use super::collect::{ArrivingRequest, COPIES};
+use super::collect::{Arrival, ArrivingRequest};
+use super::head::{CALL_BYTES, CallClass, CallHead, HTTP_CALL_BYTES};
 use super::io::{ConnectionError, ConnectionIo, INPUT_BYTES};
 use super::respond::{
     HttpResponse, begin_messages, complete_headers, refuse, respond, respond_keep_alives,
     respond_kv, without_body,
 };
 use super::wakers::CallWakers;
-use crate::admission::{Account, Charge, Outcome, Resource};
+use crate::admission::{Account, Charge, Grant, Outcome, Resource, StallTimer};
 use crate::api::PIECE_BYTES;
-use crate::api::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod, RequestBody};
+use crate::api::{KeepAliveCall, KvCall, RequestBody};
 use crate::deadline::{self, respond_within_timeout};
 use crate::member::http_server::Answer;
 use crate::member::listener::Transport;
 use crate::telemetry::audit::ClientInfo;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{Extensions, Method, Request, header};
+use http::{Extensions, Method, header};
 use http_body_util::Full;
 use keel_core::Instant;
 use keel_host::Time;
@@ -30,11 +31,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
-/// The memory of any call.
-const CALL_BYTES: usize = 2 * 1024;
+/// A stream's first window arrives unasked. It is so small that this many fit the budget, but at least one frame.
+const WINDOWS_PER_BUDGET: usize = 2048;
+pub(super) const WINDOW_MIN: u32 = 16 * 1024;
 
 /// The large responses that a client may leave unread before its further frequent calls wait. Each keeps a
 /// state in memory.
@@ -43,24 +45,16 @@ const UNREAD_MAX: usize = 1024;
 /// How often parked calls are looked at: their deadlines pass, and other connections free memory.
 const PARKED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The window of a stream that is no frequent call, once it has sent much.
+/// The window of a stream that is no call of `KV`, once it sends something large.
 const WIDE_WINDOW: u32 = 1024 * 1024;
-
-/// The head of a request, and what follows from it.
-pub(super) struct CallHead {
-    request: Request<()>,
-    /// The method, if it is one of `KV` that needs no stream.
-    frequent: Option<KvMethod>,
-    /// The method, if the call is one of keep-alives without a deadline.
-    keep_alives: Option<KeepAliveMethod>,
-    timeout: Option<Duration>,
-}
 
 /// A call in progress.
 struct OpenCall<T: Time> {
     call: ConnectionCall<T>,
-    /// What it and its request take.
+    /// What it takes without having waited for it.
     memory: Charge,
+    grants: Vec<Grant>,
+    stall: StallTimer<T>,
     /// The deadline of a frequent one.
     due: Option<Instant>,
     /// Whether it is in one of the lists of those that wait for the client to read.
@@ -69,7 +63,7 @@ struct OpenCall<T: Time> {
 }
 
 enum ConnectionCall<T: Time> {
-    /// A frequent one whose request has not arrived completely.
+    /// One of `KV` that has not begun.
     Collecting(ArrivingRequest<T>),
     /// A frequent one.
     Kv(KvCall),
@@ -78,7 +72,7 @@ enum ConnectionCall<T: Time> {
     /// A stream of keep-alives.
     KeepAlives(Box<KeepAliveCall>),
     /// Any other.
-    Http { request: Option<BodySender>, response: HttpResponse, is_wide: bool },
+    Http { request: Option<BodySender>, response: HttpResponse, wide_window: Option<Charge> },
 }
 
 /// The calls of a connection.
@@ -98,6 +92,12 @@ pub(super) struct Http2Calls<A, T: Time> {
     unread: Rc<()>,
     /// What the unsent responses take.
     unsent: Charge,
+    /// The first window of its streams.
+    window: u32,
+    /// The longest request of `KV` that is collected; `None` if the service reads them itself.
+    collected_max: Option<usize>,
+    /// The bytes of all such requests so far.
+    uploaded: u64,
     /// The next read, of a client that sends more than a turn takes.
     next_read: Option<Pin<Box<dyn Future<Output = ()>>>>,
     answer: A,
@@ -116,15 +116,20 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         mark: impl Fn(&mut Extensions) + 'static,
     ) -> Http2Calls<A, T> {
         let Transport { streams_max, sends_dates, .. } = *transport;
-        let connection = Http2Connection::new(streams_max, move |mut request: Request<()>| {
-            mark(request.extensions_mut());
-            let timeout = deadline::timeout(request.headers());
-            let frequent = KvMethod::of(&request).filter(|_| timeout.is_ok());
-            let keep_alives = KeepAliveMethod::of(&request).filter(|_| matches!(timeout, Ok(None)));
-            CallHead { frequent, keep_alives, timeout: timeout.unwrap_or_default(), request }
-        });
+        let window = account.budget().and_then(|it| u32::try_from(it / WINDOWS_PER_BUDGET).ok());
+        let window = window.unwrap_or(u32::MAX).clamp(WINDOW_MIN, STREAM_WINDOW);
+        let connection =
+            Http2Connection::with_stream_window(streams_max, window, move |mut request| {
+                mark(request.extensions_mut());
+                CallHead::of(request)
+            });
+        // A proxy's own limit is lower: a budget holds at least eight of the largest requests.
+        let of_proxy = account.budget().map(|budget| budget / 4);
         Http2Calls {
             connection,
+            window,
+            collected_max: answer.services().map(|services| services.framed_max()).or(of_proxy),
+            uploaded: 0,
             calls: Vec::new(),
             wakers: CallWakers::default(),
             woken: Vec::new(),
@@ -148,8 +153,8 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 if self.calls.len() <= key {
                     self.calls.resize_with(key + 1, || None);
                 }
-                match self.account.check_limit() {
-                    Ok(()) => self.open(key, head, ends),
+                match head.admit(&self.account) {
+                    Ok(memory) => self.open(key, head, ends, memory),
                     Err(overloaded) => refuse(&mut self.connection, key, overloaded.into()),
                 }
             }
@@ -158,17 +163,17 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         }
     }
 
-    fn open(&mut self, key: StreamKey, head: Rc<CallHead>, ends: bool) {
-        let call = match (self.answer.services(), head.frequent, head.keep_alives) {
+    fn open(&mut self, key: StreamKey, head: Rc<CallHead>, ends: bool, memory: Charge) {
+        let call = match (self.answer.services(), head.keep_alives) {
             _ if ends => self.http_call(&head, None, Body::empty()),
-            (Some(_), Some(_), _) => {
+            _ if head.class == CallClass::Kv && self.collected_max.is_some() => {
                 // A deadline beyond the clock's range is none.
                 let timeout = head.timeout.filter(|span| u64::try_from(span.as_nanos()).is_ok());
                 let due = timeout.map(|span| self.time.now().after(span));
                 self.arriving.push(key);
-                ConnectionCall::Collecting(ArrivingRequest::new(head, due))
+                ConnectionCall::Collecting(ArrivingRequest::new(head, due, self.window))
             }
-            (Some(services), _, Some(method)) => {
+            (Some(services), Some(method)) => {
                 match services.begin_keep_alives(method, &head.request, &self.client) {
                     Ok(call) => {
                         begin_messages(&mut self.connection, key);
@@ -182,7 +187,9 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         let runs_now = ends || matches!(call, ConnectionCall::KeepAlives(_));
         self.calls[key] = Some(OpenCall {
             call,
-            memory: self.account.charge(CALL_BYTES),
+            memory,
+            grants: Vec::new(),
+            stall: StallTimer::for_response(),
             due: None,
             is_parked: false,
             has_waited: false,
@@ -196,62 +203,51 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         let Some(OpenCall { call, memory, .. }) = &mut self.calls[key] else {
             return self.connection.release(key, data.len() as u32);
         };
-        let before = memory.bytes();
-        match call {
+        let (counted, runs_now) = match call {
             ConnectionCall::Collecting(request) => {
-                let most = self.answer.services().map_or(0, |services| services.framed_max());
-                if let Some(body) = request.receive(data, ends, most) {
-                    return self.begin(key, body);
-                }
-                memory.set(CALL_BYTES + request.unreserved_memory());
-                self.arriving.push(key);
+                self.uploaded += data.len() as u64;
+                let is_complete = request.receive(data, ends, self.collected_max.unwrap_or(0));
+                self.arriving.extend((!is_complete).then_some(key));
+                (memory.readmit_call(CALL_BYTES + request.ungranted_bytes()), is_complete)
             }
             ConnectionCall::KeepAlives(call) => {
                 call.receive(data, ends);
-                memory.set(CALL_BYTES + call.memory());
+                (memory.resize_stream(CALL_BYTES + call.memory()), true)
             }
-            ConnectionCall::Http { request: Some(request), is_wide, .. } => {
+            ConnectionCall::Http { request: Some(request), wide_window, .. } => {
                 request.send(data, ends);
-                memory.set(CALL_BYTES + request.memory());
-                let has_sent_much = memory.bytes() > STREAM_WINDOW as usize / 2;
-                if has_sent_much && !*is_wide && !self.account.is_near_limit() {
-                    *is_wide = true;
-                    self.connection.widen(key, WIDE_WINDOW - STREAM_WINDOW);
+                if wide_window.is_none()
+                    && request.longest() > self.window as usize / 2
+                    && self.account.has_room_to_keep(WIDE_WINDOW as usize)
+                {
+                    *wide_window = Some(self.account.charge(WIDE_WINDOW as usize));
+                    self.connection.widen(key, WIDE_WINDOW - self.window);
                 }
+                (memory.resize_stream(HTTP_CALL_BYTES + request.memory()), false)
             }
             // The call has begun without it.
-            _ => self.connection.release(key, data.len() as u32),
-        }
-        if memory.bytes() > before
-            && let Err(overloaded) = self.account.check_limit()
-        {
-            self.fail(key, overloaded.into());
-        } else if matches!(call, ConnectionCall::KeepAlives(_)) {
-            self.advance(key);
+            _ => return self.connection.release(key, data.len() as u32),
+        };
+        match counted {
+            Err(overloaded) => self.fail(key, overloaded.into()),
+            Ok(()) if runs_now => self.run(key),
+            Ok(()) => {}
         }
     }
 
-    /// Begins a frequent call whose request is complete, or too long.
-    fn begin(&mut self, key: StreamKey, body: Bytes) {
-        let Some(OpenCall {
-            call: ConnectionCall::Collecting(mut request),
-            mut memory,
-            is_parked,
-            ..
-        }) = self.calls[key].take()
-        else {
+    /// Begins a call of `KV` whose request is complete, or too long.
+    fn begin(&mut self, key: StreamKey) {
+        let mut open = self.calls[key].take().expect("it has just run");
+        let ConnectionCall::Collecting(request) = &mut open.call else {
             unreachable!("its request has arrived")
         };
-        match request.take_reservation() {
-            Some(reserved) => memory = reserved,
-            None => memory.set(CALL_BYTES + COPIES * body.len()),
-        }
-        let call = match self.begin_call(&request.head, request.due, body) {
+        let (body, grants) = request.take();
+        (open.grants, open.due) = (grants, request.due);
+        open.call = match self.begin_call(&request.head, request.due, body) {
             Ok(call) => call,
             Err(status) => return refuse(&mut self.connection, key, status),
         };
-        self.calls[key] =
-            Some(OpenCall { call, memory, due: request.due, is_parked, has_waited: false });
+        self.calls[key] = Some(open);
         self.advance(key);
     }
 
@@ -302,32 +298,48 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             Method::HEAD => HttpResponse::Awaited(Box::pin(response.map(without_body))),
             _ => HttpResponse::Awaited(Box::pin(response)),
         };
-        ConnectionCall::Http { request, response, is_wide: false }
+        ConnectionCall::Http { request, response, wide_window: None }
     }
 
-    /// Ends a call with an error, or its stream if the response has begun.
+    /// Ends a call. One that has begun may have taken effect, so it is never told that it was refused: its stream
+    /// is reset, with a code after which clients resume their watches and repeat no write.
     fn fail(&mut self, key: StreamKey, status: Status) {
         match self.calls[key].take().map(|open| open.call) {
+            Some(ConnectionCall::Collecting(_)) => refuse(&mut self.connection, key, status),
             Some(
-                ConnectionCall::Collecting(_)
-                | ConnectionCall::Kv(_)
+                ConnectionCall::Kv(_)
                 | ConnectionCall::Http { response: HttpResponse::Awaited(_), .. },
-            ) => {
-                refuse(&mut self.connection, key, status);
+            ) if status.code() == Code::DeadlineExceeded => {
+                refuse(&mut self.connection, key, status)
             }
-            _ => self.connection.reset(key, ErrorCode::EnhanceYourCalm),
+            _ => self.connection.reset(key, ErrorCode::Internal),
         }
     }
 
     /// For each list of parked calls, whether they have to go on waiting.
     fn are_parked(&mut self) -> [bool; 2] {
-        self.unsent.set(self.connection.unsent());
+        let unsent = self.connection.unsent();
+        // A stream outlives its call until the response is sent, and may be larger than that.
+        self.unsent.set(unsent + self.connection.stream_bytes().min(16 * unsent));
         let lacks_memory = self.unsent.bytes() >= INPUT_BYTES && self.account.is_near_limit();
         [lacks_memory, Rc::strong_count(&self.unread) > UNREAD_MAX]
     }
 
-    /// Runs a call as far as it gets, unless its client has to read first.
+    /// Runs a call as far as it gets, and holds it to the least rate if it then waits for its client to read.
     fn advance(&mut self, key: StreamKey) {
+        self.run_or_park(key);
+        let Some(open) = self.calls.get_mut(key).and_then(Option::as_mut) else { return };
+        if !self.account.has_grants() || !open.is_parked && self.connection.has_sent_all(key) {
+            return open.stall.stop();
+        }
+        let (cx, moved) =
+            (&mut Context::from_waker(self.wakers.of(key)), self.connection.progress(key));
+        if let Poll::Ready(status) = open.stall.poll(cx, &self.time, &self.account, moved) {
+            self.fail(key, status);
+        }
+    }
+
+    fn run_or_park(&mut self, key: StreamKey) {
         let [lacks_memory, has_unread] = self.are_parked();
         let Some(open) = self.calls.get_mut(key).and_then(Option::as_mut) else { return };
         let list = match open.call {
@@ -385,12 +397,16 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         let cx = &mut Context::from_waker(self.wakers.of(key));
         let connection = &mut self.connection;
         let is_over = match call {
-            ConnectionCall::Collecting(request) => {
-                match request.poll(cx, &self.time, &self.account) {
-                    Ok(more) => return connection.widen(key, more),
-                    Err(status) => return self.fail(key, status),
+            ConnectionCall::Collecting(request) => loop {
+                let arrival = request.poll(cx, (&self.time, &self.account), self.uploaded);
+                memory.set(CALL_BYTES + request.ungranted_bytes());
+                match arrival {
+                    Poll::Pending => return,
+                    Poll::Ready(Ok(Arrival::Credit(more))) => connection.widen(key, more),
+                    Poll::Ready(Ok(Arrival::Complete)) => return self.begin(key),
+                    Poll::Ready(Err(status)) => return self.fail(key, status),
                 }
-            }
+            },
             ConnectionCall::Kv(kv) => {
                 let Poll::Ready(result) = kv.as_mut().poll(cx) else { return };
                 if let Some(body) = respond_kv(connection, key, result) {
@@ -417,7 +433,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 });
                 if let Some(request) = request.as_ref().filter(|_| !is_over) {
                     connection.release(key, request.take_read());
-                    memory.set(CALL_BYTES + request.memory());
+                    memory.set(HTTP_CALL_BYTES + request.memory());
                 }
                 is_over
             }
@@ -499,7 +515,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             }
             Ok(())
         });
-        // Most requests are complete by now, and need neither a timer nor a reservation.
+        // Most requests are complete by now, and need neither a timer nor a grant.
         while let Some(key) = self.arriving.pop() {
             if matches!(self.calls[key], Some(OpenCall { call: ConnectionCall::Collecting(_), .. }))
             {

@@ -1,145 +1,158 @@
-//! The request of a frequent call, while it arrives.
+//! The request of a call of `KV`, while it arrives and until there is memory to execute it.
 
-use super::calls::CallHead;
-use crate::admission::{Account, Charge, IDLE_RESERVATION, Overloaded};
+use super::head::CallHead;
+use crate::admission::{Account, Grant, Stage, StallTimer};
+use crate::api::{SMALL_EXECUTION_BYTES, execution_bytes};
 use crate::deadline;
 use bytes::Bytes;
 use keel_core::Instant;
 use keel_host::Time;
-use keel_http2::STREAM_WINDOW;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tonic::Status;
 
-/// Without a reservation, a request's buffer has room for at most this many times the bytes that have arrived,
-/// and for no more than the stream's window lets arrive.
-const RESERVE_FACTOR: usize = 2;
+/// The least credit of an upload beyond its first window.
+const CREDIT_MIN: usize = 64 * 1024;
 
-/// What has to arrive before memory is reserved, and then within each [`IDLE_RESERVATION`].
-const PROGRESS_BYTES: usize = STREAM_WINDOW as usize / 4;
-
-/// A request that has not arrived completely.
+/// A request whose call has not begun.
 pub(super) struct ArrivingRequest<T: Time> {
     pub(super) head: Rc<CallHead>,
     /// The call's deadline, which counts from its headers.
     pub(super) due: Option<Instant>,
-    body: Vec<u8>,
     timer: Option<Pin<Box<T::Sleep>>>,
-    room: Room,
-    /// With a reservation: when its progress is checked, and the bytes at the last check.
-    progress: Option<(Pin<Box<T::Sleep>>, usize)>,
+    body: Vec<u8>,
+    /// The bytes that the client may send, from the start of the body.
+    credit: usize,
+    /// What its execution takes, once the request is complete.
+    execution: Option<usize>,
+    /// That of the upload, and then that of the execution. A small request needs neither.
+    grants: Vec<Grant>,
+    awaited: Option<Pin<Box<dyn Future<Output = Grant>>>>,
+    stall: StallTimer<T>,
 }
 
-/// The memory for a request that needs more than the first window of its stream.
-enum Room {
-    NotAsked,
-    Awaited(Pin<Box<dyn Future<Output = Result<Charge, Overloaded>>>>),
-    Granted(Charge),
+/// What a request needs of its connection.
+pub(super) enum Arrival {
+    /// The client may send so many more bytes.
+    Credit(u32),
+    /// The call can begin.
+    Complete,
 }
 
 impl<T: Time> ArrivingRequest<T> {
-    pub(super) fn new(head: Rc<CallHead>, due: Option<Instant>) -> ArrivingRequest<T> {
+    pub(super) fn new(head: Rc<CallHead>, due: Option<Instant>, window: u32) -> ArrivingRequest<T> {
         ArrivingRequest {
             head,
             due,
-            body: Vec::new(),
             timer: None,
-            room: Room::NotAsked,
-            progress: None,
+            body: Vec::new(),
+            // Half of the window may be padding that was not returned yet.
+            credit: window as usize / 2,
+            execution: None,
+            grants: Vec::new(),
+            awaited: None,
+            stall: StallTimer::for_request(),
         }
     }
 
-    /// Adds data. Returns the body once the call can begin: its message is there, or it announces more than
+    /// Adds data. Returns whether the request is complete: its message is there, or it announces more than
     /// `most` bytes, or the client has ended it.
-    pub(super) fn receive(&mut self, data: &[u8], ends: bool, most: usize) -> Option<Bytes> {
+    pub(super) fn receive(&mut self, data: &[u8], ends: bool, most: usize) -> bool {
+        if self.execution.is_some() {
+            return true;
+        }
         let arrived = self.body.len() + data.len();
-        let announced = framed_len(if self.body.is_empty() { data } else { &self.body });
         if arrived > self.body.capacity() {
-            let room = match self.room {
-                Room::Granted(_) => announced,
-                _ => {
-                    announced.map(|it| it.min(RESERVE_FACTOR * arrived).min(STREAM_WINDOW as usize))
-                }
-            };
-            self.body.reserve_exact(room.unwrap_or(0).max(arrived) - self.body.len());
+            let announced = framed_len(if self.body.is_empty() { data } else { &self.body });
+            let room = self.grants.first().map_or(arrived.next_power_of_two(), Grant::bytes);
+            self.body
+                .reserve_exact(room.min(announced.unwrap_or(0)).max(arrived) - self.body.len());
         }
         self.body.extend_from_slice(data);
-        let can_begin = framed_len(&self.body).is_some_and(|len| len <= arrived || len > most);
-        (ends || can_begin).then(|| std::mem::take(&mut self.body).into())
-    }
-
-    /// The memory that it takes without a reservation.
-    pub(super) fn unreserved_memory(&self) -> usize {
-        if matches!(self.room, Room::Granted(_)) { 0 } else { self.body.capacity() }
-    }
-
-    pub(super) fn take_reservation(&mut self) -> Option<Charge> {
-        match std::mem::replace(&mut self.room, Room::NotAsked) {
-            Room::Granted(charge) => Some(charge),
-            _ => None,
+        if ends || framed_len(&self.body).is_some_and(|len| len <= arrived || len > most) {
+            self.execution = Some(execution_bytes(&self.body, self.head.is_txn, most));
+            self.awaited = None;
         }
+        self.execution.is_some()
     }
 
-    /// Waits for the deadline, and for memory. Returns how many more bytes the client may send now.
+    /// The memory that it takes without a grant.
+    pub(super) fn ungranted_bytes(&self) -> usize {
+        let execution = self.execution.filter(|bytes| *bytes <= SMALL_EXECUTION_BYTES);
+        let granted = self.grants.first().map_or(0, Grant::bytes);
+        self.body.capacity().saturating_sub(granted) + execution.unwrap_or(0)
+    }
+
+    /// The body, and the grants that its call keeps.
+    pub(super) fn take(&mut self) -> (Bytes, Vec<Grant>) {
+        (std::mem::take(&mut self.body).into(), std::mem::take(&mut self.grants))
+    }
+
+    /// Waits for memory and for the client, until the deadline. `uploaded` counts the bytes of all requests of
+    /// the connection, which share its rate.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        time: &T,
-        account: &Account,
-    ) -> Result<u32, Status> {
-        if let Some(due) = self.due {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(time.sleep_until(due)));
-            if timer.as_mut().poll(cx).is_ready() {
-                return Err(deadline::exceeded());
-            }
+        (time, account): (&T, &Account),
+        uploaded: u64,
+    ) -> Poll<Result<Arrival, Status>> {
+        let arrival = match self.execution {
+            Some(bytes) => self.poll_execution(cx, account, bytes),
+            None => self.poll_credit(cx, account),
+        };
+        if arrival.is_ready() {
+            return arrival.map(Ok);
         }
-        // Half of the window may be padding that was not returned yet.
-        let needs_room = |len: &usize| *len > STREAM_WINDOW as usize / 2;
-        let Some(len) = framed_len(&self.body).filter(needs_room) else { return Ok(0) };
-        if matches!(self.room, Room::NotAsked) && self.body.len() >= PROGRESS_BYTES {
-            let account = account.clone();
-            self.room = Room::Awaited(Box::pin(async move { account.reserve(COPIES * len).await }));
+        if self.awaited.is_some() || self.grants.is_empty() {
+            self.stall.stop();
+        } else if let Poll::Ready(status) = self.stall.poll(cx, time, account, uploaded) {
+            return Poll::Ready(Err(status));
         }
-        let mut more = 0;
-        if let Room::Awaited(room) = &mut self.room
-            && let Poll::Ready(room) = room.as_mut().poll(cx)
-        {
-            self.room = Room::Granted(room?);
-            more = u32::try_from(len).unwrap_or(u32::MAX);
-        }
-        if matches!(self.room, Room::Granted(_)) {
-            self.check_progress(cx, time, account)?;
-        }
-        Ok(more)
+        let Some(due) = self.due else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(time.sleep_until(due)));
+        timer.as_mut().poll(cx).map(|()| Err(deadline::exceeded()))
     }
 
-    fn check_progress(
+    /// While memory is short, the credit only doubles as it is used: a slow client gets little ahead of its bytes.
+    fn poll_credit(&mut self, cx: &mut Context<'_>, account: &Account) -> Poll<Arrival> {
+        let len = framed_len(&self.body).unwrap_or(0);
+        if len <= self.credit || self.body.len() < self.credit / 4 * 3 {
+            return Poll::Pending;
+        }
+        if self.grants.is_empty() {
+            self.grants.push(account.enter(Stage::Upload));
+        }
+        let upload = &mut self.grants[0];
+        let awaited = self.awaited.get_or_insert_with(|| {
+            let doubled = (2 * self.credit).max(CREDIT_MIN).min(len);
+            let credit = if account.has_room_to_keep(len) { len } else { doubled };
+            Box::pin(upload.more(credit - upload.bytes()))
+        });
+        upload.merge(ready!(awaited.as_mut().poll(cx)));
+        self.awaited = None;
+        let more = upload.bytes() - std::mem::replace(&mut self.credit, upload.bytes());
+        Poll::Ready(Arrival::Credit(u32::try_from(more).unwrap_or(u32::MAX)))
+    }
+
+    fn poll_execution(
         &mut self,
         cx: &mut Context<'_>,
-        time: &T,
         account: &Account,
-    ) -> Result<(), Overloaded> {
-        loop {
-            let (timer, before) = self.progress.get_or_insert_with(|| {
-                (Box::pin(time.sleep_until(time.now().after(IDLE_RESERVATION))), self.body.len())
-            });
-            if timer.as_mut().poll(cx).is_pending() {
-                return Ok(());
-            }
-            if self.body.len() < *before + PROGRESS_BYTES {
-                account.check_idle()?;
-            }
-            self.progress = None;
+        bytes: usize,
+    ) -> Poll<Arrival> {
+        if bytes > SMALL_EXECUTION_BYTES {
+            let awaited = self
+                .awaited
+                .get_or_insert_with(|| Box::pin(account.reserve(Stage::Execution, bytes)));
+            self.grants.push(ready!(awaited.as_mut().poll(cx)));
         }
+        Poll::Ready(Arrival::Complete)
     }
 }
-
-/// A request is in memory as itself and as its entry.
-pub(super) const COPIES: usize = 2;
 
 /// The length of a message that begins with `data`, together with its prefix.
 fn framed_len(data: &[u8]) -> Option<usize> {
     let [_, length @ ..] = data.first_chunk::<5>()?;
-    Some(u32::from_be_bytes(*length) as usize + 5)
+    Some((u32::from_be_bytes(*length) as usize).saturating_add(5))
 }

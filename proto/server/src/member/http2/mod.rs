@@ -9,6 +9,7 @@
 mod body;
 mod calls;
 mod collect;
+mod head;
 mod io;
 mod keep_alive;
 mod respond;

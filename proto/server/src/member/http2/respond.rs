@@ -1,6 +1,6 @@
 //! Sends the responses of calls.
 
-use super::calls::CallHead;
+use super::head::CallHead;
 use crate::api::{KeepAliveCall, KvOutput};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as HttpBody;

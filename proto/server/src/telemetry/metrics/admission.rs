@@ -6,6 +6,7 @@ use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 pub(super) struct AdmissionMetrics {
     memory: IntGauge,
     limit: IntGauge,
+    state: IntGauge,
     total: IntCounterVec,
     redirected: IntCounterVec,
     clients: IntGaugeVec,
@@ -18,13 +19,19 @@ impl AdmissionMetrics {
                 registry,
                 IntGauge,
                 "keel_client_memory_bytes",
-                "Memory for the requests, responses and watches of clients."
+                "Memory for the requests, responses and events of clients."
             ),
             limit: metric!(
                 registry,
                 IntGauge,
                 "keel_client_memory_limit_bytes",
                 "The budget for that memory."
+            ),
+            state: metric!(
+                registry,
+                IntGauge,
+                "keel_client_state_bytes",
+                "Memory for the watches, open calls and connections of clients."
             ),
             total: metric!(
                 registry,
@@ -66,6 +73,11 @@ impl super::Metrics {
     pub(crate) fn show_client_memory(&self, used: usize, limit: usize) {
         self.0.admission.memory.set(i64::try_from(used).unwrap_or(i64::MAX));
         self.0.admission.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
+    }
+
+    /// The same for their lasting state.
+    pub(crate) fn show_client_state(&self, bytes: usize) {
+        self.0.admission.state.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
     /// Replaces the counts by resource, outcome, address and user before a scrape.

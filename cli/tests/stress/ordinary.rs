@@ -1,0 +1,172 @@
+//! What etcd serves within 128 MB is served, and at a cap only the newcomer is refused.
+
+use crate::neighbours::{FLAGS, PUT, TXN, WATCH, call, metric, put, responses, txn};
+use crate::{RANGE, with_flags};
+use futures_util::future::join_all;
+use futures_util::{SinkExt, StreamExt};
+use keel_load::http2::{Conn, ConnectionEvent, Method, dial};
+use keel_load::process::Server;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::request_op::Request;
+use pb::watch_request::RequestUnion;
+use prost::Message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tonic::codec::CompressionEncoding::Gzip;
+
+async fn connect(server: &Server) -> Conn {
+    Conn::connect(&server.addr).await.expect("a connection")
+}
+
+async fn next<M: Message + Default>(conn: &mut Conn) -> M {
+    match conn.next().await.expect("the server lives") {
+        ConnectionEvent::Message(_, bytes) => M::decode(bytes).expect("a response"),
+        ConnectionEvent::End(stream) => panic!("stream {stream} has ended"),
+    }
+}
+
+fn watch_request(request: RequestUnion) -> Vec<u8> {
+    pb::WatchRequest { request_union: Some(request) }.encode_to_vec()
+}
+
+fn create(key: String) -> Vec<u8> {
+    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+    watch_request(RequestUnion::CreateRequest(create))
+}
+
+fn refusals(server: &Server) -> u64 {
+    metric(server, "keel_held_back_total{", r#"outcome="refused",resource="memory""#)
+}
+
+#[test]
+fn idle_watches_up_to_their_cap_take_nothing_from_their_client() {
+    with_flags(&FLAGS, async |server| {
+        call(server, "/etcdserverpb.Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 7, ttl: 900 })
+            .await;
+        let (mut conn, renew) =
+            (connect(server).await, Method::new("/etcdserverpb.Lease/LeaseKeepAlive"));
+        let (renewals, watches) = (conn.open(&renew), conn.open(&Method::new(WATCH)));
+        // Long keys reach the cap soon.
+        let key = |nth: usize| format!("{nth:010000}");
+        for nth in 0.. {
+            conn.send(watches, &create(key(nth)));
+            let reason = next::<pb::WatchResponse>(&mut conn).await.cancel_reason;
+            if !reason.is_empty() {
+                assert!(
+                    reason.contains("too many watches for the memory limit of 128 MiB"),
+                    "{reason}"
+                );
+                break;
+            }
+            assert!(nth < 10_000, "there is no cap");
+        }
+        assert!(metric(server, "keel_client_state_bytes", "") > 64 << 20);
+        for stream in [renewals, conn.open(&renew)] {
+            conn.send(stream, &pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec());
+            assert_eq!(next::<pb::LeaseKeepAliveResponse>(&mut conn).await.ttl, 900);
+        }
+        call(server, PUT, &put(key(0), 1_000_000)).await;
+        assert_eq!(next::<pb::WatchResponse>(&mut conn).await.events.len(), 1);
+        let get = pb::RangeRequest { key: key(0).into(), ..Default::default() };
+        conn.ask(&Method::new(RANGE), &get.encode_to_vec()).await.expect("it is served");
+    });
+}
+
+#[test]
+fn a_burst_of_transactions_waits_and_leaves_the_watch_stream_alone() {
+    with_flags(&FLAGS, async |server| {
+        let mut conn = connect(server).await;
+        let watches = conn.open(&Method::new(WATCH));
+        let batch = txn((0..100).map(|nth| Request::RequestPut(put(format!("k{nth}"), 1))));
+        for nth in 0..400 {
+            conn.call(&Method::new(TXN), &batch.encode_to_vec());
+            conn.send(watches, &create(format!("/config/{nth}")));
+        }
+        let (mut created, mut answered) = (0, 0);
+        while created + answered < 800 {
+            match conn.next().await.expect("the server lives") {
+                ConnectionEvent::Message(stream, _) if stream == watches => created += 1,
+                ConnectionEvent::Message(..) => {}
+                ConnectionEvent::End(stream) if stream == watches => panic!("it is reset"),
+                ConnectionEvent::End(_) => answered += 1,
+            }
+        }
+        assert_eq!(metric(server, "etcd_mvcc_put_total", ""), 40_000);
+        assert_eq!(refusals(server), 0);
+    });
+}
+
+/// A put of three quarters of so many bytes.
+fn json_put(bytes: usize) -> String {
+    format!(r#"{{"key":"aw==","value":"{}"}}"#, "A".repeat(bytes))
+}
+
+fn http_put(bytes: usize) -> Vec<u8> {
+    let (head, body) =
+        ("POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nConnection: close", json_put(bytes));
+    format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into()
+}
+
+async fn finish_http(mut socket: TcpStream, rest: &[u8]) {
+    socket.write_all(rest).await.expect("it is open");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("a response");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+}
+
+#[test]
+fn slow_uploads_neither_delay_a_fast_one_nor_fail() {
+    with_flags(&FLAGS, async |server| {
+        let (grpc, json) = (put("k".into(), 1_000_000), http_put(1_000_000));
+        let mut slow = Vec::new();
+        for _ in 0..16 {
+            // It sends its first window, and the rest when it is read from.
+            let mut conn = connect(server).await;
+            conn.call(&Method::new(PUT), &grpc.encode_to_vec());
+            conn.flush().await.expect("it is open");
+            let mut socket = dial(&server.addr).await.expect("a connection");
+            socket.write_all(&json[..50_000]).await.expect("it is open");
+            slow.push((conn, socket));
+        }
+        call(server, PUT, &grpc).await;
+        assert_eq!(metric(server, "keel_held_back_total{", "memory"), 0);
+        for (mut conn, socket) in slow {
+            assert_eq!(responses(&mut conn, 1).await.len(), 1);
+            finish_http(socket, &json[50_000..]).await;
+        }
+    });
+}
+
+#[test]
+fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
+    with_flags(&["--memory-limit-bytes=67108864"], async |server| {
+        let (request, url) = (http_put(600_000), format!("ws://{}/v3/kv/put", server.addr));
+        let socket = async || dial(&server.addr).await.expect("a connection");
+        let over_http = async |_| finish_http(socket().await, &request).await;
+        let over_websocket = async |_| {
+            let opened = tokio_tungstenite::client_async(&url, socket().await).await;
+            let (mut socket, _) = opened.expect("it switches");
+            socket.send(json_put(600_000).into()).await.expect("it is open");
+            let response = socket.next().await.expect("a response").expect("it is open");
+            assert!(response.to_string().contains("revision"), "{response}");
+        };
+        tokio::join!(join_all((0..20).map(over_http)), join_all((0..10).map(over_websocket)));
+        assert_eq!(refusals(server), 0);
+    });
+}
+
+#[test]
+fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
+    with_flags(&FLAGS, async |server| {
+        for nth in 0..20 {
+            call(server, PUT, &put(format!("a/{nth}"), 1_000_000)).await;
+        }
+        let endpoint = tonic::transport::Endpoint::new(format!("http://{}", server.addr));
+        let channel = endpoint.expect("a URL").connect().await.expect("a connection");
+        let client = pb::kv_client::KvClient::new(channel).max_decoding_message_size(usize::MAX);
+        let all =
+            pb::DeleteRangeRequest { key: "a/".into(), range_end: "a0".into(), prev_kv: true };
+        let deleted = client.send_compressed(Gzip).accept_compressed(Gzip).delete_range(all).await;
+        assert_eq!(deleted.expect("it was applied").into_inner().prev_kvs.len(), 20);
+    });
+}
