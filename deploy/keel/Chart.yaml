@@ -1,6 +1,6 @@
 apiVersion: v2
 name: keel
-description: An etcd v3 cluster that founds, mends and resizes itself
+description: An etcd v3 cluster that bootstraps, repairs and scales itself
 type: application
 version: 0.2.0
 appVersion: 0.2.0

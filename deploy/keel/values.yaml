@@ -131,6 +131,7 @@ metrics:
     enabled: false
     additionalLabels: {}
     rules: []
+    runbookUrl: docs/runbooks  # where you host that folder, for the links in the alerts
 
 # With a limit of memory, clients get a quarter of it.
 resources:

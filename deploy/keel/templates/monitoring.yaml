@@ -20,6 +20,7 @@ spec:
 {{- /* A healthy archive's age reaches eight intervals. */}}
 {{- $interval := toDate "2006Z07" "1970Z" | mustDateModify ($.Values.archive.interval | default "10s") | unixEpoch }}
 {{- $maxAge := mul 10 $interval | add 200 | toString }}
+{{- $runbooks := .runbookUrl | default "docs/runbooks" | trimSuffix "/" }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -28,7 +29,7 @@ spec:
   groups:
     - name: keel
       rules:
-        {{- $.Files.Get "alerts.yaml" | replace "MEMBERS" $members | replace "ARCHIVE_MAX_AGE" $maxAge | fromYamlArray | toYaml | nindent 8 }}
+        {{- $.Files.Get "alerts.yaml" | replace "MEMBERS" $members | replace "ARCHIVE_MAX_AGE" $maxAge | replace "RUNBOOKS" $runbooks | fromYamlArray | toYaml | nindent 8 }}
         {{- with .rules }}
         {{- tpl (toYaml .) $ | nindent 8 }}
         {{- end }}
