@@ -1,0 +1,216 @@
+# What run.sh plays: each step causes a fault, follows a page, and checks the result.
+# shellcheck shell=bash disable=SC2034,SC2154
+
+tutorial() {
+  page=getting-started/tutorial
+  # The programs are built already.
+  cargo() { [ "$*" = 'build --release' ]; }
+  run Build
+  run 'Start a cluster'
+  run 'Write and read' '^blue$' '^red$'
+  run 'Lose a member' '^large$'
+  run 'Undo a deletion' '^2$' '^blue$' '^large$'
+  run Stop
+}
+
+with_autopilot() {
+  set_up 'With the autopilot' ETCD_WAY_BACK=3.7
+  back_up
+  lost_member
+  corruption
+  full_disk
+  restore
+  lost_quorum
+}
+
+without_autopilot() {
+  set_up 'Without the autopilot'
+  back_up
+  lost_member
+  corruption
+  full_disk
+  restore
+  lost_quorum
+}
+
+# The runbooks whose commands do not depend on the autopilot.
+either_way() {
+  set_up 'Without the autopilot' ETCD_QUOTA_BACKEND_BYTES=500000
+  full_quota
+  no_leader
+  out_of_memory
+  expired_certificate
+  salvage
+}
+
+crash() { for host; do ssh "$host" systemctl kill --signal KILL etcd; done; }
+wipe() { for host; do crash "$host" && ssh "$host" rm -r /var/lib/etcd/data; done; }
+has_greeting() { [ "$(ETCDCTL_ENDPOINTS=https://$1:2379 etcdctl get /app/greeting --print-value-only)" = hello ]; }
+
+# exports HOST PATTERN. The dashboard is checked against all that this has seen.
+exports() { curl --silent "http://$1:2381/metrics" | grep ^keel_ | tee --append "$WORK/metrics" | grep "$2" >/dev/null; }
+
+# The page's verification passes, and rightly so.
+recovered() {
+  verify Verify "$@"
+  eventually etcdctl put /probe "$page"
+  for host in "${hosts[@]}"; do eventually has_greeting "$host"; done
+  eventually exports etcd-0 ^keel_member_health
+  # The next runbook must not depend on it.
+  ssh etcd-2 sed -i /SELF_REPAIR/d /etc/etcd/env
+}
+
+# Whether this common name gets to the peer port. The certificate names the caller's host, as peers demand.
+is_peer() {
+  sh issue.sh admin "$1"
+  curl --silent --cacert ca.crt --cert admin.crt --key admin.key https://etcd-0:2380/version >/dev/null
+}
+
+# set_up HEADING [VARIABLE]
+set_up() {
+  page=guides/production-cluster mode=$1
+  create_hosts
+  run 'Create certificates'
+  run 'Write the unit'
+  run "$mode"
+  [ $# = 1 ] || echo "$2" >>env
+  run Start
+  run 'Enable authentication'
+  if ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key etcdctl get /other; then fail "app reads outside its prefix"; fi
+  is_peer member
+  if is_peer app; then fail "a client's certificate opens the peer port"; fi
+}
+
+back_up() {
+  page=guides/backup
+  run 'Take a snapshot' REVISION
+  echo ETCD_ARCHIVE_INTERVAL=1s >interval
+  for host in "${hosts[@]}"; do ssh "$host" 'cat >>/etc/etcd/env' <interval; done
+  run 'Archive continuously'
+}
+
+# Without a leader these are redirected, and then pile up. Both counters appear with their first event.
+pile_up_writes() (
+  for _ in {1..6}; do printf '%1000000s' x | ETCDCTL_COMMAND_TIMEOUT=3s etcdctl put /big 2>/dev/null & done
+  wait
+  exports etcd-0 ^keel_redirected_total && exports etcd-0 ^keel_held_back_total
+)
+
+no_leader() {
+  page=runbooks/no-leader
+  crash etcd-1 etcd-2
+  diagnose Check 'no leader' '^inactive'
+  eventually pile_up_writes
+  run Fix
+  recovered
+}
+
+lost_quorum() {
+  page=runbooks/lost-quorum
+  wipe etcd-1 etcd-2
+  diagnose Check 'no leader' 'Snapshot saved'
+  run "$mode"
+  recovered 'etcd-0.*false' 'etcd-1.*false' 'etcd-2.*false'
+}
+
+lost_member() {
+  page=runbooks/sick-member
+  wipe etcd-2
+  diagnose Check 'Failed .*etcd-2'
+  run "$mode"
+  recovered
+}
+
+# Only the JSON gateway raises an alarm on request, and it refuses a user's certificate.
+raise_corrupt_alarm() {
+  local id
+  id=$(etcdctl member list | awk -F, '/etcd-2/ { print $1 }')
+  etcdctl auth disable
+  eventually curl --silent --fail --cacert ca.crt --cert root.crt --key root.key https://etcd-2:2379/v3/maintenance/alarm \
+    --data "$(printf '{"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": "%u"}' "0x$id")"
+  etcdctl auth enable
+}
+
+corruption() {
+  page=runbooks/corruption
+  ssh etcd-2 'rm -rf /var/lib/etcd/data/member.damaged-*'
+  raise_corrupt_alarm
+  diagnose Check alarm:CORRUPT HASH
+  run "$mode"
+  eventually ssh etcd-2 test -d /var/lib/etcd/data/member.damaged-1
+  recovered
+}
+
+salvage() {
+  page=runbooks/corruption
+  ssh etcd-2 'systemctl stop etcd && rm /var/lib/etcd/data/member/log/*.segment'
+  if ssh etcd-2 systemctl restart etcd; then fail "a member starts without its log"; fi
+  run Salvage
+  ssh etcd-2 etcdutl inspect history /var/lib/etcd/salvaged.db /app/greeting | grep hello
+}
+
+# Succeeds once the member has nothing left to free.
+shrink_disk() {
+  # shellcheck disable=SC2016
+  ssh etcd-2 'mount --options-mode ignore --options remount,size=$(($(df --output=used /var/lib | tail -1)))k /var/lib'
+  exports etcd-2 '^keel_member_health.*disk_full.* 1$'
+}
+
+# The copy that `corruption` has left takes the room.
+full_disk() {
+  page=runbooks/full-disk
+  ssh etcd-2 fallocate --length 100M /var/lib/etcd/data/member.damaged-1/filler
+  eventually shrink_disk
+  diagnose Check 'the disk is full' member.damaged-1
+  run "$mode"
+  recovered
+  ssh etcd-2 mount --options-mode ignore --options remount,size=1g /var/lib
+}
+
+# Succeeds once the write is refused.
+overfill() { [[ $(printf '%50000s' x | etcdctl put /big 2>&1) == *'database space exceeded'* ]]; }
+
+full_quota() {
+  page=runbooks/full-quota
+  for fix in Compact 'Or raise the quota'; do
+    until overfill; do :; done
+    diagnose Check alarm:NOSPACE history
+    run "$fix"
+    recovered
+  done
+  if overfill; then fail "the quota is as before"; fi
+}
+
+# To the member, an OOM kill is a SIGKILL.
+out_of_memory() {
+  page=runbooks/out-of-memory
+  diagnose Check '^keel_client_memory_bytes' etcd-2
+  crash etcd-2
+  run Fix
+  recovered
+}
+
+expired_certificate() {
+  page=runbooks/expired-certificate
+  openssl req -new -key etcd-2.key -subj /CN=member -addext subjectAltName=DNS:etcd-2 |
+    openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 0 | ssh etcd-2 'cat >/etc/etcd/etcd-2.crt'
+  diagnose Check 'will expire'
+  while ETCDCTL_COMMAND_TIMEOUT=2s ETCDCTL_DIAL_TIMEOUT=2s has_greeting etcd-2; do sleep 0.5; done
+  run Fix
+  recovered
+}
+
+restore() {
+  page=runbooks/point-in-time-restore
+  export archive=file:///mnt/backups/etcd
+  verify 'The archive is behind'
+  etcdctl del /app/ --prefix
+  verify Check 'deleted +"/app/greeting"' --revision=
+  read -r line revision < <(tail -1 "$WORK/output" | sed -E 's/.*--line=(\S+) --revision=(\S+).*/\1 \2/')
+  run 'Put keys back'
+  recovered hello
+  etcdctl del /app/ --prefix
+  run 'Restore the cluster'
+  run "$mode"
+  recovered hello
+}
