@@ -2,6 +2,7 @@
 
 use keel_testing::releases;
 use ring::digest::{Context, SHA256};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::io::ErrorKind;
@@ -43,7 +44,7 @@ pub(crate) type Missing = String;
 /// The command that starts a client, without its arguments.
 pub(crate) fn command(source: Source) -> Result<Command, Missing> {
     match source {
-        Source::Go(version) => go(version),
+        Source::Go(version) => go(version, "go").map(Command::new),
         Source::Java => java(),
         Source::Python(file) => python().map(|dir| python_command(&dir, &[file])),
         Source::Rust => rust(),
@@ -55,16 +56,23 @@ pub(crate) fn command(source: Source) -> Result<Command, Missing> {
     }
 }
 
-fn go(version: &str) -> Result<Command, Missing> {
-    let module = "module client\n\ngo 1.24\n";
-    let files = [("main.go", include_str!("go/main.go")), ("go.mod", module)];
+/// Builds the Go program in one of the folders here.
+pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(folder);
+    let mut sources = BTreeMap::new();
+    for entry in fs::read_dir(folder).expect("the program is there").flatten() {
+        let text = fs::read_to_string(entry.path()).expect("it is source code");
+        sources.insert(entry.file_name().display().to_string(), text);
+    }
+    let mut files = vec![("go.mod", "module client\n\ngo 1.24\n")];
+    files.extend(sources.iter().map(|(name, text)| (name.as_str(), text.as_str())));
     let client = format!("go.etcd.io/etcd/client/v3@{version}");
     let dir = once("go", &client, &files, |dir| {
         fetched(releases::go_tool(dir).args(["get", &client]))?;
         built(releases::go_tool(dir).args(["build", "-o", "client", "."]));
         Ok(())
     })?;
-    Ok(Command::new(dir.join("client")))
+    Ok(dir.join("client"))
 }
 
 fn java() -> Result<Command, Missing> {

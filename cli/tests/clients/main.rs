@@ -6,11 +6,14 @@
 //! here. All of them take part in one series of restarts, and each test reports on one client.
 //! `KEEL_SERVER=PROGRAM` tests another server, such as a real etcd; `KEEL_CLIENTS=NAME,NAME`
 //! selects clients, and `KEEL_ROUNDS` sets how often each member is restarted.
+//!
+//! `workloads` is a test of its own, of real clients at a server with little memory.
 
 mod install;
 mod program;
 mod seen;
 mod series;
+mod workloads;
 
 use install::Source;
 use keel_testing::{releases, skipped};

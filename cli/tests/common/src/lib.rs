@@ -8,7 +8,7 @@
 //!   autopilot
 //!   certificates, openssl, disks,      what surrounds them
 //!   chains, collector, minio, azurite,
-//!   helm, prometheus
+//!   helm, prometheus, cgroup
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
@@ -16,6 +16,7 @@ pub mod autopilot;
 pub mod azurite;
 pub mod calls;
 pub mod certificates;
+pub mod cgroup;
 pub mod chains;
 pub mod collector;
 pub mod disks;

@@ -26,10 +26,14 @@ impl Proxy {
 
     /// Starts the proxy of a given program.
     pub fn start_program(binary: &Path, command: &str, endpoints: &str, flags: &[&str]) -> Proxy {
+        Proxy::start_with(Command::new(binary), command, endpoints, flags)
+    }
+
+    /// Starts the proxy of the program that `start` runs.
+    pub fn start_with(mut start: Command, command: &str, endpoints: &str, flags: &[&str]) -> Proxy {
         let dir = TempDir::new().expect("a temporary directory can be made");
         let endpoint = free_addr();
         let log = File::create(dir.path().join("log")).expect("the log file can be made");
-        let mut start = Command::new(binary);
         start.args([command, "start", "--listen-addr", &endpoint, "--endpoints", endpoints]);
         if command == "grpc-proxy" {
             start.args(["--advertise-client-url", &endpoint]);

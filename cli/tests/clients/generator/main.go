@@ -1,0 +1,121 @@
+// Generates an ordinary workload from a seed, and runs it with etcd's Go client.
+//
+// A workload is a few activities at the same time, beside a bystander. It is served if no call fails, every
+// result is whole, and at the end each client still has its lock and its watch. The first error ends the
+// program with exit code 1.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+)
+
+var (
+	seed      = flag.Uint64("seed", 0, "chooses the workload")
+	megabytes = flag.Int("megabytes", 128, "the server's memory limit, with which the workload grows")
+	grpcAddr  = flag.String("grpc", "", "host:port of a member or a proxy; without it the plan is printed")
+	httpAddr  = flag.String("http", "", "host:port of the member, for JSON and health checks")
+	timeout   = flag.Duration("timeout", 2*time.Minute, "the deadline of the whole workload")
+)
+
+// Ends at the deadline.
+var ctx context.Context
+
+// An activity sets up its clients and keys, and returns the load that runs beside the other activities'.
+type activity interface {
+	prepare() (load func())
+}
+
+func main() {
+	flag.Parse()
+	activities := plan(rand.New(rand.NewPCG(*seed, 0)))
+	if *grpcAddr == "" {
+		for _, it := range activities {
+			fmt.Print(strings.TrimPrefix(fmt.Sprintf("%T%+v ", it, it), "main."))
+		}
+		return
+	}
+	// The servers need the CPU more than this program needs to be small.
+	debug.SetGCPercent(400)
+	var cancel func()
+	ctx, cancel = context.WithTimeout(context.Background(), *timeout)
+	defer cancel()
+
+	bystander := connect()
+	go func() {
+		for range time.Tick(100 * time.Millisecond) {
+			bystander.probe()
+			checkHealth()
+		}
+	}()
+	var loads []func()
+	for _, it := range activities {
+		loads = append(loads, it.prepare())
+	}
+	parallel(len(loads), func(n int) { loads[n]() })
+	checkClients(bystander)
+	// Before the context ends, which the bystander would take for an error.
+	os.Exit(0)
+}
+
+// The sizes reach up to about what etcd holds within the limit.
+func plan(rng *rand.Rand) []activity {
+	between := func(least, most int) int { return least + rng.IntN(most-least+1) }
+	scaled := func(least, most int) int { return between(least, most) * (*megabytes + 64) / 192 }
+	oneIn := func(n int) bool { return rng.IntN(n) == 0 }
+	if *megabytes <= 128 && oneIn(12) {
+		// More than etcd holds. A member that takes them has to survive them.
+		return []activity{manyKeys{thousands: between(600, 900), deleted: oneIn(2)}}
+	}
+	all := []activity{
+		idleWatches{clients: scaled(70, 120), each: between(300, 450)},
+		fanOut{clients: scaled(10, 60), events: between(50, 200), bytes: between(100, 4000)},
+		fragments{watches: between(2, 3), kilobytes: scaled(2200, 4000)},
+		burst{clients: between(1, 3), txns: scaled(200, 700), puts: between(40, 100)},
+		locks{clients: scaled(20, 80), names: between(1, 8)},
+		slowLinks{uploads: scaled(8, 16), downloads: between(0, 3), kilobytesPerSecond: between(125, 300)},
+		tinyLists{clients: scaled(50, 120), concurrent: between(2, 4)},
+		largeLists{clients: between(2, 4), megabytes: scaled(2, 8), page: 500 * rng.IntN(2), gzip: oneIn(3)},
+		largeDelete{megabytes: scaled(8, 20), gzip: !oneIn(3)},
+		backups{clients: between(1, 2), megabytes: scaled(4, 16)},
+		jsonCalls{clients: scaled(10, 60), bytes: between(100, 20_000)},
+	}
+	rng.Shuffle(len(all), func(a, b int) { all[a], all[b] = all[b], all[a] })
+	return all[:between(2, 3)]
+}
+
+func parallel(count int, work func(n int)) {
+	var running sync.WaitGroup
+	running.Add(count)
+	for n := range count {
+		go func() {
+			defer running.Done()
+			work(n)
+		}()
+	}
+	running.Wait()
+}
+
+var failure sync.Once
+
+func check(what string, err error) {
+	if err != nil {
+		failure.Do(func() {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", what, err)
+			os.Exit(1)
+		})
+	}
+}
+
+func expect[T comparable](what string, got, want T) {
+	if got != want {
+		check(what, fmt.Errorf("got %v, want %v", got, want))
+	}
+}

@@ -1,0 +1,186 @@
+//! What etcd serves within a memory limit, keel serves; and what keel has accepted, it restarts with.
+//!
+//! A seed chooses the limit, the route and the kind of stop here, and the workload in the program in
+//! `cli/tests/clients/generator`. etcd gets a workload only if keel's clients saw an error. `KEEL_SEEDS=0..100`
+//! sets the seeds; most need optimised programs.
+
+use crate::install;
+use keel_load::http2::{Method, once};
+use keel_load::process::{Launch, Server};
+use keel_testing::calls::TIMEOUT;
+use keel_testing::cgroup::MemoryCgroup;
+use keel_testing::proxy::Proxy;
+use keel_testing::{block_on, ours, releases, skipped};
+use keel_wire::messages::pb::etcdserverpb as pb;
+use prost::Message;
+use std::ops::Range;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fmt, io};
+
+/// Light enough for unoptimised programs on a busy machine.
+const DEFAULT_SEEDS: Range<u64> = 3..5;
+
+/// The generator's exit code if a client saw an error. Any other is a fault of its own.
+const NOT_SERVED: i32 = 1;
+
+#[test]
+fn keel_serves_what_etcd_serves_and_restarts() {
+    if let Err(error) = MemoryCgroup::create(128 << 20) {
+        return skipped(format!("no memory cgroup can be created: {error}; set KEEL_CGROUP"));
+    }
+    let Some(etcd) = releases::newest() else { return };
+    let generator = match install::go(releases::RELEASES[0], "generator") {
+        Ok(generator) => generator,
+        Err(why) => return skipped(why),
+    };
+    let (mut served, mut excused, mut failed) = (0, Vec::new(), Vec::new());
+    for seed in seeds() {
+        let workload = Workload::new(&generator, seed);
+        println!("{workload}");
+        let run = |name, binary: &Path| {
+            let outcome = block_on(workload.run(binary));
+            println!("  {name}: {outcome:?}");
+            outcome
+        };
+        match run("keel", &ours()) {
+            Ok(()) => served += 1,
+            Err(Fault::Client(_)) if run("etcd", &etcd.etcd).is_err() => excused.push(seed),
+            Err(_) => failed.push(seed),
+        }
+    }
+    println!("{served} served; served by neither: {excused:?}");
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+    assert!(served > excused.len(), "too few workloads were served to show anything");
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(text) = env::var("KEEL_SEEDS") else { return DEFAULT_SEEDS };
+    let number = |text: &str| text.parse::<u64>().expect("KEEL_SEEDS is N or FROM..TO");
+    match text.split_once("..") {
+        Some((from, to)) => number(from)..number(to),
+        None => number(&text)..number(&text) + 1,
+    }
+}
+
+enum Fault {
+    /// A client saw an error, which is excused if etcd fails, too.
+    Client(String),
+    /// A process ended, or the member did not come back with its data.
+    Server(String),
+}
+
+impl fmt::Debug for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Fault::Client(what) | Fault::Server(what)) = self;
+        f.write_str(what.trim())
+    }
+}
+
+struct Workload<'a> {
+    generator: &'a Path,
+    seed: u64,
+    /// The limit of the member, and that of the proxy.
+    megabytes: u64,
+    is_proxied: bool,
+    ends_with_kill: bool,
+}
+
+impl Workload<'_> {
+    fn new(generator: &Path, seed: u64) -> Workload<'_> {
+        // Any twelve seeds in a row have all combinations.
+        Workload {
+            generator,
+            seed,
+            megabytes: if seed % 3 == 2 { 512 } else { 128 },
+            is_proxied: seed & 1 != 0,
+            ends_with_kill: seed & 2 != 0,
+        }
+    }
+
+    async fn run(&self, binary: &Path) -> Result<(), Fault> {
+        // The system's temporary directory may be in memory.
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
+        let cgroup = self.cgroup();
+        let launch = Launch::alone(binary, dir.path(), &[]).expect("there are ports");
+        let launch = Launch { under: cgroup.enter(), ..launch };
+        let mut member = Server::launch(launch).expect("it can be started");
+        member.ready().await.expect("an empty member starts");
+        let served = match self.is_proxied {
+            true => self.generate_through_proxy(binary, &member.addr),
+            false => self.generate(&member.addr, &member.addr),
+        };
+        check_oom("the member, under load,", &cgroup)?;
+        let restarted = self.restart(&mut member).await;
+        check_oom("the member, at its restart,", &cgroup)?;
+        let failed = |error| format!("restart after {served:?}: {error} {}", member.last_words());
+        restarted.map_err(failed).map_err(Fault::Server)?;
+        served
+    }
+
+    fn generate_through_proxy(&self, binary: &Path, member: &str) -> Result<(), Fault> {
+        let cgroup = self.cgroup();
+        let words = cgroup.enter();
+        let mut start = Command::new(&words[0]);
+        start.args(&words[1..]).arg(binary);
+        let proxy = Proxy::start_with(start, "grpc-proxy", member, &[]);
+        let served = self.generate(&proxy.endpoint, member);
+        check_oom("the proxy", &cgroup).and(served)
+    }
+
+    fn generate(&self, grpc: &str, http: &str) -> Result<(), Fault> {
+        let output = self.command().args(["-grpc", grpc, "-http", http]).output();
+        let output = output.expect("the generator runs");
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        match output.status.code() {
+            Some(0) => Ok(()),
+            Some(NOT_SERVED) => Err(Fault::Client(error)),
+            _ => panic!("the generator ended with {}: {error}", output.status),
+        }
+    }
+
+    async fn restart(&self, member: &mut Server) -> io::Result<()> {
+        let before = hash(member, 0).await?;
+        if self.ends_with_kill { member.kill() } else { member.stop() }?;
+        member.revive().await?;
+        let after = hash(member, before.hash_revision).await?;
+        if after.hash == before.hash { Ok(()) } else { Err(io::Error::other("the data differs")) }
+    }
+
+    fn cgroup(&self) -> MemoryCgroup {
+        MemoryCgroup::create(self.megabytes << 20).expect("one could be created before")
+    }
+
+    /// Without addresses the generator prints its plan.
+    fn command(&self) -> Command {
+        let mut command = Command::new(self.generator);
+        command.args([format!("-seed={}", self.seed), format!("-megabytes={}", self.megabytes)]);
+        command
+    }
+}
+
+impl fmt::Display for Workload<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plan = self.command().output().expect("the generator runs").stdout;
+        let plan = String::from_utf8_lossy(&plan);
+        let route = if self.is_proxied { "proxy" } else { "direct" };
+        let stop = if self.ends_with_kill { "SIGKILL" } else { "SIGTERM" };
+        write!(f, "seed {}, {} MB, {route}, {stop}: {}", self.seed, self.megabytes, plan.trim())
+    }
+}
+
+fn check_oom(who: &str, cgroup: &MemoryCgroup) -> Result<(), Fault> {
+    if cgroup.has_oom_kill() {
+        Err(Fault::Server(format!("{who} ran out of memory")))
+    } else {
+        Ok(())
+    }
+}
+
+/// The hash of all keys and their history up to a revision; zero is the newest.
+async fn hash(member: &Server, revision: i64) -> io::Result<pb::HashKvResponse> {
+    let method = Method::new("/etcdserverpb.Maintenance/HashKV");
+    let request = pb::HashKvRequest { revision }.encode_to_vec();
+    let response = tokio::time::timeout(TIMEOUT, once(&member.addr, &method, &request)).await??;
+    pb::HashKvResponse::decode(response).map_err(io::Error::other)
+}
