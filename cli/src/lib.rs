@@ -8,7 +8,7 @@
 //!   bin/keel-bench  the same load for several servers, compared
 //! ```
 //!
-//! etcdctl and etcdutl also run on macOS and Windows, the others need Linux.
+//! etcdctl and etcdutl also run on macOS and Windows, and the server, for development, on macOS.
 
 #[cfg(unix)]
 pub mod server;

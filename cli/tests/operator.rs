@@ -9,7 +9,6 @@ use keel_testing::server::{Server, free_addr, http_get};
 use keel_testing::{block_on, commit_methods, ours, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
-use rustix::thread::{CapabilitySet, capabilities};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -55,8 +54,10 @@ fn a_server_that_runs_already_and_a_taken_port_are_refused_in_a_line() {
     assert!(line.contains(&taken) && line.contains("in use"), "{line}");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
+    use rustix::thread::{CapabilitySet, capabilities};
     let wanted = CapabilitySet::IPC_LOCK | CapabilitySet::SETPCAP;
     if !capabilities(None).is_ok_and(|sets| sets.effective.contains(wanted)) {
         return skipped("this user may not lock memory, or not forbid it to others");
@@ -261,6 +262,7 @@ fn a_file_that_is_lost_under_a_running_server_ends_it_with_a_line() {
 #[test]
 fn a_log_that_nobody_reads_stops_no_server() {
     let (reader, writer) = std::io::pipe().expect("there are pipes");
+    #[cfg(target_os = "linux")]
     rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("it can be small");
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (client, peer) = (free_addr(), free_addr());

@@ -248,6 +248,7 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "proto/storage/src/mapped.rs",
         "proto/storage/src/disk/map.rs",
         "proto/storage/src/disk/fault.rs",
+        "proto/storage/src/tuning/linux.rs",
         "runtime-glommio/src/disk.rs",
         "runtime-glommio/src/net.rs",
         "runtime-glommio/src/probe.rs",

@@ -2,7 +2,7 @@
 //! is a crate below this folder, or a part of one.
 //!
 //! The first three are what tools need, and compile for every system. The others are the server, which runs
-//! on Linux.
+//! on Linux and macOS.
 
 pub use keel_host as runtime;
 pub use keel_wire::messages::{self, bootstrap};

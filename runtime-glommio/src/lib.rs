@@ -26,6 +26,8 @@
 //!   costs as much as the copy and the sync that it replaces.
 //! - Multishot accepts and receives: glommio 0.9 has neither.
 
+#![cfg(target_os = "linux")]
+
 mod clock;
 mod deprecated;
 mod direct_log;

@@ -62,7 +62,13 @@ fn serve_prepared(
     let config = Arc::new(config);
     let parts = ProcessParts {
         logger: logger.clone(),
-        disk: Box::new(|lane| Ok(Box::new(MapDisk::with_lane(dir, CommitMethod::Pwrite, lane)?))),
+        disk: Box::new(|lane| {
+            Ok(Box::new(match dir.syncs_files() {
+                true => MapDisk::with_lane(dir, CommitMethod::Pwrite, lane)?,
+                // Each write of the ring waits for the device.
+                false => MapDisk::open(dir, CommitMethod::Pwrite)?,
+            }))
+        }),
         recorder: &|run, epoch| Recorder::recorder(&config, run, epoch, &logger),
         seed,
         ready: Box::new(move || init.notify()),

@@ -22,7 +22,7 @@
 //! It also exports what a program needs of [`keel_storage`] and [`keel_process`], so that one
 //! dependency is enough.
 //!
-//! The server runs on Linux, the tools also on macOS and Windows.
+//! The server runs on Linux and, for development, on macOS; the tools also on Windows.
 
 // What only the server calls is unused elsewhere.
 #![cfg_attr(not(unix), allow(dead_code))]

@@ -1,24 +1,35 @@
 //! The server, under etcd's name.
 
-#[cfg(not(target_os = "linux"))]
-compile_error!("the server needs Linux; build the tools with `--bin etcdctl --bin etcdutl`");
+#[cfg(not(unix))]
+compile_error!(
+    "the server needs Linux or macOS; build the tools with `--bin etcdctl --bin etcdutl`"
+);
 
 use std::process::ExitCode;
-use tikv_jemalloc_ctl::{Access, AsName};
 
 /// Calls make many small allocations, which take noticeably less CPU with jemalloc than with
 /// glibc's allocator.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// Milliseconds after which jemalloc's thread returns unused memory to the kernel. With the default of ten
-/// seconds, the peaks of several checkpoints would add up.
-const DECAY_MS: isize = 1000;
 
 fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         keel_tools::name_service::use_built_in_sources();
     }
+    #[cfg(target_os = "linux")]
+    tune_memory();
+    keel_cli::server::main()
+}
+
+#[cfg(target_os = "linux")]
+fn tune_memory() {
+    use tikv_jemalloc_ctl::{Access, AsName};
+
+    /// Milliseconds after which jemalloc's thread returns unused memory to the kernel. With the default of ten
+    /// seconds, the peaks of several checkpoints would add up.
+    const DECAY_MS: isize = 1000;
+
     // For the arena of this thread, and for those to come.
     for key in ["arena.0.dirty_decay_ms\0", "arenas.dirty_decay_ms\0"] {
         key.name().write(DECAY_MS).expect("jemalloc has this setting");
@@ -26,5 +37,4 @@ fn main() -> ExitCode {
     // The kernel backs a fragmented heap with huge pages again and again, so a server with many
     // clients would grow to nearly twice its size. A kernel that does not know the call makes none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    keel_cli::server::main()
 }

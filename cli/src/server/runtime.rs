@@ -14,7 +14,7 @@ use std::thread;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Runtime {
     Tokio,
-    #[cfg(feature = "glommio")]
+    #[cfg(has_glommio)]
     Glommio,
 }
 
@@ -64,7 +64,7 @@ impl Runtime {
         let requested = requested.and_then(|requested| requested.parse().ok());
         requested.unwrap_or(match self {
             Runtime::Tokio => NonZeroUsize::new(cores.get() - 1).unwrap_or(cores),
-            #[cfg(feature = "glommio")]
+            #[cfg(has_glommio)]
             Runtime::Glommio => cores,
         })
     }
@@ -72,7 +72,7 @@ impl Runtime {
     fn name(self) -> &'static str {
         match self {
             Runtime::Tokio => "tokio",
-            #[cfg(feature = "glommio")]
+            #[cfg(has_glommio)]
             Runtime::Glommio => "glommio",
         }
     }
@@ -86,7 +86,7 @@ impl Runtime {
     ) -> Result<(), Failure> {
         match self {
             Runtime::Tokio => keel_runtime_tokio::resume(config, logger, startup),
-            #[cfg(feature = "glommio")]
+            #[cfg(has_glommio)]
             Runtime::Glommio => keel_runtime_glommio::resume(config, logger, startup),
         }
     }
@@ -99,18 +99,18 @@ pub fn why_not_glommio() -> Option<String> {
     why.filter(|_| runtime == Runtime::Tokio)
 }
 
-#[cfg(feature = "glommio")]
+#[cfg(has_glommio)]
 fn glommio() -> Result<Runtime, ExitError> {
     keel_runtime_glommio::probe()?;
     Ok(Runtime::Glommio)
 }
 
-#[cfg(not(feature = "glommio"))]
+#[cfg(not(has_glommio))]
 fn glommio() -> Result<Runtime, ExitError> {
     Err(ExitError::new("--runtime=glommio is not part of this build; use --runtime=tokio"))
 }
 
-#[cfg(feature = "glommio")]
+#[cfg(has_glommio)]
 fn best() -> (Runtime, Option<String>) {
     match keel_runtime_glommio::probe() {
         Ok(()) => (Runtime::Glommio, Some(String::from("io_uring is available"))),
@@ -118,7 +118,7 @@ fn best() -> (Runtime, Option<String>) {
     }
 }
 
-#[cfg(not(feature = "glommio"))]
+#[cfg(not(has_glommio))]
 fn best() -> (Runtime, Option<String>) {
     (Runtime::Tokio, Some(String::from("this build contains no other runtime")))
 }
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!([1, 2, 3, 8].map(on), [1, 1, 2, 7]);
     }
 
-    #[cfg(feature = "glommio")]
+    #[cfg(has_glommio)]
     #[test]
     fn glommio_takes_every_core() {
         let on = |cores| shards(Runtime::Glommio, cores, None);

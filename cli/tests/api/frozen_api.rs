@@ -3,6 +3,8 @@
 
 // Lints have nothing to say about generated code, and would check it again.
 #![cfg(not(clippy))]
+// Only there the API is whole.
+#![cfg(target_os = "linux")]
 #![allow(unused, deprecated, drop_bounds, irrefutable_let_patterns, ambiguous_glob_reexports)]
 #![deny(ambiguous_glob_imports)]
 

@@ -5,6 +5,8 @@
 //! `ETCD_RUNTIME=glommio cargo test -p keel-cli --test cluster --test peers`, for example. The
 //! tests here are part of every run.
 
+#![cfg(target_os = "linux")]
+
 mod disk;
 mod machine;
 mod refused;

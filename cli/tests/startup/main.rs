@@ -13,6 +13,7 @@ mod released;
 mod rollback;
 mod signals;
 mod snapshot_space;
+mod system_calls;
 
 use keel_load::process::{Launch, Server, free_addr};
 use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};

@@ -1,5 +1,6 @@
 //! Tells systemd that the server is ready, as etcd does (`Type=notify`).
 
+use crate::ports::abstract_address;
 use keel_host::Logger;
 use serde_json::Value;
 use std::ffi::{OsStr, OsString};
@@ -49,15 +50,9 @@ impl InitDaemon {
 fn send_ready(socket: &OsStr) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => {
-            use std::os::linux::net::SocketAddrExt;
-            let addr = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
-            sender.send_to_addr(b"READY=1", &addr)?;
-        }
-        None => {
-            sender.send_to(b"READY=1", Path::new(socket))?;
-        }
-    }
+        Some(name) => sender.send_to_addr(b"READY=1", &abstract_address(name)?)?,
+        None => sender.send_to(b"READY=1", Path::new(socket))?,
+    };
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use keel_host::connect::keepalive;
 use keel_server::config::ListenAddress;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixStream};
 
 /// Checks whether another process listens on an address, which SO_REUSEPORT would hide.
 ///
@@ -24,6 +24,18 @@ pub fn probe(addr: &ListenAddress) -> io::Result<()> {
     }
 }
 
+/// The address of a Unix socket without a file, which only Linux has.
+#[cfg(target_os = "linux")]
+pub(crate) fn abstract_address(name: &[u8]) -> io::Result<UnixAddr> {
+    use std::os::linux::net::SocketAddrExt;
+    UnixAddr::from_abstract_name(name)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn abstract_address(_: &[u8]) -> io::Result<UnixAddr> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Binds a socket. SO_REUSEADDR lets a restarted server bind while old connections are in
 /// TIME_WAIT.
 ///
@@ -38,8 +50,8 @@ pub fn bind_socket(addr: SocketAddr, shared: bool) -> io::Result<socket2::Socket
     )?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(shared)?;
-    // Accepted connections inherit it.
-    socket.set_tcp_keepalive(&keepalive())?;
+    // Accepted connections inherit it. They work without it, too.
+    let _ = socket.set_tcp_keepalive(&keepalive());
     if addr.ip() == Ipv6Addr::UNSPECIFIED {
         // All addresses, as in Go: those of IPv4, too, whatever the machine's default is.
         socket.set_only_v6(false)?;

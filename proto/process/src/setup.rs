@@ -16,7 +16,7 @@ use crate::{InitDaemon, entropy};
 use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
-use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput};
+use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput, UNSAFE_NO_FSYNC};
 use keel_server::{Config, lifecycle_log};
 use keel_storage::claim_etcd_files;
 use keel_storage::disk::name_unreadable_files;
@@ -28,8 +28,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -93,6 +92,14 @@ impl ServerSetup {
             dir = dir.with_server_logs(logs)?;
         }
         dir.check_layout(&logger)?;
+        if config.gates.contains(&UNSAFE_NO_FSYNC) {
+            logger.warn(
+                "--unsafe-no-fsync is set: a crash of this machine can lose acknowledged writes and \
+                 corrupt the data directory",
+                &[],
+            );
+            dir = dir.without_file_syncs();
+        }
         // Another server may have started meanwhile, and SO_REUSEPORT would hide it.
         wait_for_ports(ports, &logger)?;
         let (seed, init) = (entropy::seed()?, InitDaemon::named(&logger));
@@ -103,9 +110,12 @@ impl ServerSetup {
 /// Raises the process's soft limit of file descriptors to the hard one, as Go's runtime does: the usual
 /// soft limit, 1024, is only low for programs that use `select`.
 pub fn use_all_descriptors() {
+    /// macOS has no hard limit, but may refuse a soft one above this.
+    const OPEN_MAX: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
+    let current = limit.maximum.or(limit.current.map(|soft| soft.max(OPEN_MAX)));
     // A system that forbids it leaves the limit as it is, and the server keeps to that.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
 }
 
 /// An address to listen on, after the flag that names it.
@@ -137,7 +147,7 @@ pub fn claim_ports(config: &Config, logger: &Logger) -> Result<PortClaim, Failur
     if let Some((_, first)) = config.listeners().next() {
         // An abstract name belongs to the network namespace, as ports do, and ends with its process.
         let take = || {
-            let addr = UnixAddr::from_abstract_name(format!("keel/{}", first.addr))?;
+            let addr = ports::abstract_address(format!("keel/{}", first.addr).as_bytes())?;
             UnixDatagram::bind_addr(&addr).map(|socket| name = Some(socket))
         };
         // A system that forbids such names still starts servers.

@@ -142,12 +142,12 @@ impl ArchiveStore {
             let GetResultPayload::File(file, _) = found.payload else { return None };
             joined.push(&file, *len).ok()?;
         }
-        joined.into_bytes().ok()
+        Some(joined.into_bytes())
     }
 
-    /// Objects are only read in place on Linux.
+    /// Objects are only read in place on Unix.
     #[cfg(not(unix))]
-    #[expect(clippy::unused_async, reason = "it opens files on Linux")]
+    #[expect(clippy::unused_async, reason = "it opens files on Unix")]
     pub async fn map(&self, _: &[(String, usize)]) -> Option<Bytes> {
         None
     }

@@ -54,6 +54,7 @@ pub struct DataDir {
     log_dir: Option<PathBuf>,
     /// The descriptors that hold the locks.
     locks: Vec<fs::File>,
+    syncs_files: bool,
 }
 
 impl DataDir {
@@ -64,7 +65,12 @@ impl DataDir {
     /// Names the directory that another process has locked, or that cannot be created.
     pub fn lock(path: &Path) -> Result<DataDir, Failure> {
         let lock = lock("--data-dir", path)?;
-        Ok(DataDir { path: path.to_path_buf(), log_dir: None, locks: vec![lock] })
+        Ok(DataDir {
+            path: path.to_path_buf(),
+            log_dir: None,
+            locks: vec![lock],
+            syncs_files: true,
+        })
     }
 
     /// Creates and locks a separate directory for the log.
@@ -78,12 +84,32 @@ impl DataDir {
         Ok(self)
     }
 
+    /// For `--unsafe-no-fsync`: the contents of the log and the state are left to the page cache. As in etcd,
+    /// directories are still synced.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_file_syncs(self) -> DataDir {
+        DataDir { syncs_files: false, ..self }
+    }
+
+    /// Whether the contents of files are made durable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn syncs_files(&self) -> bool {
+        self.syncs_files
+    }
+
+    pub(crate) fn sync_file(&self, file: &fs::File) -> io::Result<()> {
+        if self.syncs_files { file.sync_data() } else { Ok(()) }
+    }
+
     /// A directory whose locks the caller holds.
     pub(crate) fn borrowed(path: &Path, logs: Option<&Path>) -> DataDir {
         DataDir {
             path: path.to_path_buf(),
             log_dir: logs.map(Path::to_path_buf),
             locks: Vec::new(),
+            syncs_files: true,
         }
     }
 

@@ -2,7 +2,7 @@
 //! connections to object stores, which run on tokio.
 //!
 //! - [`DataDir`]: the data directory, its lock and its layout
-//! - [`disk`]: carries out the planner's plans for a server, on Linux
+//! - [`disk`]: carries out the planner's plans for a server, on Unix
 //! - [`offline`]: reads and writes the files of members that are stopped
 //! - [`EtcdDir`]: a directory that etcd wrote, which a server imports before anything else
 //! - [`object_storage`], [`ArchiveStore`]: where snapshots and archives go
@@ -36,6 +36,8 @@ cfg_if::cfg_if! {
         mod compat;
         pub mod disk;
         mod import;
+        #[doc(hidden)]
+        pub mod tuning;
 
         pub use data_dir::LockWait;
         #[doc(hidden)]

@@ -29,7 +29,7 @@ pub(crate) fn map_locked(file: fs::File) -> io::Result<Bytes> {
     // lives, or on its directory. So the file is not truncated or changed meanwhile.
     let map = unsafe { MmapOptions::new().map(&file)? };
     #[cfg(unix)]
-    map.advise(memmap2::Advice::Sequential)?;
+    let _ = map.advise(memmap2::Advice::Sequential);
     Ok(Bytes::from_owner(LockedMap {
         #[cfg(unix)]
         _named: NamedMapping::new(&file, map.as_ptr(), map.len()),
@@ -117,9 +117,9 @@ impl JoinedFiles {
     }
 
     /// All of them.
-    pub(crate) fn into_bytes(self) -> io::Result<Bytes> {
-        self.reserved.advise(memmap2::Advice::Sequential)?;
-        Ok(Bytes::from_owner(self))
+    pub(crate) fn into_bytes(self) -> Bytes {
+        let _ = self.reserved.advise(memmap2::Advice::Sequential);
+        Bytes::from_owner(self)
     }
 }
 

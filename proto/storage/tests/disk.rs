@@ -1,5 +1,8 @@
 //! The production disk: the common suite, and tests that need real files.
 
+// Some tests ask Linux what the disk has done.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
 use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::limits::SEGMENT_BYTES;
 use keel_host::disk::{CommitMethod, Completion, DiskFailure, LogFiles, LogLane};
@@ -65,6 +68,7 @@ impl LogLane for InlineLane {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn the_calling_thread_writes_neither_commits_nor_spills() {
     for method in [CommitMethod::Map, CommitMethod::Pwrite] {
@@ -85,6 +89,7 @@ fn the_calling_thread_writes_neither_commits_nor_spills() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     // Other file systems keep their pages in memory, or copy on write.
@@ -173,6 +178,7 @@ fn a_full_disk_is_found_by_allocating() {
 }
 
 /// A process can have about 65,000 mappings, while a store may have millions of chunks.
+#[cfg(target_os = "linux")]
 #[test]
 fn a_state_file_is_mapped_once_for_all_its_chunks() {
     let home = tempfile::tempdir().expect("there is room");
@@ -198,6 +204,7 @@ fn held_without_names(home: &Path) -> u64 {
     lens.map(|about| about.len()).sum()
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn a_removed_file_is_given_back_once_nobody_reads_it() {
     let home = tempfile::tempdir().expect("there is room");

@@ -4,7 +4,7 @@
 //! put. How often that happens depends on the kernel's scheduler, not on the server. So each core
 //! gets a process that runs whenever the core is idle, and yields at once.
 
-use rustix::thread::{CpuSet, sched_getaffinity};
+use crate::cores;
 use std::fs;
 use std::io;
 use std::process::{Child, Command};
@@ -25,9 +25,8 @@ impl Awake {
     ///
     /// `taskset`, `chrt` or a shell is missing, or not allowed.
     pub(crate) fn keep() -> io::Result<Awake> {
-        let cores = sched_getaffinity(None)?;
         let mut awake = Awake(Vec::new());
-        for core in (0..CpuSet::MAX_CPU).filter(|core| cores.is_set(*core)) {
+        for core in cores::allowed()? {
             awake.0.push(idler(core)?);
         }
         for child in &mut awake.0 {
@@ -66,7 +65,7 @@ fn idler(core: usize) -> io::Result<Child> {
     Command::new("taskset").args(["-c", &core, "chrt", "--idle", "0", "sh", "-c", work]).spawn()
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

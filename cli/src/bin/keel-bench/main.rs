@@ -5,12 +5,13 @@
 //!                └── figures ─► table: medians and ratios
 //! ```
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(unix))]
 compile_error!("the benchmark needs Linux; build the tools with `--bin etcdctl --bin etcdutl`");
 
 mod awake;
 mod big;
 mod calls;
+mod cores;
 mod failover;
 mod interleave;
 mod kubernetes;
@@ -30,7 +31,6 @@ use keel_tools::exit::{ExitError, exit_code};
 use kubernetes::ApiServer;
 use options::{BenchArgs, Program, SECURE_ROWS};
 use rows::{Figure, Turn};
-use rustix::thread::{CpuSet, sched_setaffinity};
 use secure::SecureMember;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,23 +47,17 @@ fn main() -> ExitCode {
 }
 
 fn measure(args: &BenchArgs) -> Result<(), ExitError> {
+    if cfg!(not(target_os = "linux")) {
+        return Err(ExitError::new("it measures servers through /proc; run it on Linux"));
+    }
     // Before this tool is pinned to a single core.
     let _awake = args.awake.then(Awake::keep).transpose()?;
     if let Some(core) = args.client_core {
-        pin(core).map_err(|error| format!("cannot pin this tool to core {core}: {error}"))?;
+        cores::pin(core)
+            .map_err(|error| format!("cannot pin this tool to core {core}: {error}"))?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(tokio::task::LocalSet::new().block_on(&runtime, run(args))?)
-}
-
-/// Pins this thread, and those that it starts, to one core.
-fn pin(core: usize) -> io::Result<()> {
-    let mut cores = CpuSet::new();
-    if core < CpuSet::MAX_CPU {
-        cores.set(core);
-    }
-    // The kernel refuses an empty set.
-    Ok(sched_setaffinity(None, &cores)?)
 }
 
 async fn run(args: &BenchArgs) -> io::Result<()> {

@@ -432,8 +432,11 @@ const UNSAFE: &[Flag] = &[
         "false",
         "Makes a new cluster of this member alone, if the others are permanently lost.",
     ),
-    switch("unsafe-no-fsync", "false", "Acknowledges writes before they are synced to disk.")
-        .moot("acknowledged writes are always durable"),
+    switch(
+        "unsafe-no-fsync",
+        "false",
+        "Acknowledges writes before they are synced to disk. A crash of the machine can then lose or corrupt data.",
+    ),
 ];
 
 const AUTOPILOT: &[Flag] = &[

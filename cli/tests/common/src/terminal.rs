@@ -1,11 +1,12 @@
 //! A terminal, and what programs print on it.
 
+use rustix::fs::{Mode, OFlags, open};
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 
 /// A program on a terminal of its own. Killed when dropped.
 pub struct Terminal {
@@ -17,13 +18,15 @@ pub struct Terminal {
 impl Terminal {
     /// Starts a program whose input and output is a terminal.
     pub fn start(mut command: Command) -> Terminal {
-        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-        let screen = openpt(flags).expect("there is a terminal to be had");
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let screen =
+            open("/dev/ptmx", flags, Mode::empty()).expect("there is a terminal to be had");
         grantpt(&screen).and_then(|()| unlockpt(&screen)).expect("it is ours");
+        let name = ptsname(&screen, Vec::new()).expect("it has another side");
+        let side = || open(&name, flags, Mode::empty()).expect("that is ours, too");
+        command.env("TERM", "xterm").stdin(side()).stdout(side()).stderr(side());
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&screen, size).expect("it can be given a size");
-        let side = || Stdio::from(ioctl_tiocgptpeer(&screen, flags).expect("it has another side"));
-        command.env("TERM", "xterm").stdin(side()).stdout(side()).stderr(side());
         let program = command.spawn().expect("our own tool can be started");
         // The terminal ends when the last handle of its other side is closed, and `command` has
         // some.

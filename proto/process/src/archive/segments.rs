@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
-use rustix::fs::{Advice, fadvise};
+use keel_storage::tuning;
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -66,7 +66,7 @@ impl LogSource for SegmentDir {
 fn read_part(path: &Path, at: u64, len: usize) -> io::Result<Bytes> {
     let mut file = fs::File::open(path)?;
     // Read-ahead would bring pages into the cache that commits are about to write.
-    fadvise(&file, 0, None, Advice::Random)?;
+    tuning::disable_read_ahead(&file);
     file.seek(SeekFrom::Start(at))?;
     let mut bytes = Vec::with_capacity(len);
     file.take(len as u64).read_to_end(&mut bytes)?;

@@ -46,8 +46,7 @@ impl ArchiveWriter for ObjectArchive {
         let ObjectArchive { store, interval, retention } = self.clone();
         let thread = ArchiveThread::new(store, interval, retention, parts);
         let body = move || {
-            // Without the right to change it, the thread has the usual priority.
-            let _ = rustix::process::setpriority_process(None, NICENESS);
+            keel_storage::tuning::set_thread_niceness(NICENESS);
             let finished = thread.parts.finished.clone();
             runtime.block_on(thread.run());
             finished.trigger();

@@ -29,8 +29,7 @@ const NICENESS: i32 = 5;
 pub fn start_audit_log(outputs: &[LogOutput], writer: AuditWriter) -> Result<(), Failure> {
     let sinks = outputs.iter().map(open).collect::<Result<_, _>>()?;
     let body = move || {
-        // If the priority cannot be changed, the thread runs with the usual one.
-        let _ = rustix::process::setpriority_process(None, NICENESS);
+        keel_storage::tuning::set_thread_niceness(NICENESS);
         writer.run(sinks, || thread::sleep(BATCH_DELAY));
     };
     let thread = thread::Builder::new().name(String::from("keel-audit")).spawn(body);

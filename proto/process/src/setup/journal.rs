@@ -3,16 +3,18 @@
 use super::queue::QueuedSink;
 use keel_host::{Failure, WriteLine};
 use keel_server::config::Level;
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
-use rustix::net::{
-    SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr,
-};
-use std::fs::File;
 use std::io::{self, Write};
-use std::mem::MaybeUninit;
-use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+
+#[cfg(target_os = "linux")]
+use {
+    rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create},
+    rustix::net::{
+        SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr,
+    },
+    std::{fs::File, mem::MaybeUninit, os::fd::AsFd},
+};
 
 /// Where journald listens.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
@@ -83,6 +85,7 @@ struct JournalSocket {
 impl Write for JournalSocket {
     fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
         let sent = match self.socket.send_to(entry, &self.path) {
+            #[cfg(target_os = "linux")]
             Err(error) if is_too_large(&error) => self.send_as_file(entry),
             sent => sent.map(drop),
         };
@@ -99,6 +102,7 @@ impl Write for JournalSocket {
     }
 }
 
+#[cfg(target_os = "linux")]
 impl JournalSocket {
     /// Sends an entry that is too large for a datagram as a file in memory, which journald reads.
     /// It must be sealed, so that it cannot change meanwhile.
@@ -121,6 +125,7 @@ impl JournalSocket {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn is_too_large(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::ENOBUFS))
 }
@@ -131,7 +136,7 @@ fn line(entry: &[u8]) -> &[u8] {
     at.map_or(entry, |at| &entry[at + MESSAGE.len()..])
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
     use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};

@@ -114,6 +114,10 @@ pub const DRAIN: Duration = Duration::from_secs(7);
 pub const NO_REDIRECTS: FeatureGate =
     FeatureGate { name: "RedirectClients", stage: "BETA", on: false };
 
+/// Among [`Config::gates`], it acknowledges writes that are not durable (`--unsafe-no-fsync`).
+pub const UNSAFE_NO_FSYNC: FeatureGate =
+    FeatureGate { name: "UnsafeNoFsync", stage: "ALPHA", on: true };
+
 /// The longest election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(50);
 

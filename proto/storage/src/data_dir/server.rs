@@ -53,7 +53,12 @@ impl DataDir {
             }
             taken => taken.map_err(|error| lock_failure(flag, path, error))?,
         }
-        Ok(DataDir { path: path.to_path_buf(), log_dir: None, locks: vec![dir, file] })
+        Ok(DataDir {
+            path: path.to_path_buf(),
+            log_dir: None,
+            locks: vec![dir, file],
+            syncs_files: true,
+        })
     }
 
     /// Creates and locks a separate directory for the log of a server.

@@ -116,7 +116,7 @@ pub(crate) fn repair_database(dir: &Path) -> Result<(), DiskFailure> {
 fn overwrite(database: &Path) -> io::Result<()> {
     let (mut file, text) = (fs::File::options().write(true).open(database)?, text());
     file.write_all(text.as_bytes())?;
-    file.sync_data()?;
+    file.sync_all()?;
     file.set_len(text.len() as u64)?;
     file.sync_all()
 }

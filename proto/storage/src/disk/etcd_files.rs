@@ -13,7 +13,6 @@ use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::{DiskJob, EtcdFiles};
 use keel_wire::files::names::{file_name, parse_file_name};
 use rustix::fs::FlockOperation;
-use rustix::io::retry_on_intr;
 use std::collections::BTreeMap;
 use std::fs::{self, TryLockError};
 use std::io;
@@ -201,8 +200,7 @@ impl EtcdFiles for EtcdFilesOnDisk {
 
     fn sync(&self, file: EtcdFile) -> Result<(), DiskFailure> {
         let handle = self.handle(file)?;
-        let synced = retry_on_intr(|| rustix::fs::fdatasync(&*handle));
-        synced.map_err(|error| self.failure("fdatasync", file)(error.into()))?;
+        self.own.dir().sync_file(&handle).map_err(self.failure("fdatasync", file))?;
         if let EtcdFile::Log { .. } = file {
             keel_host::disk::LogFiles::committed(&*self.own);
         }

@@ -7,10 +7,9 @@
 //! and damage that can be repaired.
 
 use keel_host::REPAIR_ADVICE;
+use std::ffi::CString;
 use std::fs;
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Once;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
@@ -73,8 +72,8 @@ impl NamedMapping {
             |entry: &Mapping| entry.start.compare_exchange(FREE, FILLING, Acquire, Relaxed).is_ok();
         let Some(at) = MAPPINGS.iter().position(take) else { return NamedMapping(None) };
         // Without /proc the path is unknown; the message still has the offset.
-        let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default();
-        let name = path.as_os_str().as_bytes();
+        let path = path_of(file).unwrap_or_default();
+        let name = path.as_bytes();
         let name = &name[name.len().saturating_sub(NAME_MAX)..];
         let entry = &MAPPINGS[at];
         name.iter().zip(&entry.name).for_each(|(byte, to)| to.store(*byte, Relaxed));
@@ -92,6 +91,17 @@ impl Drop for NamedMapping {
             MAPPINGS[at].start.store(FREE, Release);
         }
     }
+}
+
+#[cfg(not(target_os = "macos"))]
+fn path_of(file: &fs::File) -> rustix::io::Result<CString> {
+    use std::os::fd::AsRawFd;
+    rustix::fs::readlink(format!("/proc/self/fd/{}", file.as_raw_fd()), Vec::new())
+}
+
+#[cfg(target_os = "macos")]
+fn path_of(file: &fs::File) -> rustix::io::Result<CString> {
+    rustix::fs::getpath(file)
 }
 
 /// From now on, if a read error in a mapped file ends the process, a line names the file. For the
@@ -164,7 +174,8 @@ mod tests {
         let mut line = [0; 1024];
         let len = describe(find(address).expect("it is registered"), address, &mut line);
         let line = String::from_utf8_lossy(&line[..len]).into_owned();
-        let due = format!("etcd: {}: cannot be read at offset 17; start it", file.path().display());
+        let path = file.path().canonicalize().expect("it exists");
+        let due = format!("etcd: {}: cannot be read at offset 17; start it", path.display());
         assert!(line.starts_with(&due) && line.ends_with('\n'), "{line}");
         assert!(find(address + 100).is_none(), "it ends there");
         drop(named);

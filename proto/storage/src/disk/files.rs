@@ -12,6 +12,7 @@ use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir, volume};
 use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
+use crate::tuning;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
@@ -164,7 +165,7 @@ impl Files {
     pub(super) fn reclaim(&self) {
         self.recycled.clear();
         // Closing a file frees what an error leaves.
-        let _ = self.unlinked.free_unused(|_| {});
+        let _ = self.unlinked.free_unused(&self.dir, |_| {});
     }
 
     /// The method for commits, on this file system.
@@ -270,8 +271,7 @@ impl Files {
         let handle = OpenOptions::new().read(true).write(true).open(self.path(file));
         let handle = handle.map_err(|e| self.failure("open", file, e))?;
         // Pages that sequential read-ahead leaves in the page cache make later commits expensive.
-        rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::Random)
-            .map_err(|e| self.failure("advise on", file, e.into()))?;
+        tuning::disable_read_ahead(&handle);
         let handle = Arc::clone(&open().entry(file).or_insert(OpenFile::new(handle)).handle);
         self.expected.add(self.path(file), Arc::clone(&handle));
         Ok(handle)
@@ -366,7 +366,9 @@ impl Files {
             Some(recycled) => recycled,
             None => (self.create_zeros(file, &path, len, is_mapped).map_err(fail)?, is_mapped),
         };
-        handle.sync_all().map_err(fail)?;
+        if self.dir.syncs_files() {
+            handle.sync_all().map_err(fail)?;
+        }
         if is_mapped && !is_mappable {
             reload_in_pages(&handle, len).map_err(fail)?;
         }
@@ -425,10 +427,7 @@ impl Files {
 
     fn sync(&self, file: File) -> Result<(), DiskFailure> {
         let handle = self.handle(file)?;
-        // Some file systems, such as NFS and FUSE, interrupt the call at a signal, which is no
-        // failure.
-        retry_on_intr(|| rustix::fs::fdatasync(&*handle))
-            .map_err(|e| self.failure("fdatasync", file, e.into()))
+        self.dir.sync_file(&handle).map_err(|e| self.failure("fdatasync", file, e))
     }
 
     /// Gives a file its name. The first segment makes the directory a member's.
@@ -482,7 +481,8 @@ impl Files {
 
     /// Frees the blocks of removed files. An error is reported for `file`.
     fn free_unlinked(&self, file: File) -> Result<(), DiskFailure> {
-        let end = self.unlinked.free_unused(|len| self.write_totals.pause_for_commits(len));
+        let end =
+            self.unlinked.free_unused(&self.dir, |len| self.write_totals.pause_for_commits(len));
         end.map_err(|e| self.failure("free what was removed before", file, e))
     }
 
@@ -502,8 +502,8 @@ pub(super) fn drop_cached_pages(path: &Path) -> Result<(), DiskFailure> {
         |action| move |source| DiskFailure { action, path: path.display().to_string(), source };
     let handle = fs::File::open(path).map_err(fail("open"))?;
     handle.sync_data().map_err(fail("fdatasync"))?;
-    rustix::fs::fadvise(&handle, 0, None, rustix::fs::Advice::DontNeed)
-        .map_err(|error| fail("advise on")(error.into()))
+    tuning::evict(&handle);
+    Ok(())
 }
 
 /// Writes slices one after the other, with as few calls as the kernel allows.

@@ -32,10 +32,7 @@ impl JobThread {
     fn start(&self) -> Option<(Sender<DiskJob>, JoinHandle<()>)> {
         let ((jobs, inbox), niceness) = (channel::<DiskJob>(), self.niceness);
         let body = move || {
-            if niceness != 0 {
-                // If the priority cannot be changed, the thread runs with the usual one.
-                let _ = rustix::process::setpriority_process(None, niceness);
-            }
+            crate::tuning::set_thread_niceness(niceness);
             inbox.into_iter().for_each(|job| job());
         };
         Some((jobs, thread::Builder::new().name(self.name.into()).spawn(body).ok()?))

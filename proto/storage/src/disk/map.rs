@@ -7,15 +7,15 @@
 
 use super::fault::NamedMapping;
 use crate::mapped::too_short;
+use crate::tuning::{self, thread_blocks};
 use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::param::page_size;
 use std::cell::Cell;
 use std::fs;
-use std::io::{self, Seek, SeekFrom};
+use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ impl MappedTail {
     pub(super) fn map(file: File, handle: Arc<fs::File>) -> io::Result<MappedTail> {
         let map = MmapOptions::new().map_raw(&*handle)?;
         // Read-ahead at a fault would create large folios.
-        map.advise(Advice::Random)?;
+        let _ = map.advise(Advice::Random);
         let named = NamedMapping::for_writing(&handle, map.as_ptr(), map.len());
         Ok(MappedTail { file, handle, mapping: NamedMap { _named: named, map } })
     }
@@ -67,7 +67,8 @@ impl MappedTail {
         let address = self.mapping.map.as_mut_ptr().wrapping_add(start);
         // SAFETY: the call touches no memory of the mapping. It writes one byte for each page of the
         // range, and `pages` has as many.
-        let result = unsafe { libc::mincore(address.cast(), end - start, pages.as_mut_ptr()) };
+        let result =
+            unsafe { libc::mincore(address.cast(), end - start, pages.as_mut_ptr().cast()) };
         result == 0 && pages.iter().all(|page| page & 1 == 1)
     }
 
@@ -83,9 +84,10 @@ impl MappedTail {
     }
 
     /// Copies pieces to offset `at`, one after the other. Returns the bytes that this has made dirty.
-    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> usize {
-        let before = dirtied_bytes();
-        let mut at = usize::try_from(at).expect("a segment fits in memory");
+    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<usize> {
+        let before = thread_blocks().dirtied;
+        let start = usize::try_from(at).expect("a segment fits in memory");
+        let mut at = start;
         for piece in pieces {
             let end = at.checked_add(piece.len()).expect("a segment fits in memory");
             assert!(end <= self.mapping.map.len(), "a write past the end of {}", self.file.name());
@@ -100,21 +102,11 @@ impl MappedTail {
             }
             at = end;
         }
-        dirtied_bytes().wrapping_sub(before)
-    }
-}
-
-/// The bytes that this thread has made dirty in the page cache; zero if the kernel does not count them.
-fn dirtied_bytes() -> usize {
-    usize::try_from(thread_usage().ru_oublock).unwrap_or(0).wrapping_mul(512)
-}
-
-fn thread_usage() -> libc::rusage {
-    // SAFETY: zeros are a valid value of a structure of numbers, and the call writes only to it.
-    unsafe {
-        let mut usage: libc::rusage = std::mem::zeroed();
-        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
-        usage
+        // Only Linux promises that a file's sync covers what was written through a mapping.
+        if cfg!(not(target_os = "linux")) {
+            self.mapping.map.flush_range(start, at - start)?;
+        }
+        Ok(thread_blocks().dirtied.wrapping_sub(before).wrapping_mul(512))
     }
 }
 
@@ -131,7 +123,7 @@ pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
     const ASKING_PAUSE: Duration = Duration::from_micros(100);
     thread_local! {
         /// The blocks that the thread has read, and the calls since that number has changed.
-        static READ: Cell<(libc::c_long, u32)> = const { Cell::new((0, QUIET_CALLS)) };
+        static READ: Cell<(usize, u32)> = const { Cell::new((0, QUIET_CALLS)) };
         static ASKED: Cell<Option<Instant>> = const { Cell::new(None) };
     }
     let (before, quiet) = READ.get();
@@ -142,7 +134,7 @@ pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
         }
         ASKED.set(Some(now));
     }
-    let blocks = thread_usage().ru_inblock;
+    let blocks = thread_blocks().read;
     let quiet = if blocks == before { quiet.saturating_add(1) } else { 0 };
     READ.set((blocks, quiet));
     if quiet >= QUIET_CALLS {
@@ -177,14 +169,7 @@ impl MappedFile {
     /// Reads the whole file into the page cache before recovery accesses it. A read error of the
     /// device is returned here; on access it would end the process.
     pub(super) fn populate_page_cache(&self, handle: &fs::File) -> io::Result<()> {
-        self.0.map.advise(Advice::WillNeed)?;
-        match self.0.map.advise(Advice::PopulateRead) {
-            // Linux has `MADV_POPULATE_READ` since 5.14.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => read_and_discard(handle),
-            Err(error) if error.raw_os_error() == Some(libc::ENOMEM) => read_and_discard(handle),
-            Err(_) => Err(device_read_error()),
-            Ok(()) => Ok(()),
-        }
+        tuning::populate(&self.0.map, handle).map_err(|_| device_read_error())
     }
 
     /// A slice of the file, or `None` beyond the mapping's end. It keeps the whole mapping alive.
@@ -243,45 +228,7 @@ pub(super) fn read_part(handle: &fs::File, part: Range<u64>) -> io::Result<Bytes
     }
 }
 
-/// Reads a file from end to end and discards the bytes.
-fn read_and_discard(mut handle: &fs::File) -> io::Result<()> {
-    handle.seek(SeekFrom::Start(0))?;
-    io::copy(&mut handle, &mut io::sink()).map(drop).map_err(|_| device_read_error())
-}
-
 /// The device cannot read a part of a file. It is treated as damage, like a wrong checksum.
 fn device_read_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the device cannot read a part of the file")
-}
-
-/// Writes a part of a file to the device and waits for it, without flushing the device's cache. So
-/// a long background write has only one piece in flight, and a commit's sync never waits behind a
-/// megabyte.
-pub(super) fn write_out(handle: &fs::File, at: u64, len: u64) -> io::Result<()> {
-    sync_file_range(handle, at, len, libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER)
-}
-
-/// The same, but it leaves this part and `lead` bytes before it in flight: the device works while the
-/// next one is made.
-pub(super) fn write_behind(handle: &fs::File, at: u64, len: u64, lead: u64) -> io::Result<()> {
-    sync_file_range(handle, at, len, libc::SYNC_FILE_RANGE_WRITE)?;
-    match at.saturating_sub(lead) {
-        // A length of zero would stand for the whole file.
-        0 => Ok(()),
-        end => sync_file_range(handle, 0, end, libc::SYNC_FILE_RANGE_WAIT_BEFORE),
-    }
-}
-
-fn sync_file_range(handle: &fs::File, at: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
-    let at = libc::off64_t::try_from(at).map_err(io::Error::other)?;
-    let len = libc::off64_t::try_from(len).map_err(io::Error::other)?;
-    loop {
-        // SAFETY: the descriptor is open, since `handle` is borrowed; the call takes no memory.
-        let result = unsafe { libc::sync_file_range(handle.as_raw_fd(), at, len, flags) };
-        match io::Error::last_os_error() {
-            _ if result == 0 => return Ok(()),
-            error if error.kind() == io::ErrorKind::Interrupted => {}
-            error => return Err(error),
-        }
-    }
 }

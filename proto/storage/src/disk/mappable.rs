@@ -4,28 +4,24 @@
 //! needs a block that is overwritten in place, and a folio of its own in the page cache.
 
 use super::pace::PIECE_BYTES;
+use crate::tuning;
 use keel_core::limits::PAGE;
-use rustix::fs::{Advice, fadvise, statfs};
 use rustix::param::page_size;
 use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// ext4, XFS and tmpfs, as `statfs` names them. Others may copy on write, and then need a free block.
-const OVERWRITE_IN_PLACE: [i128; 3] = [0xef53, 0x5846_5342, 0x0102_1994];
-
 /// Whether a directory's file system overwrites blocks in place, and the kernel's pages are the log's.
 pub(super) fn suits_mapping(dir: &Path) -> bool {
-    page_size() == PAGE
-        && statfs(dir).is_ok_and(|about| OVERWRITE_IN_PLACE.contains(&about.f_type.into()))
+    page_size() == PAGE && tuning::overwrites_in_place(dir)
 }
 
 /// Replaces the folios that large writes may have left by single pages.
 pub(super) fn reload_in_pages(handle: &fs::File, len: u64) -> io::Result<()> {
-    fadvise(handle, 0, None, Advice::DontNeed)?;
+    tuning::evict(handle);
     // Only read-ahead creates large folios.
-    fadvise(handle, 0, None, Advice::Random)?;
+    tuning::disable_read_ahead(handle);
     let mut piece = vec![0; PIECE_BYTES];
     (0..len).step_by(PIECE_BYTES).try_for_each(|at| handle.read_at(&mut piece, at).map(drop))
 }

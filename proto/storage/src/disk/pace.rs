@@ -5,7 +5,7 @@
 //! the background were slower than the log, commits would have to wait for the next segment. So it
 //! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of a limited length.
 
-use super::map::{write_behind, write_out};
+use crate::tuning::{Writeback, write_back};
 use keel_core::wal::GroupCommit;
 use std::fs;
 use std::io;
@@ -135,11 +135,14 @@ impl<'a> Pace<'a> {
         if len == 0 {
             return Ok(());
         }
-        match self.piece_bytes {
-            IDLE_PIECE_BYTES => {
-                write_behind(self.handle, self.flushed, len, IDLE_PIECE_BYTES as u64)?
-            }
-            _ => write_out(self.handle, self.flushed, len)?,
+        if self.piece_bytes == IDLE_PIECE_BYTES {
+            // Two pieces stay in flight: the device works while the next one is made.
+            write_back(self.handle, self.flushed, len, Writeback::Start)?;
+            let older = self.flushed.saturating_sub(IDLE_PIECE_BYTES as u64);
+            write_back(self.handle, 0, older, Writeback::Wait)?;
+        } else {
+            // A commit's sync never waits behind more than one piece.
+            write_back(self.handle, self.flushed, len, Writeback::StartAndWait)?;
         }
         self.flushed = self.offset;
         self.traffic.pause_for_commits(len);

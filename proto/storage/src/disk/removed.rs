@@ -5,6 +5,7 @@
 //! has no readers, and is then truncated in steps.
 
 use super::map::Readers;
+use crate::DataDir;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -25,7 +26,7 @@ impl UnlinkedFiles {
 
     /// Frees the files that have no readers. Calls `give_way` with the number of bytes after each
     /// step.
-    pub(super) fn free_unused(&self, give_way: impl Fn(u64)) -> io::Result<()> {
+    pub(super) fn free_unused(&self, dir: &DataDir, give_way: impl Fn(u64)) -> io::Result<()> {
         let idle: Vec<_> = {
             let mut removed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             let idle = |(handle, readers): &mut (Arc<fs::File>, Readers)| {
@@ -41,7 +42,7 @@ impl UnlinkedFiles {
                 let step = len.min(FREE_STEP_BYTES);
                 len -= step;
                 handle.set_len(len)?;
-                handle.sync_data()?;
+                dir.sync_file(&handle)?;
                 give_way(step);
             }
         }

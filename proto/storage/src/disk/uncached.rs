@@ -2,10 +2,10 @@
 //! would evict what clients read. Dropping pages first is no way out: they may be the last intact copy.
 
 use bytes::Bytes;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Direct I/O needs the offset, the length and the buffer at multiples of the device's block size.
@@ -13,13 +13,7 @@ const ALIGNMENT: usize = 4096;
 
 /// See [`Disk::read_uncached`](super::Disk::read_uncached).
 pub(super) fn read(path: &Path, part: &Range<u64>) -> io::Result<Bytes> {
-    let attempt =
-        |flags| read_aligned(&OpenOptions::new().read(true).custom_flags(flags).open(path)?, part);
-    match attempt(libc::O_DIRECT) {
-        // This file system has no direct I/O.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => attempt(0),
-        result => result,
-    }
+    crate::tuning::read_direct(path, |file| read_aligned(&file, part))
 }
 
 fn read_aligned(file: &File, part: &Range<u64>) -> io::Result<Bytes> {

@@ -28,10 +28,7 @@ impl Worker {
     ) -> Result<Worker, DiskFailure> {
         let (plans, inbox) = queue::channel();
         let body = move || {
-            if niceness != 0 {
-                // If the priority cannot be changed, the thread runs with the usual one.
-                let _ = rustix::process::setpriority_process(None, niceness);
-            }
+            crate::tuning::set_thread_niceness(niceness);
             carry_out_plans(lane, &*files, &inbox, &report);
         };
         let thread = thread::Builder::new().name(String::from(name)).spawn(body);

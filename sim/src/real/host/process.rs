@@ -1,8 +1,6 @@
 //! Child processes that do not outlive their owner.
 
-use rustix::process::{
-    Pid, Signal, getpid, getppid, kill_process, kill_process_group, set_parent_process_death_signal,
-};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process, kill_process_group};
 use std::io::{self, IsTerminal};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
@@ -12,7 +10,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time between SIGTERM and SIGKILL for a user's program.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// A process that is killed when this is dropped, or when the thread that has started it ends.
+/// A process that is killed when this is dropped or, on Linux, when the thread that has started it ends.
 #[derive(Debug)]
 pub(crate) struct OwnedProcess {
     child: Child,
@@ -36,7 +34,8 @@ impl OwnedProcess {
     fn spawn_in(mut command: Command, leads_group: bool) -> io::Result<OwnedProcess> {
         let parent = getpid();
         let die_with_parent = move || {
-            set_parent_process_death_signal(Some(Signal::KILL))?;
+            #[cfg(target_os = "linux")]
+            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             // The parent may have died before that call.
             if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
         };

@@ -2,12 +2,12 @@
 //!
 //! It asks sock_diag(7) for one socket. Reading `/proc/net/tcp` would walk all of the machine's.
 
-use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::PathBuf;
 
+const NLM_F_REQUEST: u16 = 1;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The size of `nlmsghdr` and `inet_diag_req_v2`.
 const REQUEST_BYTES: u32 = 72;
@@ -20,9 +20,7 @@ pub(crate) struct SocketName(PathBuf);
 impl SocketName {
     /// The socket that is connected from one port of 127.0.0.1 to another, if it still exists.
     pub(crate) fn find(from: u16, to: u16) -> io::Result<Option<SocketName>> {
-        let (family, protocol) = (AddressFamily::NETLINK, Some(netlink::SOCK_DIAG));
-        let socket = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?;
-        let (mut kernel, mut response) = (File::from(socket), [0; RESPONSE_BYTES]);
+        let (mut kernel, mut response) = (sock_diag()?, [0; RESPONSE_BYTES]);
         kernel.write_all(&request(from, to))?;
         let is_whole = kernel.read(&mut response)? == RESPONSE_BYTES;
         let is_found = is_whole && response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
@@ -36,6 +34,18 @@ impl SocketName {
     }
 }
 
+#[cfg(target_os = "linux")]
+fn sock_diag() -> io::Result<File> {
+    use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+    let (family, protocol) = (AddressFamily::NETLINK, Some(netlink::SOCK_DIAG));
+    Ok(socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn sock_diag() -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 fn request(from: u16, to: u16) -> Vec<u8> {
     let address = [Ipv4Addr::LOCALHOST.octets(), [0; 4], [0; 4], [0; 4]];
     let (sequence_and_sender, all_states) = ([0; 8], [0xff; 4]);
@@ -43,7 +53,7 @@ fn request(from: u16, to: u16) -> Vec<u8> {
     [
         &REQUEST_BYTES.to_ne_bytes()[..],
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
-        &(libc::NLM_F_REQUEST as u16).to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
         &sequence_and_sender,
         &[libc::AF_INET as u8, libc::IPPROTO_TCP as u8, 0, 0],
         &all_states,

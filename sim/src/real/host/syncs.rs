@@ -3,6 +3,8 @@
 //! A thread installs the filter on itself, starts the process, which inherits it, and from then on
 //! answers the notifications.
 
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+
 use super::process::OwnedProcess;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
@@ -48,8 +50,28 @@ pub(crate) fn probe() -> io::Result<()> {
     thread::spawn(|| SyncListener::install().map(drop)).join().expect("it does not panic")
 }
 
+/// Other systems have no such filter.
+#[cfg(not(target_os = "linux"))]
+type SyncListener = NoListener;
+
+#[cfg(not(target_os = "linux"))]
+enum NoListener {}
+
+#[cfg(not(target_os = "linux"))]
+impl NoListener {
+    fn install() -> io::Result<NoListener> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn serve(&self, _: SyncFault, _: &Receiver<SyncFault>) {
+        match *self {}
+    }
+}
+
+#[cfg(target_os = "linux")]
 struct SyncListener(OwnedFd);
 
+#[cfg(target_os = "linux")]
 impl SyncListener {
     /// Intercepts the syncs of this thread and of its future children.
     fn install() -> io::Result<SyncListener> {

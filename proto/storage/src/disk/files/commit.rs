@@ -34,7 +34,8 @@ impl Files {
         let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
         // A large batch would take a fault for each of its pages.
         let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
-            tail.write(at, pieces) <= len + METADATA_BYTES
+            let dirtied = tail.write(at, pieces).map_err(|e| self.failure("write", file, e))?;
+            dirtied <= len + METADATA_BYTES
         } else {
             self.write(file, at, pieces)?;
             is_fit

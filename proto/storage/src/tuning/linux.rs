@@ -1,0 +1,73 @@
+//! The tuning calls of Linux.
+
+use super::{ThreadBlocks, Writeback};
+use memmap2::MmapRaw;
+use rustix::fs::{Advice, fadvise, statfs};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// ext4, XFS and tmpfs, as `statfs` names them.
+const OVERWRITE_IN_PLACE: [i128; 3] = [0xef53, 0x5846_5342, 0x0102_1994];
+
+pub(super) fn thread_blocks() -> io::Result<ThreadBlocks> {
+    // SAFETY: zeros are a valid value of a structure of numbers, and the call writes only to it.
+    let (result, usage) = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage), usage)
+    };
+    match result {
+        0 => {
+            Ok(ThreadBlocks { read: usage.ru_inblock as usize, dirtied: usage.ru_oublock as usize })
+        }
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// On other systems this call would apply to the whole process.
+pub(super) fn set_thread_niceness(niceness: i32) -> io::Result<()> {
+    Ok(rustix::process::setpriority_process(None, niceness)?)
+}
+
+pub(super) fn disable_read_ahead(file: &File) -> io::Result<()> {
+    Ok(fadvise(file, 0, None, Advice::Random)?)
+}
+
+pub(super) fn evict(file: &File) -> io::Result<()> {
+    Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+pub(super) fn overwrites_in_place(dir: &Path) -> io::Result<bool> {
+    Ok(OVERWRITE_IN_PLACE.contains(&statfs(dir)?.f_type.into()))
+}
+
+/// Needs Linux 5.14.
+pub(super) fn populate(map: &MmapRaw) -> io::Result<()> {
+    map.advise(memmap2::Advice::WillNeed)?;
+    map.advise(memmap2::Advice::PopulateRead)
+}
+
+pub(super) fn open_direct(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_DIRECT).open(path)
+}
+
+pub(super) fn write_back(file: &File, at: u64, len: u64, how: Writeback) -> io::Result<()> {
+    let at = libc::off64_t::try_from(at).map_err(io::Error::other)?;
+    let len = libc::off64_t::try_from(len).map_err(io::Error::other)?;
+    let flags = match how {
+        Writeback::Start => libc::SYNC_FILE_RANGE_WRITE,
+        Writeback::Wait => libc::SYNC_FILE_RANGE_WAIT_BEFORE,
+        Writeback::StartAndWait => libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER,
+    };
+    loop {
+        // SAFETY: the descriptor is open, since `file` is borrowed; the call takes no memory.
+        let result = unsafe { libc::sync_file_range(file.as_raw_fd(), at, len, flags) };
+        match io::Error::last_os_error() {
+            _ if result == 0 => return Ok(()),
+            error if error.kind() == io::ErrorKind::Interrupted => {}
+            error => return Err(error),
+        }
+    }
+}
