@@ -1,10 +1,13 @@
 //! Proxies in front of a cluster: `etcd gateway` and `etcd grpc-proxy`.
 
+mod backpressure;
+mod client;
 mod gateway;
 mod grpc;
 mod leasing;
 mod memory;
 mod refused;
+mod upstream;
 mod watches;
 
 use keel_testing::proxy::Proxy;

@@ -1,28 +1,29 @@
 //! A client that asks a proxy for too much stays within its budget of memory, and the others are served.
 
+use crate::client::{BUDGET_FLAG, MB, Watches, connect, metric, prefix, put};
 use crate::{ctl, ctl_stdout};
 use keel_load::http2::{Conn, ConnectionEvent, Method, once};
 use keel_testing::calls::{TIMEOUT, put_request, wait_until};
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{Server, http_get};
+use keel_testing::server::Server;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::kv_client::KvClient;
 use prost::Message;
+use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+use tonic::Code;
+use tonic::codec::CompressionEncoding;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const BUDGET: u64 = 32 << 20;
-const FLAG: &str = "--client-memory-bytes=33554432";
-const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total ";
-const MB: usize = 1_000_000;
 
-/// A member with 40 keys of a megabyte below `in/`.
+/// A member with a small budget, and 40 keys of a megabyte below `in/`.
 async fn filled() -> Server {
-    let server = Server::start(&ours());
+    let server = Server::start_with(&ours(), &[BUDGET_FLAG]);
     for nth in 0..40 {
-        let (key, value) = (format!("in/{nth}").into(), vec![b'v'; MB].into());
-        let put = pb::PutRequest { key, value, ..Default::default() }.encode_to_vec();
-        once(server.endpoint(), &Method::new("/etcdserverpb.KV/Put"), &put).await.expect("a put");
+        put(server.endpoint(), &format!("in/{nth}"), MB).await;
     }
     server
 }
@@ -33,19 +34,17 @@ fn list(limit: i64) -> Vec<u8> {
 }
 
 fn held_bytes(proxy: &Proxy) -> u64 {
-    let page = http_get(&proxy.endpoint, "/proxy/metrics").expect("it has pages");
-    let held = page.lines().find_map(|line| line.strip_prefix("keel_client_memory_bytes "));
-    held.and_then(|held| held.parse().ok()).expect("it has the gauge")
+    metric(&proxy.endpoint, "/proxy/metrics", "keel_client_memory_bytes ")
 }
 
 #[test]
 fn lists_that_nobody_reads_cost_their_windows_and_others_pass_whole() {
     block_on(async {
         let server = filled().await;
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let before = proxy.peak_memory();
         let mut conn = Conn::with_receive_window(&proxy.endpoint, 1024).await.expect("it serves");
-        for _ in 0..100 {
+        for _ in 0..1000 {
             conn.call(&Method::new(RANGE), &list(0));
         }
         let end = Instant::now() + TIMEOUT;
@@ -66,17 +65,19 @@ fn lists_that_nobody_reads_cost_their_windows_and_others_pass_whole() {
 fn a_small_list_does_not_wait_for_connections_that_read_nothing() {
     block_on(async {
         let server = filled().await;
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let mut paused = Vec::new();
-        while held_bytes(&proxy) < BUDGET * 3 / 4 {
+        for _ in 0..50 {
             let mut conn =
                 Conn::with_receive_window(&proxy.endpoint, 1024).await.expect("it serves");
             conn.call(&Method::new(RANGE), &list(3));
             conn.flush().await.expect("it is open");
-            let held = paused.len() as u64 + 1;
-            wait_until("its window counts", || held_bytes(&proxy) >= held << 20).await;
             paused.push(conn);
         }
+        let handled = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Range""#;
+        wait_until("all have begun", || metric(&proxy.endpoint, "/proxy/metrics", handled) == 50)
+            .await;
+        assert!(held_bytes(&proxy) < BUDGET / 2);
         assert_eq!(ctl_stdout(&proxy.endpoint, "get in/39 in/4 --keys-only"), "in/39\n\n");
     });
 }
@@ -85,7 +86,8 @@ fn a_small_list_does_not_wait_for_connections_that_read_nothing() {
 fn lists_that_lose_a_namespace_wait_for_room_and_are_refused_if_they_never_fit() {
     block_on(async {
         let server = filled().await;
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG, "--namespace=in/"]);
+        let proxy =
+            Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG, "--namespace=in/"]);
         let mut conn =
             Conn::with_receive_window(&proxy.endpoint, 1 << 24).await.expect("it serves");
         for _ in 0..6 {
@@ -99,7 +101,7 @@ fn lists_that_lose_a_namespace_wait_for_room_and_are_refused_if_they_never_fit()
             }
         }
         let refusal = |words| String::from_utf8(ctl(&proxy.endpoint, words).stderr).expect("text");
-        assert!(refusal("get 0 --from-key").contains("etcdserver: too many requests"));
+        assert!(refusal("get 0 --from-key").contains("memory limit of 128 MiB"));
         assert!(refusal("del 0 --from-key --prev-kv").contains("the request was executed"));
         assert_eq!(ctl_stdout(&proxy.endpoint, "get 0 --from-key"), "");
     });
@@ -128,7 +130,7 @@ fn unread_lists_that_lose_a_namespace_leave_room_for_those_of_others() {
 fn a_large_event_for_many_watches_that_nobody_reads_stays_within_the_budget() {
     block_on(async {
         let server = Server::start(&ours());
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[FLAG]);
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let mut conn =
             Conn::with_receive_window(&proxy.endpoint, 1 << 16).await.expect("it serves");
         let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
@@ -142,14 +144,87 @@ fn a_large_event_for_many_watches_that_nobody_reads_stays_within_the_budget() {
         let before = proxy.peak_memory();
         let put = put_request("key", &"v".repeat(MB)).encode_to_vec();
         once(server.endpoint(), &Method::new("/etcdserverpb.KV/Put"), &put).await.expect("a put");
-        let has_stalled = || {
-            let page = http_get(server.endpoint(), "/metrics").expect("it has pages");
-            let count = page.lines().find_map(|it| it.strip_prefix(WATCHERS));
-            count.and_then(|count| count.parse::<u32>().ok()).expect("it has the gauge") < 20
-        };
-        wait_until("the proxy ends the watches at the cluster", has_stalled).await;
+        wait_until("the event counts", || held_bytes(&proxy) >= MB as u64).await;
         assert_eq!(ctl_stdout(&proxy.endpoint, "put other value"), "OK\n");
+        for _ in 0..100 {
+            let event = conn.next().await.expect("it is open");
+            assert!(matches!(event, ConnectionEvent::Message(_, event) if event.len() > MB));
+        }
+        let grown = proxy.peak_memory() - before;
+        assert!(grown < BUDGET, "it has grown by {grown} bytes");
+    });
+}
+
+#[test]
+fn a_burst_of_tiny_lists_is_served_and_ends_no_watch() {
+    block_on(async {
+        let server = Server::start(&ours());
+        put(server.endpoint(), "key", 1).await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let mut watches = Watches::of(&proxy.endpoint, prefix("key")).await;
+        let range = pb::RangeRequest::decode(&list(0)[..]).expect("it is one");
+        // These open the connections to the member, for calls with either window.
+        ctl_stdout(&proxy.endpoint, "get key");
+        ctl_stdout(&proxy.endpoint, "lease list");
+        let pid = Pid::from_raw(server.pid().cast_signed()).expect("it runs");
+        kill_process(pid, Signal::STOP).expect("it is our child");
+        let mut lists = JoinSet::new();
+        for _ in 0..100 {
+            let kv = KvClient::new(connect(&proxy.endpoint).await);
+            for (mut kv, range) in vec![(kv, range.clone()); 12] {
+                lists.spawn(async move { kv.range(range).await });
+            }
+        }
+        let started = r#"grpc_server_started_total{grpc_method="Range""#;
+        wait_until("all have arrived", || {
+            metric(&proxy.endpoint, "/proxy/metrics", started) > 1200
+        })
+        .await;
+        kill_process(pid, Signal::CONT).expect("it is our child");
+        for list in lists.join_all().await {
+            assert_eq!(list.expect("it is served").into_inner().count, 1);
+        }
+        put(&proxy.endpoint, "key", 1).await;
+        assert_eq!(watches.revisions(1).await, [3]);
+    });
+}
+
+#[test]
+fn compressed_requests_wait_for_the_memory_that_they_inflate_to() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let kv = KvClient::new(connect(&proxy.endpoint).await)
+            .send_compressed(CompressionEncoding::Gzip);
+        let put = |size| {
+            let mut kv = kv.clone();
+            async move { kv.put(put_request("key", &"v".repeat(size))).await }
+        };
+        put(1).await.expect("it is served");
+        let before = proxy.peak_memory();
+        for result in JoinSet::from_iter([MB; 60].map(put)).join_all().await {
+            result.expect("it is served");
+        }
         let grown = proxy.peak_memory() - before;
         assert!(grown < 2 * BUDGET, "it has grown by {grown} bytes");
+        assert_eq!(put(5 * MB).await.expect_err("too large").code(), Code::ResourceExhausted);
+        assert_eq!(ctl_stdout(&proxy.endpoint, "get key --print-value-only").len(), MB + 1);
+    });
+}
+
+#[test]
+fn a_watch_beyond_the_cap_is_refused_and_the_others_go_on() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let mut watches = Watches::of(&proxy.endpoint, prefix("key")).await;
+        let mut result = Ok(());
+        for _ in 0..50 {
+            result = watches.create(prefix(&"k".repeat(MB / 2))).await;
+        }
+        let refusal = result.expect_err("there is a cap");
+        assert!(refusal.contains("too many watches for the memory limit of 128 MiB"), "{refusal}");
+        put(&proxy.endpoint, "key", 1).await;
+        assert_eq!(watches.revisions(1).await, [2]);
     });
 }

@@ -196,29 +196,6 @@ fn more_watches_than_a_member_allows_streams_keep_no_call_waiting() {
 }
 
 #[test]
-fn a_client_that_reads_nothing_holds_no_watch_at_the_cluster_and_goes_on_later() {
-    let server = Server::start(&ours());
-    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
-    block_on(async {
-        let mut slow = Slow::watch(&proxy.endpoint, "a").await;
-        let client = Client::connect(&proxy.endpoint).await;
-        for _ in 0..200 {
-            put(&client, "a".into(), 100_000).await;
-        }
-        shows(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total 0").await;
-        let mut next = 2;
-        while next < 202 {
-            let answer = slow.receive().await;
-            assert!(!answer.created, "it is created once");
-            for event in answer.events {
-                assert_eq!(event.kv.map(|kv| kv.mod_revision), Some(next));
-                next += 1;
-            }
-        }
-    });
-}
-
-#[test]
 fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
     let server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);

@@ -92,9 +92,9 @@ impl Listing {
         request: &impl Message,
     ) -> Result<A, Status> {
         let (path, message) = (format!("/etcdserverpb.KV/{method}"), request.encode_to_vec());
-        let share = &self.upstream.share;
-        let answer = self.kv.call(&path, HeaderMap::new(), message.into(), share).await;
-        read(answer.expect("the request names keys")?.whole(share).await?)
+        let window = &mut self.upstream.windows.for_own_call();
+        let answer = self.kv.call(&path, HeaderMap::new(), message.into(), window).await;
+        read(answer.expect("the request names keys")?.whole(window).await?)
     }
 
     /// Keeps this proxy registered, for as long as it is polled.

@@ -26,12 +26,10 @@ use tonic::body::Body;
 const CANCELLED_STREAM_MEMORY: Duration = Duration::from_secs(30);
 const CANCELLED_STREAMS_MAX: usize = 1500;
 
-/// Flow control window of a call, in bytes.
-pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// That of a watch. There are many, and all get an event at once.
-pub(super) const WATCH_WINDOW: u32 = 128 << 10;
-/// The most calls, whose windows together are that of the connection.
-const CALLS_MAX: u32 = 1024;
+/// The largest that HTTP/2 allows. h2 closes a connection whose unread small frames are many for its window.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// The most calls. Their windows together are less than that of the connection.
+const CALLS_MAX: usize = 1024;
 /// How long a member may take to send its settings, and how often they are looked for.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTINGS_INTERVAL: Duration = Duration::from_millis(1);
@@ -44,23 +42,24 @@ pub(super) trait MemberStream: hyper::rt::Read + hyper::rt::Write + Unpin {}
 impl<S: hyper::rt::Read + hyper::rt::Write + Unpin> MemberStream for S {}
 
 /// Which calls share connections. A member holds back a whole connection for the memory that it takes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Pool {
-    /// Unary calls and lists.
+    #[default]
     Calls,
+    WideCalls,
     /// Renewals of leases, which must never wait for those.
     Renewals,
     Watches,
-    /// Watches whose keys take much memory.
-    LargeWatches,
+    WideWatches,
 }
 
 impl Pool {
-    /// The flow control window of its calls.
-    pub(super) fn window(self) -> u32 {
+    /// The flow control window of each of its calls, in bytes.
+    pub(super) fn window(self) -> usize {
         match self {
-            Pool::Calls | Pool::Renewals => STREAM_WINDOW,
-            Pool::Watches | Pool::LargeWatches => WATCH_WINDOW,
+            Pool::Calls | Pool::Renewals | Pool::Watches => 32 << 10,
+            Pool::WideWatches => 256 << 10,
+            Pool::WideCalls => 1 << 20,
         }
     }
 }
@@ -94,12 +93,11 @@ impl MemberConnection {
         pool: Pool,
         bounds: Bounds,
     ) -> io::Result<MemberConnection> {
-        let window = pool.window();
         let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
             .timer(TokioTimer::new())
             .initial_max_send_streams(0)
-            .initial_stream_window_size(window)
-            .initial_connection_window_size(window * CALLS_MAX)
+            .initial_stream_window_size(pool.window() as u32)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .keep_alive_interval(bounds.probe)
             .keep_alive_timeout(bounds.patience)
             .keep_alive_while_idle(bounds.idle)
@@ -135,7 +133,7 @@ impl MemberConnection {
 
     /// Whether it can take another call.
     pub(super) fn has_room(&self) -> bool {
-        Arc::strong_count(&self.calls) <= (self.streams_max)().min(CALLS_MAX as usize)
+        Arc::strong_count(&self.calls) <= (self.streams_max)().min(CALLS_MAX)
     }
 
     pub(super) fn slot(&self) -> CallSlot {

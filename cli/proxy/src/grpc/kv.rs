@@ -7,9 +7,9 @@ use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::response::UnaryResponse;
 use super::upstream::Upstream;
+use super::window::Window;
 use bytes::Bytes;
 use keel_core::{Keys, Refusal};
-use keel_server::ClientShare;
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::refusal;
@@ -19,6 +19,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tonic::Status;
 use tonic::codegen::http::{HeaderMap, header};
+
+/// The start of the paths of its methods.
+pub(super) const SERVICE: &str = "/etcdserverpb.KV/";
 
 /// Requests per endpoint, on average, in search of a revision that is new enough.
 const ROUNDS: usize = 5;
@@ -56,8 +59,8 @@ impl Kv {
     pub(super) async fn recover_order(&self) -> Result<(), Status> {
         let range = pb::RangeRequest { key: "_".into(), keys_only: true, ..Default::default() };
         let path = "/etcdserverpb.KV/Range";
-        let share = &self.upstream.share;
-        self.ask_for_new(path, &HeaderMap::new(), &range.encode_to_vec(), share).await.map(drop)
+        let window = &mut self.upstream.windows.for_own_call();
+        self.ask_for_new(path, &HeaderMap::new(), &range.encode_to_vec(), window).await.map(drop)
     }
 
     /// Handles a call of the service `etcdserverpb.KV`; `None` for a method that is not about keys.
@@ -66,14 +69,14 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Option<Result<UnaryResponse, Status>> {
-        let method = path.strip_prefix("/etcdserverpb.KV/")?;
+        let method = path.strip_prefix(SERVICE)?;
         let answer = match method {
-            "Range" => self.range(path, headers, message, share).await,
-            "Put" => self.put(path, headers, message, share).await,
-            "DeleteRange" => self.delete(path, headers, message, share).await,
-            "Txn" => self.txn(path, headers, message, share).await,
+            "Range" => self.range(path, headers, message, window).await,
+            "Put" => self.put(path, headers, message, window).await,
+            "DeleteRange" => self.delete(path, headers, message, window).await,
+            "Txn" => self.txn(path, headers, message, window).await,
             "Compact" => self.compact(path, headers, message).await,
             "RangeStream" => {
                 Err(Status::unimplemented("RangeStream is not supported by the gRPC proxy"))
@@ -89,7 +92,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::RangeRequest = read(message)?;
         // A client with credentials may get another response: the cluster decides.
@@ -121,14 +124,14 @@ impl Kv {
         if !self.namespace.is_all() {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
         }
-        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec(), share).await?;
-        let answer = self.shown(answer, Namespace::ranged, share).await?;
+        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec(), window).await?;
+        let answer = self.shown(answer, Namespace::ranged, window).await?;
         match &answer {
             _ if !anybody => {}
-            UnaryResponse::Whole(message) | UnaryResponse::Reserved(message, _) => {
+            UnaryResponse::Whole(message) => {
                 self.cache.borrow_mut().keep(began, name, read, revision, message);
             }
-            UnaryResponse::Arriving(_) => self.cache.borrow_mut().forget(&name),
+            UnaryResponse::Arriving { .. } => self.cache.borrow_mut().forget(&name),
         }
         Ok(answer)
     }
@@ -145,19 +148,23 @@ impl Kv {
         path: &str,
         headers: &HeaderMap,
         request: &[u8],
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let Some(newest) = &self.newest else {
-            return self.upstream.call(path, headers.clone(), request).await;
+            return self.upstream.call(window.pool, path, headers.clone(), request).await;
         };
         let known = newest.get();
         for _ in 0..=ROUNDS * self.upstream.width() {
-            let (answer, held) =
-                self.upstream.call(path, headers.clone(), request).await?.reserved(share).await?;
+            let answer = self
+                .upstream
+                .call(window.pool, path, headers.clone(), request)
+                .await?
+                .whole(window)
+                .await?;
             let revision = revision(&answer)?;
             if revision >= known {
                 newest.set(revision.max(newest.get()));
-                return Ok(UnaryResponse::within(answer, held));
+                return Ok(UnaryResponse::Whole(answer));
             }
         }
         Err(Status::unknown(
@@ -171,7 +178,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::PutRequest = read(message.clone())?;
         let _changing = self.changing(vec![Keys::One(request.key.clone())]);
@@ -185,7 +192,8 @@ impl Kv {
             namespace.enter(&mut request.key, &mut Bytes::new())?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::put, share).await
+        let answer = self.upstream.call(window.pool, path, headers, &message).await?;
+        self.shown(answer, Namespace::put, window).await
     }
 
     async fn delete(
@@ -193,7 +201,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::DeleteRangeRequest = read(message.clone())?;
         let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
@@ -207,8 +215,8 @@ impl Kv {
             namespace.enter(&mut request.key, &mut request.range_end)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::deleted, share)
-            .await
+        let answer = self.upstream.call(window.pool, path, headers, &message).await?;
+        self.shown(answer, Namespace::deleted, window).await
     }
 
     async fn txn(
@@ -216,7 +224,7 @@ impl Kv {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::TxnRequest = read(message.clone())?;
         let mut changed = Vec::new();
@@ -232,7 +240,8 @@ impl Kv {
             namespace.txn(&mut request)?;
             Ok(request.encode_to_vec())
         })?;
-        self.shown(self.upstream.call(path, headers, &message).await?, Namespace::done, share).await
+        let answer = self.upstream.call(window.pool, path, headers, &message).await?;
+        self.shown(answer, Namespace::done, window).await
     }
 
     async fn compact(
@@ -242,9 +251,9 @@ impl Kv {
         message: Bytes,
     ) -> Result<UnaryResponse, Status> {
         let request: pb::CompactionRequest = read(message.clone())?;
-        let answer = self.upstream.call(path, headers, &message).await?;
+        let answer = self.upstream.ask(path, headers, &message).await?;
         self.cache.borrow_mut().compact(request.revision);
-        Ok(answer)
+        Ok(UnaryResponse::Whole(answer))
     }
 
     fn changing(&self, keys: Vec<Keys>) -> PendingChange<'_> {
@@ -268,15 +277,15 @@ impl Kv {
         &self,
         answer: UnaryResponse,
         leave: impl FnOnce(&Namespace, &mut M),
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         if self.namespace.is_all() {
             return Ok(answer);
         }
-        let (answer, held) = answer.reserved(share).await?;
+        let answer = answer.whole(window).await?;
         let mut answer: M = read(answer)?;
         leave(&self.namespace, &mut answer);
-        Ok(UnaryResponse::within(answer.encode_to_vec().into(), held))
+        Ok(UnaryResponse::Whole(answer.encode_to_vec().into()))
     }
 }
 

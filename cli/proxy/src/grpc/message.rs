@@ -3,7 +3,7 @@
 use super::connection::MemberBody;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
-use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
 use std::convert::Infallible;
@@ -19,42 +19,48 @@ use tonic::{Code, Status};
 /// The size of a frame's head: a compression flag, and the length of the message.
 const HEAD: usize = 5;
 
+/// The most that a client's connection gets at once. It counts what it has, also if others share those bytes.
+pub(super) const PIECE_BYTES: usize = 16 << 10;
+
 /// The content type of gRPC calls.
 pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Encodes a message and frames it.
 pub(super) fn framed(message: &impl Message) -> Bytes {
-    let mut framed = BytesMut::with_capacity(HEAD + message.encoded_len());
-    framed.put_bytes(0, HEAD);
+    framed_before(message, 0)
+}
+
+/// The same for a message of which so many more bytes follow.
+pub(super) fn framed_before(message: &impl Message, more: usize) -> Bytes {
+    let mut framed = frame_head(message.encoded_len(), more);
     message.encode(&mut framed).expect("a buffer grows");
-    seal(framed)
+    framed.freeze()
 }
 
 /// Frames an encoded message.
 pub(super) fn enframed(message: &[u8]) -> Bytes {
-    let mut framed = BytesMut::with_capacity(HEAD + message.len());
-    framed.put_bytes(0, HEAD);
+    let mut framed = frame_head(message.len(), 0);
     framed.put_slice(message);
-    seal(framed)
-}
-
-/// Writes the length of the message into the frame's head.
-fn seal(mut framed: BytesMut) -> Bytes {
-    let len = u32::try_from(framed.len() - HEAD).expect("a message's length fits its frame");
-    framed[1..HEAD].copy_from_slice(&len.to_be_bytes());
     framed.freeze()
 }
 
-/// A response with one message.
-pub(super) fn answered(message: &[u8]) -> Response<Body> {
-    answered_framed(enframed(message))
+/// The head of a message, with room for its first bytes.
+fn frame_head(first: usize, more: usize) -> BytesMut {
+    let mut head = BytesMut::with_capacity(HEAD + first);
+    head.put_u8(0);
+    head.put_u32(u32::try_from(first + more).expect("a message's length fits its frame"));
+    head
 }
 
-/// The same for a message that has its frame.
-pub(super) fn answered_framed(framed: Bytes) -> Response<Body> {
-    let body = Full::new(framed);
-    let end = async { Some(Ok::<_, Infallible>(end(&Status::ok("")))) };
-    begun(Body::new(body.with_trailers(end)))
+/// The body of a response with one message.
+pub(super) fn unary_body(mut message: Bytes) -> Body {
+    let len = message.len().min(PIECE_BYTES);
+    let mut first = frame_head(len, message.len() - len);
+    first.put(message.split_to(len));
+    let rest = std::iter::repeat_with(move || message.split_to(message.len().min(PIECE_BYTES)));
+    let pieces = [first.freeze()].into_iter().chain(rest.take_while(|piece| !piece.is_empty()));
+    let frames = pieces.map(Frame::data).chain([Frame::trailers(end(&Status::ok("")))]);
+    Body::new(StreamBody::new(tokio_stream::iter(frames.map(Ok::<_, Infallible>))))
 }
 
 /// A response whose messages are still to come.
@@ -128,12 +134,6 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         }
     }
 
-    /// Whether the next message is compressed. Fails as [`next`](Self::next).
-    pub(super) async fn is_next_packed(&mut self) -> Result<bool, Status> {
-        self.next_len().await?;
-        Ok(self.head()?.is_some_and(|(is_packed, _)| is_packed))
-    }
-
     /// Waits for a frame; returns whether there was one.
     async fn receive(&mut self) -> Result<bool, Status> {
         match self.body.frame().await.transpose().map_err(|error| lost(&error))? {
@@ -170,6 +170,10 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
             return Ok(None);
         }
         let message = self.rest.split_to(HEAD + len).freeze().slice(HEAD..);
+        if self.rest.len() < len {
+            // An idle stream must not keep the buffer of its largest message.
+            self.rest = BytesMut::from(&self.rest[..]);
+        }
         if is_packed { unpacked(&message, self.most).map(Some) } else { Ok(Some(message)) }
     }
 }

@@ -83,9 +83,9 @@ impl Metrics {
         self.events.inc_by(watchers.saturating_sub(1) as u64);
     }
 
-    /// Sets the number of watchers that share another's watch.
-    pub(super) fn sharing(&self, watchers: usize) {
-        self.watchers.set(i64::try_from(watchers).unwrap_or(i64::MAX));
+    /// Changes the number of watchers that share another's watch.
+    pub(super) fn add_sharing(&self, watchers: i64) {
+        self.watchers.add(watchers);
     }
 
     /// The metrics page.

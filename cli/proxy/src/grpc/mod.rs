@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   call ─► Proxy ─┬─ keys and values ─► kv (cache, leasing) ───┐
-//!                  ├─ watches ─► watch ─► feeds ────────────────┼─► upstream ─► the cluster
+//!                  ├─ watches ─► watch ─────────────────────────┼─► upstream ─► the cluster
 //!                  ├─ keep-alives ─► renewals ──────────────────┤
 //!                  ├─ members ─► cluster                        │
 //!                  └─ other calls, unchanged ───────────────────┘
@@ -10,10 +10,8 @@
 
 mod args;
 mod cache;
-mod client_stream;
 mod cluster;
 mod connection;
-mod feeds;
 mod kv;
 mod leasing;
 mod message;
@@ -28,30 +26,30 @@ mod start;
 mod upstream;
 mod watch;
 mod watch_proxy;
-mod watcher;
+mod window;
 
 pub(super) use args::GrpcProxy;
 pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;
-use connection::Pool;
-use feeds::Feeds;
 use keel_server::api::RequestBody;
 use keel_server::{ClientBudget, ClientShare, Timing};
 use keel_wire::messages::grpc_call::is_grpc;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use kv::Kv;
-use message::{FramedMessages, read};
+use message::{FramedMessages, PIECE_BYTES, read};
 use metrics::Metrics;
 use namespace::Namespace;
 use prost::Message;
-use response::{UnaryResponse, relayed, reserve_window};
+use response::UnaryResponse;
 use std::rc::Rc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use upstream::Upstream;
+use watch::WatchHub;
+use window::Window;
 
 /// Maximum size of a client's request in bytes, as in etcd's proxy.
 const REQUEST_MAX: usize = 4 * 1024 * 1024;
@@ -67,7 +65,7 @@ const RANGES: &str = "/etcdserverpb.KV/RangeStream";
 struct Proxy {
     upstream: Rc<Upstream>,
     kv: Rc<Kv>,
-    feeds: Rc<Feeds>,
+    hub: Rc<WatchHub>,
     listing: Rc<Listing>,
     namespace: Namespace,
     metrics: Metrics,
@@ -90,46 +88,48 @@ impl Proxy {
         let call = self.metrics.calls.begin(service, method, &self.timing);
         let share = ClientShare::of(request.extensions());
         let response = if path == "/etcdserverpb.Watch/Watch" {
-            watch::watch(&self.feeds, request.map(|body| call.receiving(body)), REQUEST_MAX)
+            watch::watch(&self.hub, request.map(|body| call.receiving(body)))
         } else if path == "/etcdserverpb.Lease/LeaseKeepAlive" {
             let request = request.map(|body| call.receiving(body));
-            renewals::keep_alive(&self.upstream, request, REQUEST_MAX)
+            Ok(renewals::keep_alive(&self.upstream, request, REQUEST_MAX))
         } else if path == SNAPSHOT || path == OBSERVE || path == RANGES && self.namespace.is_all() {
-            // An election has many observers, and little to tell them.
-            let pool = if path == OBSERVE { Pool::Watches } else { Pool::Calls };
-            let request = request.map(|body| Body::new(call.receiving(body)));
-            let sent = self.upstream.send(pool, request).await;
-            sent.map_or_else(Status::into_http, |response| {
-                response.map(|it| relayed(it, pool, &share))
-            })
+            self.relay(method, request.map(|body| Body::new(call.receiving(body))), &share).await
         } else {
-            let (head, body) = request.into_parts();
-            self.unary(&path, head.headers, body, &share).await.unwrap_or_else(Status::into_http)
+            self.unary(method, request, &share).await
         };
-        call.answered(response)
+        call.answered(response.unwrap_or_else(Status::into_http))
+    }
+
+    /// Forwards a streaming call unchanged.
+    async fn relay(
+        &self,
+        method: &str,
+        request: Request<Body>,
+        share: &ClientShare,
+    ) -> Result<Response<Body>, Status> {
+        let window = self.upstream.windows.for_call(method, share).await?;
+        let pool = window.pool;
+        let response = Box::pin(self.upstream.send(pool, request)).await?;
+        Ok(response.map(|body| window.keep_for(Body::new(body), pool.window())))
     }
 
     /// Handles a unary call.
     async fn unary(
         &self,
-        path: &str,
-        headers: HeaderMap,
-        body: RequestBody,
+        method: &str,
+        request: Request<RequestBody>,
         share: &ClientShare,
     ) -> Result<Response<Body>, Status> {
-        let mut asked = FramedMessages::of(body, REQUEST_MAX);
-        let (is_packed, message) = (asked.is_next_packed().await?, asked.next().await?);
+        let (head, body) = request.into_parts();
+        let message = FramedMessages::of(body, REQUEST_MAX).next().await?;
         let message = message.ok_or_else(|| Status::internal("the call has no request message"))?;
-        drop(asked);
-        // The connection has counted only what has arrived. A copy is sent on.
-        let _unpacked = share.hold(if is_packed { 2 * message.len() } else { 0 });
-        if is_packed {
-            share.check_limit()?;
-        }
-        let window = reserve_window(share, path, &message).await?;
-        // A list would wait for the windows of its own connection, which wait for room themselves.
-        let for_whole = if window.is_some() { &share.second() } else { share };
-        self.respond(path, headers, message, for_whole).await?.into_http(share, window)
+        // The connection has reserved the inflated size only for KV. Another call may keep its request for ever.
+        let is_uncounted = message.len() > PIECE_BYTES && !head.uri.path().starts_with(kv::SERVICE);
+        let _request = is_uncounted.then(|| share.admit_watch(2 * message.len())).transpose()?;
+        let mut window = self.upstream.windows.for_call(method, share).await?;
+        // Boxed, so that a call is small while it waits for its window.
+        let response = Box::pin(self.respond(head.uri.path(), head.headers, message, &mut window));
+        Ok(response.await?.into_http(window))
     }
 
     async fn respond(
@@ -137,35 +137,23 @@ impl Proxy {
         path: &str,
         headers: HeaderMap,
         message: Bytes,
-        share: &ClientShare,
+        window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         if path == "/etcdserverpb.Cluster/MemberList"
             && let Some(members) = self.listing.members().await?
         {
             return Ok(UnaryResponse::Whole(members));
         }
-        if path == "/etcdserverpb.Lease/LeaseTimeToLive" {
-            return self.time_to_live(path, headers, &message).await.map(UnaryResponse::Whole);
+        if let Some(answer) = self.kv.call(path, headers.clone(), message.clone(), window).await {
+            return answer;
         }
-        match self.kv.call(path, headers.clone(), message.clone(), share).await {
-            Some(answer) => answer,
-            None => self.upstream.call(path, headers, &message).await,
-        }
-    }
-
-    /// Removes the namespace from a lease's keys, and drops the keys outside of it.
-    async fn time_to_live(
-        &self,
-        path: &str,
-        headers: HeaderMap,
-        message: &[u8],
-    ) -> Result<Bytes, Status> {
-        let answer = self.upstream.ask(path, headers, message).await?;
-        if self.namespace.is_all() {
+        let answer = self.upstream.call(window.pool, path, headers, &message).await?;
+        if path != "/etcdserverpb.Lease/LeaseTimeToLive" || self.namespace.is_all() {
             return Ok(answer);
         }
-        let mut answer: pb::LeaseTimeToLiveResponse = read(answer)?;
+        // A lease may have keys outside of the namespace.
+        let mut answer: pb::LeaseTimeToLiveResponse = read(answer.whole(window).await?)?;
         answer.keys.retain_mut(|key| self.namespace.leave(key));
-        Ok(answer.encode_to_vec().into())
+        Ok(UnaryResponse::Whole(answer.encode_to_vec().into()))
     }
 }

@@ -27,6 +27,9 @@ const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// connection.
 const PENDING_MAX: usize = 1024;
 
+/// Number of responses that may wait for the client. Further ones wait at the member.
+const UNREAD_MAX: usize = 32;
+
 /// Pause before the renewals continue at another member.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -51,7 +54,7 @@ where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin + 'static,
 {
     let (head, body) = request.into_parts();
-    let (responses, frames) = mpsc::channel(PENDING_MAX);
+    let (responses, frames) = mpsc::channel(UNREAD_MAX);
     let stream = KeepAliveStream {
         upstream: Rc::clone(upstream),
         headers: head.headers,

@@ -1,12 +1,13 @@
 //! Starts a gRPC proxy from its flags.
 
 use super::cluster::Listing;
-use super::feeds::Feeds;
 use super::kv::Kv;
 use super::leasing::Leasing;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
+use super::watch::WatchHub;
+use super::window::Windows;
 use super::{GrpcProxy, Proxy, REQUEST_MAX, cluster};
 use crate::endpoints::unbound;
 use keel_host::tls::{
@@ -46,10 +47,12 @@ impl GrpcProxy {
         let urls: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.url).collect();
         let tls = self.secure()?;
         tls.log_to(&logger);
-        let budget = self.budget()?;
+        let bytes = client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
+        let budget = ClientBudget::new(bytes);
         let mut upstream = Upstream::new(&urls, tls, self.bounds())?;
-        upstream.share = budget.common_share();
+        upstream.windows = Windows::within(budget.clone());
         let upstream = Rc::new(upstream);
+        spawn_local(follow_memory_limit(self.client_memory_bytes, budget.clone()));
         let proxy = Rc::new(self.proxy(&upstream, budget, &logger, server.is_some())?);
         let address = resolved(&self.listen_addr).await?;
         self.listen(&address, server.clone(), &proxy, &logger).await?;
@@ -125,20 +128,6 @@ impl GrpcProxy {
             }
         }
         TlsSettings::of(flags)
-    }
-
-    /// The budget of memory, with the task that refuses those who wait too long.
-    fn budget(&self) -> Result<ClientBudget, ExitError> {
-        let bytes = client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
-        let (budget, clock) = (ClientBudget::new(bytes), Clock::machine());
-        let ticked = budget.clone();
-        spawn_local(async move {
-            loop {
-                ticked.tick(clock.now());
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        });
-        Ok(budget)
     }
 
     fn bounds(&self) -> Bounds {
@@ -218,7 +207,7 @@ impl GrpcProxy {
         let kv =
             Kv::new(Rc::clone(&upstream), namespace.clone(), metrics.clone(), ordered, leasing);
         let kv = Rc::new(kv);
-        let feeds = Feeds::new(Rc::clone(&upstream), namespace.clone(), metrics.clone());
+        let hub = WatchHub::new(Rc::clone(&upstream), namespace.clone(), metrics.clone());
         let listing = Listing {
             kv: Rc::clone(&kv),
             upstream: Rc::clone(&upstream),
@@ -234,8 +223,8 @@ impl GrpcProxy {
             "" => None,
             url => Some(self.to_itself(url, secure)?),
         };
-        let (feeds, listing) = (Rc::new(feeds), Rc::new(listing));
-        Ok(Proxy { upstream, kv, feeds, listing, namespace, metrics, timing, budget, itself })
+        let (hub, listing) = (Rc::new(hub), Rc::new(listing));
+        Ok(Proxy { upstream, kv, hub, listing, namespace, metrics, timing, budget, itself })
     }
 
     /// A connection to this proxy at its client URL. The certificate there is its own, so it is not
@@ -283,6 +272,16 @@ impl GrpcProxy {
         let served = attend(server, address.clone()).await;
         spawn_local(served.map_err(|error| unbound(address, &error))?);
         Ok(())
+    }
+}
+
+/// Keeps the budget in step with the limit of a container that is resized.
+async fn follow_memory_limit(flag: usize, budget: ClientBudget) {
+    let clock = Clock::machine();
+    while let Ok(bytes) = client_memory(flag, REQUEST_MAX) {
+        budget.resize(bytes);
+        budget.tick(clock.now());
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

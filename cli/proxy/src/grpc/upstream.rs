@@ -7,11 +7,11 @@ use super::connection::{BoxedStream, CallSlot, MemberBody, MemberConnection, Poo
 use super::message::{FramedMessages, GRPC, enframed, lost};
 use super::response::UnaryResponse;
 use super::sickness::Sickness;
+use super::window::Windows;
 use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
-use keel_server::ClientShare;
 use keel_tools::connection::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_tools::redirects::is_refusal;
@@ -77,8 +77,7 @@ pub(super) struct Upstream {
     secure: TlsSettings,
     pub(super) bounds: Bounds,
     pub(super) dial: Dial,
-    /// For the responses that are held whole.
-    pub(super) share: ClientShare,
+    pub(super) windows: Windows,
 }
 
 struct UpstreamMember {
@@ -103,8 +102,8 @@ impl Upstream {
         secure: TlsSettings,
         bounds: Bounds,
     ) -> Result<Upstream, ExitError> {
-        let (members, turn, share) = Default::default();
-        let upstream = Upstream { members, turn, secure, bounds, dial: dial_on_machine(), share };
+        let (members, turn, windows) = Default::default();
+        let upstream = Upstream { members, turn, secure, bounds, dial: dial_on_machine(), windows };
         upstream.follow(urls)?;
         Ok(upstream)
     }
@@ -205,7 +204,8 @@ impl Upstream {
         headers: HeaderMap,
         message: &[u8],
     ) -> Result<Bytes, Status> {
-        self.call(path, headers, message).await?.whole(&self.share).await
+        let window = &mut self.windows.for_own_call();
+        self.call(window.pool, path, headers, message).await?.whole(window).await
     }
 
     /// Makes a unary call.
@@ -215,6 +215,7 @@ impl Upstream {
     /// The error of the cluster, or no endpoint is reachable.
     pub(super) async fn call(
         &self,
+        pool: Pool,
         path: &str,
         mut headers: HeaderMap,
         message: &[u8],
@@ -225,19 +226,18 @@ impl Upstream {
             return Err(Status::resource_exhausted(text));
         }
         let message = enframed(message);
-        let begin = |headers, message| {
-            self.begin(Pool::Calls, path, headers, Body::new(Full::new(message)))
-        };
+        let begin =
+            |headers, message| self.begin(pool, path, headers, Body::new(Full::new(message)));
         headers.insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
         for _ in 1..self.width() {
             match begin(headers.clone(), message.clone()).await {
                 Err(status) if is_refusal(&status) => {}
-                begun => return UnaryResponse::of(begun?, path).await,
+                begun => return UnaryResponse::of(begun?, pool, path).await,
             }
         }
         // The last attempt is taken, and waits as it does with etcd.
         headers.remove(FAILOVER_HEADER);
-        UnaryResponse::of(begin(headers, message).await?, path).await
+        UnaryResponse::of(begin(headers, message).await?, pool, path).await
     }
 
     /// Begins a streaming call.
@@ -259,7 +259,7 @@ impl Upstream {
         for name in PACKED {
             request.headers_mut().remove(name);
         }
-        if pool != Pool::Calls && self.width() > 1 {
+        if !matches!(pool, Pool::Calls | Pool::WideCalls) && self.width() > 1 {
             // A sick member ends such streams, so that they resume at another.
             request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
         }

@@ -2,11 +2,10 @@
 
 use super::REQUEST_MAX;
 use super::connection::BoxedStream;
-use super::feeds::Feeds;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
-use super::watch::watch;
+use super::watch::{WatchHub, watch};
 use hyper_util::rt::TokioIo;
 use keel_runtime_tokio::net::Net;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
@@ -16,13 +15,14 @@ use std::future::{Ready, ready};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 
 /// Answers calls of `Watch` as `etcd grpc-proxy` does; clones share their watches at the cluster.
 #[derive(Clone)]
-pub struct WatchProxy(Rc<Feeds>);
+pub struct WatchProxy(Rc<WatchHub>);
 
 impl WatchProxy {
     /// A proxy for these endpoints, without TLS. `timeout` is that of dialing and of silent connections.
@@ -50,9 +50,9 @@ impl WatchProxy {
                 Ok(Box::new(TokioIo::new(stream)) as BoxedStream)
             })
         });
-        let mut feeds = Feeds::new(Rc::new(upstream), Namespace::new(""), Metrics::new());
-        feeds.room_bytes = room_bytes;
-        Ok(WatchProxy(Rc::new(feeds)))
+        let mut hub = WatchHub::new(Rc::new(upstream), Namespace::new(""), Metrics::new());
+        hub.backlog_max = room_bytes;
+        Ok(WatchProxy(Rc::new(hub)))
     }
 }
 
@@ -66,6 +66,6 @@ impl Service<Request<Body>> for WatchProxy {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        ready(Ok(watch(&self.0, request, REQUEST_MAX)))
+        ready(Ok(watch(&self.0, request).unwrap_or_else(Status::into_http)))
     }
 }

@@ -1,0 +1,119 @@
+//! Bounds what members may send before a client has read it. A stream's flow control window is fixed before the size
+//! of its response is known. So a few streams get a wide one, which only saves time, and nobody waits for that.
+
+use super::connection::Pool;
+use http_body_util::BodyExt;
+use keel_server::{ClientBudget, ClientShare, HeldBytes};
+use std::sync::Arc;
+use tonic::Status;
+use tonic::body::Body;
+
+/// The memory of a call that waits for a lock or for leadership.
+const WAITER_BYTES: usize = 8 << 10;
+
+/// Counts a stream for as long as it is kept.
+type Permit = Arc<()>;
+
+/// The windows that need no reservation. Each kind may add up to an eighth of the budget.
+#[derive(Default)]
+pub(super) struct Windows {
+    budget: Option<ClientBudget>,
+    wide_calls: Permit,
+    wide_feeds: Permit,
+    /// For writes, leases, health checks and backups, which must not queue behind reads.
+    allowance: Permit,
+}
+
+/// The right of one call to receive its response.
+#[derive(Default)]
+pub(super) struct Window {
+    pub(super) pool: Pool,
+    share: ClientShare,
+    memory: HeldBytes,
+    /// For a response that is held whole.
+    whole: Option<HeldBytes>,
+    _permit: Option<Permit>,
+}
+
+impl Windows {
+    pub(super) fn within(budget: ClientBudget) -> Windows {
+        Windows { budget: Some(budget), ..Windows::default() }
+    }
+
+    pub(super) fn budget_bytes(&self) -> usize {
+        self.budget.as_ref().map_or(0, |budget| budget.usage().1)
+    }
+
+    /// A new share, for memory that belongs to no single client.
+    pub(super) fn neutral_share(&self) -> ClientShare {
+        self.budget.as_ref().map(ClientBudget::common_share).unwrap_or_default()
+    }
+
+    /// For a call of the proxy itself, which does not wait.
+    pub(super) fn for_own_call(&self) -> Window {
+        Window { share: self.neutral_share(), ..Window::default() }
+    }
+
+    fn permit(&self, kind: &Permit, pool: Pool) -> Option<(Pool, Option<Permit>)> {
+        let fits = Arc::strong_count(kind) * pool.window() <= self.budget_bytes() / 8;
+        fits.then(|| (pool, Some(Arc::clone(kind))))
+    }
+
+    /// A narrow window was counted with the client's stream.
+    pub(super) fn for_feed(&self) -> (Pool, Option<Permit>) {
+        self.permit(&self.wide_feeds, Pool::WideWatches).unwrap_or((Pool::Watches, None))
+    }
+
+    /// Waits for the window of a client's call of a method.
+    ///
+    /// # Errors
+    ///
+    /// The call may last for ever, and there are too many of those.
+    pub(super) async fn for_call(
+        &self,
+        method: &str,
+        share: &ClientShare,
+    ) -> Result<Window, Status> {
+        let wide = || self.permit(&self.wide_calls, Pool::WideCalls);
+        let lasting = |bytes| {
+            let memory = share.admit_watch(bytes)?;
+            Ok(Window { memory, share: share.clone(), ..Window::default() })
+        };
+        let permit = match method {
+            "Lock" | "Campaign" => return lasting(WAITER_BYTES),
+            "Observe" => return lasting(Pool::Calls.window()),
+            "Range" | "RangeStream" => wide(),
+            "Txn" | "DeleteRange" | "Snapshot" => {
+                wide().or_else(|| self.permit(&self.allowance, Pool::Calls))
+            }
+            _ => self.permit(&self.allowance, Pool::Calls),
+        };
+        // One byte never waits, and binds the client to the least rate.
+        let memory = share.reserve(if permit.is_some() { 1 } else { Pool::Calls.window() }).await?;
+        let (pool, _permit) = permit.unwrap_or_default();
+        Ok(Window { pool, memory, _permit, share: share.clone(), ..Window::default() })
+    }
+}
+
+impl Window {
+    /// Waits for the memory to hold a response whole.
+    ///
+    /// # Errors
+    ///
+    /// It is larger than the budget.
+    pub(super) async fn reserve_whole(&mut self, len: usize) -> Result<(), Status> {
+        // A repeated call must not wait for what its last attempt holds.
+        self.whole = None;
+        self.whole = Some(self.share.second().reserve(len).await?);
+        Ok(())
+    }
+
+    /// Keeps it until the client has read a body, which holds so many bytes.
+    pub(super) fn keep_for(mut self, body: Body, bytes: usize) -> Body {
+        self.whole.as_mut().unwrap_or(&mut self.memory).set(bytes);
+        Body::new(body.map_frame(move |frame| {
+            let _window = &self;
+            frame
+        }))
+    }
+}
