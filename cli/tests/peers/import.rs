@@ -104,7 +104,7 @@ fn a_member_that_etcd_has_refused_to_add_does_not_vote() {
 
 #[test]
 fn a_directory_with_v2_keys_is_refused_until_they_are_deleted_or_given_up() {
-    with_release("v3.5.36", async |release| {
+    with_release("v3.5.37", async |release| {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let flags =
             ["--heartbeat-interval=10", "--election-timeout=100", "--enable-v2"].map(String::from);

@@ -3,7 +3,7 @@
 //! They build etcd's own programs from the Go module proxy, once, into the target directory, and
 //! report on standard error if they are skipped: without Go, or without a network to fetch the
 //! modules. `KEEL_PEERS=DIR` uses the programs in DIR instead, and those of older releases in
-//! folders next to it that have their names (`v3.5.36`).
+//! folders next to it that have their names (`v3.5.37`).
 
 mod archive;
 mod autopilot;

@@ -72,7 +72,7 @@ fn either_kind_leads_and_brings_the_other_the_log_and_the_state() {
 
 #[test]
 fn older_releases_and_ours_bring_each_other_the_log_and_the_state() {
-    for (version, release) in [("v3.6.17", "3.6"), ("v3.5.36", "3.5")] {
+    for (version, release) in [("v3.6.18", "3.6"), ("v3.5.37", "3.5")] {
         with_release(version, async |peers| {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];

@@ -30,12 +30,12 @@ pub(crate) fn small(release: &str) -> Vec<String> {
 #[test]
 fn a_running_cluster_of_3_5_becomes_ours_member_by_member() {
     // The whole cluster cannot go back: it has version 3.7 by then, and etcd goes back by one only.
-    with_release("v3.5.36", async |etcd| drop(take_over(etcd, "3.5").await));
+    with_release("v3.5.37", async |etcd| drop(take_over(etcd, "3.5").await));
 }
 
 #[test]
 fn a_running_cluster_of_3_6_becomes_ours_member_by_member_and_goes_home() {
-    with_release("v3.6.17", async |etcd| {
+    with_release("v3.6.18", async |etcd| {
         let mut taken = take_over(etcd, "3.6").await;
         let request = pb::DowngradeRequest {
             action: pb::downgrade_request::DowngradeAction::Enable.into(),
@@ -56,7 +56,7 @@ fn a_running_cluster_of_3_7_becomes_ours_member_by_member_and_goes_home() {
 /// Keys of the v2 API are written through the same log, and keel does not support them.
 #[test]
 fn a_member_that_cannot_apply_an_entry_stops_and_names_it() {
-    with_release("v3.5.36", async |etcd| {
+    with_release("v3.5.37", async |etcd| {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let binaries = [etcd.etcd.clone(), etcd.etcd.clone(), ours()];
         let plan = Cluster::plan(dir.path(), &binaries, None, &[]);

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::process::Command;
 
 pub(crate) const RELEASES: [(&str, &str); 3] =
-    [("v3.5.36", "3.5"), ("v3.6.17", "3.6"), ("v3.7.5", "3.7")];
+    [("v3.5.37", "3.5"), ("v3.6.18", "3.6"), ("v3.7.5", "3.7")];
 
 /// How many kills each release gets, unless `KEEL_KILLS` asks for more.
 const KILLS: u64 = 6;

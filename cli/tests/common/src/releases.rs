@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 /// The latest release of each supported line, the newest first: keel is compared with that one, and
 /// can replace all of them.
-pub const RELEASES: [&str; 3] = ["v3.7.5", "v3.6.17", "v3.5.36"];
+pub const RELEASES: [&str; 3] = ["v3.7.5", "v3.6.18", "v3.5.37"];
 
 /// How the older releases are built: they do little work in the tests, and nothing is measured beside
 /// them. The standard library keeps the flags of [`go_tool`], and so is built once.

@@ -54,8 +54,8 @@ impl ClientLibrary {
         let release = match self {
             ClientLibrary::Builtin => return Ok(None),
             ClientLibrary::Go37 => "v3.7.5",
-            ClientLibrary::Go36 => "v3.6.17",
-            ClientLibrary::Go35 => "v3.5.36",
+            ClientLibrary::Go36 => "v3.6.18",
+            ClientLibrary::Go35 => "v3.5.37",
         };
         let client = GoClient::build(release).await.map(Some);
         client.map_err(|it| format!("--client go needs Go 1.26 and access to its modules: {it}"))
