@@ -54,14 +54,6 @@ impl Resources {
         Resources { can_spill: true, ..self }
     }
 
-    /// The events that a large write may hold. A hub would read more than a step's from the history anyway.
-    pub(crate) fn events_max(self) -> usize {
-        match self.can_spill {
-            true => WATCH_STEP_MAX.min(self.checkpoint_bytes() / size_of::<Event>()),
-            false => usize::MAX,
-        }
-    }
-
     /// The bytes of changes after which a checkpoint is due.
     #[must_use]
     pub fn checkpoint_bytes(self) -> usize {
@@ -108,6 +100,11 @@ impl Budget {
     /// much smaller than their changes get that far, such as puts that keep a large value.
     pub(crate) fn changes(self) -> usize {
         self.0
+    }
+
+    /// The events that a large write may hold. A hub would read more than a step's from the history anyway.
+    pub(crate) fn events(self) -> usize {
+        WATCH_STEP_MAX.min(self.checkpoint() / size_of::<Event>())
     }
 
     /// The values that one transaction may copy.

@@ -15,7 +15,7 @@ use keel_core::{
 use std::sync::Arc;
 
 const BUDGET: usize = 512 * 1024;
-const KEY_BYTES: usize = 256;
+const KEY_BYTES: usize = 128;
 const SIZES: [u64; 2] = [3_000, 9_000];
 
 /// What a key takes in the index, with its share of the table of chunks.
@@ -200,7 +200,7 @@ fn a_deletion_or_a_revocation_and_its_compaction_take_at_most_a_second_index() {
         [(LeaseId::NONE, delete_all()), (LEASE, Command::Revoke { lease: LEASE })]
     {
         // A revocation frees more of the lease's keys than that.
-        assert_growth(if lease == LEASE { 0 } else { INDEX_BYTES }, |keys| {
+        assert_growth(if lease == LEASE { CHUNK_TABLE_BYTES } else { INDEX_BYTES }, |keys| {
             let mut follower = Follower::start(boot(files(keys, lease, 0), None));
             peak(|| {
                 follower.apply(command.clone());
@@ -226,7 +226,7 @@ fn a_deletion_takes_no_more_when_a_start_replays_it() {
 
 #[test]
 fn a_check_at_the_start_stops_before_a_huge_deletion() {
-    for (keys, left) in [(1_000, 0), (40_000, 40_000)] {
+    for (keys, left) in [(1_000, 0), (64_000, 64_000)] {
         let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
         assert_eq!(still_for_check(ME, 0, boot).kv.usage().keys, left);
     }

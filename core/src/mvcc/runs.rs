@@ -20,13 +20,13 @@ use core::mem;
 const STORED_KEY_BYTES: usize = 32;
 
 /// A batch has one in so many of all versions, within the following limits.
-const BATCHES: u64 = 32;
+const BATCHES: u64 = 64;
 const BATCH_KEYS_MIN: u64 = 16;
 const BATCH_KEYS_MAX: u64 = 32 * 1024;
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The unit in which a run is freed.
-const BLOCK_BYTES: usize = 16 * 1024;
+const BLOCK_BYTES: usize = 1024;
 
 /// The flags of an entry in a run, below its position.
 const IS_CUT: u64 = 1;

@@ -72,7 +72,12 @@ impl Node {
             }
             self.prepared = Some(self.begin_large_write(proposal));
         }
-        let is_complete = self.prepared.as_mut()?.step(&mut self.lessor, self.events_max);
+        let events_max = match (self.discards_events, self.raft.can_spill()) {
+            (true, _) => 0,
+            (false, true) => self.raft.budget().events(),
+            (false, false) => usize::MAX,
+        };
+        let is_complete = self.prepared.as_mut()?.step(&mut self.lessor, events_max);
         is_complete.then_some(STEP_KEYS as u64)
     }
 

@@ -119,8 +119,8 @@ pub struct Node {
     applied: (Index, Term),
     /// The next one, if it is a large write that has begun.
     prepared: Option<PreparedWrite>,
-    /// A large write with more events omits them from its batch.
-    events_max: usize,
+    /// Whether nobody wants the events, as in most replays of a stopped member's log.
+    discards_events: bool,
     /// Whether an [`Output::Spill`] is not answered yet.
     is_spilling: bool,
     /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
@@ -218,7 +218,7 @@ impl Node {
             transfers: Vec::new(),
             applied: start.applied,
             prepared: None,
-            events_max: resources.events_max(),
+            discards_events: false,
             is_spilling: false,
             is_apply_behind: false,
             replies_with_views: false,

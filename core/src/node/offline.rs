@@ -64,11 +64,11 @@ fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> 
 }
 
 fn apply_all(node: &mut Node, goal: ReplayGoal) {
-    node.events_max = if goal == ReplayGoal::Events { usize::MAX } else { 0 };
+    node.discards_events = goal != ReplayGoal::Events;
     let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
     while node.raft.has_committed() && node.unspilled_write_bytes() <= bytes_max {
         node.apply_committed();
-        if goal != ReplayGoal::Events {
+        if node.discards_events {
             node.events.clear();
         }
     }

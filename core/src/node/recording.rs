@@ -22,7 +22,7 @@ crate::code::code!(struct Node {
     lineage,
     transfers,
     applied,
-    events_max,
+    discards_events,
     is_spilling,
     tickets,
     own,
