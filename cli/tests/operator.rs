@@ -6,7 +6,7 @@ use keel_load::process::{Launch, Server as Process};
 use keel_testing::collector::Collector;
 use keel_testing::disks::{ChecksummedDisk, small_disk};
 use keel_testing::server::{Server, free_addr, http_get};
-use keel_testing::{block_on, commit_methods, ours, skipped};
+use keel_testing::{block_on, commit_methods, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::net::TcpListener;
@@ -60,7 +60,7 @@ fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
     use rustix::thread::{CapabilitySet, capabilities};
     let wanted = CapabilitySet::IPC_LOCK | CapabilitySet::SETPCAP;
     if !capabilities(None).is_ok_and(|sets| sets.effective.contains(wanted)) {
-        return skipped("this user may not lock memory, or not forbid it to others");
+        return keel_testing::skipped("this user may not lock memory, or not forbid it to others");
     }
     let server = Server::start_with(&ours(), &["--memory-mlock"]);
     let status = format!("/proc/{}/status", server.pid());

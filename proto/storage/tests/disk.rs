@@ -1,7 +1,7 @@
 //! The production disk: the common suite, and tests that need real files.
 
 // Some tests ask Linux what the disk has done.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::limits::SEGMENT_BYTES;

@@ -43,7 +43,7 @@ fn tree() -> clap::Command {
 }
 
 /// As in the server: a database is built from millions of small allocations.
-#[cfg(unix)]
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
