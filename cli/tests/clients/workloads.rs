@@ -19,7 +19,7 @@ use std::process::Command;
 use std::{env, fmt, io};
 
 /// Light enough for unoptimised programs on a busy machine.
-const DEFAULT_SEEDS: Range<u64> = 3..5;
+const DEFAULT_SEEDS: Range<u64> = 17..19;
 
 /// The generator's exit code if a client saw an error. Any other is a fault of its own.
 const NOT_SERVED: i32 = 1;
@@ -103,7 +103,7 @@ impl Workload<'_> {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
         let cgroup = self.cgroup();
         let launch = Launch::alone(binary, dir.path(), &[]).expect("there are ports");
-        let launch = Launch { under: cgroup.enter(), ..launch };
+        let launch = Launch { under: self.enter(&cgroup), ..launch };
         let mut member = Server::launch(launch).expect("it can be started");
         member.ready().await.expect("an empty member starts");
         let served = match self.is_proxied {
@@ -120,7 +120,7 @@ impl Workload<'_> {
 
     fn generate_through_proxy(&self, binary: &Path, member: &str) -> Result<(), Fault> {
         let cgroup = self.cgroup();
-        let words = cgroup.enter();
+        let words = self.enter(&cgroup);
         let mut start = Command::new(&words[0]);
         start.args(&words[1..]).arg(binary);
         let proxy = Proxy::start_with(start, "grpc-proxy", member, &[]);
@@ -149,6 +149,12 @@ impl Workload<'_> {
 
     fn cgroup(&self) -> MemoryCgroup {
         MemoryCgroup::create(self.megabytes << 20).expect("one could be created before")
+    }
+
+    /// Go does not read a cgroup's limit. When it is told, etcd serves more and excuses less.
+    fn enter(&self, cgroup: &MemoryCgroup) -> Vec<String> {
+        let limit = format!("GOMEMLIMIT={}MiB", self.megabytes * 2 / 3);
+        [cgroup.enter(), vec![String::from("env"), limit]].concat()
     }
 
     /// Without addresses the generator prints its plan.

@@ -66,10 +66,13 @@ async fn assert_recovers(mut server: Server) {
 
 #[test]
 fn no_tuning_call_is_needed() {
-    // Without `statfs` no file system is known to suit a mapping.
-    for (errno, more) in [(libc::ENOSYS, &[libc::SYS_statfs][..]), (libc::EPERM, &[])] {
+    for errno in [libc::ENOSYS, libc::EPERM] {
         on_each_runtime(async |launch| {
-            let (calls, launch) = ([&TUNING_CALLS, more].concat(), with_all_files(launch));
+            let (mut calls, launch) = (TUNING_CALLS.to_vec(), with_all_files(launch));
+            if errno == libc::ENOSYS && launch.extra.iter().any(|flag| flag == "--runtime=tokio") {
+                // As on macOS, no file system is known to suit a mapping then.
+                calls.push(libc::SYS_statfs);
+            }
             write_and_kill(&mut launch_without(&calls, errno, launch.clone())).await;
             assert_recovers(launch_without(&calls, errno, launch)).await;
         });

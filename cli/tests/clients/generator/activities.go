@@ -24,9 +24,9 @@ func (a idleWatches) prepare() func() {
 	}
 	clients := connectMany(a.clients)
 	streams := make([]pb.Watch_WatchClient, a.clients)
-	for at, c := range clients {
+	parallel(a.clients, func(at int) {
 		// `Client.Watch` takes a round trip for each watch, which would be most of a run's time.
-		stream, err := pb.NewWatchClient(c.ActiveConnection()).Watch(ctx)
+		stream, err := pb.NewWatchClient(clients[at].ActiveConnection()).Watch(ctx)
 		check("a watch stream", err)
 		for n := range a.each {
 			prefix := key(at, n)
@@ -40,7 +40,7 @@ func (a idleWatches) prepare() func() {
 			expect("a new idle watch is cancelled: "+response.CancelReason, response.Canceled, false)
 		}
 		streams[at] = stream
-	}
+	})
 	return func() {
 		parallel(a.clients, func(at int) {
 			clients[at].put(key(at, at%a.each), "address")

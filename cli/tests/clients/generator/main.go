@@ -1,6 +1,6 @@
 // Generates an ordinary workload from a seed, and runs it with etcd's Go client.
 //
-// A workload is a few activities at the same time, beside a bystander. It is served if no call fails, every
+// A workload is up to three activities at the same time, beside a bystander. It is served if no call fails, every
 // result is whole, and at the end each client still has its lock and its watch. The first error ends the
 // program with exit code 1.
 package main
@@ -70,25 +70,30 @@ func plan(rng *rand.Rand) []activity {
 	between := func(least, most int) int { return least + rng.IntN(most-least+1) }
 	scaled := func(least, most int) int { return between(least, most) * (*megabytes + 64) / 192 }
 	oneIn := func(n int) bool { return rng.IntN(n) == 0 }
-	if *megabytes <= 128 && oneIn(12) {
+	if *megabytes <= 128 && oneIn(10) {
 		// More than etcd holds. A member that takes them has to survive them.
 		return []activity{manyKeys{thousands: between(600, 900), deleted: oneIn(2)}}
 	}
 	all := []activity{
-		idleWatches{clients: scaled(70, 120), each: between(300, 450)},
+		idleWatches{clients: scaled(90, 120), each: between(350, 450)},
 		fanOut{clients: scaled(10, 60), events: between(50, 200), bytes: between(100, 4000)},
-		fragments{watches: between(2, 3), kilobytes: scaled(2200, 4000)},
+		fragments{watches: between(2, 3), kilobytes: between(4000, 8000)},
 		burst{clients: between(1, 3), txns: scaled(200, 700), puts: between(40, 100)},
 		locks{clients: scaled(20, 80), names: between(1, 8)},
-		slowLinks{uploads: scaled(8, 16), downloads: between(0, 3), kilobytesPerSecond: between(125, 300)},
+		slowLinks{uploads: scaled(10, 16), downloads: between(0, 3), kilobytesPerSecond: between(100, 170)},
 		tinyLists{clients: scaled(50, 120), concurrent: between(2, 4)},
 		largeLists{clients: between(2, 4), megabytes: scaled(2, 8), page: 500 * rng.IntN(2), gzip: oneIn(3)},
-		largeDelete{megabytes: scaled(8, 20), gzip: !oneIn(3)},
+		largeDelete{megabytes: scaled(14, 22), gzip: !oneIn(3)},
 		backups{clients: between(1, 2), megabytes: scaled(4, 16)},
 		jsonCalls{clients: scaled(10, 60), bytes: between(100, 20_000)},
 	}
-	rng.Shuffle(len(all), func(a, b int) { all[a], all[b] = all[b], all[a] })
-	return all[:between(2, 3)]
+	// The first activity goes round, so that a few seeds have all. It is often alone: with others etcd may run
+	// out of memory, and then decides nothing.
+	first := int(*seed % uint64(len(all)))
+	all[0], all[first] = all[first], all[0]
+	others := all[1:]
+	rng.Shuffle(len(others), func(a, b int) { others[a], others[b] = others[b], others[a] })
+	return all[:between(1, 3)]
 }
 
 func parallel(count int, work func(n int)) {
