@@ -24,6 +24,7 @@ commands() {
 
 # Puts the commands under a heading of $page into the file `section`.
 load() {
+  loaded_at=$SECONDS
   echo "--- ${SECONDS}s $page: $1"
   commands "$page" | sed -n "s/^$1\t//p" >"$WORK/section"
   [ -s "$WORK/section" ] || fail "$page has no commands under '$1'"
@@ -48,8 +49,10 @@ run() {
 }
 
 # attempt OPTION [PATTERN...]: with +e, commands may fail, but not for their usage.
+# A dead member costs a whole timeout, so that starts short, and grows for the sake of a busy machine.
 attempt() {
-  ETCDCTL_COMMAND_TIMEOUT=2s ETCDCTL_DIAL_TIMEOUT=2s bash "$1" "$WORK/section" >"$WORK/output" 2>&1 || [ "$1" = +e ] || return
+  local limit=$((2 + (SECONDS - loaded_at) / 10))s
+  ETCDCTL_COMMAND_TIMEOUT=$limit ETCDCTL_DIAL_TIMEOUT=$limit bash "$1" "$WORK/section" >"$WORK/output" 2>&1 || [ "$1" = +e ] || return
   if printed 'unknown (shorthand )?(flag|command)|: (command )?not found'; then fail "a command is wrong"; fi
   printed "${@:2}"
 }

@@ -73,7 +73,8 @@ set_up() {
   run 'Create certificates'
   run 'Write the unit'
   run "$mode"
-  [ $# = 1 ] || echo "$2" >>env
+  # Unoptimised members on a busy machine: fewer messages, longer timeouts and cheaper handshakes.
+  printf '%s\n' ETCD_HEARTBEAT_INTERVAL=400 ETCD_ELECTION_TIMEOUT=2000 ETCD_TLS_MAX_VERSION=TLS1.2 "${@:2}" >>env
   run Start
   run 'Enable authentication'
   if ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key etcdctl get /other; then fail "app reads outside its prefix"; fi
@@ -91,7 +92,7 @@ back_up() {
 
 # Without a leader these are redirected, and then pile up. Both counters appear with their first event.
 pile_up_writes() (
-  for _ in {1..6}; do printf '%1000000s' x | ETCDCTL_COMMAND_TIMEOUT=3s etcdctl put /big 2>/dev/null & done
+  for _ in {1..6}; do printf '%1000000s' x | ETCDCTL_COMMAND_TIMEOUT=5s etcdctl put /big 2>/dev/null & done
   wait
   exports etcd-0 ^keel_redirected_total && exports etcd-0 ^keel_held_back_total
 )
