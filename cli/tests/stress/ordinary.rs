@@ -12,6 +12,8 @@ use pb::watch_request::RequestUnion;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::Role;
 use tonic::codec::CompressionEncoding::Gzip;
 
 async fn connect(server: &Server) -> Conn {
@@ -137,15 +139,25 @@ fn slow_uploads_neither_delay_a_fast_one_nor_fail() {
     });
 }
 
+async fn websocket_for_put(mut socket: TcpStream) -> WebSocketStream<TcpStream> {
+    let head = "GET /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.expect("it is open");
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(socket.read_u8().await.expect("it switches"));
+    }
+    WebSocketStream::from_raw_socket(socket, Role::Client, None).await
+}
+
 #[test]
 fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
     with_flags(&["--memory-limit-bytes=67108864"], async |server| {
-        let (request, url) = (http_put(600_000), format!("ws://{}/v3/kv/put", server.addr));
+        let request = http_put(600_000);
         let socket = async || dial(&server.addr).await.expect("a connection");
         let over_http = async |_| finish_http(socket().await, &request).await;
         let over_websocket = async |_| {
-            let opened = tokio_tungstenite::client_async(&url, socket().await).await;
-            let (mut socket, _) = opened.expect("it switches");
+            let mut socket = websocket_for_put(socket().await).await;
             socket.send(json_put(600_000).into()).await.expect("it is open");
             let response = socket.next().await.expect("a response").expect("it is open");
             assert!(response.to_string().contains("revision"), "{response}");
