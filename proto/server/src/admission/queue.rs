@@ -1,4 +1,4 @@
-//! A queue that is fair by user, by connection and by cost: self-clocked fair queueing.
+//! A queue that is fair by user, by connection and by cost: weighted fair queueing.
 //!
 //! Each item gets the virtual time at which it would be complete if all who wait were served at once, and
 //! the earliest one goes first. So a cheap item overtakes dear ones, and none waits for ever.
@@ -21,13 +21,21 @@ pub(crate) struct Place(u128, u64);
 /// The items that wait.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    items: BTreeMap<Place, (u64, T)>,
+    items: BTreeMap<Place, (Demand, T)>,
     connections: BTreeMap<u64, WaitingConnection>,
     /// The number of waiting connections of each user.
     users: BTreeMap<Arc<str>, u64>,
-    /// The virtual time of the last item that was served.
+    /// The virtual time: what each user would have got by now.
     now: u128,
     pushed: u64,
+}
+
+#[derive(Debug)]
+struct Demand {
+    connection: u64,
+    cost: usize,
+    /// The virtual time at which its service would begin.
+    start: u128,
 }
 
 #[derive(Debug)]
@@ -62,11 +70,12 @@ impl<T> FairQueue<T> {
         });
         // The connections of a user divide one share.
         let slowdown = u128::from(self.users[&connection.user]);
-        connection.end = connection.end.max(self.now) + cost as u128 * slowdown;
+        let start = connection.end.max(self.now);
+        connection.end = start + cost as u128 * slowdown;
         connection.items += 1;
         self.pushed += 1;
         let place = Place(connection.end, self.pushed);
-        self.items.insert(place, (flow.connection, item));
+        self.items.insert(place, (Demand { connection: flow.connection, cost, start }, item));
         place
     }
 
@@ -77,13 +86,16 @@ impl<T> FairQueue<T> {
 
     /// Takes an item to serve it.
     pub(crate) fn serve(&mut self, place: Place) -> Option<T> {
-        self.now = self.now.max(place.0);
+        // If the time jumped to the item's end, a newcomer would wait for one item of every other connection.
+        let (Demand { cost, start, .. }, _) = self.items.get(&place)?;
+        let served = self.now + cost.div_ceil(self.users.len()) as u128;
+        self.now = self.now.max(served.clamp(*start, place.0));
         self.remove(place)
     }
 
     /// Takes an item that is not served.
     pub(crate) fn remove(&mut self, place: Place) -> Option<T> {
-        let (connection, item) = self.items.remove(&place)?;
+        let (Demand { connection, .. }, item) = self.items.remove(&place)?;
         let Entry::Occupied(mut connection) = self.connections.entry(connection) else {
             unreachable!("it had an item")
         };
@@ -126,6 +138,25 @@ mod tests {
     fn users_get_equal_shares_which_their_connections_divide_whatever_their_items_cost() {
         assert_eq!(shares(&[("", 1000), ("", 10)]), [60, 60]);
         assert_eq!(shares(&[("a", 100), ("a", 100), ("a", 7), ("b", 100)]), [20, 20, 20, 60]);
+    }
+
+    #[test]
+    fn cheap_items_overtake_a_round_of_dear_ones_but_not_for_ever() {
+        let mut queue = FairQueue::default();
+        let push = |queue: &mut FairQueue<u64>, connection: u64, cost| {
+            queue.push(Flow { connection, user: connection.to_string().into() }, cost, connection);
+        };
+        let serve = |queue: &mut FairQueue<u64>| {
+            let (place, _) = queue.iter().next().expect("some wait");
+            queue.serve(place)
+        };
+        (1..=10).for_each(|connection| push(&mut queue, connection, 1000));
+        assert_eq!(serve(&mut queue), Some(1));
+        let overtakers = (0..10_000).take_while(|_| {
+            push(&mut queue, 0, 10);
+            serve(&mut queue) == Some(0)
+        });
+        assert!((1..1000).contains(&overtakers.count()));
     }
 
     #[test]
