@@ -6,8 +6,9 @@ use super::memory::{BLOCK_BYTES, Pool};
 use super::{Account, AccountState, Charge, Outcome, Resource};
 use tonic::Status;
 
-/// The memory of a connection without calls.
+/// The memory of a connection without calls, and of each further layer.
 const CONNECTION_BYTES: usize = 16 * 1024;
+const LAYER_BYTES: usize = 8 * 1024;
 
 /// What one connection may take of the allowance: the first window of a request, and some small calls.
 const ALLOWANCE_BYTES: usize = 192 * 1024;
@@ -56,6 +57,11 @@ impl Account {
             self.0.as_ref()?.refusal.get_or_init(|| self.refuse("too many connections"));
             self.admit(Pool::Allowance, CONNECTION_BYTES)
         })
+    }
+
+    /// Counts the buffers of a further layer of the connection, TLS or HTTP/1.
+    pub(crate) fn charge_layer(&self) -> Charge {
+        self.charge_to(Pool::Connections, LAYER_BYTES)
     }
 
     /// Fails if the connection came beyond the cap.

@@ -30,7 +30,7 @@ const SESSION_TTL: i64 = 60;
 const LEAVE_TRIES: usize = 8;
 
 /// The memory of a caller that waits, besides its call, its keys and its value.
-const WAITER_BYTES: usize = 8 * 1024;
+const WAITER_BYTES: usize = 16 * 1024;
 
 /// A request to wait in a queue until its key is the first.
 pub(super) struct QueueRequest {

@@ -33,7 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 const UNANSWERED_MAX: usize = 256;
 
 /// The memory of a watch besides its keys.
-const WATCH_BYTES: usize = 512;
+const WATCH_BYTES: usize = 672;
 
 #[tonic::async_trait]
 impl pb::WatchService for ServiceContext {
@@ -176,7 +176,7 @@ impl WatchStream {
     }
 
     fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
-        let bytes = WATCH_BYTES + 2 * (create.key.len() + create.range_end.len());
+        let bytes = WATCH_BYTES + 3 * (create.key.len() + create.range_end.len());
         let memory = match self.by.account.admit_watch(bytes) {
             Ok(memory) => memory,
             Err(overloaded) => return self.refuse(&overloaded.into()),

@@ -208,6 +208,7 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
             return;
         };
         let secure = matches!(stream, Stream::Tls(_));
+        let _tls = secure.then(|| account.charge_layer());
         let client = Arc::new(ClientInfo::new(&peer, who.as_ref().map(|name| name.0.as_str())));
         if let Some(name) = &who {
             account.set_user(&name.0);
@@ -241,6 +242,7 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
                 Box::pin(served).await.map_err(|error| error.to_string())
             }
             Ok(read) => {
+                let _http1 = account.charge_layer();
                 let stream = SharedStream::new(stream);
                 let stream = join(Cursor::new(read).chain(stream.clone()), stream);
                 Box::pin(self.serve_http1(transport, stream, client, mark, turned)).await
@@ -272,7 +274,9 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
             let (answer, client) = (self.answer.clone(), Arc::clone(&client));
             let answer = async move |request| answer.answer(request, client).await;
             let time = self.host.time().clone();
-            let response = respond_within_timeout(time, request.map(Either::Left), answer);
+            // Boxed, since an idle connection would keep room for it otherwise.
+            let response =
+                Box::pin(respond_within_timeout(time, request.map(Either::Left), answer));
             let websocket = &websocket;
             async move {
                 let mut response = response.await;
@@ -302,7 +306,7 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
             .map_err(|error| error.to_string())?;
         }
         if let Some(call) = websocket.take() {
-            let mut call = pin!(call.serve(stream, &self.stop));
+            let mut call = Box::pin(call.serve(stream, &self.stop));
             poll_fn(|cx| {
                 let end = call.as_mut().poll(cx);
                 turned(cx);
