@@ -4,15 +4,35 @@
 use crate::with_peers;
 use futures_util::future::join_all;
 use keel_load::cluster::Cluster;
-use keel_testing::calls::{POLL_INTERVAL, call, put_request, retry, wait_until_equal};
+use keel_load::http2::{Method, once};
+use keel_load::process::{Launch, Server};
+use keel_testing::calls::{POLL_INTERVAL, put_request, retry, wait_until, wait_until_equal};
 use keel_testing::ours;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use prost::Message;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// Of a megabyte each. On a slow machine etcd steps down before it has logged all.
-const PUTS: usize = 128;
 const HEAP_MAX: u64 = 96 << 20;
+
+/// Puts values of a megabyte until etcd has filled two files of its log, of 64 MB each.
+async fn flood(etcd: &Server) {
+    let (method, put) = (Method::new(PUT), put_request("k", &"v".repeat(1 << 20)).encode_to_vec());
+    let log = etcd.launched().dir.join("data/member/wal");
+    let has_third_file = || {
+        let files = std::fs::read_dir(&log).expect("etcd has a log").flatten();
+        files.filter(|file| file.path().extension().is_some_and(|it| it == "wal")).count() > 2
+    };
+    // One write may overfill a file by any amount, so the puts come one after the other.
+    let put_in_turn = async |nth: u32| {
+        tokio::time::sleep(POLL_INTERVAL * nth).await;
+        once(&etcd.addr, &method, &put).await
+    };
+    tokio::select! {
+        _ = join_all((0..400).map(put_in_turn)) => panic!("etcd has not kept the puts"),
+        () = wait_until("etcd logs the puts", has_third_file) => {}
+    }
+}
 
 #[test]
 fn a_follower_takes_more_uncommitted_entries_than_its_heap_holds() {
@@ -20,17 +40,17 @@ fn a_follower_takes_more_uncommitted_entries_than_its_heap_holds() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let plan = Cluster::plan(dir.path(), &[peers.etcd.clone(), ours()], None, &[]);
         let mut plan = plan.expect("there are ports");
-        plan[0].extra.push("--election-timeout=2000".into());
+        // It stays the leader for so long without a quorum.
+        plan[0].extra.push("--election-timeout=50000".into());
         plan[1].extra.push("--client-memory-bytes=16777216".into());
         let mut cluster = Cluster::launch(dir.path(), plan).await.expect("the cluster starts");
         crate::mixed::lead(&cluster, 0).await;
         cluster.members[1].kill().expect("it lives");
-        let (addr, put) = (cluster.members[0].addr.clone(), put_request("k", &"v".repeat(1 << 20)));
-        join_all((0..PUTS).map(|_| call::<pb::PutResponse>(&addr, PUT, &put))).await;
+        flood(&cluster.members[0]).await;
         cluster.members[0].kill().expect("it lives");
-        for member in &mut cluster.members {
-            member.relaunch().expect("it starts");
-        }
+        let impatient = Launch { extra: Vec::new(), ..cluster.members[0].launched().clone() };
+        cluster.members[0] = Server::launch(impatient).expect("it starts");
+        cluster.members[1].relaunch().expect("it starts");
         let commit = async {
             let _: pb::PutResponse =
                 retry(&cluster.members[1].addr, PUT, &put_request("k", "")).await;
@@ -44,9 +64,10 @@ fn a_follower_takes_more_uncommitted_entries_than_its_heap_holds() {
             }
         };
         tokio::select! {
-            revision = commit => println!("revision {revision}, a heap of {peak} bytes"),
+            revision = commit => assert!(revision > 120, "only {revision} puts were logged"),
             () = measure => {}
         }
+        println!("a heap of {peak} bytes");
         assert!(peak < HEAP_MAX, "a heap of {peak} bytes");
     });
 }
