@@ -1,5 +1,6 @@
 //! Whole servers with the autopilot. `cargo sim explore --level autopilot` runs more seeds.
 
+use keel_sim::Scenario;
 use keel_sim::coverage::{Coverage, CoveragePoint};
 use keel_sim::explore::explore;
 use keel_sim::plan::{Level, Plan};
@@ -22,6 +23,15 @@ fn scenarios_end_as_expected_and_reach_all_that_the_autopilot_does() {
     for point in CoveragePoint::ALL.into_iter().filter(|point| point.needs_the_autopilot()) {
         assert!(reached.times(point) > 0, "{point} is not reached");
     }
+}
+
+/// No invariant forbids two clusters after a recovery, since they may be cut off from each other.
+#[test]
+fn of_two_clusters_that_meet_the_smaller_one_stops_serving() {
+    let text = include_str!("../scenarios/autopilot/two_recovered_clusters_meet.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    let waits: Vec<_> = events.iter().filter(|it| it.contains("two clusters")).collect();
+    assert!(matches!(waits[..], [only] if only.contains(" n1: ")), "{events:#?}");
 }
 
 #[test]

@@ -471,6 +471,7 @@ fn format_note(id: NodeId, note: &Note) -> Option<String> {
         Note::Committed { index } => format!("{id}: committed {}", index.0),
         Note::LeaderGone { leader } => format!("{id}: its leader {leader} is gone"),
         Note::DiskStalls { heir } => format!("{id}: its disk stalls, {heir} is to lead"),
+        Note::LogDiverged { .. } => format!("{id}: its log has diverged"),
         Note::ProposalDropped => format!("{id}: drops a proposal"),
         Note::PeerRefused { peer, why } => format!("{id}: refuses {peer}: {why}"),
         _ => return None,
