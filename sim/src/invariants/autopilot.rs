@@ -385,7 +385,16 @@ impl Ledger {
         })?;
         self.undisturbed = self.undisturbed.and(Some(write.ended));
         record.writes.insert(revision, write);
+        self.outlive_heirs(position);
         Ok(())
+    }
+
+    /// A majority that was wrongly given up is the cluster again, once its successors have lost all volumes.
+    fn outlive_heirs(&mut self, position: usize) {
+        let held = self.volumes.iter().filter_map(|it| self.position(it.member?.0));
+        if held.max() == Some(position) {
+            self.clusters[position..].rotate_left(1);
+        }
     }
 
     /// Checks that a member's state has the acknowledged writes up to its revision.
