@@ -228,3 +228,57 @@ fn a_watch_beyond_the_cap_is_refused_and_the_others_go_on() {
         assert_eq!(watches.revisions(1).await, [2]);
     });
 }
+
+#[test]
+fn a_write_leaves_nothing_of_its_request_behind() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        put(&proxy.endpoint, "key", MB).await;
+        let before = proxy.peak_memory();
+        for _ in 0..50 {
+            put(&proxy.endpoint, "key", MB).await;
+        }
+        let grown = proxy.peak_memory() - before;
+        assert!(grown < BUDGET, "it has grown by {grown} bytes");
+    });
+}
+
+#[test]
+fn a_revision_beyond_the_budget_ends_only_the_watch_that_allows_no_fragments() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let large = |fragment| pb::WatchCreateRequest { prev_kv: true, fragment, ..prefix("in/") };
+        let mut fragmented = Watches::of(&proxy.endpoint, large(true)).await;
+        let mut whole = Watches::of(&proxy.endpoint, large(false)).await;
+        whole.create(prefix("other")).await.expect("a watch");
+        ctl_stdout(server.endpoint(), "del in/ --prefix");
+        assert_eq!(fragmented.revisions(40).await, [42; 40]);
+        let end = whole.next().await.expect("the stream goes on");
+        assert!(end.canceled && end.cancel_reason.contains("limit of 128 MiB"), "{end:?}");
+        put(server.endpoint(), "other", 1).await;
+        assert_eq!(whole.revisions(1).await, [43]);
+    });
+}
+
+#[test]
+fn a_modest_event_passes_watchers_whose_unread_events_fill_the_budget() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let mut polite = Watches::of(&proxy.endpoint, prefix("b")).await;
+        let mut slow = Vec::new();
+        for _ in 0..35 {
+            let unshared = pb::WatchCreateRequest { fragment: true, ..prefix("a") };
+            slow.push(Watches::of(&proxy.endpoint, unshared).await);
+        }
+        put(server.endpoint(), "a", MB).await;
+        wait_until("the budget is full", || held_bytes(&proxy) >= 28 * MB as u64).await;
+        put(server.endpoint(), "b", MB / 2).await;
+        assert_eq!(polite.revisions(1).await, [3]);
+        // None had to be reset for it.
+        let reads = slow.into_iter().map(|mut it| async move { it.revisions(1).await });
+        assert_eq!(JoinSet::from_iter(reads).join_all().await, [[2]; 35]);
+    });
+}

@@ -12,6 +12,8 @@ const BYTES_MAX: usize = 16 << 20;
 const PAIR_BYTES_MAX: usize = 256 << 10;
 /// Number of changes that are remembered for pending reads.
 const CHANGES_MAX: usize = 1024;
+/// The bytes of keys beyond which a change is not remembered, and spoils all pending reads instead.
+const CHANGE_BYTES_MAX: usize = 2048;
 
 /// Responses by request.
 #[derive(Debug, Default)]
@@ -139,8 +141,10 @@ impl Cache {
         let ranges = self.ranges.iter().filter(|(_, read)| meet(&keys, read));
         stale.extend(ranges.map(|(request, _)| request.clone()));
         stale.iter().for_each(|request| self.forget(request));
+        let end = if let Keys::Span { to, .. } = &keys { to.len() } else { 0 };
+        let kept = if keys.start().len() + end > CHANGE_BYTES_MAX { 0 } else { CHANGES_MAX };
         self.changes.push_back(keys);
-        if self.changes.len() > CHANGES_MAX {
+        while self.changes.len() > kept {
             self.changes.pop_front();
             self.forgotten += 1;
         }

@@ -119,7 +119,7 @@ impl Kv {
             }
         }
         request.serializable = serializable;
-        let read = keys(request.key.clone(), request.range_end.clone());
+        let read = copied_keys(&request.key, &request.range_end);
         let (revision, began) = (request.revision, self.cache.borrow().begin());
         if !self.namespace.is_all() {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
@@ -181,7 +181,7 @@ impl Kv {
         window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::PutRequest = read(message.clone())?;
-        let _changing = self.changing(vec![Keys::One(request.key.clone())]);
+        let _changing = self.changing(vec![copied_keys(&request.key, &[])]);
         if let Some(leasing) = &self.leasing {
             return leasing
                 .write(&headers, Request::RequestPut(request))
@@ -204,7 +204,7 @@ impl Kv {
         window: &mut Window,
     ) -> Result<UnaryResponse, Status> {
         let mut request: pb::DeleteRangeRequest = read(message.clone())?;
-        let _changing = self.changing(vec![keys(request.key.clone(), request.range_end.clone())]);
+        let _changing = self.changing(vec![copied_keys(&request.key, &request.range_end)]);
         if let Some(leasing) = &self.leasing {
             return leasing
                 .write(&headers, Request::RequestDeleteRange(request))
@@ -303,6 +303,11 @@ impl Drop for PendingChange<'_> {
     }
 }
 
+/// Keys for the cache. Slices would keep their whole request in memory, with its values.
+fn copied_keys(key: &[u8], end: &[u8]) -> Keys {
+    keys(Bytes::copy_from_slice(key), Bytes::copy_from_slice(end))
+}
+
 /// The revision in a response's header, the first field of every response of the service.
 fn revision(answer: &Bytes) -> Result<i64, Status> {
     /// A response of which only the header is decoded.
@@ -318,13 +323,13 @@ fn revision(answer: &Bytes) -> Result<i64, Status> {
 /// All keys that a transaction may change, at any depth, and those that it compares: a client whose
 /// compare failed after a stale read must not get the stale value again.
 fn changes(txn: &pb::TxnRequest, found: &mut Vec<Keys>) {
-    let compared = |compare: &pb::Compare| keys(compare.key.clone(), compare.range_end.clone());
+    let compared = |compare: &pb::Compare| copied_keys(&compare.key, &compare.range_end);
     found.extend(txn.compare.iter().map(compared));
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
-            Some(Request::RequestPut(put)) => found.push(Keys::One(put.key.clone())),
+            Some(Request::RequestPut(put)) => found.push(copied_keys(&put.key, &[])),
             Some(Request::RequestDeleteRange(delete)) => {
-                found.push(keys(delete.key.clone(), delete.range_end.clone()));
+                found.push(copied_keys(&delete.key, &delete.range_end));
             }
             Some(Request::RequestTxn(txn)) => changes(txn, found),
             Some(Request::RequestRange(_)) | None => {}

@@ -134,6 +134,29 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         }
     }
 
+    /// Allocates the next message at once, when its length is known and there is memory for it.
+    pub(super) fn allocate(&mut self, len: usize) {
+        if let Some(missing @ 1..) = (HEAD + len).checked_sub(self.rest.len()) {
+            // The last frame may reach into another message.
+            self.rest.reserve(missing + PIECE_BYTES);
+        }
+    }
+
+    /// Drops the next message, whose length is known, as it arrives. Returns its first piece.
+    pub(super) async fn skip(&mut self, len: usize) -> Result<Bytes, Status> {
+        let (mut left, mut first) = (HEAD + len, None);
+        while left > 0 {
+            let piece = left.min(PIECE_BYTES);
+            if self.rest.len() >= piece {
+                first = first.or(Some(self.rest.split_to(piece)));
+                left -= piece;
+            } else if !self.receive().await? {
+                return Err(Status::internal("unexpected EOF"));
+            }
+        }
+        Ok(first.expect("a message has a head").freeze().slice(HEAD..))
+    }
+
     /// Waits for a frame; returns whether there was one.
     async fn receive(&mut self) -> Result<bool, Status> {
         match self.body.frame().await.transpose().map_err(|error| lost(&error))? {

@@ -43,9 +43,12 @@ impl UnaryResponse {
     pub(super) async fn whole(self, window: &mut Window) -> Result<Bytes, Status> {
         match self {
             UnaryResponse::Whole(message) => Ok(message),
-            UnaryResponse::Arriving { messages, len, is_read } => {
+            UnaryResponse::Arriving { mut messages, len, is_read } => {
                 match window.reserve_whole(len).await {
-                    Ok(()) => only_message(messages).await,
+                    Ok(()) => {
+                        messages.allocate(len);
+                        only_message(messages).await
+                    }
                     Err(refusal) if is_read => Err(refusal),
                     // The code of a refusal would tell the client of a write that nothing has happened.
                     Err(refusal) => Err(Status::unknown(format!(

@@ -11,7 +11,10 @@ use tonic::body::Body;
 /// The memory of a call that waits for a lock or for leadership.
 const WAITER_BYTES: usize = 8 << 10;
 
-/// Counts a stream for as long as it is kept.
+/// The largest response with events that may use their allowance.
+const MODEST_EVENTS_BYTES: usize = 512 << 10;
+
+/// Counts a window for as long as it is kept.
 type Permit = Arc<()>;
 
 /// The windows that need no reservation. Each kind may add up to an eighth of the budget.
@@ -22,6 +25,21 @@ pub(super) struct Windows {
     wide_feeds: Permit,
     /// For writes, leases, health checks and backups, which must not queue behind reads.
     allowance: Permit,
+    /// For modest events, while clients that do not read hold the budget.
+    event_allowance: Permit,
+}
+
+/// The memory of a response with events.
+#[derive(Default)]
+pub(super) struct EventMemory {
+    _held: HeldBytes,
+    _permits: Vec<Permit>,
+}
+
+impl From<HeldBytes> for EventMemory {
+    fn from(_held: HeldBytes) -> EventMemory {
+        EventMemory { _held, _permits: Vec::new() }
+    }
 }
 
 /// The right of one call to receive its response.
@@ -40,7 +58,7 @@ impl Windows {
         Windows { budget: Some(budget), ..Windows::default() }
     }
 
-    pub(super) fn budget_bytes(&self) -> usize {
+    fn budget_bytes(&self) -> usize {
         self.budget.as_ref().map_or(0, |budget| budget.usage().1)
     }
 
@@ -62,6 +80,32 @@ impl Windows {
     /// A narrow window was counted with the client's stream.
     pub(super) fn for_feed(&self) -> (Pool, Option<Permit>) {
         self.permit(&self.wide_feeds, Pool::WideWatches).unwrap_or((Pool::Watches, None))
+    }
+
+    /// Waits for the memory of a feed's response.
+    ///
+    /// # Errors
+    ///
+    /// It is larger than the budget.
+    pub(super) async fn for_events(
+        &self,
+        len: usize,
+        share: &ClientShare,
+    ) -> Result<EventMemory, Status> {
+        let allowed = async {
+            let permits = (0..len.div_ceil(Pool::Watches.window()))
+                .map(|_| self.permit(&self.event_allowance, Pool::Watches)?.1);
+            permits.collect::<Option<Vec<Permit>>>()
+        };
+        // At the first share, unread lists may have the overdraft.
+        let share = share.second();
+        tokio::select! {
+            biased;
+            reserved = share.reserve(len) => reserved.map(EventMemory::from),
+            Some(_permits) = allowed, if len <= MODEST_EVENTS_BYTES => {
+                Ok(EventMemory { _held: share.hold(len), _permits })
+            }
+        }
     }
 
     /// Waits for the window of a client's call of a method.

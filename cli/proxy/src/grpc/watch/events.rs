@@ -1,8 +1,8 @@
 //! The events of a response, encoded once for all watchers.
 
 use crate::grpc::namespace::Namespace;
+use crate::grpc::window::EventMemory;
 use bytes::Bytes;
-use keel_server::HeldBytes;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::encoding::{DecodeContext, decode_key, message};
 use prost::{DecodeError, Message};
@@ -16,7 +16,7 @@ pub(super) struct Events {
 
 struct CountedEvents {
     encoded: Vec<u8>,
-    _memory: HeldBytes,
+    _memory: EventMemory,
 }
 
 impl AsRef<[u8]> for CountedEvents {
@@ -31,7 +31,7 @@ impl Events {
     pub(super) fn split(
         mut response: Bytes,
         namespace: &Namespace,
-        memory: HeldBytes,
+        memory: EventMemory,
     ) -> Result<(pb::WatchResponse, Events), DecodeError> {
         let mut head = pb::WatchResponse::default();
         let (mut encoded, mut revisions) = (Vec::with_capacity(response.len()), Vec::new());

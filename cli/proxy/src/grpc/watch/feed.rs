@@ -5,11 +5,13 @@ use super::client::{WatchClient, Watcher};
 use super::events::Events;
 use super::hub::{Subject, WatchHub};
 use crate::grpc::message::{FramedMessages, framed, streaming_body};
+use crate::grpc::window::EventMemory;
 use bytes::Bytes;
-use keel_server::{ClientShare, HeldBytes};
+use keel_server::ClientShare;
 use keel_tools::redirects::WatchRetries;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
+use prost::Message;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -159,19 +161,27 @@ impl Feed {
         &self,
         hub: &WatchHub,
         responses: &mut FramedMessages,
-    ) -> Result<(Bytes, HeldBytes), Status> {
+    ) -> Result<(Bytes, EventMemory), Status> {
         let ended = || Status::unavailable("the watch stream has ended");
         let len = responses.next_len().await?.ok_or_else(ended)?;
         let continues = self.stream.borrow().is_between_fragments;
         self.is_blocked.set(true);
         self.wait_for_a_client(continues).await;
         let share = self.neutral_share.get().unwrap_or(&self.share);
-        // A response beyond the budget passes alone.
-        let needed = if continues { 0 } else { len.min(hub.upstream.windows.budget_bytes()) };
-        let mut memory = share.reserve(needed).await.unwrap_or_else(|_| share.hold(0));
-        memory.set(len);
+        let memory = match continues {
+            true => Ok(share.hold(len).into()),
+            false => hub.upstream.windows.for_events(len, share).await,
+        };
         self.is_blocked.set(false);
-        Ok((responses.next().await?.ok_or_else(ended)?, memory))
+        match memory {
+            Ok(memory) => {
+                responses.allocate(len);
+                Ok((responses.next().await?.ok_or_else(ended)?, memory))
+            }
+            Err(refusal) => {
+                Ok((cancellation(responses.skip(len).await?, refusal)?, EventMemory::default()))
+            }
+        }
     }
 
     /// Waits until a client is ready, or was so for a moment: otherwise another of its feeds could always be first.
@@ -225,4 +235,18 @@ impl Feed {
             let _ = requests.send(framed(&pb::WatchRequest { request_union: Some(request) }));
         }
     }
+}
+
+/// What replaces a response that no waiting makes room for, given its beginning. Only its own watch ends.
+fn cancellation(beginning: Bytes, refusal: Status) -> Result<Bytes, Status> {
+    let mut head = pb::WatchResponse::default();
+    // This fails within the events, which follow the id.
+    let _ = head.merge(beginning);
+    if head.watch_id == 0 {
+        return Err(refusal);
+    }
+    head.events.clear();
+    (head.canceled, head.fragment) = (true, false);
+    head.cancel_reason = format!("{}, or watch with fragments", refusal.message());
+    Ok(head.encode_to_vec().into())
 }
