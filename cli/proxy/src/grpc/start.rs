@@ -28,7 +28,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
+use tonic::Status;
 
 /// Maximum number of client connections.
 const CONNECTIONS: usize = 1 << 16;
@@ -252,7 +253,14 @@ impl GrpcProxy {
         let (budget, proxy) = (&proxy.budget, Rc::clone(proxy));
         let answer = BoxedService::new(move |request| {
             let proxy = Rc::clone(&proxy);
-            async move { proxy.answer(request).await }
+            // A connection stops polling the calls of a client that does not read. In a task of its own, a call
+            // cannot stop while it has what others wait for, such as the turn to dial. The set aborts it.
+            let mut task = JoinSet::new();
+            task.spawn_local(async move { proxy.answer(request).await });
+            async move {
+                let response = task.join_next().await.and_then(Result::ok);
+                response.unwrap_or_else(|| Status::unavailable("the proxy is stopping").into_http())
+            }
         });
         let server = HttpServer {
             answer: budget.limit(answer.into_handler()),
