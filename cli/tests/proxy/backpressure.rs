@@ -9,6 +9,7 @@ use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
+use std::time::Duration;
 
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total ";
 const SLOW_WATCHES: &str = "etcd_debugging_mvcc_slow_watcher_total ";
@@ -44,7 +45,7 @@ fn unread_events_wait_at_the_member_on_the_one_stream_that_has_all_watches_of_a_
 #[test]
 fn slow_watches_outlive_their_token() {
     block_on(async {
-        let server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
+        let server = Server::start_with(&ours(), &["--bcrypt-cost=4", "--auth-token-ttl=5"]);
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         for words in ["user add root:p", "user grant-role root root", "auth enable"] {
             ctl_stdout(server.endpoint(), words);
@@ -62,14 +63,16 @@ fn slow_watches_outlive_their_token() {
         }
         let mut fast = Watches::open(&proxy.endpoint, Some(&old)).await;
         fast.create(prefix("a")).await.expect("a watch");
-        let (name, password) = ("root".into(), "p".into());
-        let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-        auth.clone().user_change_password(authorized(change, Some(&old))).await.expect("root may");
+        let read = pb::RangeRequest { key: "a".into(), ..Default::default() };
+        // Each use prolongs a token.
+        while kv.range(authorized(read.clone(), Some(&old))).await.is_ok() {
+            tokio::time::sleep(Duration::from_secs(7)).await;
+        }
         let refusal = slow.create(prefix("a")).await.expect_err("the token has ended");
         assert!(refusal.contains("invalid auth token"), "{refusal}");
 
-        let new = log_in().await;
         for revision in 2..5 {
+            let new = log_in().await;
             kv.put(authorized(put_request("a", &"v".repeat(MB)), Some(&new))).await.expect("a put");
             assert_eq!(fast.revisions(1).await, [revision]);
         }
