@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -68,39 +69,55 @@ func (a fanOut) prepare() func() {
 	}
 }
 
-// One revision is too large for a message, for several watches of one stream.
+// One revision is too large for a message, for several watches of one stream. Another gets small events meanwhile.
 type fragments struct{ watches, kilobytes int }
 
 func (a fragments) prepare() func() {
-	c, keys := connect(), a.kilobytes/100
+	// On a link of 100 Mbit/s the responses queue up.
+	c, writer, keys := connect(withRate(12_500)), connect(), a.kilobytes/100
 	watches := make([]clientv3.WatchChan, a.watches)
 	for n := range watches {
 		prefix := fmt.Sprintf("fragments/%d/", n)
-		c.fill(prefix, keys, 100_000)
+		writer.fill(prefix, keys, 100_000)
 		watches[n] = c.watch(prefix, clientv3.WithFragment(), clientv3.WithPrevKV())
 	}
+	ticks := c.watch("tick")
 	return func() {
-		c.deletePrefix("fragments/", a.watches*keys)
+		writer.deletePrefix("fragments/", a.watches*keys)
+		const count = 100
+		for range count {
+			writer.put("tick", "")
+		}
 		parallel(a.watches, func(n int) {
 			response := <-watches[n]
 			check("a watch with fragments", response.Err())
 			expect("the events of a revision in fragments", len(response.Events), keys)
 		})
+		// The last one comes after all fragments, so a loss shows without a timeout.
+		writer.put("tick", "")
+		for version := int64(1); version <= count+1; {
+			response, open := <-ticks
+			check("a watch beside fragments", response.Err())
+			expect("a watch beside fragments is open", open, true)
+			for _, event := range response.Events {
+				expect("the next version beside fragments", event.Kv.Version, version)
+				version++
+			}
+		}
 	}
 }
 
-// Transactions all at once, from clients that use their watch streams meanwhile.
-type burst struct{ clients, txns, puts int }
+// Transactions all at once, from a client that uses its watch stream meanwhile.
+type burst struct{ txns, puts int }
 
 func (a burst) prepare() func() {
-	clients := connectMany(a.clients)
+	c := connect()
 	return func() {
 		parallel(a.txns, func(n int) {
-			c := clients[n%a.clients]
-			if n%10 == 0 {
+			c.putBatch("burst/", n%10*a.puts, a.puts, 8)
+			if n%5 == 0 {
 				c.watch(fmt.Sprint("jobs/", n))
 			}
-			c.putBatch("burst/", n%10*a.puts, a.puts, 8)
 		})
 	}
 }
@@ -139,7 +156,11 @@ func (a slowLinks) prepare() func() {
 				slow[n].list("downloads/", 0, 100)
 			default:
 				time.Sleep(500 * time.Millisecond)
-				fast.put("uploads/fast", value)
+				// etcdctl's default, which is less than the slow ones take.
+				soon, cancel := context.WithTimeout(ctx, 5*time.Second)
+				defer cancel()
+				_, err := fast.Put(soon, "uploads/fast", value)
+				check("a put beside slow ones", err)
 			}
 		})
 	}
@@ -174,14 +195,11 @@ func (a largeLists) prepare() func() {
 	}
 }
 
-// A write with a large response.
-type largeDelete struct {
-	megabytes int
-	gzip      bool
-}
+// A write with a large, compressed response.
+type largeDelete struct{ megabytes int }
 
 func (a largeDelete) prepare() func() {
-	c, keys := connect(withGzip(a.gzip)), a.megabytes*4
+	c, keys := connect(withGzip(true)), a.megabytes*4
 	connect().fill("blobs/", keys, 250_000)
 	return func() {
 		expect("the deleted values", len(c.deletePrefix("blobs/", keys, clientv3.WithPrevKV()).PrevKvs), keys)

@@ -50,8 +50,9 @@ func nextEvents(watch *json.Decoder) int {
 	return len(message.Result.Events)
 }
 
+// `/health` would also report a disk that other tests keep busy.
 func checkHealth() {
-	send(http.MethodGet, "/health", nil).Close()
+	send(http.MethodGet, "/livez", nil).Close()
 }
 
 func call(path string, request object, response any) {

@@ -77,23 +77,27 @@ func plan(rng *rand.Rand) []activity {
 	all := []activity{
 		idleWatches{clients: scaled(90, 120), each: between(350, 450)},
 		fanOut{clients: scaled(10, 60), events: between(50, 200), bytes: between(100, 4000)},
-		fragments{watches: between(2, 3), kilobytes: between(4000, 8000)},
-		burst{clients: between(1, 3), txns: scaled(200, 700), puts: between(40, 100)},
+		fragments{watches: between(3, 4), kilobytes: between(4000, 6000)},
+		burst{txns: scaled(400, 800), puts: between(80, 120)},
 		locks{clients: scaled(20, 80), names: between(1, 8)},
-		slowLinks{uploads: scaled(10, 16), downloads: between(0, 3), kilobytesPerSecond: between(100, 170)},
+		slowLinks{uploads: scaled(12, 16), downloads: between(0, 3), kilobytesPerSecond: between(100, 170)},
 		tinyLists{clients: scaled(50, 120), concurrent: between(2, 4)},
 		largeLists{clients: between(2, 4), megabytes: scaled(2, 8), page: 500 * rng.IntN(2), gzip: oneIn(3)},
-		largeDelete{megabytes: scaled(14, 22), gzip: !oneIn(3)},
+		largeDelete{megabytes: scaled(20, 24)},
 		backups{clients: between(1, 2), megabytes: scaled(4, 16)},
 		jsonCalls{clients: scaled(10, 60), bytes: between(100, 20_000)},
 	}
-	// The first activity goes round, so that a few seeds have all. It is often alone: with others etcd may run
-	// out of memory, and then decides nothing.
+	// The first activity goes round, so that a few seeds have all.
 	first := int(*seed % uint64(len(all)))
 	all[0], all[first] = all[first], all[0]
+	// With others etcd may run out of memory, and then decides nothing. So each also runs alone in the seeds
+	// that the test gives the smaller limit: once through the proxy, and once directly.
+	if *seed%6 == 3 || *seed%6 == 4 {
+		return all[:1]
+	}
 	others := all[1:]
 	rng.Shuffle(len(others), func(a, b int) { others[a], others[b] = others[b], others[a] })
-	return all[:between(1, 3)]
+	return all[:between(2, 3)]
 }
 
 func parallel(count int, work func(n int)) {
