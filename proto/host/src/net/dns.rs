@@ -25,7 +25,12 @@ const PORT: u16 = 53;
 const SERVERS_MAX: usize = 3;
 /// Maximum size of a UDP response, in bytes: no network on the way has to fragment it.
 const PACKET_MAX: u16 = 1232;
+/// The layout of a header (RFC 1035, section 4.1.1).
 const HEADER_BYTES: usize = 12;
+const RESERVED_FLAG_AT: usize = 3;
+const RESERVED_FLAG: u8 = 0x40;
+const AUTHORITY_COUNT_AT: usize = 8;
+const ADDITIONAL_COUNT_AT: usize = 10;
 const NOT_FOUND: &str = "no such host";
 
 /// At least one record, or the end of a message that begins with `lookup NAME`.
@@ -70,8 +75,11 @@ impl DnsClient {
     /// Lines and options that cannot be read are skipped: other programs may know them.
     fn new(file: &str, hostname: &str) -> DnsClient {
         let options = Config::parse_with_errors(file.as_bytes()).0;
-        let named = options.get_nameservers_or_local().into_iter().take(SERVERS_MAX);
-        let mut servers: Vec<_> = named.filter_map(|it| literal(&it.to_string())).collect();
+        let mut servers: Vec<_> =
+            name_servers(file).filter_map(literal).take(SERVERS_MAX).collect();
+        if servers.is_empty() {
+            servers.extend(["127.0.0.1", "::1"].into_iter().filter_map(literal));
+        }
         servers.iter_mut().for_each(|server| server.set_port(PORT));
         if options.rotate && !servers.is_empty() {
             let first = usize::from(random()) % servers.len();
@@ -197,20 +205,38 @@ impl DnsClient {
     ) -> io::Result<Vec<RData<'static>>> {
         let timeout = Duration::from_secs(self.options.timeout.max(1).into());
         // The id is random, like the port: a forged response has to match both.
-        let query = DnsQuery { id: random(), name, kind };
-        if !self.options.use_vc
-            && let Some(records) = query.over_udp(server, timeout)?
-        {
-            return Ok(records);
+        let query = DnsQuery { id: random(), name, kind, has_edns: true };
+        let send = |query: &DnsQuery<'_>| {
+            if !self.options.use_vc
+                && let Some(records) = query.over_udp(server, timeout)?
+            {
+                return Ok(records);
+            }
+            query.over_tcp(server, timeout)
+        };
+        match send(&query) {
+            // RFC 6891, section 7: this is how a server without EDNS responds.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                send(&DnsQuery { id: random(), has_edns: false, ..query })
+            }
+            result => result,
         }
-        query.over_tcp(server, timeout)
     }
+}
+
+/// The library would drop a server whose zone has a hyphen or a dot, such as `fe80::1%eth0.2`.
+fn name_servers(file: &str) -> impl Iterator<Item = &str> {
+    file.lines().filter_map(|line| {
+        let mut words = line.split(['#', ';']).next()?.split_ascii_whitespace();
+        words.next().filter(|word| *word == "nameserver").and(words.next())
+    })
 }
 
 struct DnsQuery<'a> {
     id: u16,
     name: &'a str,
     kind: TYPE,
+    has_edns: bool,
 }
 
 impl DnsQuery<'_> {
@@ -228,7 +254,7 @@ impl DnsQuery<'_> {
             socket.set_read_timeout(Some(time_left(deadline)?))?;
             let Some(len) = uninterrupted(socket.recv(&mut buffer))? else { continue };
             // Any host can send a packet: those that respond to something else are ignored.
-            let packet = &buffer[..len];
+            let packet = &mut buffer[..len];
             if len < HEADER_BYTES || !packet.starts_with(&self.id.to_be_bytes()) {
                 continue;
             }
@@ -237,8 +263,8 @@ impl DnsQuery<'_> {
             if header_buffer::has_flags(packet, truncated).unwrap_or(false) {
                 return Ok(None);
             }
-            if let Some(response) = self.response_in(packet) {
-                return self.records(response).map(Some);
+            if let Some(records) = self.records_in(packet) {
+                return records.map(Some);
             }
         }
     }
@@ -254,42 +280,58 @@ impl DnsQuery<'_> {
         read_before(deadline, &mut stream, &mut len)?;
         let mut packet = vec![0; u16::from_be_bytes(len).into()];
         read_before(deadline, &mut stream, &mut packet)?;
-        let response = self.response_in(&packet);
-        self.records(response.ok_or_else(|| io::Error::other("invalid DNS response"))?)
+        self.records_in(&mut packet).ok_or_else(|| io::Error::other("invalid DNS response"))?
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
         let mut packet = Packet::new_query(self.id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
-        *packet.opt_mut() =
-            Some(OPT { opt_codes: Vec::new(), udp_packet_size: PACKET_MAX, version: 0 });
+        *packet.opt_mut() = self.has_edns.then_some(OPT {
+            opt_codes: Vec::new(),
+            udp_packet_size: PACKET_MAX,
+            version: 0,
+        });
         let name = Name::new_unchecked(self.name);
         packet.questions.push(Question::new(name, self.kind.into(), CLASS::IN.into(), false));
         packet.build_bytes_vec().map_err(io::Error::other)
     }
 
-    /// The packet, if it responds to this query.
-    fn response_in<'a>(&self, packet: &'a [u8]) -> Option<Packet<'a>> {
+    /// `None` unless the packet responds to this query.
+    fn records_in(&self, packet: &mut [u8]) -> Option<io::Result<Vec<RData<'static>>>> {
+        // The library refuses a packet for any flaw. Other resolvers read no further than the answers, so
+        // forwarders get away with a reserved flag, or with wrong counts of the sections behind them.
+        let header = packet.first_chunk_mut::<HEADER_BYTES>()?;
+        let has_additional = header[ADDITIONAL_COUNT_AT..] != [0, 0];
+        header[AUTHORITY_COUNT_AT..].fill(0);
+        header[RESERVED_FLAG_AT] &= !RESERVED_FLAG;
         let packet = Packet::parse(packet).ok()?;
-        let question = packet.questions.first()?;
-        let responds = packet.id() == self.id
-            && packet.has_flags(PacketFlag::RESPONSE)
-            && question.qtype == self.kind.into()
-            && question.qname.to_string().eq_ignore_ascii_case(self.name);
-        responds.then_some(packet)
+        let is_our_question = match packet.questions.first() {
+            Some(question) => {
+                question.qtype == self.kind.into()
+                    && question.qname.to_string().eq_ignore_ascii_case(self.name)
+            }
+            None => packet.rcode() == RCODE::FormatError,
+        };
+        let responds =
+            packet.id() == self.id && packet.has_flags(PacketFlag::RESPONSE) && is_our_question;
+        responds.then(|| self.records(packet, has_additional))
     }
 
     /// The records of the kind that was asked for. A recursive server has followed aliases already.
-    fn records(&self, response: Packet<'_>) -> io::Result<Vec<RData<'static>>> {
+    fn records(
+        &self,
+        response: Packet<'_>,
+        has_additional: bool,
+    ) -> io::Result<Vec<RData<'static>>> {
         let is_lame = response.answers.is_empty()
-            && response.additional_records.is_empty()
-            && response.opt().is_none()
+            && !has_additional
             && !response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
             && !response.has_flags(PacketFlag::RECURSION_AVAILABLE);
         match response.rcode() {
             RCODE::NameError => return Ok(Vec::new()),
             RCODE::NoError if is_lame => return Err(io::Error::other("lame referral")),
             RCODE::NoError => {}
+            RCODE::FormatError if self.has_edns => return Err(io::ErrorKind::Unsupported.into()),
             _ => return Err(io::Error::other("server misbehaving")),
         }
         let records = response.answers.into_iter().map(|record| record.rdata);
@@ -376,11 +418,17 @@ mod tests {
         Fails,
         FailsForIpv6,
         Lame,
+        LacksEdns,
+        HasFlawedHeader,
     }
 
     fn answer(question: &[u8], does: TestReply, over_tcp: bool) -> Vec<u8> {
         let question = Packet::parse(question).expect("a question");
         let mut reply = Packet::new_reply(question.id());
+        if matches!(does, TestReply::LacksEdns) && question.opt().is_some() {
+            *reply.rcode_mut() = RCODE::FormatError;
+            return reply.build_bytes_vec().expect("an answer");
+        }
         let name = question.questions[0].qname.clone();
         let is_for_ipv6 = question.questions[0].qtype == TYPE::AAAA.into();
         reply.questions = question.questions;
@@ -407,7 +455,12 @@ mod tests {
                 reply.answers.extend([alias, RData::A(v4), RData::AAAA(v6)].map(record));
             }
         }
-        reply.build_bytes_vec().expect("an answer")
+        let mut bytes = reply.build_bytes_vec().expect("an answer");
+        if matches!(does, TestReply::HasFlawedHeader) {
+            bytes[RESERVED_FLAG_AT] |= RESERVED_FLAG;
+            bytes[ADDITIONAL_COUNT_AT + 1] = 1;
+        }
+        bytes
     }
 
     /// A DNS server on loopback; its threads end with the test.
@@ -460,6 +513,8 @@ mod tests {
             (TestReply::Answers, "", "[127.0.0.1, ::1]"),
             (TestReply::Answers, "single-request use-vc", "[127.0.0.1, ::1]"),
             (TestReply::Answers, "no-aaaa", "[127.0.0.1]"),
+            (TestReply::LacksEdns, "", "[127.0.0.1, ::1]"),
+            (TestReply::HasFlawedHeader, "", "[127.0.0.1, ::1]"),
             (TestReply::FailsForIpv6, "", "[127.0.0.1]"),
         ] {
             let servers = vec![server(TestReply::Lame), server(does)];
@@ -476,6 +531,12 @@ mod tests {
         assert_eq!(names.expect("it is known"), ["a.x", "b.x"]);
         let name = reverse_name("fd00::1a".parse().expect("an address"));
         assert_eq!(name, format!("a.1.{}d.f.ip6.arpa.", "0.".repeat(28)));
+    }
+
+    #[test]
+    fn a_server_may_be_on_an_interface_of_any_name() {
+        let file = "#nameserver ::2\nnameserver\tfe80::1%br-lan.2 # router\nsearch x\n";
+        assert!(name_servers(file).eq(["fe80::1%br-lan.2"]));
     }
 
     #[test]

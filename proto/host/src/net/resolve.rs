@@ -9,6 +9,8 @@ use keel_wire::messages::urls::split_host_port;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::{env, fs, io};
 
+const NSSWITCH: &str = "/etc/nsswitch.conf";
+
 /// At least one address, or Go's message. They have port 0: an `IpAddr` could not hold an IPv6 zone.
 type Resolved = Result<Vec<SocketAddr>, String>;
 
@@ -92,6 +94,10 @@ fn find_addresses(host: &str) -> Resolved {
     if let Some(address) = literal(&host.replacen("%25", "%", 1)).or_else(|| literal(host)) {
         return Ok(vec![address]);
     }
+    let ask_dns = || -> Resolved {
+        let addresses = DnsClient::of_machine().addresses(host)?;
+        Ok(addresses.into_iter().map(|address| SocketAddr::new(address, 0)).collect())
+    };
     let mut found = HostsFile::read().addresses(host);
     if found.is_empty() {
         // Such as `127.1`, which is no name.
@@ -99,8 +105,9 @@ fn find_addresses(host: &str) -> Resolved {
         if is_numeric || needs_system_resolver() {
             return ask_system(host);
         }
-        let addresses = DnsClient::of_machine().addresses(host)?;
-        found.extend(addresses.into_iter().map(|address| SocketAddr::new(address, 0)));
+        found = ask_dns()?;
+    } else if prefers_dns(&read_text(NSSWITCH)) {
+        found = ask_dns().unwrap_or(found);
     }
     address_order::sort(&mut found);
     Ok(found)
@@ -109,8 +116,8 @@ fn find_addresses(host: &str) -> Resolved {
 #[cfg(unix)]
 fn find_names(address: IpAddr) -> Vec<String> {
     let mut names = HostsFile::read().names(address);
-    if names.is_empty() {
-        names = DnsClient::of_machine().names(address).unwrap_or_default();
+    if names.is_empty() || prefers_dns(&read_text(NSSWITCH)) {
+        names = DnsClient::of_machine().names(address).unwrap_or(names);
     }
     // Last, since it reports one name only. For an address without any, that is its digits.
     if names.is_empty() && needs_system_resolver() {
@@ -129,13 +136,21 @@ fn ask_system(host: &str) -> Resolved {
 fn needs_system_resolver() -> bool {
     !cfg!(target_os = "linux")
         || ["LOCALDOMAIN", "RES_OPTIONS", "HOSTALIASES"].iter().any(|it| env::var_os(it).is_some())
-        || has_other_sources(&read_text("/etc/nsswitch.conf"))
+        || has_other_sources(&read_text(NSSWITCH))
 }
 
 fn has_other_sources(nsswitch: &str) -> bool {
+    sources(nsswitch).ne(["files", "dns"])
+}
+
+fn prefers_dns(nsswitch: &str) -> bool {
+    sources(nsswitch).take_while(|source| *source != "files").any(|source| source == "dns")
+}
+
+fn sources(nsswitch: &str) -> impl Iterator<Item = &str> {
     let mut lines = nsswitch.lines().filter_map(|line| line.split('#').next());
     let sources = lines.find_map(|line| line.trim_start().strip_prefix("hosts:"));
-    sources.is_some_and(|sources| sources.split_ascii_whitespace().ne(["files", "dns"]))
+    sources.unwrap_or("files dns").split_ascii_whitespace()
 }
 
 /// An IP address, with port 0. One of IPv6 may have a zone, which the system turns into a number.
@@ -166,6 +181,12 @@ mod tests {
         for other in ["hosts: files mdns4 [NOTFOUND=return] dns", "hosts: files"] {
             assert!(has_other_sources(other), "{other}");
         }
+    }
+
+    #[test]
+    fn dns_overrides_the_hosts_file_only_if_it_is_listed_first() {
+        let files = ["hosts: dns files", "hosts: dns", "hosts: resolve files dns", ""];
+        assert_eq!(files.map(prefers_dns), [true, true, false, false]);
     }
 
     #[test]
