@@ -36,14 +36,24 @@ pub fn key_advice(path: &Path) -> Option<&'static str> {
 /// bytes tell its form.
 #[must_use]
 pub fn public_key(pem: &[u8]) -> Option<(KeyKind, Vec<u8>)> {
-    const LABEL: &str = " PUBLIC KEY-----";
     let text = String::from_utf8_lossy(&crate::text::without_marks(pem)).into_owned();
-    let text = text.replace(" RSA PUBLIC KEY-----", LABEL).replace(" CERTIFICATE-----", LABEL);
-    let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    let der = SubjectPublicKeyInfoDer::from_pem_slice(lines.join("\n").as_bytes()).ok()?;
+    let der = text.split("-----BEGIN ").skip(1).find_map(decode_public_block)?;
     if let Some(bits) = rsa_bits(&der) {
         return Some((KeyKind::Rsa(bits), der.to_vec()));
     }
     let key = PublicKey::parse(&der).or_else(|| Some(Certificate::parse(&der).ok()?.key))?;
     Some((key.kind, key.bytes.to_vec()))
+}
+
+/// Takes what follows `-----BEGIN `. Unlike rustls it allows headers, and line breaks that a template has turned
+/// into spaces.
+fn decode_public_block(block: &str) -> Option<SubjectPublicKeyInfoDer<'static>> {
+    let (label, body) = block.split_once("-----END ")?.0.split_once("-----")?;
+    if !label.ends_with("PUBLIC KEY") && label != "CERTIFICATE" {
+        return None;
+    }
+    let lines = body.lines().filter(|line| !line.contains(':'));
+    let body: String = lines.flat_map(str::split_whitespace).collect();
+    let plain = format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n");
+    SubjectPublicKeyInfoDer::from_pem_slice(plain.as_bytes()).ok()
 }

@@ -174,6 +174,15 @@ mod tests {
     }
 
     #[test]
+    fn a_public_key_may_have_headers_or_be_on_one_line() {
+        let pem = include_str!("../../tests/keys/p256.pub");
+        for pem in [pem.replace('\n', " "), pem.replacen('\n', "\nComment: ours\n\n", 1)] {
+            let keys = Keys::new("ES256", Some(pem.as_bytes()), key!("p256.pem"), TTL);
+            assert_eq!(keys.err(), None, "{pem}");
+        }
+    }
+
+    #[test]
     fn a_token_of_another_method_is_none() {
         let secret = Some(&b"a secret of some length"[..]);
         let token = keys("HS512", None, secret).issue("ann", 7, NOW).expect("it can sign");
