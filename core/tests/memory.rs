@@ -233,6 +233,14 @@ fn a_check_at_the_start_stops_before_a_huge_deletion() {
 }
 
 #[test]
+fn a_check_at_the_start_does_not_copy_many_leased_keys() {
+    let put = Command::Put(Put { key: "k".into(), ..Put::default() });
+    let boot = boot(files(85_000, LEASE, 0), Some(put));
+    let bytes = peak(|| drop(still_for_check(ME, 0, boot.clone())));
+    assert!(bytes < BUDGET as u64, "{bytes} bytes");
+}
+
+#[test]
 fn a_compaction_and_a_defragmentation_copy_no_records() {
     // The first leaves chunks that are less than half dead to the second.
     for eighths in [1, 5] {

@@ -107,6 +107,11 @@ impl Store {
             .map_or_else(|| self.view().leased().collect(), Arc::unwrap_or_clone)
     }
 
+    /// The memory that these keys take again in a clone of a store that was just restored.
+    pub(crate) fn leased_copy_bytes(&self) -> u64 {
+        self.restored_leased.as_deref().map_or(0, LeasedKeys::copy_bytes)
+    }
+
     /// Removes all versions that compactions up to a revision have made dead.
     pub(super) fn trim_compacted(&mut self, compacted: i64) {
         let State { tree, history, .. } = &mut self.state;

@@ -22,6 +22,12 @@ impl LeasedKeys {
         self.0.remove(&lease).unwrap_or_default()
     }
 
+    /// About the memory that a copy takes. It shares the keys themselves.
+    pub(super) fn copy_bytes(&self) -> u64 {
+        const KEY_OVERHEAD_BYTES: u64 = 100;
+        self.0.values().map(|keys| keys.len() as u64 * KEY_OVERHEAD_BYTES).sum()
+    }
+
     fn insert(&mut self, lease: LeaseId, key: &[u8]) {
         self.0.entry(lease).or_default().insert(Bytes::copy_from_slice(key));
     }

@@ -37,10 +37,22 @@ pub fn still(me: NodeId, cluster_id: u64, boot: Boot) -> Arc<Checkpoint> {
     replay_log(me, cluster_id, boot, ReplayGoal::State)
 }
 
-/// The same as [`still`], or the state before an entry whose changes would take much memory.
+/// The same as [`still`], or an earlier state if the replay would take much memory.
 #[must_use]
-pub fn still_for_check(me: NodeId, cluster_id: u64, boot: Boot) -> Arc<Checkpoint> {
-    replay_log(me, cluster_id, boot, ReplayGoal::Check)
+pub fn still_for_check(me: NodeId, cluster_id: u64, mut boot: Boot) -> Arc<Checkpoint> {
+    match boot.checkpoint.take_if(|stored| stored.is_costly_to_replay()) {
+        Some(stored) => Arc::new(stored.checkpoint()),
+        None => replay_log(me, cluster_id, boot, ReplayGoal::Check),
+    }
+}
+
+impl Restored {
+    /// Whether a check should take this state as it is: a replay beside it copies the keys of all leases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_costly_to_replay(&self) -> bool {
+        self.store.leased_copy_bytes() > CHECKED_WRITE_BYTES_MAX
+    }
 }
 
 fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> Arc<Checkpoint> {

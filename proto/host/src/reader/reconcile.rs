@@ -149,8 +149,9 @@ impl EtcdCopy {
         // Own files that give no state stop the start by themselves.
         let stored = own.checkpoint.clone().map(|image| Restored::read(image, read_ahead));
         let stored = stored.transpose().ok()?;
-        let state =
-            replay(own, stored.clone(), database.last.0, EntryReplay::advance_for_check).ok()?;
+        let unreplayed = stored.as_ref().filter(|stored| stored.is_costly_to_replay());
+        let until = unreplayed.map_or(database.last.0, |stored| stored.index);
+        let state = replay(own, stored.clone(), until, EntryReplay::advance_for_check).ok()?;
         let why = match compare_database(&state, &database.bytes) {
             Ok(None) => return stored,
             Ok(Some(divergence)) => format!("it differs from keel's own files in {divergence}"),
