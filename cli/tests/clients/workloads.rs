@@ -19,7 +19,7 @@ use std::process::Command;
 use std::{env, fmt, io};
 
 /// Light enough for unoptimised programs on a busy machine.
-const DEFAULT_SEEDS: Range<u64> = 39..41;
+const DEFAULT_SEEDS: Range<u64> = 105..107;
 
 /// The generator's exit code if a client saw an error. Any other is a fault of its own.
 const NOT_SERVED: i32 = 1;
