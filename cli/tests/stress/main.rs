@@ -1,5 +1,6 @@
 //! A server that clients treat badly continues to serve.
 
+mod buffers;
 mod garbage;
 mod limit;
 mod load;

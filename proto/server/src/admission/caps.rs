@@ -77,6 +77,15 @@ impl Account {
         }
     }
 
+    /// Fails if one decoded request would take half of the limit, which no overdraft can cover. Only its
+    /// operations can: each takes a hundred times its shortest encoding.
+    pub(crate) fn check_execution(&self, bytes: usize) -> Result<(), Overloaded> {
+        match self.budget() {
+            Some(budget) if bytes > 2 * budget => Err(self.refuse("too many operations")),
+            _ => Ok(()),
+        }
+    }
+
     fn admit(&self, pool: Pool, bytes: usize) -> Option<Charge> {
         self.is_within_cap(pool, bytes, 0).then(|| self.charge_to(pool, bytes))
     }

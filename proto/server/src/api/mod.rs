@@ -42,7 +42,6 @@ pub(crate) use identity::CallerIdentity;
 pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
 pub(crate) use pages::StartupPages;
 pub use paths::redirect;
-pub(crate) use pieces::PIECE_BYTES;
 pub(crate) use redirect::ConnectionRedirects;
 pub(crate) use request_size::{SMALL_EXECUTION_BYTES, execution_bytes};
 pub(crate) use unary::{KvCall, KvMethod, KvOutput};

@@ -30,7 +30,7 @@ use tonic::body::Body;
 use tonic::{Request, Status};
 
 /// The size of a piece, and of the largest response that is encoded at once.
-pub(crate) const PIECE_BYTES: usize = 32 * 1024;
+pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
 /// The size of a piece of a stream whose connection is short of memory. Each stream that is not read keeps one.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;

@@ -1,6 +1,7 @@
 //! Serves one connection of a listener: HTTP/2, or hyper's HTTP/1.1, on one port.
 
 use super::config::Limits;
+use super::http1_pacing::Pacer;
 use super::http2;
 use super::listener::{HEAD_TIMEOUT, Transport};
 use super::shared_stream::SharedStream;
@@ -264,7 +265,7 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
         mut turned: impl FnMut(&mut Context<'_>),
     ) -> Result<(), String> {
         let stream = SharedStream::new(stream);
-        let websocket = Cell::new(None);
+        let (websocket, pacer) = (Cell::new(None), &Pacer::default());
         let service = service_fn(|mut request: Request<Incoming>| {
             mark(request.extensions_mut());
             // gRPC needs HTTP/2, as in etcd. A browser could otherwise avoid the check of the host.
@@ -283,12 +284,12 @@ impl<H: Host, A: Answer> HttpServer<H, A> {
                 if let Some(call) = response.extensions_mut().remove::<WebSocketCall>() {
                     websocket.set(Some(call));
                 }
-                Ok::<_, Infallible>(response)
+                Ok::<_, Infallible>(response.map(|body| pacer.pace(body)))
             }
         });
         {
             let connection =
-                transport.http1.serve_connection(TokioIo::new(stream.clone()), service);
+                transport.http1.serve_connection(TokioIo::new(pacer.pace(stream.clone())), service);
             let mut connection = pin!(connection);
             let mut asked = pin!(self.stop.triggered());
             let mut closing = false;

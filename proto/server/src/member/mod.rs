@@ -25,6 +25,7 @@ mod engine;
 mod failure;
 mod health_log;
 mod heartbeats;
+mod http1_pacing;
 mod http2;
 mod http_server;
 mod hub;

@@ -45,6 +45,7 @@ pub(super) async fn receive(
     // The message and the entry take the place of the text and its values. An operation is two objects.
     let bytes = text.len() + memchr::memchr_iter(b'{', &text).count() * (OP_BYTES / 2);
     if bytes > SMALL_EXECUTION_BYTES {
+        account.check_execution(bytes)?;
         execution.resize(bytes).await;
     }
     Ok((text, [upload, execution]))

@@ -50,6 +50,8 @@ struct Collected {
     /// What has arrived of the last message, and the beginning of that.
     last: usize,
     prefix: [u8; 5],
+    /// The last four bytes. In gzip they are the inflated length.
+    tail: u32,
     most: usize,
 }
 
@@ -64,10 +66,19 @@ impl Collected {
                 taken =
                     taken.min(self.prefix.len() + u32::from_be_bytes(length) as usize - self.last);
             }
+            let tail = data[taken.saturating_sub(4)..taken].iter();
+            self.tail = tail.fold(self.tail, |tail, byte| tail >> 8 | u32::from(*byte) << 24);
             data = &data[taken..];
             self.last = if taken == 0 { 0 } else { self.last + taken };
-            self.most = self.most.max(self.last).min(COLLECTED_MAX);
+            self.most = self.most.max(self.last + self.inflated()).min(COLLECTED_MAX);
         }
+    }
+
+    /// What the last message inflates to, if it is compressed and complete. The reader keeps that buffer, too.
+    fn inflated(&self) -> usize {
+        let [is_compressed, length @ ..] = self.prefix;
+        let is_complete = self.last == self.prefix.len() + u32::from_be_bytes(length) as usize;
+        if is_compressed != 0 && is_complete { self.tail as usize } else { 0 }
     }
 }
 

@@ -10,7 +10,6 @@ use super::respond::{
 };
 use super::wakers::CallWakers;
 use crate::admission::{Account, Charge, Grant, Outcome, Resource, StallTimer};
-use crate::api::PIECE_BYTES;
 use crate::api::{KeepAliveCall, KvCall, RequestBody};
 use crate::deadline::{self, respond_within_timeout};
 use crate::member::http_server::Answer;
@@ -41,6 +40,10 @@ pub(super) const WINDOW_MIN: u32 = 16 * 1024;
 /// The large responses that a client may leave unread before its further frequent calls wait. Each keeps a
 /// state in memory.
 const UNREAD_MAX: usize = 1024;
+
+/// A stream with this much window is being read. Clients return a window only when up to half of it is used, so
+/// this is well below half of the proxy's.
+const OPEN_WINDOW: usize = 8 * 1024;
 
 /// How often parked calls are looked at: their deadlines pass, and other connections free memory.
 const PARKED_INTERVAL: Duration = Duration::from_millis(100);
@@ -347,7 +350,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             // These add little, and must not wait.
             ConnectionCall::Collecting(_) | ConnectionCall::KeepAlives(_) => return self.run(key),
             // The other streams may be those of other clients, behind a proxy.
-            _ if lacks_memory && !self.connection.can_send(key, PIECE_BYTES) => 0,
+            _ if lacks_memory && !self.connection.can_send(key, OPEN_WINDOW) => 0,
             _ => return self.run(key),
         };
         if !std::mem::replace(&mut open.is_parked, true) {

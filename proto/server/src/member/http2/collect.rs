@@ -98,7 +98,10 @@ impl<T: Time> ArrivingRequest<T> {
         uploaded: u64,
     ) -> Poll<Result<Arrival, Status>> {
         let arrival = match self.execution {
-            Some(bytes) => self.poll_execution(cx, account, bytes),
+            Some(bytes) => {
+                account.check_execution(bytes)?;
+                self.poll_execution(cx, account, bytes)
+            }
             None => self.poll_credit(cx, account),
         };
         if arrival.is_ready() {
