@@ -1,14 +1,16 @@
 //! What decoders and transports hold is bounded, and unread responses hold up only their own streams.
 
-use crate::neighbours::{FLAGS, PUT, call, metric, put};
+use crate::neighbours::{FLAGS, PUT, TXN, call, metric, put, txn};
 use crate::with_flags;
-use keel_load::http2::dial;
+use keel_load::http2::{Conn, Method, dial};
 use keel_load::process::Server;
 use keel_testing::calls::{TIMEOUT, wait_until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
+use pb::request_op::Request;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
+use prost::Message;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_stream::{Stream, StreamExt};
@@ -100,5 +102,24 @@ fn a_watch_goes_on_beside_the_unread_lists_of_its_connection() {
         call(server, PUT, &put("w".into(), 1)).await;
         let response = tokio::time::timeout(TIMEOUT, events.message()).await.expect("it arrives");
         assert_eq!(response.expect("it is open").expect("a response").events.len(), 1);
+    });
+}
+
+#[test]
+fn a_put_does_not_wait_until_unread_transactions_are_reset() {
+    with_flags(&["--memory-limit-bytes=67108864"], async |server| {
+        call(server, PUT, &put("k".into(), 25_000)).await;
+        let get = Request::RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() });
+        let (gets, mut unread) = (txn(vec![get; 128]).encode_to_vec(), Vec::new());
+        for _ in 0..150 {
+            let mut conn = Conn::with_receive_window(&server.addr, 1024).await.expect("it serves");
+            conn.call(&Method::new(TXN), &gets);
+            conn.flush().await.expect("it is open");
+            unread.push(conn);
+        }
+        let held_back = |labels| metric(server, "keel_held_back_total{", labels);
+        wait_until("they wait", || held_back(r#"outcome="waited",resource="memory""#) > 30).await;
+        call(server, PUT, &put("polite".into(), 200_000)).await;
+        assert_eq!(held_back("refused"), 0);
     });
 }

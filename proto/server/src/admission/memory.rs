@@ -39,6 +39,9 @@ pub(crate) enum Stage {
     Upload,
     /// The decoded request, and its entry.
     Execution,
+    /// Instead of that, if it takes far more than its client has sent, as many small operations do. Such calls fill
+    /// a stage at little cost and keep it until their responses are read, so plain writes do not queue with them.
+    Expansion,
     /// What its response is made from, such as a sorted list.
     Response,
     /// A proxy's copy of a response.
@@ -48,10 +51,16 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
+    /// Where a request of so many bytes waits for the memory that it needs to execute.
+    pub(crate) fn to_execute(sent: usize, needed: usize) -> Stage {
+        if needed > 2 * sent { Stage::Expansion } else { Stage::Execution }
+    }
+
     /// How many eighths of the budget may be in use after a grant. Uploads leave room for calls to finish.
     fn eighths(self) -> usize {
         match self {
             Stage::Backup => 3,
+            Stage::Expansion => 5,
             Stage::Upload => 6,
             Stage::Execution | Stage::Response | Stage::Relay => 7,
         }

@@ -21,7 +21,7 @@ pub(super) async fn receive(
 ) -> Result<(Vec<u8>, [Grant; 2]), Status> {
     let announced = body.size_hint().upper().and_then(|len| len.try_into().ok()).unwrap_or(most);
     let (mut body, mut text, mut stall) = (pin!(body), Vec::new(), StallTimer::for_request());
-    let [mut upload, mut execution] = [Stage::Upload, Stage::Execution].map(|it| account.enter(it));
+    let mut upload = account.enter(Stage::Upload);
     loop {
         let frame = poll_fn(|cx| match (body.as_mut().poll_frame(cx), time) {
             (Poll::Pending, Some(time)) if upload.bytes() > 0 => {
@@ -44,6 +44,7 @@ pub(super) async fn receive(
     }
     // The message and the entry take the place of the text and its values. An operation is two objects.
     let bytes = text.len() + memchr::memchr_iter(b'{', &text).count() * (OP_BYTES / 2);
+    let mut execution = account.enter(Stage::to_execute(text.len(), bytes));
     if bytes > SMALL_EXECUTION_BYTES {
         account.check_execution(bytes)?;
         execution.resize(bytes).await;

@@ -145,9 +145,9 @@ impl<T: Time> ArrivingRequest<T> {
         bytes: usize,
     ) -> Poll<Arrival> {
         if bytes > SMALL_EXECUTION_BYTES {
-            let awaited = self
-                .awaited
-                .get_or_insert_with(|| Box::pin(account.reserve(Stage::Execution, bytes)));
+            let stage = Stage::to_execute(self.body.len(), bytes);
+            let awaited =
+                self.awaited.get_or_insert_with(|| Box::pin(account.reserve(stage, bytes)));
             self.grants.push(ready!(awaited.as_mut().poll(cx)));
         }
         Poll::Ready(Arrival::Complete)
