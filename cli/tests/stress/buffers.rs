@@ -85,6 +85,17 @@ fn a_compressed_request_of_a_stream_counts_as_inflated() {
 }
 
 #[test]
+fn long_headers_count_while_their_call_is_open() {
+    with_flags(&FLAGS, async |server| {
+        let mut request = tonic::Request::new(watch(Vec::new()));
+        request.metadata_mut().insert("token", "a".repeat(200_000).parse().expect("it is ASCII"));
+        let _open =
+            WatchClient::new(connect(server).await).watch(request).await.expect("it begins");
+        assert!(metric(server, "keel_client_state_bytes", "") > 200_000);
+    });
+}
+
+#[test]
 fn a_watch_goes_on_beside_the_unread_lists_of_its_connection() {
     with_flags(&FLAGS, async |server| {
         call(server, PUT, &put("large".into(), 1_000_000)).await;

@@ -56,6 +56,7 @@ struct OpenCall<T: Time> {
     call: ConnectionCall<T>,
     /// What it takes without having waited for it.
     memory: Charge,
+    _long_head: Option<Charge>,
     grants: Vec<Grant>,
     stall: StallTimer<T>,
     /// The deadline of a frequent one.
@@ -166,7 +167,13 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         }
     }
 
-    fn open(&mut self, key: StreamKey, head: Rc<CallHead>, ends: bool, memory: Charge) {
+    fn open(
+        &mut self,
+        key: StreamKey,
+        head: Rc<CallHead>,
+        ends: bool,
+        (memory, _long_head): (Charge, Option<Charge>),
+    ) {
         let call = match (self.answer.services(), head.keep_alives) {
             _ if ends => self.http_call(&head, None, Body::empty()),
             _ if head.class == CallClass::Kv && self.collected_max.is_some() => {
@@ -191,6 +198,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         self.calls[key] = Some(OpenCall {
             call,
             memory,
+            _long_head,
             grants: Vec::new(),
             stall: StallTimer::for_response(),
             due: None,

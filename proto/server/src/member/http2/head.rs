@@ -12,6 +12,9 @@ use std::time::Duration;
 pub(super) const CALL_BYTES: usize = 2 * 1024;
 pub(super) const HTTP_CALL_BYTES: usize = 6 * 1024;
 
+/// The memory of a header besides its text.
+const FIELD_BYTES: usize = 64;
+
 /// The head of a request, and what follows from it.
 pub(super) struct CallHead {
     pub(super) request: Request<()>,
@@ -22,6 +25,8 @@ pub(super) struct CallHead {
     pub(super) timeout: Option<Duration>,
     pub(super) class: CallClass,
     pub(super) is_txn: bool,
+    /// The size of its path and headers.
+    bytes: usize,
 }
 
 /// How a call is admitted.
@@ -50,17 +55,25 @@ impl CallHead {
             Some(_) => CallClass::Other,
         };
         let (timeout, is_txn) = (timeout.unwrap_or_default(), rpc == Some((rpcs::KV, "Txn")));
-        CallHead { request, frequent, keep_alives, timeout, class, is_txn }
+        let fields = request
+            .headers()
+            .iter()
+            .map(|(name, value)| FIELD_BYTES + name.as_str().len() + value.len());
+        let path = request.uri().path_and_query().map_or(0, |path| path.as_str().len());
+        let bytes = path + fields.sum::<usize>();
+        CallHead { request, frequent, keep_alives, timeout, class, is_txn, bytes }
     }
 
-    pub(super) fn admit(&self, account: &Account) -> Result<Charge, Overloaded> {
+    /// Counts the call, and apart from it a head that is larger than a call.
+    pub(super) fn admit(&self, account: &Account) -> Result<(Charge, Option<Charge>), Overloaded> {
         if self.class != CallClass::Page {
             account.check_admitted()?;
         }
-        match self.class {
+        let call = match self.class {
             CallClass::Kv => account.admit_call(CALL_BYTES),
             CallClass::Lasting => account.admit_stream(HTTP_CALL_BYTES),
             CallClass::Page | CallClass::Other => account.admit_call(HTTP_CALL_BYTES),
-        }
+        }?;
+        Ok((call, (self.bytes > CALL_BYTES).then(|| account.admit_call(self.bytes)).transpose()?))
     }
 }
