@@ -74,7 +74,8 @@ fn a_transaction_that_would_outgrow_the_limit_is_not_decoded() {
 #[test]
 fn a_compressed_request_of_a_stream_counts_as_inflated() {
     with_flags(&FLAGS, async |server| {
-        let mut client = WatchClient::new(connect(server).await).send_compressed(Gzip);
+        let mut client =
+            WatchClient::new(connect(server).await).send_compressed(Gzip).accept_compressed(Gzip);
         let mut stream = client.watch(watch(vec![b'a'; 500_000])).await.expect("it is open");
         // The range is empty, so no watch counts.
         assert!(
