@@ -313,11 +313,14 @@ impl Node {
     /// The deadline of the next timer: the driver must call `step` with [`Input::Tick`] by then.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.can_apply() || self.can_release_held() || self.defragmentation.is_some() {
+        // Background work rests during a large write, which may itself wait for the disk.
+        let may_work = self.prepared.is_none();
+        let defragments = may_work && self.defragmentation.is_some();
+        if self.can_apply() || self.can_release_held() || defragments {
             return Some(self.now);
         }
         [
-            self.compaction_deadline(),
+            self.compaction_deadline().filter(|_| may_work),
             self.raft.deadline().map(|(due, _)| due),
             self.raft.review_deadline(),
             self.lessor.deadline(),
