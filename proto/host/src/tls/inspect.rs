@@ -41,7 +41,7 @@ pub fn public_key(pem: &[u8]) -> Option<(KeyKind, Vec<u8>)> {
     if let Some(bits) = rsa_bits(&der) {
         return Some((KeyKind::Rsa(bits), der.to_vec()));
     }
-    let key = PublicKey::parse(&der).or_else(|| Some(Certificate::parse(&der).ok()?.key))?;
+    let key = PublicKey::find(&der)?;
     Some((key.kind, key.bytes.to_vec()))
 }
 
@@ -56,4 +56,28 @@ fn decode_public_block(block: &str) -> Option<SubjectPublicKeyInfoDer<'static>> 
     let body: String = lines.flat_map(str::split_whitespace).collect();
     let plain = format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n");
     SubjectPublicKeyInfoDer::from_pem_slice(plain.as_bytes()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COMPRESSED: &str = "-----BEGIN PUBLIC KEY-----
+MFgwEAYHKoZIzj0CAQYFK4EEACMDRAADAR8ZA+7qoY163XTVvgPKldintlUNsUo4
+uSe/I1I/uZAAgcujFH3aMLYmpAilHWWHNQQZjUSzhlkQ5H4jxeb2ZzT0
+-----END PUBLIC KEY-----";
+    const NEGATIVE_SERIAL: &str = "-----BEGIN CERTIFICATE-----
+MIG+MHICAfswBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjYxMjMwMTAzNTQxWhcN
+MjcwMTI5MTAzNTQxWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAot5jXlZnAScv
+WJJVuAnQKbQiNX8zMOh+4zBvXvkzEv4wBQYDK2VwA0EA84ulp2a3p1M4croKd6Kt
+wuzV+xuAAD0Id/W75MqLqsPRxXesLNjhESN5jZW08MFn/ivXlKWoedjwgI/xbbUZ
+DQ==
+-----END CERTIFICATE-----";
+
+    #[test]
+    fn a_configured_key_need_not_be_fit_for_tls() {
+        let found = |pem: &str| public_key(pem.as_bytes()).map(|(kind, key)| (kind, key.len()));
+        assert_eq!(found(COMPRESSED), Some((KeyKind::Curve(521), 67)));
+        assert_eq!(found(NEGATIVE_SERIAL), Some((KeyKind::Ed25519, 32)));
+    }
 }

@@ -68,6 +68,27 @@ impl<'a> PublicKey<'a> {
         Some(PublicKey { encoded, bytes, kind, algorithm })
     }
 
+    /// A key that an operator has configured, alone or in a certificate of which nothing else counts. A point of
+    /// P-521 may be compressed.
+    #[cfg(unix)]
+    pub(in crate::tls) fn find(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
+        let fields = read::<asn1::SequenceOf<'a, asn1::Tlv<'a>>>;
+        let parse = |encoded| match read(encoded)? {
+            KeyInfo { algorithm, key } if algorithm.encoded == &*alg_id::ECDSA_P521 => {
+                Some(PublicKey {
+                    encoded,
+                    bytes: whole_bytes(&key)?,
+                    kind: KeyKind::Curve(521),
+                    algorithm,
+                })
+            }
+            _ => PublicKey::parse(encoded),
+        };
+        parse(encoded).or_else(|| {
+            fields(fields(encoded)?.next()?.full_data())?.find_map(|it| parse(it.full_data()))
+        })
+    }
+
     /// Whether a signature is of this key, by the first of these algorithms that is for such keys.
     pub(in crate::tls) fn has_signed(
         &self,
