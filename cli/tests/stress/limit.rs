@@ -27,7 +27,7 @@ fn the_budget_follows_memory_high_and_a_limit_that_changes() {
             limit("memory.max", 512);
             limit("memory.high", 96);
             let dir = tempfile::tempdir().expect("a temporary directory");
-            let launch = Launch::alone(&ours(), dir.path(), &[format!("--runtime={runtime}")]);
+            let launch = Launch::alone(&ours(), dir.path(), &[runtime.to_string()]);
             let launch = Launch { under: under.to_vec(), ..launch.expect("ports are free") };
             let mut server = Server::launch(launch).expect("it starts");
             server.ready().await.expect("it serves");
