@@ -128,6 +128,7 @@ fn a_clone_does_not_claim_an_archive_that_has_no_name_yet() {
         shop.start_all().await;
         put(&shop, "unnamed", dir.path()).await;
         shop.kill(0);
+        std::fs::create_dir_all(clone.data(0)).expect("there is room");
         let copied = Command::new("cp").arg("-aT").args([shop.data(0), clone.data(0)]).status();
         assert!(copied.expect("cp runs").success());
         clone.start(0);
