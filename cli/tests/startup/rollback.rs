@@ -100,7 +100,8 @@ fn a_stop_without_room_for_a_second_database_replaces_the_first() {
         let revision = put(&server).await;
         let other = fs::File::create(data.join("other")).expect("there is room");
         let about = statvfs(&data).expect("it is mounted");
-        let excess = about.f_bavail * about.f_frsize - (48 << 20);
+        // The disk budget reserves about 50 MiB of this.
+        let excess = about.f_bavail * about.f_frsize - (80 << 20);
         fallocate(other, FallocateFlags::empty(), 0, excess).expect("it fits");
         server.stop().expect("it stops");
         assert_copy_has(&server, &data, &format!("\"revision\":{revision},"));
