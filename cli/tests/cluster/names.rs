@@ -152,12 +152,14 @@ fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
 #[test]
 fn a_silent_name_server_delays_no_exit() {
     let Some(machine) = Machine::with_hosts("") else { return };
+    let silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
+    silent.set_nonblocking(true).expect("it is open");
+    let has_question = || silent.recv(&mut [0; 512]).is_ok();
     for (nth, runtime) in runtimes().into_iter().enumerate() {
-        let silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
-        silent.set_read_timeout(Some(TIMEOUT)).expect("it is open");
+        while has_question() {}
         let cluster = format!("m{nth}=http://127.0.0.1:238{nth},other=http://other.test:2380");
         let mut member = machine.member(nth, &cluster, &[runtime.into()]);
-        silent.recv(&mut [0; 512]).expect("the member asks");
+        wait_until("the member asks", has_question);
         let words = ["--endpoints=other.test:1", "--command-timeout=300ms", "get", "k"];
         assert!(!machine.run("etcdctl", &[], &words).succeeds());
         member.signal("TERM").expect("it lives");
