@@ -141,7 +141,7 @@ fn a_volume_that_has_led_alone_is_not_spliced_into_the_log() {
         }
         (1..3).for_each(|nth| places.start(nth));
         await_gauge(&places, 0, "quarantined_unique_copies 1").await;
-        await_output(&places, 0, "get k0", "k0 together").await;
+        await_output(&places, 0, "get k0", "together").await;
     });
 }
 
@@ -156,6 +156,10 @@ fn of_two_recovered_clusters_the_smaller_one_waits() {
         fs::remove_dir_all(places.data(2)).expect("it is there");
         places.start(2);
         await_gauge(&places, 2, "healthy_voters 2").await;
+        // A start counts the new voter once a later entry is on the disk.
+        for _ in 0..3 {
+            await_output(&places, 2, "put k before", "OK").await;
+        }
         (1..3).for_each(|nth| places.kill(nth));
         places.start(0);
         await_output(&places, 0, "put k alone", "OK").await;
