@@ -393,7 +393,10 @@ impl Conn {
             self.events.push_back(ConnectionEvent::Message(stream, body.split_to(len)));
         }
         if !body.is_empty() {
-            receiving.partial = BytesMut::from(&body[..]);
+            // Room for the whole message: growing to a list's size would take longer than serving it.
+            let announced = body.get(1..5).map_or(0, |mut len| len.get_u32() as usize);
+            receiving.partial = BytesMut::with_capacity(5 + announced + FRAME_MAX);
+            receiving.partial.put_slice(&body);
         }
     }
 }

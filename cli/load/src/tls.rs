@@ -63,6 +63,20 @@ impl SecurePort {
         [&self.files[..], &[listen, String::from("--client-cert-auth")]].concat()
     }
 
+    /// The flags for mutual TLS between members, with the same certificate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peer_flags(&self) -> Vec<String> {
+        let flags = self.files.iter().map(String::as_str).chain(["--client-cert-auth"]);
+        flags.map(|flag| flag.replacen("--", "--peer-", 1)).collect()
+    }
+
+    /// The port of another member.
+    #[doc(hidden)]
+    pub fn at_another_address(&self) -> io::Result<SecurePort> {
+        Ok(SecurePort { addr: free_addr()?, ..self.clone() })
+    }
+
     /// Opens a connection.
     pub async fn connect(&self) -> io::Result<Conn> {
         let connector = TlsConnector::from(Arc::clone(&self.client));

@@ -1,7 +1,10 @@
 //! The row `kubernetes`: what an API server asks of its store. Each write compares a revision and carries the
 //! whole object, and each resource has a watch. Lists, counts and compactions, which are minutes apart in a
 //! cluster, come once in a turn.
+//!
+//! A turn is the same sequence of writes for every server, however long that takes.
 
+use super::meter::Meter;
 use super::rows::{Figure, Turn};
 use super::secure::{SecureMember, below, cost, kv, list, txn};
 use super::stats::Samples;
@@ -12,10 +15,17 @@ use pb::watch_request::RequestUnion;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout_at};
 
+/// The resources of consecutive writes: 50 % leases, 35 % pods and 15 % events.
+const MIX: [usize; 20] = [0, 1, 0, 1, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1];
+const WRITES_IN_FLIGHT: usize = 100;
+/// The writes of a turn without a pace, for each of its seconds.
+const WRITES_PER_SECOND: u32 = 10_000;
 /// How often an API server asks for progress while a read waits for it.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The events that share a lease.
@@ -26,33 +36,18 @@ struct Resource {
     objects: usize,
     /// The least and the most bytes of an object.
     sizes: (usize, usize),
-    /// Its writes in flight, of 100 in all.
-    writers: usize,
     has_leases: bool,
 }
 
 const RESOURCES: [Resource; 3] = [
-    Resource {
-        prefix: "/registry/leases/",
-        objects: 5000,
-        sizes: (500, 501),
-        writers: 50,
-        has_leases: false,
-    },
+    Resource { prefix: "/registry/leases/", objects: 5000, sizes: (500, 501), has_leases: false },
     Resource {
         prefix: "/registry/pods/",
         objects: 10_000,
         sizes: (5000, 20_000),
-        writers: 35,
         has_leases: false,
     },
-    Resource {
-        prefix: "/registry/events/",
-        objects: 10_000,
-        sizes: (700, 1300),
-        writers: 15,
-        has_leases: true,
-    },
+    Resource { prefix: "/registry/events/", objects: 10_000, sizes: (700, 1300), has_leases: true },
 ];
 
 /// The load on one server.
@@ -72,23 +67,41 @@ impl<'a> ApiServer<'a> {
         ApiServer { member, epoch: Instant::now(), revisions, listed: None }
     }
 
-    /// Whether some object was not written yet. Until all are, a slower server has less to list.
-    pub(crate) fn lacks_objects(&self) -> bool {
-        self.revisions.iter().flatten().any(|revision| *revision == 0)
+    /// Writes each object once, so that all turns list the same.
+    pub(crate) async fn create_objects(&mut self) -> io::Result<()> {
+        let all = RESOURCES.iter().enumerate().flat_map(|(nth, it)| vec![nth; it.objects]);
+        self.run_writes(all.collect(), None).await.map(drop)
     }
 
     pub(crate) async fn run(&mut self, turn: Turn) -> io::Result<Vec<Figure>> {
-        let (port, epoch) = (&self.member.port, self.epoch);
-        let before = self.member.server().usage()?.cpu;
-        let (until, mut writers, mut watchers) =
-            (Instant::now() + turn.span, Vec::new(), JoinSet::new());
-        for (resource, revisions) in RESOURCES.iter().zip(&mut self.revisions) {
-            watchers.spawn_local(watch(port.connect().await?, resource.prefix, epoch, until));
-            let every =
-                turn.pace.map(|pace| Duration::from_secs(100) / pace / resource.writers as u32);
-            let writer = Writer { resource, revisions: std::mem::take(revisions), epoch, every };
-            writers.push(tokio::task::spawn_local(writer.run(port.connect().await?, until)));
+        let count = (turn.span * turn.pace.unwrap_or(WRITES_PER_SECOND)).as_secs() as usize;
+        self.run_writes(MIX.into_iter().cycle().take(count).collect(), turn.pace).await
+    }
+
+    /// Runs a turn with one write for each resource in `order`.
+    async fn run_writes(
+        &mut self,
+        order: Vec<usize>,
+        pace: Option<u32>,
+    ) -> io::Result<Vec<Figure>> {
+        let (port, epoch, count) = (&self.member.port, self.epoch, order.len() as f64);
+        let (mut writers, mut queues, mut watchers) = (Vec::new(), Vec::new(), JoinSet::new());
+        for (nth, (resource, revisions)) in RESOURCES.iter().zip(&mut self.revisions).enumerate() {
+            let writes = order.iter().filter(|it| **it == nth).count();
+            let watcher = Watcher::create(port.connect().await?, resource.prefix).await?;
+            watchers.spawn_local(watcher.run(epoch, writes));
+            let mut conn = port.connect().await?;
+            let mut leases = Vec::new();
+            while resource.has_leases && leases.len() * EVENTS_PER_LEASE < writes {
+                leases.push(grant(&mut conn).await?);
+            }
+            let (queue, permits) = mpsc::unbounded_channel();
+            let writer = Writer { resource, revisions: std::mem::take(revisions), leases, epoch };
+            writers.push(tokio::task::spawn_local(writer.run(conn, permits)));
+            queues.push(queue);
         }
+        let meter = Meter::start(&self.member.cluster)?;
+        let schedule = tokio::task::spawn_local(schedule(order, pace, queues));
         let list_seconds = self.list_and_compact(port.connect().await?).await?;
         let (mut writes, mut events, mut progress) = <(Samples, Samples, Samples)>::default();
         for (writer, revisions) in writers.into_iter().zip(&mut self.revisions) {
@@ -101,19 +114,16 @@ impl<'a> ApiServer<'a> {
             events.merge(delays);
             progress.merge(answers);
         }
-        let (count, cpu) = (writes.count() as f64, self.member.server().usage()?.cpu - before);
-        Ok(vec![
-            Figure {
-                name: "writes/s",
-                value: count / turn.span.as_secs_f64(),
-                more_is_better: true,
-            },
-            cost("CPU-s per 1,000", cpu / count * 1000.0),
+        let rate = count / schedule.await?.as_secs_f64();
+        let mut figures = vec![Figure { name: "writes/s", value: rate, more_is_better: true }];
+        figures.extend(meter.finish(count)?);
+        figures.extend([
             cost("write p99 ms", writes.percentile(0.99)),
             cost("event p99 ms", events.percentile(0.99)),
             cost("progress p99 ms", progress.percentile(0.99)),
             cost("lists s", list_seconds),
-        ])
+        ]);
+        Ok(figures)
     }
 
     /// Returns how long the lists took.
@@ -136,56 +146,72 @@ impl<'a> ApiServer<'a> {
     }
 }
 
+/// Gives the writers a permit for each write, in order. Returns how long all writes took.
+async fn schedule(
+    order: Vec<usize>,
+    pace: Option<u32>,
+    writers: Vec<mpsc::UnboundedSender<OwnedSemaphorePermit>>,
+) -> Duration {
+    let (begun, in_flight) = (Instant::now(), Arc::new(Semaphore::new(WRITES_IN_FLIGHT)));
+    for (nth, resource) in (0..).zip(order) {
+        let due = pace.map_or(begun, |pace| begun + Duration::from_secs(nth) / pace);
+        if due > Instant::now() {
+            sleep_until(due.into()).await;
+        }
+        let permit = Arc::clone(&in_flight).acquire_owned().await.expect("nobody closes it");
+        // That writer reports why it has ended.
+        if writers[resource].send(permit).is_err() {
+            break;
+        }
+    }
+    drop(in_flight.acquire_many(WRITES_IN_FLIGHT as u32).await);
+    begun.elapsed()
+}
+
 /// Updates the objects of a resource, one after the other.
 struct Writer {
     resource: &'static Resource,
     revisions: Vec<i64>,
+    leases: Vec<i64>,
     epoch: Instant,
-    /// The time between two writes, if they have a pace.
-    every: Option<Duration>,
 }
 
 impl Writer {
-    async fn run(mut self, mut conn: Conn, until: Instant) -> io::Result<(Samples, Vec<i64>)> {
+    async fn run(
+        mut self,
+        mut conn: Conn,
+        mut permits: mpsc::UnboundedReceiver<OwnedSemaphorePermit>,
+    ) -> io::Result<(Samples, Vec<i64>)> {
         let (method, mut samples, mut flying) = (kv("Txn"), Samples::default(), BTreeMap::new());
-        // The oldest object is next.
-        let mut next =
-            (0..self.revisions.len()).min_by_key(|nth| self.revisions[*nth]).unwrap_or(0);
-        let (mut due, mut lease, mut leased) = (Instant::now(), 0, EVENTS_PER_LEASE);
-        while Instant::now() < until || !flying.is_empty() {
-            let needs_lease = self.resource.has_leases && leased == EVENTS_PER_LEASE;
-            let has_room =
-                !needs_lease && flying.len() < self.resource.writers && Instant::now() < until;
-            if needs_lease && flying.is_empty() {
-                (lease, leased) = (grant(&mut conn).await?, 0);
-            } else if has_room && due <= Instant::now() {
-                flying
-                    .insert(conn.call(&method, &self.update(next, lease)), (next, Instant::now()));
-                (next, leased) = ((next + 1) % self.revisions.len(), leased + 1);
-                due += self.every.unwrap_or_default();
-            } else if has_room || !flying.is_empty() {
-                let event = tokio::select! {
-                    event = conn.next() => event?,
-                    () = sleep_until(due.into()), if has_room => continue,
-                };
-                match event {
-                    ConnectionEvent::Message(stream, response) => {
-                        let response = pb::TxnResponse::decode(response)?;
-                        let (nth, begun) = flying
-                            .remove(&stream)
-                            .filter(|_| response.succeeded)
-                            .ok_or_else(failed)?;
-                        self.revisions[nth] = response.header.unwrap_or_default().revision;
-                        samples.add(begun.elapsed());
-                    }
-                    ConnectionEvent::End(stream) if flying.contains_key(&stream) => {
-                        return Err(failed());
-                    }
-                    ConnectionEvent::End(_) => {}
+        let oldest = (0..self.revisions.len()).min_by_key(|nth| self.revisions[*nth]).unwrap_or(0);
+        loop {
+            let event = tokio::select! {
+                biased;
+                permit = permits.recv() => {
+                    let Some(permit) = permit else { return Ok((samples, self.revisions)) };
+                    let sent = samples.count() + flying.len();
+                    let nth = (oldest + sent) % self.revisions.len();
+                    let lease = self.leases.get(sent / EVENTS_PER_LEASE).copied().unwrap_or(0);
+                    let stream = conn.call(&method, &self.update(nth, lease));
+                    flying.insert(stream, (nth, Instant::now(), permit));
+                    continue;
                 }
+                event = conn.next() => event?,
+            };
+            match event {
+                ConnectionEvent::Message(stream, response) => {
+                    let response = pb::TxnResponse::decode(response)?;
+                    let (nth, begun, _permit) =
+                        flying.remove(&stream).filter(|_| response.succeeded).ok_or_else(failed)?;
+                    self.revisions[nth] = response.header.unwrap_or_default().revision;
+                    samples.add(begun.elapsed());
+                }
+                ConnectionEvent::End(stream) if flying.contains_key(&stream) => {
+                    return Err(failed());
+                }
+                ConnectionEvent::End(_) => {}
             }
         }
-        Ok((samples, self.revisions))
     }
 
     fn update(&self, nth: usize, lease: i64) -> Vec<u8> {
@@ -214,64 +240,71 @@ fn failed() -> io::Error {
 
 async fn grant(conn: &mut Conn) -> io::Result<i64> {
     let request = pb::LeaseGrantRequest { ttl: 3600, id: 0 }.encode_to_vec();
-    conn.call(&Method::new("/etcdserverpb.Lease/LeaseGrant"), &request);
-    // The ends of earlier calls may come first.
-    let answer = async {
-        loop {
-            if let ConnectionEvent::Message(_, granted) = conn.next().await? {
-                return Ok(pb::LeaseGrantResponse::decode(granted)?.id);
-            }
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), answer).await?
+    let granted = conn.ask(&Method::new("/etcdserverpb.Lease/LeaseGrant"), &request).await?;
+    Ok(pb::LeaseGrantResponse::decode(granted)?.id)
 }
 
-/// Watches a resource. Returns the times from a write to its event, and from a request for progress to an answer.
-async fn watch(
-    mut conn: Conn,
-    prefix: &str,
-    epoch: Instant,
-    until: Instant,
-) -> io::Result<(Samples, Samples)> {
-    let request = |union| pb::WatchRequest { request_union: Some(union) }.encode_to_vec();
-    let pb::RangeRequest { key, range_end, .. } = below(prefix);
-    let create = pb::WatchCreateRequest {
-        key,
-        range_end,
-        prev_kv: true,
-        progress_notify: true,
-        ..Default::default()
-    };
-    let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
-    conn.send(stream, &request(RequestUnion::CreateRequest(create)));
-    let (mut events, mut progress) = <(Samples, Samples)>::default();
-    let (mut due, mut asked) = (Instant::now() + PROGRESS_INTERVAL, None);
-    while Instant::now() < until {
-        if due <= Instant::now() {
-            conn.send(stream, &request(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})));
-            due = Instant::now() + PROGRESS_INTERVAL;
-            asked = asked.or(Some(Instant::now()));
+/// The watch of a resource.
+struct Watcher {
+    conn: Conn,
+    stream: u32,
+}
+
+impl Watcher {
+    async fn create(mut conn: Conn, prefix: &str) -> io::Result<Watcher> {
+        let pb::RangeRequest { key, range_end, .. } = below(prefix);
+        let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
+        let mut watcher = Watcher { conn, stream };
+        watcher.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key,
+            range_end,
+            prev_kv: true,
+            progress_notify: true,
+            ..Default::default()
+        }));
+        watcher.receive().await?;
+        Ok(watcher)
+    }
+
+    /// Returns the times from each write to its event, and from a request for progress to an answer.
+    async fn run(mut self, epoch: Instant, writes: usize) -> io::Result<(Samples, Samples)> {
+        let (mut events, mut progress) = <(Samples, Samples)>::default();
+        let (mut due, mut asked) = (Instant::now() + PROGRESS_INTERVAL, None);
+        while events.count() < writes {
+            if due <= Instant::now() {
+                self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+                due = Instant::now() + PROGRESS_INTERVAL;
+                asked = asked.or(Some(Instant::now()));
+            }
+            let Ok(response) = timeout_at(due.into(), self.receive()).await else { continue };
+            let response = response?;
+            if let Some(asked) = asked.take_if(|_| response.watch_id == -1) {
+                progress.add(asked.elapsed());
+            }
+            for sent in response.events.iter().filter_map(|it| it.kv.as_ref()?.value.first_chunk())
+            {
+                let sent = Duration::from_micros(u128::from_le_bytes(*sent) as u64);
+                events.add(epoch.elapsed().saturating_sub(sent));
+            }
         }
-        let Ok(event) = timeout_at(due.into(), conn.next()).await else { continue };
-        let ConnectionEvent::Message(_, response) = event? else {
-            return Err(io::Error::other("a watch ended"));
-        };
-        let response = pb::WatchResponse::decode(response)?;
-        if let Some(asked) = asked.take_if(|_| response.watch_id == -1) {
+        if let Some(asked) = asked {
             progress.add(asked.elapsed());
         }
-        for sent in
-            response.events.iter().filter_map(|event| event.kv.as_ref()?.value.first_chunk())
+        Ok((events, progress))
+    }
+
+    fn send(&mut self, request: RequestUnion) {
+        let request = pb::WatchRequest { request_union: Some(request) };
+        self.conn.send(self.stream, &request.encode_to_vec());
+    }
+
+    async fn receive(&mut self) -> io::Result<pb::WatchResponse> {
+        if let ConnectionEvent::Message(_, response) = self.conn.next().await?
+            && let response = pb::WatchResponse::decode(response)?
+            && !response.canceled
         {
-            events.add(
-                epoch
-                    .elapsed()
-                    .saturating_sub(Duration::from_micros(u128::from_le_bytes(*sent) as u64)),
-            );
+            return Ok(response);
         }
+        Err(io::Error::other("a watch ended"))
     }
-    if let Some(asked) = asked {
-        progress.add(asked.elapsed());
-    }
-    Ok((events, progress))
 }

@@ -16,6 +16,7 @@ mod failover;
 mod interleave;
 mod kubernetes;
 mod large_store;
+mod meter;
 mod neighbour;
 mod options;
 mod rows;
@@ -25,7 +26,7 @@ mod stats;
 mod table;
 
 use awake::Awake;
-use keel_load::cluster::Cluster;
+use keel_load::cluster::{Cluster, leader};
 use keel_load::process::Server;
 use keel_tools::exit::{ExitError, exit_code};
 use kubernetes::ApiServer;
@@ -154,16 +155,15 @@ async fn run_secure(
         ["sh", "-c", script, &procs.display().to_string()].map(String::from).to_vec()
     };
     let under = args.cgroup.as_ref().map(enter).unwrap_or_default();
-    let command = (program.path.clone(), flags(args, program));
+    let members = if row == "kubernetes" { args.members } else { 1 };
+    let command = (vec![program.path.clone(); members], flags(args, program));
     let mut member = SecureMember::start(dir, command, args.server_core.as_deref(), under).await?;
     let turn = Turn { span: Duration::from_secs(args.seconds), pace: args.pace };
     let mut turns = Vec::new();
     match row {
         "kubernetes" => {
             let mut load = ApiServer::new(&member);
-            while load.lacks_objects() {
-                load.run(Turn { pace: None, ..turn }).await?;
-            }
+            load.create_objects().await?;
             for _ in 0..args.rounds {
                 turns.push(load.run(turn).await?);
             }
@@ -209,7 +209,12 @@ async fn start_cluster(
 ) -> io::Result<Cluster> {
     let binaries = vec![program.path.clone(); args.members];
     let flags = flags(args, program);
-    Cluster::start(&base.join(name), &binaries, args.server_core.as_deref(), &flags).await
+    let mut cluster =
+        Cluster::start(&base.join(name), &binaries, args.server_core.as_deref(), &flags).await?;
+    // Every server then gets the same calls at its leader.
+    let leader = leader(&cluster).await?;
+    cluster.members.swap(0, leader);
+    Ok(cluster)
 }
 
 async fn start(args: &BenchArgs, base: &Path, name: &str, program: &Program) -> io::Result<Server> {

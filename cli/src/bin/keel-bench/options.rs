@@ -13,7 +13,7 @@ use std::{env, fs};
 
 /// Rows that run only if they are named.
 const ROWS_ON_REQUEST: [&str; 3] = ["no-leader", "big", "soak"];
-/// More of those: with one member, mutual TLS and deadlines.
+/// More of those: with mutual TLS and deadlines.
 pub(crate) const SECURE_ROWS: [&str; 6] =
     ["kubernetes", "connections", "neighbour", "join", "tight", "huge"];
 /// Rows whose load has no rate that could be limited.
@@ -33,13 +33,13 @@ pub(crate) struct BenchArgs {
     /// Rows of the table to run; those before `no-leader` if none is named
     #[arg(value_parser = PossibleValuesParser::new(ROWS.into_iter().chain(ROWS_ON_REQUEST).chain(SECURE_ROWS)))]
     pub(crate) rows: Vec<String>,
-    /// Number of members in each server's cluster; the rows from `big` on run with one
+    /// Number of members in each server's cluster; the rows from `big` on run with one, except `kubernetes`
     #[arg(long, default_value_t = 1, value_parser = at_least_one::<usize>())]
     pub(crate) members: usize,
     /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join`, `tight` and `huge` run once
     #[arg(long, default_value_t = 3, value_parser = at_least_one::<usize>())]
     pub(crate) rounds: usize,
-    /// Duration of one turn, in seconds
+    /// Duration of one turn, in seconds; `kubernetes` makes 10,000 writes for each, or as many as its pace
     #[arg(long, default_value_t = 5, value_parser = at_least_one::<u64>())]
     pub(crate) seconds: u64,
     /// Cut the turns into tenths of a second, which the servers take alternately while the others are

@@ -1,6 +1,7 @@
 //! The rows of the table: the load for each server.
 
 use super::calls::{Make, Push, closed_loop, ping_pong};
+use super::meter::Meter;
 use super::stats::Samples;
 use keel_load::cluster::Cluster;
 use keel_load::http2::{Conn, ConnectionEvent, Method, once};
@@ -63,7 +64,7 @@ impl Turn {
 /// Runs one row once.
 pub(crate) async fn run(row: &str, cluster: &Cluster, turn: Turn) -> io::Result<Vec<Figure>> {
     let addrs = cluster.addrs();
-    let before = cluster.usage()?;
+    let meter = Meter::start(cluster)?;
     let begun = Instant::now();
     let mut outcome = match row {
         "put" => put(&addrs, 100, VALUE, turn).await?,
@@ -79,11 +80,13 @@ pub(crate) async fn run(row: &str, cluster: &Cluster, turn: Turn) -> io::Result<
         other => return Err(io::Error::other(format!("unknown row {other:?}"))),
     };
     let took = begun.elapsed().as_secs_f64();
-    let cpu = cluster.usage()?.cpu - before.cpu;
     let count = outcome.count() as f64;
+    let [cpu, main_thread, device] = meter.finish(count)?;
     Ok(vec![
         Figure { name: "calls/s", value: count / took, more_is_better: true },
-        Figure { name: "CPU-s per 1,000", value: cpu / count * 1000.0, more_is_better: false },
+        cpu,
+        main_thread,
+        device,
         Figure { name: "p50 ms", value: outcome.percentile(0.5), more_is_better: false },
         Figure { name: "p99 ms", value: outcome.percentile(0.99), more_is_better: false },
         Figure { name: "p99.9 ms", value: outcome.percentile(0.999), more_is_better: false },

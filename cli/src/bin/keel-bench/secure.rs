@@ -1,8 +1,8 @@
-//! What the rows have in common that run as Kubernetes does: one member, mutual TLS, a deadline on each call.
+//! What the rows have in common that run as Kubernetes does: mutual TLS, and a deadline on each call.
 
 use super::rows::{Figure, put_request};
 use super::stats::Samples;
-use keel_load::cluster::Cluster;
+use keel_load::cluster::{Cluster, leader};
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::process::Server;
 use keel_load::tls::SecurePort;
@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) const OBJECT_BYTES: usize = 6000;
 const PAGE: i64 = 10_000;
 
-/// A cluster of one member with a secure port.
+/// A leader with a secure port. It is the first member of its cluster.
 pub(crate) struct SecureMember {
     pub(crate) cluster: Cluster,
     pub(crate) port: SecurePort,
@@ -31,17 +31,24 @@ impl SecureMember {
     /// Starts it; `under` are the words before its program.
     pub(crate) async fn start(
         dir: &Path,
-        (binary, flags): (PathBuf, Vec<String>),
+        (binaries, flags): (Vec<PathBuf>, Vec<String>),
         cpus: Option<&str>,
         under: Vec<String>,
     ) -> io::Result<SecureMember> {
         std::fs::create_dir_all(dir)?;
-        let port = SecurePort::create(dir)?;
-        let mut launches = Cluster::plan(dir, &[binary], cpus, &flags)?;
-        let secure = port.flags(&launches[0].client);
-        launches[0].extra.extend(secure);
-        launches[0].under = under;
-        Ok(SecureMember { cluster: Cluster::launch(dir, launches).await?, port })
+        let (certificates, mut ports) = (SecurePort::create(dir)?, Vec::new());
+        let mut launches = Cluster::plan(dir, &binaries, cpus, &flags)?;
+        for launch in &mut launches {
+            let port = certificates.at_another_address()?;
+            launch.extra.extend(port.flags(&launch.client));
+            launch.extra.extend(port.peer_flags());
+            launch.under.clone_from(&under);
+            ports.push(port);
+        }
+        let mut cluster = Cluster::launch(dir, launches).await?;
+        let leader = leader(&cluster).await?;
+        cluster.members.swap(0, leader);
+        Ok(SecureMember { cluster, port: ports.swap_remove(leader) })
     }
 
     pub(crate) fn server(&self) -> &Server {
