@@ -7,49 +7,42 @@
 
 mod files;
 mod final_database;
+mod requests;
 mod scrub;
+mod shutdown;
 mod snapshots;
 mod spill;
 
+pub(super) use files::MemberFiles;
+pub(super) use requests::ServiceRequests;
 pub(super) use scrub::Scrubber;
+pub(super) use shutdown::Shutdown;
 
-use super::archive::ArchiveTurn;
-use super::autopilot::PeerHost;
+use super::autopilot::{PeerHost, PilotEnd};
 use super::deferred::DeferredInputs;
 use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::reception::{ReceptionCall, Receptions};
 use super::recovery::log_lost;
 use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
-use super::way_back::{EtcdCompletion, WayBack};
-use super::write_gate::{Pipeline, WriteGate};
-use super::{Notes, RecordedNode, StatePublisher};
+use super::{Config, Notes, RecordedNode, StatePublisher};
+use crate::DriverCall;
 use crate::peer::{Channel, PeerInput};
-use crate::{DriverCall, PendingRequests};
+use files::FileEvent;
 use keel_core::autopilot::QuarantineReason;
 use keel_core::raft::Body;
-use keel_core::wal::GroupCommit;
-use keel_core::{
-    Index, Input, Instant, Mark, NodeId, Note, Order, Output, Planner, SpillBatch, Term, Ticket,
-};
-use keel_host::disk::{Completion, Disk};
-use keel_host::{Failure, Host, Stop, Time};
-use spill::PendingSpill;
+use keel_core::{Index, Input, Instant, NodeId, Note, Output, Term};
+use keel_host::disk::Disk;
+use keel_host::{Failure, Host, Time};
+use requests::Inbox;
+use shutdown::ShutdownPhase;
+use std::iter;
 use std::ops::ControlFlow;
-use std::pin::Pin;
-use std::time::Duration;
-use std::{io, iter};
 use tokio::sync::mpsc;
 
 /// Inputs that are processed before outputs are carried out: one sync of the disk then serves them
 /// all.
 const BATCH_MAX: usize = 1024;
-
-/// How long a removed member keeps its links to peers, which must get its last messages.
-const REMOVED_LINGER: Duration = Duration::from_secs(1);
-
-/// The timeout of the last checkpoint. Without it the next start replays more of the log.
-const FINISH_MAX: Duration = Duration::from_secs(10);
 
 /// Turns after which the loop yields to the thread's other tasks.
 const TURNS_PER_YIELD: usize = 16;
@@ -57,109 +50,68 @@ const TURNS_PER_YIELD: usize = 16;
 /// The state of the loop.
 pub(super) struct Driver<H, D> {
     /// Makes all decisions.
-    pub(super) node: RecordedNode,
-    /// Decides the bytes on the disk and their order.
-    pub(super) planner: Planner,
-    /// Comes before the planner while the way back to etcd is open.
-    pub(super) way_back: Option<WayBack>,
-    /// Until when the member's own log waits for more writes meanwhile.
-    pub(super) own_log_due: Instant,
-    /// The last write that the node knows to be durable.
-    pub(super) persisted: Mark,
-    /// Executes the planner's plans.
-    pub(super) disk: D,
-    /// The requests that wait for a reply.
-    pub(super) pending: PendingRequests,
-    /// The writes that wait for room in the log.
-    pub(super) writes: WriteGate,
-    /// Publishes the state to its readers.
-    pub(super) publisher: StatePublisher,
-    /// Turns the node's notes into log lines and metrics.
-    pub(super) notes: Notes,
-    /// Logs changes of the node's health.
-    pub(super) health_log: HealthLog,
-    /// Looks for damage in the state files.
-    pub(super) scrubber: Scrubber,
-    /// Data on its way out of the heap.
-    pub(super) spill: PendingSpill,
-    /// Requests of services.
-    pub(super) inbox: mpsc::Receiver<DriverCall>,
-    /// Requests that need no log entry, and so do not wait behind writes.
-    pub(super) priority_inbox: mpsc::Receiver<DriverCall>,
-    /// Events from peers.
-    pub(super) peer_inputs: mpsc::Receiver<PeerInput>,
-    /// States that members of ours send.
-    pub(super) receptions: Receptions,
+    node: RecordedNode,
+    files: MemberFiles<H, D>,
+    requests: ServiceRequests,
+    links: PeerLinks<PeerHost<H>>,
+    peer_inputs: mpsc::Receiver<PeerInput>,
     /// Events that wait until the messages of linearizable reads are sent.
-    pub(super) deferred: DeferredInputs,
-    /// The links to the peers.
-    pub(super) links: PeerLinks<PeerHost<H>>,
-    /// Stops the whole server, after the member was removed from the cluster.
-    pub(super) leave: Stop,
-    pub(super) has_autopilot: bool,
-    /// What the log has shown about the files, if no member may run on them again.
-    pub(super) void_because: Option<QuarantineReason>,
-    /// Until when a removed member continues.
-    pub(super) linger_until: Option<Instant>,
-    /// The number of plans in flight.
-    pub(super) plans: usize,
-    /// Decides when the log's next plan is submitted.
-    pub(super) group_commit: GroupCommit,
-    /// When the current plan of the bulk lane was submitted.
-    pub(super) bulk: Instant,
-    /// The ticket of the last checkpoint.
-    pub(super) final_ticket: Ticket,
-    /// Resolves when the driver is told to end.
-    pub(super) finish: Pin<Box<dyn Future<Output = ()>>>,
-    /// The progress of that end.
-    pub(super) shutdown: ShutdownPhase,
-    /// When the driver ends at the latest, whatever is pending.
-    pub(super) shutdown_deadline: Option<Instant>,
-    /// The error with which the member must end.
-    pub(super) failure: Option<Failure>,
-    /// What it shares with the archive, if there is one, and how much of the log that may keep.
-    pub(super) archive: Option<(ArchiveTurn, u64)>,
+    deferred: DeferredInputs,
+    /// States that members of ours send.
+    receptions: Receptions,
+    publisher: StatePublisher,
+    /// Turns the node's notes into log lines and metrics.
+    notes: Notes,
+    health_log: HealthLog,
+    shutdown: Shutdown,
 }
 
 /// The event with which the loop continues.
 #[derive(Debug)]
 enum WakeReason {
     /// A request of a service.
-    Call(DriverCall),
-    /// A request that needs no log entry.
-    PriorityCall(DriverCall),
+    Call(Inbox, DriverCall),
     /// An event from a peer.
     PeerInput(PeerInput),
     /// A request of the task that receives a state.
     Reception(ReceptionCall),
     /// The messages of linearizable reads are sent: the deferred events are next.
     Deferred,
-    /// A plan is complete.
-    Disk(Completion),
-    /// Operations on etcd's files are complete.
-    EtcdFiles(EtcdCompletion),
-    /// A spill has ended.
-    Spilled(io::Result<SpillBatch>),
+    /// Work on files has ended.
+    Files(FileEvent),
     /// A timer is due.
     Time,
     /// The driver is told to end.
     Finish,
 }
 
-/// The progress of the driver's end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShutdownPhase {
-    /// The driver was not told to end.
-    NotRequested,
-    /// The last checkpoint is requested.
-    CheckpointRequested,
-    /// It is durable, or has timed out: the driver ends as soon as no plan is in flight.
-    Done,
-    /// The node takes no more inputs, while etcd's final database is written.
-    Frozen,
-}
-
 impl<H: Host, D: Disk> Driver<H, D> {
+    pub(super) fn new(
+        config: &Config,
+        node: RecordedNode,
+        files: MemberFiles<H, D>,
+        (requests, publisher): (ServiceRequests, StatePublisher),
+        (links, peer_inputs): (PeerLinks<PeerHost<H>>, mpsc::Receiver<PeerInput>),
+        (notes, health_log): (Notes, HealthLog),
+        shutdown: Shutdown,
+    ) -> Self {
+        let receptions = Receptions::new(config.authentication.passwords);
+        let deferred = DeferredInputs::default();
+        Driver {
+            node,
+            files,
+            requests,
+            links,
+            peer_inputs,
+            deferred,
+            receptions,
+            publisher,
+            notes,
+            health_log,
+            shutdown,
+        }
+    }
+
     /// Runs until the server stops and all plans are durable, or until the disk fails.
     ///
     /// # Errors
@@ -182,38 +134,77 @@ impl<H: Host, D: Disk> Driver<H, D> {
             };
             self.turn(wake)?;
         }
-        if self.way_back.is_some() {
+        if self.files.way_back().is_some() {
             self.write_final_database().await?;
         }
         Ok(())
+    }
+
+    /// Lets the autopilot decide about the files, after the driver has ended with this result.
+    pub(super) fn pass_files_to(
+        &mut self,
+        autopilot: PilotEnd<H>,
+        result: Result<(), Failure>,
+    ) -> Result<(), Failure>
+    where
+        H: ServerRuntime,
+    {
+        let ((_, disk), last) = (self.files.planner_and_disk(), self.node.last_entry());
+        match self.shutdown.void_because() {
+            Some(reason) => autopilot.retire(disk, reason, last),
+            None => result.and_then(|()| autopilot.finish(disk, last)),
+        }
     }
 
     /// Carries out the node's outputs. Returns when the loop must continue at the latest, or
     /// `Break` at its end.
     fn settle(&mut self) -> ControlFlow<(), Option<Instant>> {
         self.look_for_damage();
-        self.review_space(self.now());
+        self.review_space();
         self.drain();
-        while self.admit_waiting_writes() {
+        while self.requests.feed_waiting_writes(self.links.host().time(), &mut self.node) {
             self.drain();
         }
-        if self.shutdown == ShutdownPhase::Done {
-            self.planner.seal();
+        let phase = self.shutdown.phase();
+        if phase == ShutdownPhase::Done {
+            self.files.seal();
         }
+        let etcd_files =
+            self.files.submit_to_etcd_files(&self.node, &self.publisher, &mut self.notes);
         let now = self.now();
-        let renews = self.submit_to_etcd_files(now);
-        let seals = self.planner.tick(now);
-        let gathers = self.submit_plans();
-        let over = self.shutdown_deadline.is_some_and(|at| at <= now);
-        let stays = self.linger_until.filter(|until| *until > now);
-        if over || self.shutdown == ShutdownPhase::Done && self.is_disk_idle() && stays.is_none() {
+        let files = self.files.tick(now, phase, &mut self.notes);
+        if self.shutdown.is_complete(now, self.files.is_settled()) {
             return ControlFlow::Break(());
         }
-        let at_once = self.failure.is_some().then_some(now);
-        let (node, refuses) = (self.node.deadline(), self.writes.expire(now));
-        let due = [node, self.shutdown_deadline, gathers, seals, renews, stays, refuses, at_once];
-        let measures = self.planner.is_disk_short().then(|| self.planner.space_review_due());
-        ControlFlow::Continue(due.into_iter().flatten().chain(measures).min())
+        let due = [
+            self.node.deadline(),
+            files,
+            etcd_files,
+            self.requests.expire(now),
+            self.shutdown.due(now),
+        ];
+        ControlFlow::Continue(due.into_iter().flatten().min())
+    }
+
+    /// Tells the node what the scrub, or copies of the store, have found.
+    fn look_for_damage(&mut self) {
+        let now = self.now();
+        match self.node.damage() {
+            None if self.files.scrub(now) => self.node.step(now, Input::FileDamaged),
+            Some(_) if !self.node.health().is_damaged() => self.node.step(now, Input::StoreDamaged),
+            Some(damage) if self.node.is_ready_for_repair() => {
+                self.shutdown.restart_for_repair(damage)
+            }
+            _ => {}
+        }
+    }
+
+    fn review_space(&mut self) {
+        let now = self.now();
+        let inputs = self.files.review_space(now, &self.node);
+        if self.shutdown.phase() == ShutdownPhase::NotRequested {
+            inputs.into_iter().for_each(|input| self.node.step(now, input));
+        }
     }
 
     /// Waits for the next event other than the time; dropping the future loses nothing.
@@ -224,36 +215,26 @@ impl<H: Host, D: Disk> Driver<H, D> {
         }
         tokio::select! {
             biased;
-            completion = self.disk.done() => WakeReason::Disk(completion),
-            Some(completion) = WayBack::done(&mut self.way_back) => WakeReason::EtcdFiles(completion),
-            Some(copy) = self.spill.done() => WakeReason::Spilled(copy),
-            () = &mut self.finish, if self.shutdown == ShutdownPhase::NotRequested => WakeReason::Finish,
+            event = self.files.next_event() => WakeReason::Files(event),
+            () = self.shutdown.requested() => WakeReason::Finish,
             // Before clients, so that their load cannot silence a leader.
             Some(input) = self.peer_inputs.recv() => WakeReason::PeerInput(input),
             Some(call) = self.receptions.calls.recv() => WakeReason::Reception(call),
-            Some(call) = self.priority_inbox.recv() => WakeReason::PriorityCall(call),
-            Some(call) = self.inbox.recv() => WakeReason::Call(call),
+            Some((inbox, call)) = self.requests.next() => WakeReason::Call(inbox, call),
         }
     }
 
     /// Processes an event. [`settle`](Driver::settle) must follow before any other task of the
     /// thread runs: until then the published state may be withdrawn.
     fn turn(&mut self, wake: WakeReason) -> Result<(), Failure> {
-        if let Some(failure) = self.failure.take() {
-            return Err(failure);
-        }
+        self.shutdown.take_failure()?;
         let begun = self.now();
         match wake {
-            WakeReason::Disk(completion) => self.completed(completion)?,
-            WakeReason::EtcdFiles(completion) => self.etcd_files_completed(completion)?,
-            WakeReason::Spilled(copy) => self.end_spill(copy),
-            WakeReason::Call(call) => {
-                self.step_calls(Some(call), |driver| driver.inbox.try_recv().ok())
-            }
-            WakeReason::PriorityCall(call) => {
-                self.step_calls(Some(call), |driver| driver.priority_inbox.try_recv().ok());
+            WakeReason::Files(event) => self.step_file_event(event)?,
+            WakeReason::Call(inbox, call) => {
+                self.requests.feed(begun, inbox, Some(call), &mut self.node);
                 // Otherwise an endless flow of such requests would keep the writes waiting.
-                if !self.inbox.is_empty() {
+                if inbox == Inbox::Priority && self.requests.has_ordinary_calls() {
                     self.deferred.set(Vec::new());
                 }
             }
@@ -264,19 +245,13 @@ impl<H: Host, D: Disk> Driver<H, D> {
                     .take()
                     .into_iter()
                     .try_for_each(|input| self.step_peer_input(begun, input))?;
-                self.step_calls(None, |driver| driver.inbox.try_recv().ok());
+                self.requests.feed(self.now(), Inbox::Ordinary, None, &mut self.node);
             }
-            WakeReason::Time => self.node.step(self.now(), Input::Tick),
-            // A checkpoint may not fit.
-            WakeReason::Finish if self.planner.is_disk_full() => {
-                self.shutdown = ShutdownPhase::Done;
-                self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
-            }
+            WakeReason::Time => self.node.step(begun, Input::Tick),
             WakeReason::Finish => {
-                self.shutdown = ShutdownPhase::CheckpointRequested;
-                self.shutdown_deadline = Some(self.now().after(FINISH_MAX));
-                let input = Input::Admin { ticket: self.final_ticket, order: Order::Checkpoint };
-                self.node.step(self.now(), input);
+                if let Some(checkpoint) = self.shutdown.begin(begun, self.files.is_disk_full()) {
+                    self.node.step(begun, checkpoint);
+                }
             }
         }
         self.notes.stepped(self.now().since(begun));
@@ -287,39 +262,17 @@ impl<H: Host, D: Disk> Driver<H, D> {
         self.links.host().time().now()
     }
 
-    /// Passes a call to the node, and those queued behind it.
-    fn step_calls(
-        &mut self,
-        first: Option<DriverCall>,
-        next: impl Fn(&mut Self) -> Option<DriverCall>,
-    ) {
-        let now = self.now();
-        let mut call = first.or_else(|| next(self));
-        for fed in 1.. {
-            let Some(taken) = call else { return };
-            if let Some(admitted) = self.writes.admit(now, taken, self.pipeline()) {
-                self.step_call(now, admitted);
-            }
-            call = if fed < BATCH_MAX { next(self) } else { None };
+    fn step_file_event(&mut self, event: FileEvent) -> Result<(), Failure> {
+        let (now, phase) = (self.now(), self.shutdown.phase());
+        let progress = self.files.complete(event, phase, &mut self.receptions, &mut self.notes)?;
+        if let Some(input) = progress.input {
+            self.node.step(now, input);
         }
-    }
-
-    fn step_call(&mut self, now: Instant, call: DriverCall) {
-        let input = self.pending.admit(call);
-        self.node.step(now, input);
-    }
-
-    /// Passes the waiting writes to the node as far as there is room. Returns whether there were any.
-    fn admit_waiting_writes(&mut self) -> bool {
-        let mut admitted_at = None;
-        while let Some(write) = self.writes.next(self.pipeline()) {
-            self.step_call(*admitted_at.get_or_insert_with(|| self.now()), write);
+        if let Some(mark) = progress.persisted {
+            self.publisher.prepare();
+            self.node.step(now, Input::Persisted { mark });
         }
-        admitted_at.is_some()
-    }
-
-    fn pipeline(&self) -> Pipeline {
-        Pipeline { in_flight: self.pending.written(), allowance: self.node.proposal_allowance() }
+        Ok(())
     }
 
     /// Passes events from peers to the node: this one, and those queued behind it. Events of
@@ -393,26 +346,18 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 return Err(unreadable(peer, index, term, &why));
             }
             // That is one peer's word, and the autopilot asks them all.
-            PeerInput::RemovedFromCluster if self.has_autopilot => {
+            PeerInput::RemovedFromCluster if self.shutdown.has_autopilot() => {
                 self.notes.refused_as_removed();
                 Input::Tick
             }
             PeerInput::RemovedFromCluster => {
                 self.notes.log_removal();
-                self.leave.trigger();
+                self.shutdown.stop_server();
                 return Ok(());
             }
         };
         self.node.step(now, input);
         Ok(())
-    }
-
-    /// Closes the connections of clients at once, so that they continue at another member, and the
-    /// links to peers a little later.
-    fn leave(&mut self) {
-        self.void_because.get_or_insert(QuarantineReason::Removed);
-        self.linger_until = Some(self.now().after(REMOVED_LINGER));
-        self.leave.trigger();
     }
 
     /// Carries out every output.
@@ -446,19 +391,20 @@ impl<H: Host, D: Disk> Driver<H, D> {
                     self.links.follow(&cluster);
                 }
                 Output::Token(news) => self.publisher.forward_token_change(self.now(), news),
-                Output::Leave => self.leave(),
+                Output::Leave => self.shutdown.leave(self.now()),
                 Output::Persist { .. } | Output::Store { .. } | Output::Defragment => {
-                    match &mut self.way_back {
-                        Some(way_back) => way_back.rollback.queue(output),
-                        None => self.plan(output),
+                    self.files.write(output, &mut self.notes);
+                }
+                Output::Spill(batch) => {
+                    if let Some(end) = self.files.begin_spill(*batch, &mut self.notes) {
+                        self.node.step(self.now(), end);
                     }
                 }
-                Output::Spill(batch) => self.begin_spill(*batch),
                 Output::Applied(batch) => self.publisher.publish(&batch, self.node.status()),
-                Output::Reply { ticket, .. } if ticket == self.final_ticket => {
-                    self.shutdown = ShutdownPhase::Done
+                Output::Reply { ticket, reply } => {
+                    self.shutdown.observe_reply(ticket);
+                    self.requests.reply(ticket, reply);
                 }
-                Output::Reply { ticket, reply } => self.pending.deliver_reply(ticket, reply),
                 Output::Note(note) => {
                     match note {
                         Note::LogLost { leader, committed, last } => {
@@ -467,14 +413,13 @@ impl<H: Host, D: Disk> Driver<H, D> {
                                 1 => QuarantineReason::Copied,
                                 _ => QuarantineReason::Outdated,
                             };
-                            self.void_because.get_or_insert(reason);
-                            self.failure = Some(log_lost(leader, committed, last));
+                            self.shutdown.abandon_files(reason, log_lost(leader, committed, last));
                         }
-                        Note::LogDiverged { index } if self.has_autopilot => {
-                            self.void_because = Some(QuarantineReason::Diverged);
+                        Note::LogDiverged { index } if self.shutdown.has_autopilot() => {
                             let line =
                                 format!("the leader contradicts committed entry {}", index.0);
-                            self.failure = Some(Failure::new(line));
+                            self.shutdown
+                                .abandon_files(QuarantineReason::Diverged, Failure::new(line));
                         }
                         Note::Published => self.publisher.set_listed(),
                         _ => {}
@@ -486,7 +431,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         self.links.drop_removed_peers();
         let status = self.node.status();
         self.notes.update_status(status);
-        if let Some((turn, _)) = &self.archive {
+        if let Some(turn) = self.files.archive_turn() {
             turn.decide(status, self.links.peers_of_this_release());
         }
         // A learner does not notice that its leader is gone.

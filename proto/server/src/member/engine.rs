@@ -4,15 +4,12 @@ use super::archive::{ArchiveEnd, log_bytes_max, start_archive};
 use super::autopilot::{PeerHost, Pilot};
 use super::collector::Collector;
 use super::config::CompactionPace;
-use super::deferred::DeferredInputs;
-use super::driver::{Driver, Scrubber, ShutdownPhase};
+use super::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
 use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::peers::PeerServices;
-use super::reception::Receptions;
 use super::runtime::ServerRuntime;
 use super::slow_log::log_slow_requests;
-use super::write_gate::WriteGate;
 use super::{
     Config, InitialState, Notes, OpenRecorder, RecordedNode, StatePublisher, boot, lifecycle_log,
 };
@@ -20,14 +17,12 @@ use crate::node::LeaderClient;
 use crate::peer::headers::PeerIdentity;
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::top::CallCounts;
-use crate::{Handle, HubHandle, MemberInfo, Metrics, PendingRequests, PublishedState, Timing};
+use crate::{Handle, HubHandle, MemberInfo, Metrics, PublishedState, Timing};
 use keel_core::auth::Tokens;
 use keel_core::mvcc::Usage;
-use keel_core::wal::GroupCommit;
-use keel_core::{Input, Mark, NodeId, Resources, Ticket};
+use keel_core::{Input, NodeId, Resources, Ticket};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -144,6 +139,9 @@ impl Engine {
         introduced.members.remove(&id);
         let urls = introduced.members.iter().map(|(id, member)| (*id, member.peer_urls.clone()));
         let patience = mine.election + Duration::from_secs(1);
+        let turn = turn.map(|turn| (turn, log_bytes_max(config)));
+        let scrubber = Scrubber::new(logger, &metrics);
+        let files = MemberFiles::new(host.runtime.clone(), planner, disk, way_back, turn, scrubber);
         let links = PeerLinks::new(
             host,
             me.clone(),
@@ -153,43 +151,20 @@ impl Engine {
             urls.collect(),
         )
         .with_logger(logger.clone());
-        let driver = Driver {
-            spill: Default::default(),
-            scrubber: Scrubber::new(config, logger, &metrics),
-            deferred: DeferredInputs::default(),
-            receptions: Receptions::new(config.authentication.passwords),
-            publisher: StatePublisher::new(shared, node.status(), hubs),
-            notes: Notes::new(logger.clone(), metrics, id)
-                .warning_from(config.limits.slow.apply)
-                .expecting_heartbeats(mine.heartbeat)
-                .with_audit_log(audit),
-            health_log: HealthLog::new(logger.clone(), mine.election),
-            final_ticket: Ticket(handle.next_id()),
-            finish: asked(finish.clone()),
-            shutdown: ShutdownPhase::NotRequested,
-            shutdown_deadline: None,
-            failure: None,
-            archive: turn.map(|turn| (turn, log_bytes_max(config))),
-            pending: PendingRequests::new(),
-            writes: WriteGate::default(),
+        let publisher = StatePublisher::new(shared, node.status(), hubs);
+        let notes = Notes::new(logger.clone(), metrics, id)
+            .warning_from(config.limits.slow.apply)
+            .expecting_heartbeats(mine.heartbeat)
+            .with_audit_log(audit);
+        let driver = Driver::new(
+            config,
             node,
-            planner,
-            way_back,
-            own_log_due: now,
-            persisted: Mark(0),
-            disk,
-            inbox,
-            priority_inbox: ahead,
-            peer_inputs: news,
-            links,
-            leave: stop,
-            has_autopilot: config.autopilot.is_some(),
-            void_because: None,
-            linger_until: None,
-            plans: 0,
-            group_commit: GroupCommit::default(),
-            bulk: now,
-        };
+            files,
+            (ServiceRequests::new(inbox, ahead), publisher),
+            (links, news),
+            (notes, HealthLog::new(logger.clone(), mine.election)),
+            Shutdown::new(config, finish.clone(), stop, Ticket(handle.next_id())),
+        );
         let introduced = introduced.members.into_keys().collect();
         let peers = PeerServices {
             me,
@@ -237,10 +212,6 @@ fn defragment<H: Host>(host: &H, logger: &Logger, handle: Handle, usage: Usage, 
             logger.info("finished defragmenting directory", &fields);
         }
     });
-}
-
-fn asked(stop: Stop) -> Pin<Box<dyn Future<Output = ()>>> {
-    Box::pin(async move { stop.triggered().await })
 }
 
 /// The start of the id generator, as in etcd: two bytes of the member's id, five of the time in

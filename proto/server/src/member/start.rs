@@ -213,11 +213,7 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
         } = self;
         let mut result = supervise(driver.run(), &finish, results, &stop).await;
         if let Some(autopilot) = autopilot {
-            let (disk, last) = (&mut driver.disk, driver.node.last_entry());
-            result = match driver.void_because {
-                Some(reason) => autopilot.retire(disk, reason, last),
-                None => result.and_then(|()| autopilot.finish(disk, last)),
-            };
+            result = driver.pass_files_to(autopilot, result);
         }
         drop(driver);
         if let Some(archive) = archive {

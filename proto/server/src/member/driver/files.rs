@@ -1,112 +1,215 @@
-//! The driver's part in writing files: it passes plans to the disk, and tells the node what is durable.
+//! The driver's files: passes the planner's plans to the disk, and reports what is durable.
 
-use super::{Driver, ShutdownPhase};
-use crate::member::way_back::EtcdCompletion;
+use super::scrub::Scrubber;
+use super::shutdown::ShutdownPhase;
+use super::spill::PendingSpill;
+use crate::member::archive::ArchiveTurn;
+use crate::member::reception::Receptions;
+use crate::member::way_back::{EtcdCompletion, WayBack};
+use crate::member::{Notes, StatePublisher};
 use keel_core::disk::{DiskOp, Lane};
 use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
 use keel_core::wal::GroupCommit;
-use keel_core::{Input, Instant, Mark, Output, Plan};
+use keel_core::{Input, Instant, Mark, Node, Output, Plan, Planner, SpillBatch};
 use keel_host::disk::{Completion, Disk};
 use keel_host::{Failure, Host, Time};
+use std::io;
 use std::time::Duration;
 
 /// The time between two commits to the member's own log while etcd's decides. Nothing waits for them, and each
 /// would take the device from one that clients wait for.
 const OWN_LOG_DELAY: Duration = Duration::from_millis(50);
 
-impl<H: Host, D: Disk> Driver<H, D> {
-    /// Passes an output that is about the member's own files to the planner.
-    pub(super) fn plan(&mut self, output: Output) {
+/// The member's files, and etcd's in rollback mode.
+pub(in crate::member) struct MemberFiles<H, D> {
+    host: H,
+    /// Decides the bytes on the disk and their order.
+    planner: Planner,
+    /// Executes the planner's plans.
+    disk: D,
+    /// Comes before the planner in rollback mode.
+    way_back: Option<WayBack>,
+    /// Until when the member's own log waits for more writes meanwhile.
+    own_log_due: Instant,
+    /// The last write that the node knows to be durable.
+    persisted: Mark,
+    /// The number of plans in flight.
+    plans: usize,
+    /// Decides when the log's next plan is submitted.
+    group_commit: GroupCommit,
+    /// When the current plan of the bulk lane was submitted.
+    bulk: Instant,
+    /// What is shared with the archive, if there is one, and how much of the log that may keep.
+    archive: Option<(ArchiveTurn, u64)>,
+    scrubber: Scrubber,
+    spill: PendingSpill,
+}
+
+/// The end of work on files.
+#[derive(Debug)]
+pub(super) enum FileEvent {
+    Plan(Completion),
+    EtcdFiles(EtcdCompletion),
+    Spill(io::Result<SpillBatch>),
+}
+
+/// What the node must learn after such an event, in this order.
+#[derive(Default)]
+pub(super) struct FileProgress {
+    pub(super) input: Option<Input>,
+    pub(super) persisted: Option<Mark>,
+}
+
+impl<H: Host, D: Disk> MemberFiles<H, D> {
+    pub(in crate::member) fn new(
+        host: H,
+        planner: Planner,
+        disk: D,
+        way_back: Option<WayBack>,
+        archive: Option<(ArchiveTurn, u64)>,
+        scrubber: Scrubber,
+    ) -> Self {
+        let now = host.time().now();
+        MemberFiles {
+            host,
+            planner,
+            disk,
+            way_back,
+            own_log_due: now,
+            persisted: Mark(0),
+            plans: 0,
+            group_commit: GroupCommit::default(),
+            bulk: now,
+            archive,
+            scrubber,
+            spill: PendingSpill::default(),
+        }
+    }
+
+    /// For files that come and go without the node: a snapshot's, and those that the autopilot retires.
+    pub(super) fn planner_and_disk(&mut self) -> (&mut Planner, &mut D) {
+        (&mut self.planner, &mut self.disk)
+    }
+
+    pub(super) fn way_back(&mut self) -> Option<&mut WayBack> {
+        self.way_back.as_mut()
+    }
+
+    pub(super) fn archive_turn(&self) -> Option<&ArchiveTurn> {
+        self.archive.as_ref().map(|(turn, _)| turn)
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.planner.is_disk_full()
+    }
+
+    /// Whether nothing is in flight that the end of the process has to wait for.
+    pub(super) fn is_settled(&self) -> bool {
+        self.plans == 0 && self.way_back.as_ref().is_none_or(|it| it.rollback.is_settled())
+    }
+
+    /// Whether anything is in flight, a database for etcd included.
+    pub(super) fn is_busy(&self) -> bool {
+        self.plans > 0 || self.way_back.as_ref().is_some_and(|it| it.rollback.is_busy())
+    }
+
+    /// Takes an output that is about files.
+    pub(super) fn write(&mut self, output: Output, notes: &mut Notes) {
+        match &mut self.way_back {
+            Some(way_back) => way_back.rollback.queue(output),
+            None => self.plan(output, notes),
+        }
+    }
+
+    fn plan(&mut self, output: Output, notes: &mut Notes) {
         match output {
             Output::Persist { mark, write } => self.planner.persist(mark, write),
             Output::Store { mark, checkpoint } => {
                 let begun = self.now();
                 self.planner.store(mark, checkpoint);
-                self.notes.checkpoint_encoded(self.now().since(begun));
+                notes.checkpoint_encoded(self.now().since(begun));
             }
             Output::Defragment => self.planner.defragment(),
             other => unreachable!("{other:?} is not about files"),
         }
     }
 
-    /// Lets the way back work. Returns when it is due again.
-    pub(super) fn submit_to_etcd_files(&mut self, now: Instant) -> Option<Instant> {
-        while let Some(output) = self.way_back.as_mut()?.rollback.release() {
-            self.plan(output);
+    /// Begins a spill. Returns its end if there is no room for it.
+    pub(super) fn begin_spill(&mut self, batch: SpillBatch, notes: &mut Notes) -> Option<Input> {
+        if !self.planner.has_room_to_spill(&batch) {
+            return Some(self.end_spill(Err(io::ErrorKind::StorageFull.into()), notes));
         }
-        let way_back = self.way_back.as_mut()?;
-        let due = way_back.rollback.tick(now, &self.node, &self.planner);
-        way_back.submit(now, &self.planner);
-        way_back.publish(&self.publisher);
-        due
+        self.host.spawn(self.disk.run_with_spill(self.spill.begin(batch)));
+        None
     }
 
-    pub(super) fn etcd_files_completed(&mut self, end: EtcdCompletion) -> Result<(), Failure> {
-        let now = self.now();
-        let way_back = self.way_back.as_mut().expect("it has submitted the operations");
-        if let Some((mark, took)) = way_back.completed(now, end, &mut self.planner)? {
-            self.notes.synced(took);
-            self.report_persisted(now, mark);
-        }
-        Ok(())
+    /// Continues the scrub. Returns whether it has found a damaged file.
+    pub(super) fn scrub(&mut self, now: Instant) -> bool {
+        self.scrubber.poll(now, &mut self.planner, &mut self.disk)
     }
 
-    /// Tells the node that writes are durable, unless the other log has been faster.
-    fn report_persisted(&mut self, now: Instant, mark: Mark) {
-        if mark > self.persisted && self.shutdown != ShutdownPhase::Frozen {
-            self.persisted = mark;
-            self.publisher.prepare();
-            self.node.step(now, Input::Persisted { mark });
-        }
-    }
-
-    /// Whether commits wait for etcd's log, and not for the member's own.
-    fn commits_in_etcd_log(&self) -> bool {
-        self.way_back.as_ref().is_some_and(|it| it.rollback.is_active())
-    }
-
-    /// Measures the free space, if that is due.
-    pub(super) fn review_space(&mut self, now: Instant) {
+    /// Measures the free space, if that is due. Returns what the node should know of it.
+    pub(super) fn review_space(&mut self, now: Instant, node: &Node) -> Vec<Input> {
         if now < self.planner.space_review_due() {
-            return;
+            return Vec::new();
         }
-        let store_bytes = self.node.view().kv.database_usage().in_use.cast_unsigned();
+        let store_bytes = node.view().kv.database_usage().in_use.cast_unsigned();
         let claim = self.way_back.as_ref().map(|it| it.rollback.claim()).unwrap_or_default();
         let inputs = self.planner.review_space(now, self.disk.free_space(), store_bytes, claim);
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }
-        if self.shutdown == ShutdownPhase::NotRequested {
-            inputs.into_iter().for_each(|input| self.node.step(now, input));
+        inputs.into_iter().collect()
+    }
+
+    pub(super) fn seal(&mut self) {
+        self.planner.seal();
+    }
+
+    /// Lets rollback mode work. Returns when it is due again.
+    pub(super) fn submit_to_etcd_files(
+        &mut self,
+        node: &Node,
+        publisher: &StatePublisher,
+        notes: &mut Notes,
+    ) -> Option<Instant> {
+        while let Some(output) = self.way_back.as_mut()?.rollback.release() {
+            self.plan(output, notes);
         }
+        let (now, way_back) = (self.now(), self.way_back.as_mut()?);
+        let due = way_back.rollback.tick(now, node, &self.planner);
+        way_back.submit(now, &self.planner);
+        way_back.publish(publisher);
+        due
     }
 
-    /// Whether nothing is in flight that the end of the process has to wait for.
-    pub(super) fn is_disk_idle(&self) -> bool {
-        self.plans == 0 && self.way_back.as_ref().is_none_or(|it| it.rollback.is_settled())
-    }
-
-    /// Until when the log's next plan waits for more writes.
-    fn group_commit_deadline(&self) -> Option<Instant> {
-        // At the end no more writes are expected.
-        let staged =
-            self.planner.staged().filter(|_| self.shutdown == ShutdownPhase::NotRequested)?;
-        let until = match self.commits_in_etcd_log() {
-            true => Some(self.own_log_due).filter(|due| *due > self.now()),
-            false => self.group_commit.until(self.now(), staged),
-        };
-        until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
+    /// Submits what is due on the member's own files. Returns when more is.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        phase: ShutdownPhase,
+        notes: &mut Notes,
+    ) -> Option<Instant> {
+        let seals = self.planner.tick(now);
+        let gathers = self.submit_plans(phase, notes);
+        let measures = self.planner.is_disk_short().then(|| self.planner.space_review_due());
+        [seals, gathers, measures].into_iter().flatten().min()
     }
 
     /// Submits the next plan of each idle lane. Returns until when that of the log waits, if it
     /// does. A lane has one plan in flight: writes during a sync are collected in the planner, and
     /// the next sync serves them all.
-    pub(super) fn submit_plans(&mut self) -> Option<Instant> {
-        let gathers = self.group_commit_deadline();
+    pub(super) fn submit_plans(
+        &mut self,
+        phase: ShutdownPhase,
+        notes: &mut Notes,
+    ) -> Option<Instant> {
+        // At the end no more writes are expected.
+        let gathers = self.group_commit_deadline().filter(|_| phase == ShutdownPhase::NotRequested);
         let staged = self.planner.staged().unwrap_or(0);
         if staged > 0 {
-            let date = self.links.host().time().unix().as_millis();
+            let date = self.host.time().unix().as_millis();
             self.planner.set_time(u64::try_from(date).unwrap_or(u64::MAX));
         }
         if gathers.is_none()
@@ -117,10 +220,10 @@ impl<H: Host, D: Disk> Driver<H, D> {
             let begun = self.now();
             self.own_log_due = begun.after(OWN_LOG_DELAY);
             self.group_commit.begin(begun, staged.saturating_sub(left));
-            self.notes.logs(plan.ops.iter().map(DiskOp::written).sum());
+            notes.logs(plan.ops.iter().map(DiskOp::written).sum());
             self.submit(plan);
             if self.disk.writes_on_submit() {
-                self.notes.log_written(self.now().since(begun));
+                notes.log_written(self.now().since(begun));
             }
         }
         if let Some(plan) = self.planner.poll(Lane::Bulk) {
@@ -130,14 +233,62 @@ impl<H: Host, D: Disk> Driver<H, D> {
         gathers
     }
 
+    /// Until when the log's next plan waits for more writes.
+    fn group_commit_deadline(&self) -> Option<Instant> {
+        let staged = self.planner.staged()?;
+        let until = match self.commits_in_etcd_log() {
+            true => Some(self.own_log_due).filter(|due| *due > self.now()),
+            false => self.group_commit.until(self.now(), staged),
+        };
+        until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
+    }
+
     fn submit(&mut self, plan: Plan) {
         self.plans += 1;
         self.disk.submit(plan);
     }
 
-    /// Reports to the node what is durable. A failure ends the driver: no message that relies on
-    /// the lost bytes was sent, since the node waits for this report.
-    pub(super) fn completed(&mut self, end: Completion) -> Result<(), Failure> {
+    /// Waits for the next event; dropping the future loses nothing.
+    pub(super) async fn next_event(&mut self) -> FileEvent {
+        tokio::select! {
+            biased;
+            end = self.disk.done() => FileEvent::Plan(end),
+            Some(end) = WayBack::done(&mut self.way_back) => FileEvent::EtcdFiles(end),
+            Some(copy) = self.spill.done() => FileEvent::Spill(copy),
+        }
+    }
+
+    /// Processes an event. A failure ends the driver: no message that relies on the lost bytes was
+    /// sent, since the node waits for this report.
+    pub(super) fn complete(
+        &mut self,
+        event: FileEvent,
+        phase: ShutdownPhase,
+        receptions: &mut Receptions,
+        notes: &mut Notes,
+    ) -> Result<FileProgress, Failure> {
+        let mut progress = FileProgress::default();
+        match event {
+            FileEvent::Plan(end) => progress = self.end_plan(end, phase, receptions, notes)?,
+            FileEvent::EtcdFiles(end) => progress.persisted = self.end_etcd_write(end, notes)?,
+            FileEvent::Spill(copy) => progress.input = Some(self.end_spill(copy, notes)),
+        }
+        if phase == ShutdownPhase::Frozen {
+            return Ok(FileProgress::default());
+        }
+        // The other log may have been faster.
+        progress.persisted.take_if(|mark| *mark <= self.persisted);
+        self.persisted = progress.persisted.unwrap_or(self.persisted);
+        Ok(progress)
+    }
+
+    fn end_plan(
+        &mut self,
+        end: Completion,
+        phase: ShutdownPhase,
+        receptions: &mut Receptions,
+        notes: &mut Notes,
+    ) -> Result<FileProgress, Failure> {
         let found_no_space = match end.result {
             Err(failure) if failure.ends_lane() => return Err(failure.into()),
             result => result.is_err(),
@@ -149,44 +300,62 @@ impl<H: Host, D: Disk> Driver<H, D> {
                 let staged = self.planner.staged().unwrap_or(0);
                 let took = self.group_commit.end(now, staged, || self.disk.queued());
                 if !self.commits_in_etcd_log() {
-                    self.notes.synced(took);
+                    notes.synced(took);
                 }
                 if !self.disk.writes_on_submit() {
-                    self.notes.log_written(took);
+                    notes.log_written(took);
                 }
             }
-            Lane::Bulk => self.notes.stored(now.since(self.bulk)),
+            Lane::Bulk => notes.stored(now.since(self.bulk)),
         }
         if let Some((turn, log_bytes_max)) = &self.archive {
             self.planner.hold_log(turn.needed_after(), *log_bytes_max);
         }
         if found_no_space {
             if self.planner.postpone(now, end.plan) {
-                self.receptions.refuse();
+                receptions.refuse();
             }
-            return Ok(());
+            return Ok(FileProgress::default());
         }
         let done = self.planner.done(end.plan);
-        if self.shutdown == ShutdownPhase::Frozen {
-            return Ok(());
+        if phase == ShutdownPhase::Frozen {
+            return Ok(FileProgress::default());
         }
         if let Some(placed) = self.planner.take_received() {
-            let chunks = self.chunks(placed)?;
-            self.receptions.stored(chunks);
+            receptions.stored(self.chunks(placed)?);
         }
+        let mut input = None;
         if let Some((mark, placed)) = done.stored {
-            self.notes.checkpoint_synced(now.since(self.bulk));
-            let chunks = self.chunks(placed)?;
-            self.node.step(now, Input::Stored { mark, chunks });
+            notes.checkpoint_synced(now.since(self.bulk));
+            input = Some(Input::Stored { mark, chunks: self.chunks(placed)? });
         }
-        if let Some(mark) = done.persisted.filter(|mark| *mark > self.persisted) {
-            // The disk writes a large commit while the one before it is applied.
-            if GroupCommit::is_large(self.planner.staged_bytes()) {
-                self.submit_plans();
-            }
-            self.report_persisted(now, mark);
+        // The disk writes a large commit while the one before it is applied.
+        if done.persisted > Some(self.persisted)
+            && GroupCommit::is_large(self.planner.staged_bytes())
+        {
+            self.submit_plans(phase, notes);
         }
-        Ok(())
+        Ok(FileProgress { input, persisted: done.persisted })
+    }
+
+    fn end_etcd_write(
+        &mut self,
+        end: EtcdCompletion,
+        notes: &mut Notes,
+    ) -> Result<Option<Mark>, Failure> {
+        let now = self.now();
+        let way_back = self.way_back.as_mut().expect("it has submitted the operations");
+        let Some((mark, took)) = way_back.completed(now, end, &mut self.planner)? else {
+            return Ok(None);
+        };
+        notes.synced(took);
+        Ok(Some(mark))
+    }
+
+    fn end_spill(&mut self, copy: io::Result<SpillBatch>, notes: &mut Notes) -> Input {
+        let copy = copy.inspect_err(|error| notes.spill_failed(error)).unwrap_or_default();
+        self.planner.expire_space();
+        Input::Spilled(Box::new(copy))
     }
 
     /// Stored chunks as parts of their files: memory that the kernel can drop and read again.
@@ -195,5 +364,14 @@ impl<H: Host, D: Disk> Driver<H, D> {
             Ok(Chunk { number, version, bytes: self.disk.read(file, at..at + len)? })
         };
         placed.into_iter().map(chunk).collect()
+    }
+
+    /// Whether commits wait for etcd's log, and not for the member's own.
+    fn commits_in_etcd_log(&self) -> bool {
+        self.way_back.as_ref().is_some_and(|it| it.rollback.is_active())
+    }
+
+    fn now(&self) -> Instant {
+        self.host.time().now()
     }
 }

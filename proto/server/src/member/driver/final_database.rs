@@ -3,7 +3,8 @@
 //! Leadership and clients have moved by then, and the driver no longer listens to peers. Every write is durable,
 //! so a kill meanwhile loses nothing.
 
-use super::{Driver, FINISH_MAX, ShutdownPhase};
+use super::Driver;
+use super::shutdown::{FINISH_MAX, ShutdownPhase};
 use crate::member::runtime::{DeadlineTimer, ServerRuntime};
 use crate::member::way_back::WayBack;
 use keel_core::Input;
@@ -22,28 +23,26 @@ impl<H: ServerRuntime, D: Disk> Driver<H, D> {
         timer.set(Some(self.now().after(patience)));
         loop {
             self.freeze_once_applied();
-            let now = self.now();
-            self.review_space(now);
-            self.submit_to_etcd_files(now);
-            self.planner.seal();
-            self.submit_plans();
-            if self.plans == 0 && !self.way_back.as_ref().is_some_and(|it| it.rollback.is_busy()) {
+            self.review_space();
+            self.files.submit_to_etcd_files(&self.node, &self.publisher, &mut self.notes);
+            self.files.seal();
+            self.files.submit_plans(self.shutdown.phase(), &mut self.notes);
+            if !self.files.is_busy() {
                 break;
             }
             tokio::select! {
                 biased;
-                end = self.disk.done() => self.completed(end)?,
-                Some(end) = WayBack::done(&mut self.way_back) => self.etcd_files_completed(end)?,
+                event = self.files.next_event() => self.step_file_event(event)?,
                 () = timer.due() => break,
             }
         }
-        self.way_back.iter().for_each(WayBack::log_end);
+        self.files.way_back().into_iter().for_each(|it| it.log_end());
         Ok(())
     }
 
     /// Applies what is committed. After that the node must rest: a timer could add an entry.
     fn freeze_once_applied(&mut self) {
-        if self.shutdown == ShutdownPhase::Frozen {
+        if self.shutdown.phase() == ShutdownPhase::Frozen {
             return;
         }
         self.drain();
@@ -52,9 +51,9 @@ impl<H: ServerRuntime, D: Disk> Driver<H, D> {
             self.drain();
         }
         let status = self.node.status();
-        if status.applied >= status.commit || self.is_disk_idle() {
-            self.shutdown = ShutdownPhase::Frozen;
-            self.way_back.iter_mut().for_each(WayBack::finish);
+        if status.applied >= status.commit || self.files.is_settled() {
+            self.shutdown.freeze();
+            self.files.way_back().into_iter().for_each(WayBack::finish);
         }
     }
 }

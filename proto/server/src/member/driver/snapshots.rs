@@ -21,12 +21,12 @@ impl<H: Host, D: Disk> Driver<H, D> {
     ) {
         let Ok(DatabasePart::Bytes(first)) = pieces.try_recv() else { return };
         let (host, (inputs, metrics)) = (self.links.host(), self.links.inputs_and_metrics());
-        let time = host.time().clone();
+        let (time, (planner, disk)) = (host.time().clone(), self.files.planner_and_disk());
         if StateDecoder::recognizes(&first) {
-            let task = self.receptions.begin(&mut self.planner, metrics);
+            let task = self.receptions.begin(planner, metrics);
             return host.spawn(task.run(time, announced, (first, pieces), answer));
         }
-        let run = |job| self.disk.run_with_spill(job);
+        let run = |job| disk.run_with_spill(job);
         let import = DatabaseImport::start(self.links.cluster(), announced, first, run);
         host.spawn(receive_database(time, import, pieces, (inputs, metrics), answer));
     }
@@ -38,18 +38,20 @@ impl<H: Host, D: Disk> Driver<H, D> {
     ) -> Result<(), Failure> {
         match call {
             ReceptionCall::Store(reception, chunks, reply) => {
+                let (planner, disk) = self.files.planner_and_disk();
                 self.receptions.store(
-                    &mut self.planner,
+                    planner,
                     (reception, chunks),
                     reply,
-                    self.disk.free_space().state(),
+                    disk.free_space().state(),
                 );
             }
             ReceptionCall::End(reception, result) => {
                 let before = self.node.lineage();
                 self.step_peer_input(now, result)?;
                 let installed_as = Some(self.node.lineage()).filter(|lineage| *lineage != before);
-                self.planner.end_reception(reception, installed_as);
+                let (planner, _) = self.files.planner_and_disk();
+                planner.end_reception(reception, installed_as);
             }
         }
         Ok(())
