@@ -113,7 +113,7 @@ impl ServiceContext {
     }
 
     async fn authenticated(&self, shown: &CallerIdentity) -> Result<Option<Identity>, Status> {
-        let now = || self.handle.latest().auth.revision();
+        let now = || self.handle.latest_on_shard().auth.revision();
         let Some(token) = shown.token.as_ref().filter(|_| self.handle.is_auth_enabled()) else {
             let identity = |name: &CommonName| Identity { user: name.0.clone(), revision: now() };
             return Ok(shown.name.as_ref().map(identity));
@@ -141,7 +141,7 @@ impl ServiceContext {
     async fn simple_token_user(&self, token: &str) -> Option<String> {
         let (_, entry) = token.split_once('.')?;
         let made = Index(entry.parse().ok()?);
-        if self.handle.latest().index <= made {
+        if self.handle.latest_on_shard().index <= made {
             // Applies everything that is committed. A token that does not exist after that is
             // invalid.
             self.handle.read().await.ok()?;
@@ -220,8 +220,9 @@ impl ServiceContext {
         // refused, too.
         let is_signed = shown.token.is_some()
             && matches!(self.info.authentication.tokens, TokenKind::Signed(_));
-        let is_current =
-            |by: Identity| [0, self.handle.latest().auth.revision()].contains(&by.revision);
+        let is_current = |by: Identity| {
+            [0, self.handle.latest_on_shard().auth.revision()].contains(&by.revision)
+        };
         if !is_signed || identity.is_none_or(is_current) {
             Ok(())
         } else {

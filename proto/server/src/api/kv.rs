@@ -45,7 +45,7 @@ impl pb::KvService for ServiceContext {
         if is_filtered(&range) {
             return Err(BadRequest::NoRevisionFilters.into());
         }
-        let view = self.read_view(serializable).await?;
+        let view = Arc::unwrap_or_clone(self.read_view(serializable).await?);
         self.authorize_read(&by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
         large.send(RangeStream::new(self.clone(), by.account.clone(), view, range).into_messages());
         Ok(Response::new(tokio_stream::empty()))
@@ -185,14 +185,14 @@ impl ServiceContext {
 
     /// The state for a read: confirmed by a quorum round, or the newest local one if it is
     /// serializable.
-    async fn read_view(&self, serializable: bool) -> Result<View, Status> {
+    async fn read_view(&self, serializable: bool) -> Result<Arc<View>, Status> {
         if !serializable && self.handle.is_learner() {
             return Err(refusal::BadRequest::NotForLearners.into());
         }
         if serializable {
-            return Ok(self.handle.latest());
+            return Ok(self.handle.latest_on_shard());
         }
-        self.handle.read().await.map_err(|why| {
+        self.handle.read_on_shard().await.map_err(|why| {
             self.metrics.read_index_failed(!is_timeout(why));
             refusal::status(why)
         })

@@ -221,6 +221,7 @@ impl Services {
         context.admission = context.admission.on_shard(host);
         if shards.get() > 1 {
             context.handle = context.handle.with_batched_reads(host);
+            context.metrics = context.metrics.on_shard();
         }
         Services::of(context)
     }

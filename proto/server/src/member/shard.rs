@@ -109,7 +109,6 @@ impl<R: ServerRuntime> Shard<R> {
                 hub.settle()
             },
         ));
-        let traffic_counters = services.traffic();
         let services = services.on_shard(&host, config.shards);
         if let (0, Some(handover)) = (number, &self.handover) {
             handover.startup.set_services(&services);
@@ -147,13 +146,12 @@ impl<R: ServerRuntime> Shard<R> {
             if number == 0 {
                 lifecycle_log::serving(&logger, &config, traffic, listen);
             }
-            let services = services.clone();
             let server = HttpServer {
-                answer: ClientTraffic { services, traffic },
+                answer: ClientTraffic { services: services.clone(), traffic },
                 limits: config.limits.clone(),
                 host: host.clone(),
                 connections: share.connections,
-                traffic: traffic_counters.clone(),
+                traffic: services.traffic(),
                 tls: config.acceptor(listen, traffic.endpoint())?,
                 logger: logger.clone(),
                 stop: stop.clone(),

@@ -1,6 +1,7 @@
 //! The handle with which services send requests to the node.
 
 use super::client_write::ClientWrite;
+use super::latest::{LatestState, ShardCopy};
 use super::published_health::PublishedHealth;
 use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
@@ -17,7 +18,6 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::thread::{self, ThreadId};
 use tokio::sync::{mpsc, oneshot};
 
 /// A message to the driver.
@@ -50,13 +50,12 @@ pub enum DriverCall {
 }
 
 /// Receives the state for a linearizable read.
-pub(crate) type ReadWaiter = oneshot::Sender<Result<View, Refusal>>;
+pub(crate) type ReadWaiter = oneshot::Sender<Result<Arc<View>, Refusal>>;
 
 /// What the driver publishes after every drain, for readers on all threads.
 #[derive(Debug)]
 pub struct PublishedState {
-    /// While the driver changes the state, the view is replaced by the id of its thread.
-    latest: Mutex<(Result<View, ThreadId>, Status)>,
+    latest: LatestState,
     /// Whether the member is a learner: read for every request.
     learner: AtomicBool,
     /// Whether auth is enabled: read for every request.
@@ -82,7 +81,7 @@ impl PublishedState {
         let learner = AtomicBool::new(learns(&view, &status));
         let judged = AtomicBool::new(view.auth.is_enabled());
         let tokens = Mutex::new(tokens);
-        let latest = Mutex::new((Ok(view), status));
+        let latest = LatestState::new(view, status);
         Arc::new(PublishedState {
             latest,
             learner,
@@ -101,33 +100,13 @@ impl PublishedState {
     pub fn publish(&self, view: View, status: Status) {
         self.learner.store(learns(&view, &status), Ordering::Relaxed);
         self.auth_enabled.store(view.auth.is_enabled(), Ordering::Relaxed);
-        let before = std::mem::replace(&mut *self.lock(), (Ok(view), status));
-        // Dropped outside of the lock: this frees the nodes that only the old state held.
-        drop(before);
+        self.latest.publish(view, status);
     }
 
     /// Withdraws the state: other threads that read it wait until the next one is published. Called
     /// by the driver only, which publishes before any other task of its thread runs.
     pub fn withdraw(&self) {
-        let before = std::mem::replace(&mut self.lock().0, Err(thread::current().id()));
-        drop(before);
-    }
-
-    /// Reads the newest state and the node's status.
-    fn with_latest<T>(&self, at: impl Fn(&View, &Status) -> T) -> T {
-        loop {
-            match &*self.lock() {
-                (Ok(view), status) => return at(view, status),
-                (Err(driver), _) => {
-                    assert_ne!(*driver, thread::current().id(), "it would wait for ever")
-                }
-            }
-            thread::yield_now();
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Result<View, ThreadId>, Status)> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.withdraw();
     }
 
     /// Updates the auth tokens. Called by the driver only, before it publishes the state that
@@ -159,7 +138,7 @@ impl PublishedState {
 
     /// Publishes the node's status where the state itself has not changed.
     pub fn publish_status(&self, status: Status) {
-        self.lock().1 = status;
+        self.latest.publish_status(status);
     }
 }
 
@@ -174,6 +153,7 @@ pub struct Handle {
     /// The queue for requests that need no log entry, so that they do not wait behind writes.
     priority_inbox: mpsc::Sender<DriverCall>,
     shared: Arc<PublishedState>,
+    copy: Arc<ShardCopy>,
     /// Batches linearizable reads, if there are several shards.
     read_batcher: Option<mpsc::UnboundedSender<ReadWaiter>>,
     renewals: RenewalQueue,
@@ -188,25 +168,42 @@ impl Handle {
         shared: Arc<PublishedState>,
     ) -> Handle {
         let renewals = RenewalQueue::default();
-        Handle { inbox, priority_inbox: ahead, shared, read_batcher: None, renewals }
+        Handle {
+            inbox,
+            priority_inbox: ahead,
+            shared,
+            copy: Arc::default(),
+            read_batcher: None,
+            renewals,
+        }
     }
 
-    /// The handle of one shard: its linearizable reads are sent to a batcher, and its renewals share no
+    /// The handle of one shard: its linearizable reads are sent to a batcher, and its reads and renewals share no
     /// lock with those of other shards.
     pub(crate) fn with_read_batcher(&self, readers: mpsc::UnboundedSender<ReadWaiter>) -> Handle {
-        Handle { read_batcher: Some(readers), renewals: RenewalQueue::default(), ..self.clone() }
+        Handle {
+            copy: Arc::default(),
+            read_batcher: Some(readers),
+            renewals: RenewalQueue::default(),
+            ..self.clone()
+        }
     }
 
     /// The newest applied state.
     #[must_use]
     pub fn latest(&self) -> View {
-        self.shared.with_latest(|view, _| view.clone())
+        View::clone(&self.latest_on_shard())
+    }
+
+    /// The same for frequent calls: a clone of the view itself changes counts that all shards share.
+    pub(crate) fn latest_on_shard(&self) -> Arc<View> {
+        self.shared.latest.get(&self.copy).0
     }
 
     /// The status of the node.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.shared.lock().1
+        self.shared.latest.status(&self.copy)
     }
 
     /// The health of the node.
@@ -241,7 +238,8 @@ impl Handle {
 
     /// The newest applied revision, and the status of the node.
     pub(crate) fn revision_and_status(&self) -> (i64, Status) {
-        self.shared.with_latest(|view, status| (view.kv.revision(), *status))
+        let (view, status) = self.shared.latest.get(&self.copy);
+        (view.kv.revision(), status)
     }
 
     /// Whether the member list shows this member's name and client URLs of this start.
@@ -320,6 +318,11 @@ impl Handle {
 
     /// Waits until everything that was acknowledged before the call is applied here (ReadIndex).
     pub async fn read(&self) -> Result<View, Refusal> {
+        self.read_on_shard().await.map(Arc::unwrap_or_clone)
+    }
+
+    /// The same for frequent calls, like [`latest_on_shard`](Handle::latest_on_shard).
+    pub(crate) async fn read_on_shard(&self) -> Result<Arc<View>, Refusal> {
         if let Some(view) = self.view_if_current() {
             return Ok(view);
         }
@@ -335,9 +338,9 @@ impl Handle {
 
     /// The newest applied state, if it needs no quorum round: this member leads and is the only
     /// voter.
-    fn view_if_current(&self) -> Option<View> {
-        let certain = |view: &View, status: &Status| status.alone && view.term == status.term;
-        self.shared.with_latest(|view, status| certain(view, status).then(|| view.clone()))
+    fn view_if_current(&self) -> Option<Arc<View>> {
+        let (view, status) = self.shared.latest.get(&self.copy);
+        (status.alone && view.term == status.term).then_some(view)
     }
 
     /// Renews many leases, if this member is certain to lead.
@@ -420,9 +423,9 @@ impl Handle {
 }
 
 /// The state in the reply to a read.
-pub(crate) fn into_read_view(reply: Reply) -> View {
+pub(crate) fn into_read_view(reply: Reply) -> Arc<View> {
     match reply {
-        Reply::Point(view) => view,
+        Reply::Point(view) => Arc::new(view),
         other => unreachable!("a read is answered with a point, not {other:?}"),
     }
 }

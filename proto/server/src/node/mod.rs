@@ -4,6 +4,7 @@
 mod client_write;
 pub mod handle;
 pub mod hub;
+mod latest;
 pub mod leader_call;
 pub mod pending;
 mod published_health;

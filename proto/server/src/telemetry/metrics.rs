@@ -32,6 +32,7 @@ mod key_space;
 mod maintenance;
 mod peers;
 mod process;
+mod shards;
 mod transfers;
 mod watches;
 
@@ -48,8 +49,6 @@ use crate::telemetry::timing::Timing;
 use admission::AdmissionMetrics;
 use archive::ArchiveCounters;
 use checkpoints::Checkpoints;
-use clients::Clients;
-use durations::Durations;
 use gauges::Gauges;
 use keel_core::command::Kind;
 use keel_core::mvcc::Operations;
@@ -60,8 +59,9 @@ use maintenance::MaintenanceDurations;
 use peers::PeerCounters;
 use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder, exponential_buckets,
+    exponential_buckets,
 };
+use shards::{AllShardMetrics, ShardMetrics};
 use std::sync::Arc;
 use std::time::Duration;
 use watches::Watches;
@@ -82,13 +82,12 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// All of a member's metrics; clones share them.
 #[derive(Clone, Debug)]
-pub struct Metrics(Arc<MetricFamilies>);
+pub struct Metrics(Arc<MetricFamilies>, Arc<ShardMetrics>);
 
 #[derive(Debug)]
 struct MetricFamilies {
     registry: Registry,
-    calls: Calls,
-    clients: Clients,
+    shards: AllShardMetrics,
     health_success: IntCounter,
     health_failures: IntCounter,
     checks: IntGaugeVec,
@@ -108,11 +107,7 @@ struct MetricFamilies {
     read_indexes_slow: IntCounter,
     learners_promoted: IntCounter,
     promotions_failed: IntCounterVec,
-    pending: IntGauge,
     failed: IntCounter,
-    received: IntCounter,
-    sent: IntCounter,
-    durations: Durations,
     key_space: KeySpace,
     checkpoints: Checkpoints,
     maintenance: MaintenanceDurations,
@@ -150,9 +145,8 @@ impl Metrics {
     pub fn new() -> Metrics {
         let registry = Registry::new();
         absent::register(&registry);
-        Metrics(Arc::new(MetricFamilies {
-            calls: Calls::new(&registry),
-            clients: Clients::new(&registry),
+        let families = Arc::new(MetricFamilies {
+            shards: AllShardMetrics::default(),
             health_success: metric!(
                 registry,
                 IntCounter,
@@ -241,29 +235,11 @@ impl Metrics {
                 "Promotions of learners refused by this member as leader, by reason.",
                 ["Reason"]
             ),
-            pending: metric!(
-                registry,
-                IntGauge,
-                "etcd_server_proposals_pending",
-                "Clients' changes that wait to be committed and applied."
-            ),
             failed: metric!(
                 registry,
                 IntCounter,
                 "etcd_server_proposals_failed_total",
                 "Clients' changes without a result: they timed out or there was no leader."
-            ),
-            received: metric!(
-                registry,
-                IntCounter,
-                "etcd_network_client_grpc_received_bytes_total",
-                "Bytes received from clients."
-            ),
-            sent: metric!(
-                registry,
-                IntCounter,
-                "etcd_network_client_grpc_sent_bytes_total",
-                "Bytes sent to clients."
             ),
             fsync: histogram(
                 &registry,
@@ -299,7 +275,6 @@ impl Metrics {
                 0.001,
                 14,
             ),
-            durations: Durations::new(&registry),
             key_space: KeySpace::new(&registry),
             checkpoints: Checkpoints::new(&registry),
             maintenance: MaintenanceDurations::new(&registry),
@@ -329,7 +304,14 @@ impl Metrics {
             archive: ArchiveCounters::new(&registry),
             gauges: Gauges::new(&registry),
             registry,
-        }))
+        });
+        let shard = families.shards.add();
+        Metrics(families, shard)
+    }
+
+    /// The same metrics for one of several shards, on whose thread this is called.
+    pub(crate) fn on_shard(&self) -> Metrics {
+        Metrics(Arc::clone(&self.0), self.0.shards.add())
     }
 
     /// Sets the gauges of the feature gates.
@@ -342,33 +324,33 @@ impl Metrics {
     /// Counts the start of a gRPC call.
     #[must_use]
     pub fn begin(&self, service: &str, method: &str, timing: &Timing) -> Call {
-        self.0.calls.begin(service, method, timing)
+        self.1.calls.begin(service, method, timing)
     }
 
     /// The same for the method at this position in the table.
     pub(crate) fn begin_at(&self, rpc: Option<usize>, timing: &Timing) -> Call {
-        self.0.calls.begin_at(rpc, timing)
+        self.1.calls.begin_at(rpc, timing)
     }
 
     /// The counter of messages that clients send in the streams of a method.
     pub(crate) fn received_messages(&self, service: &str, method: &str) -> IntCounter {
-        self.0.calls.received(service, method)
+        self.1.calls.received(service, method)
     }
 
     /// Also records how long calls take, by method: etcd's `--metrics=extensive`.
     pub fn extensive(&self) {
-        self.0.calls.extensive(&self.0.registry);
+        self.0.shards.extensive();
     }
 
     /// Records a request. A change is a success if it was applied, whatever its result.
     pub(crate) fn request(&self, asked: RequestKind, success: bool, took: Duration) {
-        self.0.durations.request(asked, success, took.as_secs_f64());
+        self.1.durations.request(asked, success, took.as_secs_f64());
     }
 
     /// Records a range read outside of transactions.
     pub(crate) fn range(&self, success: bool, took: Duration) {
         self.operations(Operations { ranges: 1, ..Operations::default() });
-        self.0.durations.range(success, took.as_secs_f64());
+        self.1.durations.range(success, took.as_secs_f64());
     }
 
     /// Records applied changes, which took this long together.
@@ -376,7 +358,7 @@ impl Metrics {
         self.operations(work.operations());
         let each = took.as_secs_f64() / f64::from(work.total().max(1));
         for (kind, success, count) in work.iter() {
-            self.0.durations.apply(kind, success, count, each);
+            self.1.durations.apply(kind, success, count, each);
             match kind {
                 Kind::Grant if success => self.0.lease_granted.inc_by(count.into()),
                 Kind::Revoke if success => self.0.lease_revoked.inc_by(count.into()),
@@ -455,14 +437,14 @@ impl Metrics {
 
     /// Counts a read or a change that took too long.
     pub fn slow_apply(&self) {
-        self.0.durations.slow_apply();
+        self.1.durations.slow_apply();
     }
 
     /// Counts a pending proposal until the returned value is dropped.
     #[must_use]
     pub fn proposal(&self) -> PendingProposal {
-        self.0.pending.inc();
-        PendingProposal(self.clone())
+        self.1.pending.inc();
+        PendingProposal(Arc::clone(&self.1))
     }
 
     /// Counts a proposal that failed or was not applied in time.
@@ -478,7 +460,7 @@ impl Metrics {
     /// The counters of bytes received from clients and sent to them.
     #[must_use]
     pub fn traffic(&self) -> (IntCounter, IntCounter) {
-        (self.0.received.clone(), self.0.sent.clone())
+        (self.1.received.clone(), self.1.sent.clone())
     }
 
     /// Adds the metrics of another collector, such as those of the process.
@@ -546,8 +528,7 @@ impl Metrics {
 
     /// The same before the member has a state, whose gauges are then zero.
     pub(crate) fn exposition_without_state(&self) -> String {
-        self.0.calls.complete();
-        TextEncoder::new().encode_to_string(&self.0.registry.gather()).unwrap_or_default()
+        self.0.shards.exposition(self.0.registry.gather())
     }
 
     /// Sets the time since 1970 at which a file's certificates expire.
@@ -558,11 +539,11 @@ impl Metrics {
 
 /// A pending proposal.
 #[derive(Debug)]
-pub struct PendingProposal(Metrics);
+pub struct PendingProposal(Arc<ShardMetrics>);
 
 impl Drop for PendingProposal {
     fn drop(&mut self) {
-        self.0.0.pending.dec();
+        self.0.pending.dec();
     }
 }
 
@@ -576,8 +557,7 @@ mod tests {
         let metrics = Metrics::new();
         let call = metrics.begin("etcdserverpb.KV", "Put", &Timing::still());
         call.end(&Status::ok(""));
-        let text = TextEncoder::new().encode_to_string(&metrics.0.registry.gather());
-        let text = text.expect("text");
+        let text = metrics.exposition_without_state();
         assert!(text.contains("# TYPE etcd_mvcc_put_total counter\netcd_mvcc_put_total 0\n"));
         assert!(text.contains(
             "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",\

@@ -156,6 +156,10 @@ impl Calls {
         }
     }
 
+    pub(super) fn is_extensive(&self) -> bool {
+        self.families.handling.get().is_some()
+    }
+
     /// Records how long calls take, from now on.
     pub(super) fn extensive(&self, registry: &Registry) {
         let options = HistogramOpts::new(

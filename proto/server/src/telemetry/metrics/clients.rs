@@ -83,7 +83,7 @@ impl Clients {
 impl super::Metrics {
     /// Counts a call of a client that reports this version.
     pub(crate) fn client(&self, version: Option<&str>, unary: bool) {
-        self.0.clients.count(version.unwrap_or(UNKNOWN), unary);
+        self.1.clients.count(version.unwrap_or(UNKNOWN), unary);
     }
 
     /// Counts a request of a stream that could not be read. The end of a connection is no failure:
@@ -91,7 +91,7 @@ impl super::Metrics {
     pub(crate) fn stream_failed(&self, api: &str, status: &tonic::Status) {
         // Errors of the connection have a source, those of a message's content have none.
         if std::error::Error::source(status).is_none() {
-            self.0.clients.stream_failures.with_label_values(&["receive", api]).inc();
+            self.1.clients.stream_failures.with_label_values(&["receive", api]).inc();
         }
     }
 }

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 #[derive(Debug)]
 pub(super) struct KeySpace {
-    ranges: IntCounter,
     puts: IntCounter,
     deletes: IntCounter,
-    txns: IntCounter,
     put_bytes: IntGauge,
     open_reads: IntGauge,
     compaction_start: Histogram,
@@ -31,12 +29,6 @@ impl KeySpace {
         );
         open_reads.set(1);
         KeySpace {
-            ranges: metric!(
-                registry,
-                IntCounter,
-                "etcd_mvcc_range_total",
-                "Ranges read by this member, including those in transactions and their compares."
-            ),
             puts: metric!(
                 registry,
                 IntCounter,
@@ -49,12 +41,6 @@ impl KeySpace {
                 "etcd_mvcc_delete_total",
                 "Deletions of a key or a range applied by this member, including those in \
                  transactions."
-            ),
-            txns: metric!(
-                registry,
-                IntCounter,
-                "etcd_mvcc_txn_total",
-                "Transactions of more than one operation executed by this member."
             ),
             put_bytes: metric!(
                 registry,
@@ -106,10 +92,10 @@ impl super::Metrics {
         let Operations { ranges, puts, deletes, txns, put_bytes } = operations;
         let counts = &self.0.key_space;
         for (counter, count) in [
-            (&counts.ranges, ranges),
+            (&self.1.ranges, ranges),
             (&counts.puts, puts),
             (&counts.deletes, deletes),
-            (&counts.txns, txns),
+            (&self.1.txns, txns),
         ] {
             if count > 0 {
                 counter.inc_by(count);
