@@ -25,6 +25,10 @@ const CONNECTIONS_MAX: u32 = 1 << 24;
 /// have used up the common limit.
 const OWN_CONNECTIONS: u16 = 8;
 
+/// With this many shards the first one serves no connections, because its driver limits the rate of writes. With
+/// fewer, reads would lose more than writes gain.
+pub(super) const DEDICATED_DRIVER_SHARDS: usize = 4;
+
 /// An accepted connection.
 #[derive(Debug)]
 pub(super) struct AcceptedConnection<S> {
@@ -174,9 +178,10 @@ impl<S> ShardQueue<S> {
 
     /// Sends each waiting connection to the shard with the fewest, the first among equals.
     fn assign_waiting(&mut self) {
+        let first = usize::from(self.shards.len() >= DEDICATED_DRIVER_SHARDS);
         for AcceptedConnection { socket, peer, permit: room } in self.next.drain(..) {
             let count = |shard: &usize| self.taken[*shard].load(Ordering::Relaxed);
-            let shard = (0..self.shards.len()).min_by_key(count).expect("this one is there");
+            let shard = (first..self.shards.len()).min_by_key(count).expect("there is a shard");
             self.taken[shard].fetch_add(1, Ordering::Relaxed);
             let slot = ConnectionSlot { taken: Arc::clone(&self.taken), shard, _room: room };
             // If that shard has ended, the server is stopping.
@@ -301,6 +306,11 @@ mod tests {
         assert_eq!(shards(&seats), [0, 1, 2, 0, 1, 2, 0]);
         seats.retain(|(shard, _)| *shard != 1);
         assert_eq!(shards(&come(&mut shares, 2)), [1, 1]);
+    }
+
+    #[test]
+    fn among_four_shards_the_driver_has_its_own() {
+        assert_eq!(shards(&come(&mut new_shard_connections(4, 10), 5)), [1, 2, 3, 1, 2]);
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod reception;
 mod recorder;
 mod recovery;
 pub mod registry;
+mod remote_service;
 mod repair;
 mod runtime;
 mod shard;

@@ -1,12 +1,17 @@
 //! The listeners for peers, and the task that forwards requests to the leader. They run on shard 0,
 //! beside the driver, and start before the first election.
+//!
+//! Where the driver has its thread to itself, the other shards serve the connections. Shard 0 still answers their few
+//! requests, but it no longer encodes, encrypts and sends the endless responses that carry a leader's entries.
 
-use super::acceptor::serve_alone;
+use super::acceptor::serve;
 use super::autopilot::{Exchange, PeerHost};
+use super::balancer::{DEDICATED_DRIVER_SHARDS, ShardConnections, new_shard_connections};
 use super::config::{LISTEN_PEER, Limits, Listen};
 use super::links::serve_leader_calls;
 use super::peer_reports::{MEMBERS_PATH, log_state, write_log_state};
-use super::runtime::ServerRuntime;
+use super::remote_service::RemoteService;
+use super::runtime::{ServerRuntime, Socket};
 use super::{BoxedService, Config, HttpServer};
 use crate::node::LeaderCall;
 use crate::peer::headers::PeerIdentity;
@@ -45,8 +50,44 @@ pub(super) struct PeerServices {
     pub(super) version: Option<String>,
 }
 
+/// A further shard's part in the peers' connections.
+pub(super) struct PeerConnections<R: ServerRuntime> {
+    service: RemoteService,
+    /// Its share of each listener's.
+    shares: Vec<ShardConnections<Socket<R>>>,
+    stop: Stop,
+}
+
+impl<R: ServerRuntime> PeerConnections<R> {
+    /// Serves them on this thread. The returned future waits for their end, which comes after the driver's.
+    pub(super) fn spawn(
+        self,
+        host: &R,
+        config: &Config,
+        logger: &Logger,
+    ) -> Result<BoxedTask, Failure> {
+        let (service, mut tasks) = (self.service.clone().into_service(), Vec::new());
+        let port = PeerPort { host, config, service: &service, logger, stop: &self.stop };
+        for (listen, share) in config.listen_peer.iter().zip(self.shares) {
+            tasks.push(host.spawn_guarded(port.serve(listen, None, share)?));
+        }
+        let ended = async {
+            for task in tasks {
+                task.ended().await;
+            }
+        };
+        Ok(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = ended => {}
+                () = self.service.gone() => {}
+            }
+        }))
+    }
+}
+
 impl PeerServices {
-    /// Starts the listeners and returns. They serve until the server stops.
+    /// Starts the listeners, which serve until the server stops. Returns the parts of the shards from 1 on, if any.
     pub(super) async fn listen<R: ServerRuntime>(
         self,
         peer_host: &PeerHost<R>,
@@ -54,7 +95,7 @@ impl PeerServices {
         (services, autopilot): (&Services, Option<Rc<Exchange<R>>>),
         logger: &Logger,
         stop: &Stop,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<PeerConnections<R>>, Failure> {
         let (host, handle) = (&peer_host.runtime, self.handle.clone());
         let answers = self.answer(peer_host, config, services);
         let service = BoxedService::new(move |request| {
@@ -72,12 +113,23 @@ impl PeerServices {
             Some(exchange) => exchange.before(service),
             None => service,
         };
+        let mut others = Vec::new();
+        if config.shards.get() >= DEDICATED_DRIVER_SHARDS {
+            let service = RemoteService::spawn(host, service.clone());
+            let part = || PeerConnections {
+                service: service.clone(),
+                shares: Vec::new(),
+                stop: stop.clone(),
+            };
+            others.resize_with(config.shards.get() - 1, part);
+        }
+        let port = PeerPort { host, config, service: &service, logger, stop };
         for listen in &config.listen_peer {
-            host.spawn_boxed(open_port(host, config, listen, &service, logger, stop).await?);
+            host.spawn_boxed(port.open(listen, &mut others).await?);
             let fields = [("address", listen.addr.to_string().into())];
             logger.info("serving peer traffic", &fields);
         }
-        Ok(())
+        Ok(others)
     }
 
     /// Starts the task that forwards requests to the leader. Returns the server for peers.
@@ -134,8 +186,9 @@ impl<R: ServerRuntime> EarlyPorts for R {
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
         let (closed, mut ports) = (Stop::new(), Vec::new());
+        let port = PeerPort { host: self, config, service: &service, logger, stop: &closed };
         for listen in &config.listen_peer {
-            ports.push(open_port(self, config, listen, &service, logger, &closed).await?);
+            ports.push(port.open(listen, &mut []).await?);
         }
         let mut work = pin!(work);
         let both = poll_fn(|cx| {
@@ -149,28 +202,51 @@ impl<R: ServerRuntime> EarlyPorts for R {
     }
 }
 
-/// Listens on an address for peers. Returns the task that serves it.
-async fn open_port<R: ServerRuntime>(
-    host: &R,
-    config: &Config,
-    listen: &Listen,
-    service: &BoxedService,
-    logger: &Logger,
-    stop: &Stop,
-) -> Result<BoxedTask, Failure> {
-    let listener = host.listen(&listen.addr).await;
-    let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
-    let server = HttpServer {
-        answer: service.clone().into_handler(),
-        limits: Limits::default(),
-        host: host.clone(),
-        connections: CONNECTIONS,
-        traffic: unread_counters()?,
-        tls: config.acceptor(listen, Endpoint::Peer)?,
-        logger: logger.clone(),
-        stop: stop.clone(),
-    };
-    Ok(Box::pin(serve_alone(server, listener)))
+/// What one thread needs to serve peers.
+struct PeerPort<'a, R> {
+    host: &'a R,
+    config: &'a Config,
+    service: &'a BoxedService,
+    logger: &'a Logger,
+    stop: &'a Stop,
+}
+
+impl<R: ServerRuntime> PeerPort<'_, R> {
+    /// Listens on an address, and gives the other shards their shares. Returns the task that accepts.
+    async fn open(
+        &self,
+        listen: &Listen,
+        others: &mut [PeerConnections<R>],
+    ) -> Result<BoxedTask, Failure> {
+        let listener = self.host.listen(&listen.addr).await;
+        let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
+        let shards = 1 + others.len();
+        let mut shares = new_shard_connections(shards, CONNECTIONS.div_ceil(shards));
+        // From the last shard down, since the first clients go to the first ones.
+        for (other, share) in others.iter_mut().rev().zip(shares.drain(1..)) {
+            other.shares.push(share);
+        }
+        self.serve(listen, Some(listener), shares.remove(0))
+    }
+
+    fn serve(
+        &self,
+        listen: &Listen,
+        listener: Option<R::Listener>,
+        share: ShardConnections<Socket<R>>,
+    ) -> Result<BoxedTask, Failure> {
+        let server = HttpServer {
+            answer: self.service.clone().into_handler(),
+            limits: Limits::default(),
+            host: self.host.clone(),
+            connections: share.connections,
+            traffic: unread_counters()?,
+            tls: self.config.acceptor(listen, Endpoint::Peer)?,
+            logger: self.logger.clone(),
+            stop: self.stop.clone(),
+        };
+        Ok(Box::pin(serve(server, listener.map(|listener| (listener, Vec::new())), share)))
+    }
 }
 
 /// Byte counters that are not exported: traffic between members is counted by peer instead.

@@ -6,10 +6,12 @@ use super::balancer::ShardConnections;
 use super::certificate_expiry;
 use super::config::Limits;
 use super::listener::ClientTraffic;
+use super::peers::PeerConnections;
 use super::runtime::{LoopBudget, ServerRuntime, Socket};
 use super::startup::{AdoptedPort, Handover};
 use super::{Config, HttpServer, hub, lifecycle_log};
 use crate::{Handle, HubCall, HubRunner, Services};
+use futures_util::future::OptionFuture;
 use keel_core::limits::GRPC_OVERHEAD_BYTES;
 use keel_core::{Order, watch};
 use keel_host::{Failure, Logger, Stop, TaskGuard, Time};
@@ -46,6 +48,7 @@ pub struct Shard<R: ServerRuntime> {
     pub(super) logger: Logger,
     /// Its share of each listener's connections.
     pub(super) connections: Vec<ShardConnections<Socket<R>>>,
+    pub(super) peers: Option<PeerConnections<R>>,
     /// How shard 0 gets its listeners, if the process has opened them.
     pub(super) handover: Option<Handover<R>>,
     /// Called when shard 0 is ready; `None` in the other shards.
@@ -78,9 +81,16 @@ impl<R: ServerRuntime> Shard<R> {
     }
 
     /// Runs the shard on this thread, and reports its result.
-    pub async fn run(self) {
+    pub async fn run(mut self) {
         let results = self.results();
+        let peers = self.peers.take().map(|it| it.spawn(&self.host, &self.config, &self.logger));
+        let peers = match peers.transpose() {
+            Ok(peers) => peers,
+            Err(failure) => return results.report(Err(failure)),
+        };
         results.report(self.serve_clients().await);
+        drop(results);
+        OptionFuture::from(peers).await;
     }
 
     /// Waits until the member is ready, serves until the server stops, and then waits for connections

@@ -59,6 +59,8 @@ pub struct RunningServer<R, D> {
     finish: Stop,
     /// The results of the shards.
     results: mpsc::UnboundedReceiver<Result<(), Failure>>,
+    /// How many report there: the shards, and the autopilot. A shard serves peers beyond that.
+    reporters: usize,
     collector: Option<Collector>,
     archive: Option<ArchiveEnd>,
     audit: AuditLog,
@@ -138,18 +140,19 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let exchange = pilot.as_ref().map(Pilot::exchange);
     let gate = pilot.as_ref().map(|pilot| pilot.admit_clients(&first, stop.clone()));
     let (sender, results) = mpsc::unbounded_channel();
+    let (sender, reporters) = (ShardResults(sender), hubs.len() + usize::from(pilot.is_some()));
     let peer_stop = if pilot.is_some() { Stop::new() } else { stop.clone() };
     let autopilot = pilot.map(|pilot| {
-        // The driver ends when no sender is left.
         let (peer_stop, sender) = (peer_stop.clone(), sender.clone());
         pilot.spawn(handle.clone(), stop.clone(), move || {
             peer_stop.trigger();
-            drop(sender);
+            sender.report(Ok(()));
         })
     });
-    peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
+    let peers = peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
+    let mut peers = peers.into_iter();
     let shares = shares(hubs.len(), config.listeners().count(), descriptors);
-    let (sender, mut ready) = (ShardResults(sender), Some(parts.ready));
+    let mut ready = Some(parts.ready);
     for (number, ((hub, hub_calls), connections)) in
         hubs.into_iter().zip(calls).zip(shares).enumerate()
     {
@@ -163,6 +166,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             seed: seed.wrapping_add(number as u64),
             logger: logger.clone(),
             connections,
+            peers: if number == 0 { None } else { peers.next() },
             handover: handover.clone(),
             ready: ready.take(),
             gate: gate.clone(),
@@ -183,6 +187,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         driver,
         finish,
         results,
+        reporters,
         collector,
         archive,
         audit,
@@ -204,6 +209,7 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
             mut driver,
             finish,
             results,
+            reporters,
             collector,
             archive,
             audit,
@@ -211,7 +217,7 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
             host,
             ..
         } = self;
-        let mut result = supervise(driver.run(), &finish, results, &stop).await;
+        let mut result = supervise(driver.run(), &finish, results, reporters, &stop).await;
         if let Some(autopilot) = autopilot {
             result = driver.pass_files_to(autopilot, result);
         }
@@ -231,11 +237,12 @@ async fn supervise(
     driver: impl Future<Output = Result<(), Failure>>,
     finish: &Stop,
     mut results: mpsc::UnboundedReceiver<Result<(), Failure>>,
+    reporters: usize,
     stop: &Stop,
 ) -> Result<(), Failure> {
     let mut driver = pin!(driver);
     let mut result = Ok(());
-    loop {
+    for _ in 0..reporters {
         tokio::select! {
             biased;
             failed = &mut driver => {
