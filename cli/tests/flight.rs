@@ -269,7 +269,7 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
         fs::write(&script, text).expect("it can be written");
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it can be run");
         let mut server = Server::start_with(&script, &[&format!("--recorder-dir={at}")]);
-        let stops = "the flight recorder stops; the server goes on";
+        let stops = "the flight recorder has stopped; the server continues";
         while !server.log().contains(stops) {
             push(&server, 500).await;
         }

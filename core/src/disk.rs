@@ -149,8 +149,8 @@ impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} is damaged at offset {}: {}; start the member with --self-repair, and it takes the \
-             state from its peers; one that has none needs a snapshot",
+            "{} is damaged at offset {}: {}; start the member with --self-repair to fetch the \
+             state from its peers; without peers, restore a snapshot",
             self.file.name(),
             self.at,
             self.why
@@ -195,6 +195,6 @@ mod tests {
         assert!(line.starts_with(
             "member/log/000000000000000a.segment is damaged at offset 4096: a bad record; "
         ));
-        assert!(line.contains("takes the state from its peers"));
+        assert!(line.contains("fetch the state from its peers"));
     }
 }

@@ -77,8 +77,8 @@
   for: 10m
   labels: {severity: warning}
   annotations:
-    summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps refusing calls as too many."
-    description: "`etcdctl top` shows whose, and what is short."
+    summary: "{{ $labels.namespace }}/{{ $labels.pod }} is overloaded and keeps refusing calls."
+    description: "`etcdctl top` shows the throttled clients and the exhausted resource."
     runbook_url: RUNBOOKS/out-of-memory.md
 - alert: EtcdCertificateExpires
   expr: min by (namespace, job, file) (keel_certificate_expiry_timestamp_seconds{MEMBERS}) - time() < 21 * 86400

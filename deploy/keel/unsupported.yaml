@@ -15,7 +15,7 @@ refused:
   volumePermissions.enabled: podSecurityContext.fsGroup gives access to the volume
   customLivenessProbe: the probe asks /livez; livenessProbe sets its times
   customReadinessProbe: rollouts rely on /readyz; readinessProbe sets its times
-  customStartupProbe: /livez answers from the first moment
+  customStartupProbe: /livez answers from the start
   disasterRecovery.enabled: archive.url backs up continuously
   networkPolicy.enabled: put a NetworkPolicy into extraDeploy
   metrics.podMonitor.enabled: use metrics.serviceMonitor
@@ -30,13 +30,13 @@ refused:
 # The cluster works as well without these. The notes of the release name them.
 ignored:
   initialClusterState: members find out whether there is a cluster
-  initialClusterToken: each founding draws a cluster id
+  initialClusterToken: each bootstrap generates a cluster id
   removeMemberOnContainerTermination: a member leaves only when the cluster shrinks
   preUpgradeJob: the leader removes members
   defrag.enabled: a compaction makes room at once
-  podManagementPolicy: it is Parallel, since founding needs all members
+  podManagementPolicy: it is Parallel, since bootstrapping needs all members
   updateStrategy.rollingUpdate: a rollout restarts all members, one at a time
-  startupProbe.enabled: /livez answers from the first moment
+  startupProbe.enabled: /livez answers from the start
   resourcesPreset: only resources counts
   usePasswordFiles: the password is always a file
   kubeVersion: the chart asks the cluster

@@ -46,7 +46,7 @@ auth:
   rbac:
     # Adds the user root and enables authentication, before any client is served.
     create: false
-    # Without one of these two, a password is drawn and kept in a Secret.
+    # Without one of these two, a password is generated and kept in a Secret.
     rootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: ""  # etcd-root-password
@@ -57,7 +57,7 @@ auth:
     signMethod: RS256
     ttl: 10m
     privateKey:
-      existingSecret: ""  # without it, an RSA key is drawn and kept in a Secret
+      existingSecret: ""  # without it, an RSA key is generated and kept in a Secret
       filename: jwt-token.pem
   # TLS for clients, and for peers. The certificate is that of existingSecret, a self-signed one of each member
   # (useAutoTLS), or else one from certManager.issuerRef. The file names are the keys of existingSecret.
@@ -92,8 +92,8 @@ archive:
   existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
   interval: ""
   retention: ""
-  recipients: []  # public keys of age
-  # If all volumes are empty, the cluster starts with the newest moment of its own archive.
+  recipients: []  # age public keys
+  # If all volumes are empty, the cluster restores the latest state from its own archive.
   restore: false
   identitySecret: ""  # its key identity.txt holds the private key for that
 
@@ -133,7 +133,7 @@ metrics:
     rules: []
     runbookUrl: docs/runbooks  # where you host that folder, for the links in the alerts
 
-# With a limit of memory, clients get a quarter of it.
+# With a memory limit, clients get a quarter of it.
 resources:
   requests:
     cpu: 100m
@@ -158,7 +158,7 @@ updateStrategy:
 # Leaves out the Job that tries the image and the flags before an upgrade.
 skipPreflight: false
 # A rollout leaves clients this long to find a member at its new address before it stops the next one. With
-# several members, it is the least delay of the readiness probe.
+# several members, it is the minimum delay of the readiness probe.
 minReadySeconds: 20
 terminationGracePeriodSeconds: 30
 livenessProbe:

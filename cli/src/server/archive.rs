@@ -84,7 +84,10 @@ mod tests {
         for (args, part) in [
             (&["--archive-interval=5s"][..], "--archive-interval requires --archive-url"),
             (&["--archive-recipients=age1"], "--archive-recipients requires --archive-url"),
-            (&["--archive-url=file:///a", "--archive-recipients=age1"], "key 1 is no public key"),
+            (
+                &["--archive-url=file:///a", "--archive-recipients=age1"],
+                "key 1 is not a public key",
+            ),
             (&["--archive-url=file:///a", "--archive-recipients=,"], "no public key is named"),
             (&["--archive-url=/a"], "--archive-url: \"/a\" is not a URL"),
             (&["--archive-url=file:///a", "--archive-interval=0s"], "[0ns] is too short"),

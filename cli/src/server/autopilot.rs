@@ -104,7 +104,7 @@ pub(super) fn complete(
     }
     if !config.advertise_peer_urls.iter().any(|url| autopilot.peers.contains(url)) {
         logger.warn(
-            "--initial-advertise-peer-urls is not among the declared peers",
+            "--initial-advertise-peer-urls is not in --autopilot-peers",
             &[
                 ("peer-urls", config.advertise_peer_urls.clone().into()),
                 ("declared", autopilot.peers.iter().cloned().collect()),

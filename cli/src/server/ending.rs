@@ -18,7 +18,7 @@ pub(super) fn log_error(logger: &Logger, error: &ExitError) {
         0 => logger.info("stopped during the start", &[("reason", error.line.as_str().into())]),
         code => {
             let fields = [("error", error.line.as_str().into()), ("exit-code", code.into())];
-            logger.fatal("the server ends with an error", &fields);
+            logger.fatal("the server is exiting with an error", &fields);
         }
     }
     logger.flush();
@@ -42,7 +42,7 @@ pub(super) fn log_panics(logger: Logger) {
         let (done, written) = mpsc::channel::<()>();
         // On another thread, because this one may hold the log's lock.
         let _ = thread::Builder::new().spawn(move || {
-            logger.panic("the server ends with a bug", &[("error", error.into())]);
+            logger.panic("the server is exiting because of a bug", &[("error", error.into())]);
             logger.flush();
             drop(done);
         });

@@ -26,7 +26,7 @@ fn has_put_files_aside(places: &Places, nth: usize) -> bool {
     let mut files = fs::read_dir(places.data(nth)).expect("it has a directory").flatten();
     files.any(|file| file.file_name().to_string_lossy().starts_with("member.damaged-"))
         // The copy may be pruned by now.
-        || places.log(nth).contains("put the files of this member aside")
+        || places.log(nth).contains("quarantined this member's files")
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn the_status_has_each_format_and_an_exit_code_for_each_condition() {
         let mut places = Places::new(4, 3);
         let page = places.start_all().await;
         for (format, code, part) in [
-            ("simple", 0, "can take 1 failure. Healthy voters: 3 of 3. Declared members: 3."),
+            ("simple", 0, "tolerates 1 failure. Healthy voters: 3 of 3. Desired members: 3."),
             ("table", 0, &format!("│ {} │", places.launches[2].peer_url())),
             ("fields", 0, "\"FailureTolerance\" : 1"),
             ("json", 0, &format!("\"cluster\":\"{}\"", page.cluster)),
@@ -76,7 +76,7 @@ fn the_status_has_each_format_and_an_exit_code_for_each_condition() {
         }
         places.kill(2);
         places.shows(0, "it misses one", |page| page.failure_tolerance == Some(0)).await;
-        assert_says(places.ctl(&[2, 0], "autopilot status"), 10, "can take no failure.");
+        assert_says(places.ctl(&[2, 0], "autopilot status"), 10, "tolerates no failure.");
         assert_says(places.ctl(&[0], "autopilot recover --yes"), 1, "nothing to recover");
         assert_says(places.ctl(&[2], "autopilot status"), 2, "does not answer");
         places.kill(1);
@@ -237,7 +237,7 @@ fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
             let mut command = places.command(&[0]);
             command.args(["autopilot", "recover"]);
             let mut terminal = Terminal::start(command);
-            assert!(terminal.wait_for(&["to go on: "]));
+            assert!(terminal.wait_for(&["to continue: "]));
             terminal.type_line(typed);
             let (text, status) = terminal.wait();
             assert_eq!(status.success(), is_consent, "{text}");

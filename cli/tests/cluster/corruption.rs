@@ -243,7 +243,7 @@ fn a_member_that_finds_itself_wrong_at_its_start_does_not_serve_or_repairs_itsel
         let (mut launch, me) = make_liar(cluster).await;
         launch.extra.push(String::from("--feature-gates=InitialCorruptCheck=true"));
         let line = refusal(&launch).await;
-        assert!(line.contains("; start it with --self-repair, and it takes its state"), "{line}");
+        assert!(line.contains("; start it with --self-repair to fetch its state"), "{line}");
 
         // If one of the others is down, it is unknown which of the remaining two is wrong.
         launch.extra.push(String::from("--self-repair"));

@@ -352,7 +352,7 @@ fn a_removed_member_that_is_forced_to_go_on_names_the_way_to_its_data() {
         let launch = gone.launched().clone();
         let forced = Launch { extra: vec![String::from("--force-new-cluster")], ..launch.clone() };
         let mut forced = Server::launch(forced).expect("it can be started");
-        let error = forced.ready().await.expect_err("its id is gone for good").to_string();
+        let error = forced.ready().await.expect_err("its id is permanently lost").to_string();
         let line = error.trim_end().lines().last().expect("it says why");
         let commands: Vec<&str> = line.split('`').skip(1).step_by(2).collect();
         assert_eq!(commands.len(), 2, "{error}");

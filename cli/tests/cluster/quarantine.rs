@@ -100,7 +100,7 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
         (1..3).for_each(|nth| places.kill(nth));
         places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
         assert_says(places.ctl(&[0], "autopilot recover"), 1, "diverged");
-        assert_says(places.ctl(&[0], &restore), 0, "can take no failure");
+        assert_says(places.ctl(&[0], &restore), 0, "tolerates no failure");
         // One voter is one voice.
         places.start(1);
         places.waits_for(1, "a quorum to confirm").await;
@@ -152,7 +152,7 @@ fn of_two_recovered_clusters_the_smaller_one_waits() {
         recover_alone(&mut places).await;
         places.kill(0);
         places.start(1);
-        await_output(&places, 1, "autopilot recover --yes", "can take").await;
+        await_output(&places, 1, "autopilot recover --yes", "tolerates").await;
         fs::remove_dir_all(places.data(2)).expect("it is there");
         places.start(2);
         await_gauge(&places, 2, "healthy_voters 2").await;
@@ -174,7 +174,7 @@ fn of_two_recovered_clusters_the_smaller_one_waits() {
 async fn recover_alone(places: &mut Places) {
     places.start_all().await;
     (1..3).for_each(|nth| places.kill(nth));
-    await_output(places, 0, "autopilot recover --yes", "can take").await;
+    await_output(places, 0, "autopilot recover --yes", "tolerates").await;
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() 
         (0..3).for_each(|nth| places.start(nth));
         await_output(&places, 2, "autopilot recover", "quarantined copy 1 has the newest log")
             .await;
-        assert_says(places.ctl(&[1], "autopilot recover --yes"), 0, "can take");
+        assert_says(places.ctl(&[1], "autopilot recover --yes"), 0, "tolerates");
         assert_ne!(places.at_rest().await.cluster, cluster);
         assert_says(places.ctl(&[2], "get k"), 0, "k acknowledged");
         assert_says(places.ctl(&[2], "get k -w json"), 0, "\"revision\":6000000000");

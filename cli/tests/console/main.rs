@@ -200,7 +200,7 @@ fn the_page_shows_the_autopilot_from_before_the_founding() {
             page.until(&shows("autopilot", text), true).await;
         }
         places.start(1);
-        page.until(&shows("autopilot", "Declared members: 2. Autopilot: at rest."), true).await;
+        page.until(&shows("autopilot", "Desired members: 2. Autopilot: at rest."), true).await;
     });
 }
 

@@ -95,7 +95,7 @@ fn a_restored_state_does_not_take_the_old_log() {
         restore(&server, "s.db");
         let old = files_in(&logs);
         let error = server.revive().await.expect_err("it must not serve").to_string();
-        assert!(error.contains("a log lies in the data directory"), "{error}");
+        assert!(error.contains("there is a WAL in the data directory"), "{error}");
         assert!(files_in(&logs) == old, "the old log was changed");
 
         // An empty directory gets the restored log.

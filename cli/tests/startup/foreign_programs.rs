@@ -54,7 +54,7 @@ fn a_member_passes_the_tests_of_scripts_but_no_tool_restores_from_a_stand_in() {
     let is_cleaned_up = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "log");
     assert!(!files_in(dir).keys().any(is_cleaned_up));
     let error = refuses_to_restore(Path::new(env!("CARGO_BIN_EXE_etcdutl")), dir);
-    assert!(error.contains("only stands in"), "{error}");
+    assert!(error.contains("only a placeholder"), "{error}");
     let in_place = ["snapshot", "restore", "data/member/snap/db", "--skip-hash-check"];
     let error = etcdutl(dir, &in_place).expect_err("there is nothing to restore");
     assert!(error.contains("etcdutl snapshot salvage"), "{error}");

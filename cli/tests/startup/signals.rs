@@ -12,7 +12,7 @@ use std::process::Command;
 type Wait = (&'static str, fn(&mut Launch), &'static str);
 
 const WAITS: [Wait; 3] = [
-    ("the other members' state", repairs, "taking the state from the other members"),
+    ("the other members' state", repairs, "fetching the state from the other members"),
     ("a name that is not known yet", looks_up, "starting an etcd server"),
     ("a port", finds_a_port_taken, "another process uses an address"),
 ];

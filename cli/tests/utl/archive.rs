@@ -77,7 +77,7 @@ fn a_lost_cluster_comes_back_from_its_archive() {
         }
         assert_eq!(get(&cluster.addrs()[0], "2/19").await.as_deref(), Some("value"));
         let output = utl(dir, &["archive", "verify", &url]);
-        assert!(output.starts_with("sound: "), "{output}");
+        assert!(output.starts_with("intact: "), "{output}");
     });
 }
 
@@ -116,7 +116,7 @@ fn an_archive_of_format_1_stays_readable() {
         unpack("archive-1.tar.gz", dir);
         let url = url(dir);
         let output = utl(dir, &["archive", "verify", &url]);
-        assert!(output.starts_with("sound: "), "{output}");
+        assert!(output.starts_with("intact: "), "{output}");
         let cluster = restored_by(dir, &["archive", "restore", &url], 1, &[], false).await;
         for (key, value) in [("a", None), ("b", Some("2")), ("c", Some("3"))] {
             assert_eq!(get(&cluster.addrs()[0], key).await.as_deref(), value, "{key}");
@@ -132,7 +132,7 @@ fn the_archive_of_a_released_version_is_restored_whole() {
         run(async |dir| {
             unpack(&format!("archive-{commit}.tar.gz"), dir);
             let output = utl(dir, &["archive", "verify", &url(dir)]);
-            assert!(output.starts_with("sound: "), "{output}");
+            assert!(output.starts_with("intact: "), "{output}");
             utl(dir, &["archive", "restore", &url(dir), "--data-dir=restored"]);
             let output = utl(dir, &["hashkv", "restored"]);
             assert!(output.starts_with(hash_and_revision), "{commit}: {output}");
@@ -248,7 +248,7 @@ fn each_moment_can_be_read_and_damage_is_named() {
         assert!(error.contains(" lacks the entries "), "{error}");
         let refused = utl_fails(dir, &restore);
         assert!(
-            refused.contains(" are missing; the nearest moment that is whole is "),
+            refused.contains(" are missing; the nearest intact recovery point is "),
             "{refused}"
         );
         fs::rename(&aside, missing).expect("there is room");
@@ -330,7 +330,7 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
         assert!(utl(dir, &["hashkv", "new"]).starts_with(&format!("{hash}, {last}, ")));
         let verified = tool(dir, &["archive", "verify", &url]);
         let stdout = String::from_utf8_lossy(&verified.stdout);
-        assert!(stdout.starts_with("sound: "), "{stdout}");
+        assert!(stdout.starts_with("intact: "), "{stdout}");
         let status = tool(dir, &["archive", "status", &url, "-w", "json"]);
         let status: serde_json::Value = serde_json::from_slice(&status.stdout).expect("JSON");
         let lines = status["clusters"][0]["lines"].as_array().expect("a list");

@@ -97,7 +97,7 @@ fn a_moment_behind_lost_or_forked_entries_is_refused() {
     });
     let (both, bytes) = joined(&[third, fourth], |_| {});
     with_content(&both, Some(&bytes), || {
-        assert!(utl(dir, &["archive", "verify", &url]).starts_with("sound: "));
+        assert!(utl(dir, &["archive", "verify", &url]).starts_with("intact: "));
         with_content(third, Some(b"cut"), || assert_eq!(restore(dir, &[]), Ok(4)));
     });
     with_content(&both, Some(b"cut"), || assert_eq!(restore(dir, &[&at_third]), Ok(3)));
@@ -127,7 +127,7 @@ fn a_moment_behind_lost_or_forked_entries_is_refused() {
     let newer = fourth.ancestors().nth(3).expect("a cluster").join("0fffffffffff-1/heartbeat");
     fs::create_dir_all(&newer).expect("there is room");
     fs::write(newer.join(heartbeat.to_string()), "").expect("there is room");
-    assert!(restore(dir, &[]).is_err_and(|it| it.contains("has no whole checkpoint left")));
+    assert!(restore(dir, &[]).is_err_and(|it| it.contains("has no complete checkpoint left")));
 }
 
 #[test]

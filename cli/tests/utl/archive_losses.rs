@@ -34,7 +34,7 @@ fn a_deleted_archive_comes_back_and_the_last_member_completes_it() {
         fs::rename(dir.join("archive"), dir.join("deleted")).expect("it is there");
         wait_for_revision(dir, first).await;
         wait_until("all members know the age again", all_know).await;
-        assert!(utl(dir, &["archive", "verify", &url, "--max-age=1m"]).starts_with("sound: "));
+        assert!(utl(dir, &["archive", "verify", &url, "--max-age=1m"]).starts_with("intact: "));
 
         let survivor = (leader(&cluster).await.expect("there is a leader") + 1) % 3;
         let last = put(&addrs[survivor], "key", "last").await;
@@ -51,7 +51,7 @@ fn a_deleted_archive_comes_back_and_the_last_member_completes_it() {
         }
         let said = damage(dir, &url);
         assert!(
-            said.contains("no whole checkpoint left") && said.contains("nothing of cluster"),
+            said.contains("no complete checkpoint left") && said.contains("nothing of cluster"),
             "{said}"
         );
     });

@@ -52,7 +52,7 @@ fn snapshots_and_archives_go_through_azure() {
         tool("etcdutl", &format!("archive restore {url} --data-dir archived"));
         assert_eq!(utl(dir, &["hashkv", "archived"]), utl(dir, &["hashkv", "saved"]));
         let verified = tool("etcdutl", &format!("archive verify {url}"));
-        assert!(verified.starts_with("sound: "), "{verified}");
+        assert!(verified.starts_with("intact: "), "{verified}");
         let pruned = tool("etcdutl", &format!("archive prune {url} --retention=0s --force"));
         assert!(pruned.starts_with("deleted objects: "), "{pruned}");
         let status = tool("etcdutl", &format!("archive status {url}"));

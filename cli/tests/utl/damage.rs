@@ -84,7 +84,7 @@ fn a_changed_byte_in_a_directory_of_ours_is_found() {
         cluster.members[0].kill().expect("it lives");
         let data = dir.join("m1/data");
         let files = ["member/log/0000000000000001.segment", "member/state/0000000000000001.state"];
-        assert!(utl(dir, &["inspect", "verify", "m1/data"]).starts_with("sound: "));
+        assert!(utl(dir, &["inspect", "verify", "m1/data"]).starts_with("intact: "));
         for file in files {
             let path = data.join(file);
             let sound = fs::read(&path).expect("it is there");

@@ -58,7 +58,7 @@ fn an_archive_is_read_with_its_secret_keys_also_after_they_change() {
         objects.len() > 2 && objects.iter().all(|it| it.starts_with(b"age-encryption.org/v1\n"))
     );
     let verified = utl(dir, &["archive", "verify", &url, &old.1, &new.1]);
-    assert!(verified.starts_with("sound: "), "{verified}");
+    assert!(verified.starts_with("intact: "), "{verified}");
     let status = utl(dir, &["archive", "status", &url]);
     assert!(status.lines().count() == 2 && status.ends_with(" or later\n"), "{status}");
     for command in [

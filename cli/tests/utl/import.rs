@@ -182,7 +182,7 @@ fn what_is_damaged_is_named_and_left_alone() {
 
         fs::remove_file(&wal).expect("it is there");
         let error = refused(dir).await;
-        assert!(error.contains("holds no log of etcd's"), "{error}");
+        assert!(error.contains("holds no etcd WAL"), "{error}");
         fs::write(&wal, &sound_wal).expect("a file can be written");
 
         let root = usize::from(sound_db[4096 + 16 + 16]) | usize::from(sound_db[16 + 16]);
@@ -196,7 +196,7 @@ fn what_is_damaged_is_named_and_left_alone() {
         fs::create_dir_all(data.join("member/log")).expect("a directory");
         fs::write(data.join("member/log/0000000000000001.log"), "ours").expect("a file");
         let error = refused(dir).await;
-        assert!(error.contains("000001.log is keel's"), "{error}");
+        assert!(error.contains("000001.log keel data"), "{error}");
     });
 }
 

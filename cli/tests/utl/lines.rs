@@ -82,7 +82,10 @@ fn what_a_mistake_and_a_lost_disk_took_is_found_and_comes_back() {
     wait_for_revision(dir, 2, &[&second]);
 
     let log = stderr(dir, &["archive", "restore", &url, "--data-dir=new", "--at=2100-01-01"]);
-    assert!(log.contains("has other lines") && log.contains(&first["--line=".len()..]), "{log}");
+    assert!(
+        log.contains("has other timelines") && log.contains(&first["--line=".len()..]),
+        "{log}"
+    );
     assert!(log.contains("ends before that time"), "{log}");
     let log = stderr(dir, &["archive", "restore", &url, "--data-dir=old", &first]);
     assert!(!log.contains("warn"), "{log}");
@@ -108,7 +111,7 @@ fn what_a_mistake_and_a_lost_disk_took_is_found_and_comes_back() {
         "5  changed  \"/app/b\"",
         "7  deleted  \"/app/a/1\"",
         "7  deleted  \"/app/a/2\"",
-        "new line  deleted  \"/app/b\"",
+        "new timeline  deleted  \"/app/b\"",
     ];
     assert_eq!(rows.collect::<Vec<_>>(), expected, "{changes}");
     let later = utl(dir, &["archive", "changes", &url, "/app/", "--since=now"]);
@@ -214,7 +217,9 @@ fn no_older_line_stands_in_for_the_lost_beginning_of_a_newer_one() {
     ctl(&newer, &["put", "key", "later"]);
     fs::remove_dir_all(first.parent().expect("a folder")).expect("it is there");
     let restore = ["archive", "restore", &url, "--data-dir=restored", "--revision=2"];
-    assert!(utl_fails(dir, &restore).contains("has no whole checkpoint"));
+    assert!(utl_fails(dir, &restore).contains("has no complete checkpoint"));
     wait_until(|| has("/manifest").is_some());
-    assert!(utl_fails(dir, &restore).contains("has no whole checkpoint before that moment"));
+    assert!(
+        utl_fails(dir, &restore).contains("has no complete checkpoint before that point in time")
+    );
 }

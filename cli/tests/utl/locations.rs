@@ -220,7 +220,7 @@ fn a_missing_right_to_read_is_named() {
     let store = MockStore::start(|_| response("403 Forbidden", "", ""));
     let mut tool = tool(UTL, dir.path(), "snapshot status s3://b/a.db");
     let error = error(&tool.envs(store.variables()).output().expect("our own tool can be run"));
-    assert!(error.ends_with("reading needs the right s3:GetObject"), "{error}");
+    assert!(error.ends_with("reading needs the permission s3:GetObject"), "{error}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ async fn killed_member(dir: &Path) {
     let database = copy.database.expect("it is intact");
     let marker = format!("imported {} {}\n", database.transaction, database.last.0.0);
     fs::write(data.join("member/keel.way-back"), marker).expect("it can be written");
-    assert!(utl(dir, &VERIFY).starts_with("sound"));
+    assert!(utl(dir, &VERIFY).starts_with("intact"));
 }
 
 /// Changes a file from where it has a text.

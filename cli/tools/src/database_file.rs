@@ -26,8 +26,8 @@ pub fn open(path: &Path, patience: Duration) -> Result<(Bytes, Option<Bytes>), E
     let shown = path.display().to_string();
     if is_stand_in_file(path) {
         return Err(ExitError::new(format!(
-            "{shown} only stands in for etcd's database in a data directory of keel's, and holds no \
-             data: take a snapshot with `etcdctl snapshot save`"
+            "{shown} is only a placeholder for etcd's database in a keel data directory, and holds \
+             no data: take a snapshot with `etcdctl snapshot save`"
         )));
     }
     let bytes = map(path, patience);

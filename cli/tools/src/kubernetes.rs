@@ -182,10 +182,10 @@ mod tests {
                 b"\xd9\xd9\xf7\xa3\x44kind\x41B\x4aapiVersion\x44a/v1\x41x\x84\x20\xf9\x3e\x00\xf6\xd6\x41\xff".to_vec(),
                 "apiVersion: a/v1\nkind: B\nx:\n- -1\n- 1.5\n- null\n- /w==",
             ),
-            (b"\xd9\xd9\xf7\xa3".to_vec(), "# This object cannot be decoded: it is no valid CBOR."),
+            (b"\xd9\xd9\xf7\xa3".to_vec(), "# This object cannot be decoded: it is not valid CBOR."),
             (
                 [&b"\xd9\xd9\xf7"[..], &[0x81; 100_000]].concat(),
-                "# This object cannot be decoded: it is no valid CBOR.",
+                "# This object cannot be decoded: it is not valid CBOR.",
             ),
             (br#"{"a":1}"#.to_vec(), r#"{"a":1}"#),
             (

@@ -71,10 +71,10 @@ impl ArchiveManifest {
     ///
     /// What is wrong with it.
     pub fn decode(object: &[u8]) -> Result<ArchiveManifest, &'static str> {
-        const SHORT: &str = "it is cut short";
+        const SHORT: &str = "it is truncated";
         let mut reader = FieldReader::new(object);
         if reader.take(MAGIC.len()).ok_or(SHORT)? != MAGIC {
-            return Err("it is no manifest");
+            return Err("it is not a manifest");
         }
         if reader.u32().ok_or(SHORT)? != VERSION {
             return Err("its format is of a version that this program cannot read");
@@ -99,7 +99,7 @@ impl ArchiveManifest {
         }
         let manifest = ArchiveManifest { cluster, snapshot, pieces };
         if !reader.is_empty() || manifest.bytes() != snapshot.bytes {
-            return Err("its lengths do not fit together");
+            return Err("its lengths are inconsistent");
         }
         Ok(manifest)
     }

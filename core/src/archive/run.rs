@@ -74,10 +74,10 @@ pub fn decode_run(
     name: &RunName,
     object: &Bytes,
 ) -> Result<Vec<LoggedEntry>, &'static str> {
-    const SHORT: &str = "it is cut short";
+    const SHORT: &str = "it is truncated";
     let mut reader = FieldReader::new(object);
     if reader.take(MAGIC.len()).ok_or(SHORT)? != MAGIC {
-        return Err("it is no run of log entries");
+        return Err("it is not a log object");
     }
     if reader.u32().ok_or(SHORT)? != VERSION {
         return Err("its format is of a version that this program cannot read");
@@ -92,7 +92,7 @@ pub fn decode_run(
     let first = reader.u64().ok_or(SHORT)?;
     let count = reader.u64().ok_or(SHORT)?;
     if first != name.first.0 || first.checked_add(count) != Some(name.last.0 + 1) {
-        return Err("its name says something else than its content");
+        return Err("its name does not match its content");
     }
     let mut entries = Vec::new();
     let mut at = HEADER_BYTES;

@@ -78,15 +78,15 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
 fn a_member_without_a_state_founds_joins_or_is_repaired() {
     for (places, me, size, expected) in [
         ("empty empty empty", 1, 3, "found 3"),
-        ("empty empty empty", 2, 3, "waiting for m1 to found"),
+        ("empty empty empty", 2, 3, "waiting for m1 to bootstrap"),
         ("empty empty silent", 1, 3, "waiting for m3 to answer"),
-        ("empty empty empty=5", 1, 3, "waiting for m3 to declare the same 3"),
+        ("empty empty empty=5", 1, 3, "waiting for m3 to be configured with the same 3"),
         ("empty empty empty+copy", 1, 3, "waiting for m3, whose directory is a copy"),
         ("empty empty empty+fetching", 1, 3, "waiting for a quorum"),
         ("empty empty damaged", 1, 3, "waiting for a quorum"),
         ("empty empty recovering", 1, 3, "waiting for m3 to recover"),
         ("empty empty empty empty", 4, 3, "waiting for a larger size"),
-        ("empty", 1, 1, "waiting for consent to found a cluster of one"),
+        ("empty", 1, 1, "waiting for opt-in to bootstrap a single-member cluster"),
         ("voter voter+added gone", 2, 3, "join from m1"),
         ("leader voter learner+added", 3, 3, "join from m2"),
         ("leader voter empty", 3, 3, "waiting for the leader to add"),
@@ -160,7 +160,7 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter gone lost", 5, 9, "waiting for m4 to answer"),
         ("leader voter voter gone lost", 5, 10, "remove 5: Lost"),
         ("leader voter lost+fetching", 3, 9999, "waiting for m3 to catch up"),
-        ("leader voter voter voter voter", 3, 0, "waiting for m4 to send its clients away"),
+        ("leader voter voter voter voter", 3, 0, "waiting for m4 to drain its clients"),
         ("leader voter voter voter+drained voter", 3, 0, "remove 4: Undeclared"),
         ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
@@ -168,7 +168,7 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter+sick", 3, 9999, "waiting for m3 to catch up"),
         ("leader voter+sick voter+sick", 3, 9999, "waiting for a quorum of the voters"),
         ("leader learner+sick empty", 3, 9999, "waiting for m2 to catch up"),
-        ("leader voter+drained voter+sick", 1, 0, "waiting for m3 to send its clients away"),
+        ("leader voter+drained voter+sick", 1, 0, "waiting for m3 to drain its clients"),
         ("leader voter voter=2", 3, 0, "waiting for the same peers"),
     ] {
         let decided = step(places, size, seconds);

@@ -66,16 +66,16 @@ impl fmt::Display for Wait {
         f.write_str("waiting for ")?;
         match self {
             Wait::Silent(urls) => write!(f, "{} to answer", urls.join(", ")),
-            Wait::Agreement { size, url } => write!(f, "{url} to declare the same {size} members"),
-            Wait::Founder(url) => write!(f, "{url} to found the cluster"),
-            Wait::Callers => f.write_str("calls from an earlier cluster, before it founds one"),
+            Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
+            Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster"),
+            Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one"),
             Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
             Wait::SingleConsent => f.write_str(
-                "consent to found a cluster of one: if no data was lost, start with \
+                "opt-in to bootstrap a single-member cluster: if no data was lost, start with \
                  --autopilot-found-alone",
             ),
             Wait::RestoreConsent => f.write_str(
-                "consent: all members are empty and the archive is not; start with \
+                "opt-in: all members are empty and the archive is not; start with \
                  --autopilot-restore, or with another --archive-url for an empty cluster",
             ),
             Wait::HasServed(url) => write!(
@@ -85,13 +85,13 @@ impl fmt::Display for Wait {
                  begin with an empty cluster"
             ),
             Wait::Undeclared => f.write_str(
-                "a larger size or other flags: this member's peer URL is not among the declared ones",
+                "a larger size or other flags: this member's peer URL is not in the desired membership",
             ),
             Wait::Admission => f.write_str("the leader to add this member"),
             Wait::Rollout([(one, size), (other, other_size)]) => write!(
                 f,
-                "the same peers in all members' flags: {one} declares {size}, and {other} {other_size}; restart \
-                 or stop the one with the old flags"
+                "the same peers in all members' flags: {one} lists {size}, and {other} \
+                 {other_size}; restart or stop the one with the old flags"
             ),
             Wait::Replacement(url) => write!(
                 f,
@@ -110,7 +110,8 @@ impl fmt::Display for Wait {
             Wait::CatchUp(url) => write!(f, "{url} to catch up"),
             Wait::Drain(url) => write!(
                 f,
-                "{url} to send its clients away: that takes a minute if all members that stay have new addresses"
+                "{url} to drain its clients: that takes a minute if all members that stay have new \
+                 addresses"
             ),
             Wait::Foreign(url) => write!(
                 f,
@@ -119,12 +120,13 @@ impl fmt::Display for Wait {
             Wait::Proof(url) => write!(
                 f,
                 "a quorum to confirm what {url} says: that this member was removed or its cluster \
-                 replaced; start the other members, or restart this one if that peer is gone for good"
+                 replaced; start the other members, or restart this one if that peer is \
+                 permanently lost"
             ),
             Wait::Survivor(url) => write!(
                 f,
-                "data: {url} had some when it last answered; start it, or restart this member if it \
-                 is gone for good"
+                "data: {url} had some when it last answered; start it, or restart this member if \
+                 it is permanently lost"
             ),
             Wait::Misplaced => f.write_str(
                 "an operator: this member's files list none of the peer URLs in its flags; correct the \

@@ -526,7 +526,7 @@ impl History {
         let (numbers, rest) = dead.as_chunks::<8>();
         let (pairs, odd) = numbers.as_chunks::<2>();
         if !rest.is_empty() || !odd.is_empty() {
-            return Err("the list of what died in the history is damaged");
+            return Err("the history's list of superseded versions is damaged");
         }
         for (nth, [number, live]) in pairs.iter().enumerate() {
             if let Some(read_ahead) = read_ahead.filter(|_| nth.is_multiple_of(STEP_KEYS)) {
@@ -536,7 +536,7 @@ impl History {
             }
             let (number, live) = (u64::from_le_bytes(*number), u64::from_le_bytes(*live));
             if number > self.sealed {
-                return Err("the list of what died names a chunk that is not there");
+                return Err("the list of superseded versions names a missing chunk");
             }
             for slot in set_bits(!live) {
                 self.mark_dead(number * CHUNK_POSITIONS + u64::from(slot));

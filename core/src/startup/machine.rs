@@ -382,7 +382,7 @@ impl StartMachine {
         if !self.flags.has_peers {
             return self.refuse(StartRefusal::NoPeers);
         }
-        self.plan.push_back(Warn("taking the state from the other members", None));
+        self.plan.push_back(Warn("fetching the state from the other members", None));
         self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);
     }
 

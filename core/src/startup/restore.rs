@@ -145,7 +145,7 @@ impl RestoreRequest {
         };
         let meant: Vec<_> = all.iter().filter(is_meant).collect();
         if meant.is_empty() {
-            return Err(choice("the source has no such cluster with a whole checkpoint", all));
+            return Err(choice("the source has no such cluster with a complete checkpoint", all));
         }
         let chosen = last_until(&meant, self.point).filter(|_| is_one_deployment(&meant));
         chosen.map(|it| it.id).ok_or_else(|| choice("the source holds several clusters", all))
@@ -212,15 +212,17 @@ impl RestorePolicy {
             self.name.is_none() && whole.iter().all(is_unclaimed) && is_one_deployment(&whole);
         let chosen = last_until(&whole, RestorePoint::Newest).filter(|_| is_meant);
         chosen.map(|it| it.id).ok_or_else(|| {
-            choice("the archive has no whole checkpoint that is known to be this deployment's", all)
-                + "; for an empty cluster start with another --archive-url"
+            choice(
+                "the archive has no complete checkpoint that is known to be this deployment's",
+                all,
+            ) + "; for an empty cluster start with another --archive-url"
         })
     }
 }
 
-const RESTORED_BEFORE: &str = "waiting for consent: --autopilot-restore-from was restored before, and the \
-    archive is newer; start with --autopilot-restore to restore the archive, or give the source a new \
-    option attempt=N to restore it again";
+const RESTORED_BEFORE: &str = "waiting for opt-in: --autopilot-restore-from was restored before, \
+    and the archive is newer; start with --autopilot-restore to restore the archive, or give the \
+    source a new option attempt=N to restore it again";
 
 const QUARANTINED: &str = "waiting for an operator: a member has quarantined files, which may be newer than \
     --autopilot-restore-from; to restore it, restart all members on empty data directories";
@@ -243,7 +245,7 @@ impl ArchivedCluster {
 
     fn describe(&self) -> String {
         let name = self.labels.iter().find_map(ArchiveLabel::name).unwrap_or("unnamed");
-        let holds = self.span.map_or("no whole checkpoint".into(), |span| {
+        let holds = self.span.map_or("no complete checkpoint".into(), |span| {
             format!("revision {} or later", span.last_revision)
         });
         format!("{:x} ({name}, {holds})", self.id)

@@ -220,7 +220,7 @@ impl StateDecoder {
         let manifest = self.manifest.as_ref().filter(|_| is_whole);
         manifest
             .and_then(|manifest| restored_image(manifest, |kind| self.others.get(&kind), chunks))
-            .ok_or("it is cut short")
+            .ok_or("it is truncated")
     }
 }
 

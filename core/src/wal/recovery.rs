@@ -234,7 +234,7 @@ pub(super) fn kind(number: u64, bytes: &Bytes) -> SegmentKind {
         Ok(header) if header.number == number => SegmentKind::Begun(header),
         Ok(_) => bad("the segment has another segment's number"),
         // A file has its full length before it gets its name.
-        Err(_) if bytes.len() as u64 <= FIRST_BATCH => bad("the segment is cut short"),
+        Err(_) if bytes.len() as u64 <= FIRST_BATCH => bad("the segment is truncated"),
         // The header is synced before the first batch is written, so an invalid header without a
         // batch is an interrupted write.
         Err(_) if is_blank(bytes, FIRST_BATCH as usize) => SegmentKind::Blank,

@@ -1,7 +1,7 @@
 {{/* Refuses values that contradict each other, or that this chart cannot follow. The schema checks each by itself. */}}
 {{- define "keel.checkValues" -}}
 {{- with include "keel.unsupported" (list . "refused") -}}
-  {{- fail (printf "take these values of Bitnami's chart out:%s" .) -}}
+  {{- fail (printf "remove these values of Bitnami's chart:%s" .) -}}
 {{- end -}}
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb)/etcd$" .Values.image.repository -}}
   {{- fail (printf "the image %s has no autopilot: set image.registry, image.repository and image.tag to an image of keel" .Values.image.repository) -}}
@@ -25,7 +25,7 @@
   {{- if and $tls.issued (not $.Values.certManager.issuerRef) -}}
     {{- fail (printf "auth.%s.secureTransport needs a certificate: set auth.%s.existingSecret or certManager.issuerRef" $side $side) -}}
   {{- else if and (ne (toString $given.secureTransport) "true") (or $given.enableAuthentication $given.caFilename $given.existingSecret $given.useAutoTLS) -}}
-    {{- fail (printf "auth.%s has settings of TLS: set auth.%s.secureTransport=true" $side $side) -}}
+    {{- fail (printf "auth.%s has TLS settings: set auth.%s.secureTransport=true" $side $side) -}}
   {{- else if and $tls.auto $given.existingSecret -}}
     {{- fail (printf "set only one of auth.%s.useAutoTLS and auth.%s.existingSecret" $side $side) -}}
   {{- else if and $tls.auto (or $given.enableAuthentication $given.caFilename) -}}
@@ -43,7 +43,7 @@
     {{- fail "root has a password, and authentication is off: set auth.rbac.create=true" -}}
   {{- end -}}
   {{- if and (include "keel.tokenSecret" $) (not .token.privateKey.existingSecret) (not (regexMatch "^[RP]S" .token.signMethod)) -}}
-    {{- fail (printf "the chart draws only RSA keys: %s needs auth.token.privateKey.existingSecret" .token.signMethod) -}}
+    {{- fail (printf "the chart generates only RSA keys: %s needs auth.token.privateKey.existingSecret" .token.signMethod) -}}
   {{- end -}}
 {{- end -}}
 
@@ -61,7 +61,7 @@
 {{- with .Values.archive -}}
   {{- $hasIdleSecret := and (or .existingSecret .identitySecret) (not (include "keel.restoreFrom" $)) -}}
   {{- if and (not .url) (or .restore .recipients .interval .retention $hasIdleSecret) -}}
-    {{- fail "the archive has settings, and no place: set archive.url" -}}
+    {{- fail "the archive has settings but no URL: set archive.url" -}}
   {{- else if and .restore .recipients (not .identitySecret) -}}
     {{- fail "archive.restore needs the private key of an encrypted archive: set archive.identitySecret" -}}
   {{- else if and (hasPrefix "file://" .url) (not (include "keel.isMounted" (list $ (trimPrefix "file://" .url)))) -}}
@@ -82,9 +82,9 @@
 {{- end -}}
 {{- range .Values.extraEnvVars -}}
   {{- if eq .name "ETCD_AUTOPILOT_FOUND_ALONE" -}}
-    {{- fail (printf "take %s out of extraEnvVars: set foundAlone=true" .name) -}}
+    {{- fail (printf "remove %s from extraEnvVars: set foundAlone=true" .name) -}}
   {{- else if has .name $taken -}}
-    {{- fail (printf "take %s out of extraEnvVars: the chart's own flags decide that" .name) -}}
+    {{- fail (printf "remove %s from extraEnvVars: the chart's own flags decide that" .name) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

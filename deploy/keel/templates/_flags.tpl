@@ -1,4 +1,4 @@
-{{/* The command line of a member, as a YAML list. It is the same at each moment of the member's life. */}}
+{{/* The command line of a member, as a YAML list. It is the same throughout the member's life. */}}
 {{- define "keel.flags" -}}
 {{- $anyPod := printf "%s-{n}.%s" (include "keel.name" .) (include "keel.domain" .) -}}
 - --name=$(MY_POD_NAME)

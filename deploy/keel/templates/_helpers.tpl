@@ -64,10 +64,10 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{ include "keel.url" (append . (printf "$(MY_POD_NAME).%s" (include "keel.domain" (first .)))) }}
 {{- end -}}
 
-{{/* The number of members that the pods declare. */}}
+{{/* The desired number of members. */}}
 {{- define "keel.size" -}}{{ .Values.shrinkTo | default .Values.replicaCount | int }}{{- end -}}
 
-{{/* Not empty if a lone member may start empty. An upgrade that mends a failed install leaves it the consent. */}}
+{{/* Not empty if a lone member may start empty. An upgrade that repairs a failed install keeps the opt-in. */}}
 {{- define "keel.mayFoundAlone" -}}
 {{- $name := include "keel.name" . -}}
 {{- $isReady := include "keel.live" . | fromJson | dig "status" "readyReplicas" 0 -}}

@@ -1,5 +1,5 @@
 {{- /*
-Nobody can tell a lone member that it has lost its volume, so it founds a cluster only with this. It is no flag of the
+Nobody can tell a lone member that it has lost its volume, so it bootstraps a cluster only with this. It is no flag of the
 pods: an upgrade takes it away without a restart.
 */}}
 {{- if include "keel.mayFoundAlone" . -}}

@@ -141,7 +141,7 @@ pub trait Disk: 'static {
     /// Names what cannot be moved.
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         let source = io::ErrorKind::Unsupported.into();
-        Err(DiskFailure { action: "set aside", path: String::from("everything"), source })
+        Err(DiskFailure { action: "quarantine", path: String::from("everything"), source })
     }
 
     /// Gives a disk without a member the files that were moved aside last. It stays unsettled.
@@ -511,7 +511,7 @@ impl DiskFailure {
                 "the file system is read-only: check it, then start the member again"
             }
             io::ErrorKind::PermissionDenied => {
-                "give this user the right to it, then start the member again"
+                "give this user access to it, then start the member again"
             }
             io::ErrorKind::NotFound if self.source.raw_os_error().is_none() => {
                 "stop what removes files there, then start the member again: it has put back the files \
@@ -520,7 +520,7 @@ impl DiskFailure {
             // A file whose data the device has lost is damaged, which the other members may repair.
             io::ErrorKind::InvalidData => REPAIR_ADVICE,
             _ if self.source.raw_os_error() == Some(EIO) => {
-                "the disk is failing: replace it, then let the member take its state from its peers or a backup"
+                "the disk is failing: replace it, then repair the member from its peers or a backup"
             }
             _ => "check the disk, then start the member again",
         }

@@ -153,7 +153,10 @@ fn stop_recording(queue: &Queue, ring: &Ring, error: &io::Error, logger: &Logger
         Some(full) => full.to_string(),
         None => format!("cannot write to {}: {error}", ring.dir().display()),
     };
-    logger.warn("the flight recorder stops; the server goes on", &[("error", Value::from(why))]);
+    logger.warn(
+        "the flight recorder has stopped; the server continues",
+        &[("error", Value::from(why))],
+    );
     queue.abandon();
 }
 

@@ -240,7 +240,7 @@ fn ownership_advice() -> String {
 
 #[cfg(windows)]
 fn ownership_advice() -> String {
-    String::from("; give this user the right to write there")
+    String::from("; give this user write permission")
 }
 
 fn lock_failure(flag: &str, path: &Path, error: TryLockError) -> Failure {

@@ -200,7 +200,7 @@ pub enum Undecryptable {
     #[error("is encrypted in a format that this program does not know")]
     UnknownFormat,
     /// They are not what was encrypted.
-    #[error("is damaged: its encrypted bytes were changed or cut short")]
+    #[error("is damaged: its encrypted bytes were changed or truncated")]
     Damaged,
 }
 
@@ -283,7 +283,7 @@ fn recipient(text: &str) -> Result<Box<dyn Recipient + Send + Sync>, &'static st
     match (text.parse::<x25519::Recipient>(), text.parse::<pq::Recipient>()) {
         (Ok(key), _) => Ok(Box::new(key)),
         (_, Ok(key)) => Ok(Box::new(key)),
-        _ => Err("is no public key as `age-keygen` prints it (age1...)"),
+        _ => Err("is not a public key as `age-keygen` prints it (age1...)"),
     }
 }
 
@@ -292,7 +292,7 @@ fn identity(text: &str) -> Result<Box<dyn Identity + Send + Sync>, &'static str>
         (Ok(key), _) => Ok(Box::new(key)),
         (_, Ok(key)) => Ok(Box::new(key)),
         _ if text.starts_with(PUBLIC_PREFIX) => Err("is a public key, which cannot decrypt"),
-        _ => Err("is no secret key as `age-keygen` writes it (AGE-SECRET-KEY-...)"),
+        _ => Err("is not a secret key as `age-keygen` writes it (AGE-SECRET-KEY-...)"),
     }
 }
 
@@ -307,7 +307,7 @@ fn read_keys<K>(
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     let bytes = SecretBox::<[u8]>::from(bytes);
     if read.map_err(|error| refuse(&error.to_string()))? > KEY_FILE_MAX {
-        return Err(refuse("it is larger than 1 MiB, and so no file with keys"));
+        return Err(refuse("it is larger than 1 MiB, too large for a key file"));
     }
     let bytes = bytes.expose_secret();
     if is_encrypted(bytes) || bytes.starts_with(b"-----BEGIN AGE") {
@@ -371,11 +371,11 @@ mod tests {
         let (public, secret) = pair();
         for (error, part) in [
             (Recipients::parse(&secret).err(), "key 1 is a secret key"),
-            (Recipients::parse(&format!("{public},{public}x")).err(), "key 2 is no public key"),
+            (Recipients::parse(&format!("{public},{public}x")).err(), "key 2 is not a public key"),
             (Recipients::parse(" , ").err(), "no public key is named"),
             (Identities::read(&[secret.clone().into()]).err(), "name the file"),
             (identities(&format!("#\n{public}")).err(), "line 2 is a public key"),
-            (identities(&secret[..secret.len() - 1]).err(), "line 1 is no secret key"),
+            (identities(&secret[..secret.len() - 1]).err(), "line 1 is not a secret key"),
             (identities("# nothing\n").err(), "it holds no key"),
             (identities("age-encryption.org/v1\n").err(), "it is encrypted itself"),
         ] {

@@ -102,7 +102,7 @@ impl EtcdDir {
         }
         let at = self.wal.display();
         if files.is_empty() {
-            return Err(Failure::new(format!("{at} holds no log of etcd's")));
+            return Err(Failure::new(format!("{at} holds no etcd WAL")));
         }
         Wal::read(files).map_err(|damage| Failure::new(format!("{at}/{damage}")))
     }

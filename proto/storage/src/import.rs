@@ -37,8 +37,8 @@ pub fn claim_etcd_files(
         segments_in(logs.unwrap_or(&dir.join("member/log")))?.into_iter().map(|(_, path)| path);
     if let Some(ours) = list_dir(&dir.join("member/state"))?.into_iter().chain(segments).next() {
         return Err(Failure::new(format!(
-            "{} holds files of etcd's, and {} is keel's: either may be newer; move one of both \
-             away",
+            "{} holds etcd data and {} keel data, and rollback mode is off: either may be newer; \
+             move one of them away",
             dir.display(),
             ours.display()
         )));

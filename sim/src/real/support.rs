@@ -68,8 +68,8 @@ impl RealRun {
             && let Some(action) = need(Mechanism::Syncs)
         {
             return Err(format!(
-                "`{action}` is not supported on glommio, whose syncs are no system calls: \
-                 use --server keel, or name a member that runs something else"
+                "`{action}` is not supported on glommio, whose syncs are not system calls: use \
+                 --server keel, or name a member that runs something else"
             ));
         }
         match need(Mechanism::Volumes).zip(need(Mechanism::Freezer)) {

@@ -189,7 +189,7 @@ actions! {
     SaveSnapshot = "save-snapshot", on AUTOPILOT;
     /// If there is a snapshot, wipe all disks, and name it as the source to restore in all later starts.
     RestoreSnapshot = "restore-snapshot", on AUTOPILOT;
-    /// Recover the cluster from the best survivor, if a status page names one.
+    /// Recover the cluster from the best survivor, if a status endpoint names one.
     Recover = "recover", on AUTOPILOT;
     /// Cut the power, and give the machine another address. DNS keeps the old one until `heal`.
     ChangeAddress(these: Target) = "change-address _" | "move _", on AUTOPILOT;

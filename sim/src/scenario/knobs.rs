@@ -82,7 +82,7 @@ knobs! {
     "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | REAL;
     /// Number of keys that clients share.
     "keys", keys: u64 as u64 = 3, in 1..=1_000_000, on CORE | WORLD | REAL;
-    /// The least size of the values that clients write.
+    /// The minimum size of the values that clients write.
     "value-size", value_size: u64 as Size = 0, in 0..=512 << 10, on CORE | WORLD | REAL;
     /// Mean pause of a client between two operations.
     "think", think: Duration as Duration = millis(20), on EVERYWHERE;
@@ -107,7 +107,7 @@ knobs! {
     "in-order", in_order: u64 as u64 = 0, on CORE;
     /// Share of messages that take a hundred times as long.
     "straggle", straggle: u64 as PerMille = 0, on CORE;
-    /// The most messages in flight from one member to another; zero means no limit.
+    /// Maximum messages in flight from one member to another; zero means no limit.
     "queue", queue: u64 as u64 = 0, on CORE;
     /// Mean duration of a sync.
     "sync", sync: Duration as Duration = micros(300), on SIMULATED;
@@ -117,11 +117,11 @@ knobs! {
     "checkpoint", checkpoint: u64 as u64 = 200, in 1..=1 << 40, on EVERYWHERE;
     /// Log entries that are kept in memory after a checkpoint.
     "catch-up", catch_up: u64 as u64 = 50, on EVERYWHERE;
-    /// The most bytes of entries in one message, which always has at least one entry.
+    /// Maximum bytes of entries in one message, which always has at least one entry.
     "append", append: u64 as Size = 512 << 10, on SIMULATED;
     /// Size of a log segment.
     "segment", segment: u64 as Size = 64 << 10, in 16 << 10..=1 << 30, on SIMULATED;
-    /// The most that members' clocks are too fast or too slow.
+    /// Maximum drift of the members' clocks.
     "skew", skew: u64 as PerMille = 0, in 0..=500, on SIMULATED;
     /// Whether candidates hold a pre-vote: 0 or 1.
     "pre-vote", pre_vote: u64 as u64 = 1, on EVERYWHERE;
@@ -140,13 +140,13 @@ knobs! {
     "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.
     "store-faults", store_faults: u64 as PerMille = 0, on CORE;
-    /// Share of requests at which that store loses objects, cuts one short, or does not store one
-    /// that it seems to have; with a `stranger`, also at which a copy of the cluster adds a run to
-    /// its line.
+    /// Share of requests at which that store loses objects, cuts one short, or does not store one that it
+    /// seems to have; with a `stranger`, also at which a copy of the cluster adds a log object to its
+    /// timeline.
     "store-losses", store_losses: u64 as PerMille = 0, on CORE;
-    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions. With 8
-    /// it refuses all but listings, and those are empty, as in a file share that is not mounted.
-    /// With 16 it keeps only half of each run.
+    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions. With 8 it refuses
+    /// all but listings, and those are empty, as in a file share that is not mounted. With 16 it keeps only
+    /// half of each log object.
     "store-refuses", store_refuses: u64 as u64 = 0, on CORE;
     /// Share of an archiver's steps at which another cluster with the same id writes to that store.
     "stranger", stranger: u64 as PerMille = 0, on CORE;
@@ -156,7 +156,7 @@ knobs! {
     "batch", batch: u64 as PerMille = 0, on CORE;
     /// Mean pause between two requests of any kind and shape; zero means that there are none.
     "variety", variety: Duration as Duration = Duration::ZERO, on CORE;
-    /// The most bytes of a large key or value in those requests.
+    /// Maximum size of a large key or value in those requests.
     "large", large: u64 as Size = 0, on CORE;
     /// Share of their writes that are about more keys than one step handles.
     "bulk", bulk: u64 as PerMille = 0, on CORE;

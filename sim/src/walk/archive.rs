@@ -402,7 +402,7 @@ impl Walk {
             .iter()
             .all(|age| age.is_some_and(|age| age < self.scenario.knobs.archive * AGE_INTERVALS))
         {
-            return Err(format!("the newest restorable moment has the ages {ages:?}"));
+            return Err(format!("the newest recovery point has the ages {ages:?}"));
         }
         // The tools leave the choice between a copy's line and another one to the operator.
         let (all, copied) = (self.archive.store.own(), &self.archive.store.copied);

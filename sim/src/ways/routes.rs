@@ -127,7 +127,7 @@ fn sent(state: &Checkpoint, config: Configuration) -> Result<Restored, String> {
     while let Some(Ok(frame)) = block_on(poll_fn(|cx| Pin::new(&mut body).poll_frame(cx))) {
         head.feed(frame.data_ref().ok_or("a frame has no data")?);
     }
-    let (message, database) = head.take()?.ok_or("the snapshot is cut short")?;
+    let (message, database) = head.take()?.ok_or("the snapshot is truncated")?;
     let announced = SnapshotAnnouncement::of(message).ok_or("no snapshot is announced")?;
     block_on(restored(cluster.id, &announced, &database, &mut MemorySpill::default())).map_err(text)
 }

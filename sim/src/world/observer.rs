@@ -132,7 +132,7 @@ impl World {
             "imported etcd's data directory" => {
                 self.context.log_event(&format!("{} imports etcd's files", machine.name()));
             }
-            "took the state from the other members" => {
+            "fetched the state from the other members" => {
                 self.context.count_reached(CoveragePoint::CameBack);
                 self.context.log_event(&format!("{} took the others' state", machine.name()));
             }

@@ -41,7 +41,7 @@ impl Metrics {
         registry.register(Box::new(Process::default())).expect(VALID);
         let memory = [
             ("keel_client_memory_bytes", "Memory that the requests and responses of clients hold."),
-            ("keel_client_memory_limit_bytes", "The budget for that memory."),
+            ("keel_client_memory_limit_bytes", "The memory budget for clients."),
         ];
         let memory = memory.map(|(name, help)| {
             let gauge = IntGauge::new(name, help).expect(VALID);

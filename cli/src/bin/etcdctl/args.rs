@@ -57,13 +57,13 @@ pub(crate) enum CtlCommand {
     Ls(Ls),
     /// Shows which keys take up the space
     Usage(UsageArgs),
-    /// Serves a page in the browser that shows the cluster and its keys
+    /// Serves a web console for the cluster and its keys
     Console(ConsoleArgs),
-    /// Shows what clients do, and how the members are
+    /// Shows client activity and member health
     Top(Top),
     /// Removes the specified key or range of keys
     Del(Del),
-    /// Puts back deleted keys from an archive or a snapshot
+    /// Restores deleted keys from an archive or a snapshot
     PutBack(PutBack),
     /// Runs several requests in one transaction
     Txn(Txn),
@@ -89,7 +89,7 @@ pub(crate) enum CtlCommand {
         #[command(subcommand)]
         command: MemberCommand,
     },
-    /// Shows how a cluster with the autopilot is, and recovers it
+    /// Shows the autopilot's status, and recovers from quorum loss
     Autopilot {
         #[command(subcommand)]
         command: AutopilotCommand,

@@ -30,15 +30,15 @@ const NO_QUORUM: u8 = 11;
 /// Subcommands of `autopilot`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AutopilotCommand {
-    /// Shows how many failures the cluster can take, and what it is doing or waiting for
+    /// Shows how many failures the cluster tolerates, and what it is doing or waiting for
     #[command(
-        after_help = "The exit code is 0 if the cluster is as declared, 10 if it has a healthy \
-                            quorum\nand is not, and 11 if it has none."
+        after_help = "The exit code is 0 if the cluster has its desired membership, 10 if it only \
+                            has a\nhealthy quorum, and 11 if it has none."
     )]
     Status,
-    /// Makes a new cluster of the best survivor, after the majority has lost its data
+    /// Rebuilds the cluster from the most up-to-date survivor, after the majority has lost its data
     Recover(recover::PeerRequest),
-    /// Lists, restores and deletes the files that members have given up
+    /// Lists, restores and deletes quarantined data
     Quarantine {
         #[command(subcommand)]
         command: quarantine::QuarantineCommand,
@@ -100,7 +100,9 @@ async fn page(client: &CtlClient, endpoint: &str) -> Result<DetailedPage, ExitEr
     let answer = member.http(Method::GET, STATUS_PATH, Bytes::new()).await;
     match answer.map_err(|error| error.behind(&format!("{endpoint} does not answer")))? {
         (StatusCode::OK, body) => serde_json::from_slice(&body).map_err(|error| {
-            ExitError::new(format!("{endpoint}{STATUS_PATH} is not the autopilot's page: {error}"))
+            ExitError::new(format!(
+                "{endpoint}{STATUS_PATH} is not the autopilot's status endpoint: {error}"
+            ))
         }),
         (StatusCode::NOT_FOUND, _) => Err(ExitError::new(format!(
             "{endpoint} runs without the autopilot: start the members with --autopilot-peers"

@@ -34,7 +34,7 @@ pub(crate) enum SnapshotCommand {
     Save {
         /// Path of the file, - for standard output, or a URL such as s3://BUCKET/PATH
         words: Vec<String>,
-        /// Encrypt it to this public key of age, or to those in this file; may be repeated; not in etcd
+        /// Encrypt it to this age public key, or to those in this file; may be repeated; not in etcd
         #[arg(long, value_name = "KEY")]
         recipient: Vec<String>,
     },

@@ -215,10 +215,10 @@ impl StoreFacts {
     /// The steps after which a full store takes writes again.
     fn cure(&self, living: Option<u64>) -> String {
         let size = self.status.as_ref().map_or(0, |status| status.db_size.unsigned_abs());
-        let mut text = String::from("The alarm NOSPACE refuses writes. To end it:\n");
+        let mut text = String::from("The alarm NOSPACE refuses writes. To clear it:\n");
         let mut revision = self.revision.to_string();
         if living.is_some_and(|living| living > size / 2) {
-            text += "  # Living keys take most of the space: raise --quota-backend-bytes, or\n";
+            text += "  # Live keys take most of the space: raise --quota-backend-bytes, or\n";
             text += "  etcdctl del --prefix PREFIX -w fields   # prints the REVISION\n";
             revision = String::from("REVISION");
         }

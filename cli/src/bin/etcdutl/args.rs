@@ -50,7 +50,7 @@ pub(super) enum UtlCommand {
     Hashkv {
         /// Data directory or database file
         words: Vec<String>,
-        /// Directory of the log, if it is not in the data directory
+        /// WAL directory, if it is not in the data directory
         #[arg(long)]
         wal_dir: Option<String>,
         /// Hash the history up to this revision; 0 means the latest
@@ -83,27 +83,28 @@ pub(super) enum Snapshot {
     Status {
         /// Snapshot file or data directory, - for standard input, or a URL such as s3://BUCKET/PATH
         words: Vec<String>,
-        /// Directory of the log, if it is not in the data directory
+        /// WAL directory, if it is not in the data directory
         #[arg(long)]
         wal_dir: Option<String>,
     },
     /// Restores a snapshot to the data directory of a new cluster's member
     Restore(Box<Restore>),
-    /// Saves the newest sound state in the data directory of a stopped member as a snapshot; not in etcd
+    /// Saves the newest intact state in the data directory of a stopped member as a snapshot; not in etcd
     Salvage(Salvage),
 }
 
 /// Arguments of `snapshot salvage`.
 #[derive(Debug, ClapArgs)]
 pub(super) struct Salvage {
-    /// Data directory of keel's, which may be damaged
+    /// keel data directory, which may be damaged
     pub(super) data_dir: String,
     /// Snapshot file to create
     pub(super) file: String,
-    /// Directory of the log, if it is not in the data directory
+    /// WAL directory, if it is not in the data directory
     #[arg(long)]
     pub(super) wal_dir: Option<String>,
-    /// If that reaches further, use a damaged checkpoint without its damaged parts: their keys are missing or older
+    /// Skip the damaged parts of a checkpoint if that gives a newer state; their keys will be missing or
+    /// stale
     #[arg(long)]
     pub(super) skip_damaged: bool,
 }
@@ -132,10 +133,10 @@ pub(super) struct Migrate {
     /// Target version of etcd as X.Y, at least 3.5; required
     #[arg(long)]
     pub(super) target_version: String,
-    /// Directory of the log, if it is not in the data directory
+    /// WAL directory, if it is not in the data directory
     #[arg(long)]
     pub(super) wal_dir: Option<String>,
-    /// Write a data directory of etcd's here; only for a data directory of keel's
+    /// Write an etcd data directory here; only for a keel data directory
     #[arg(long)]
     pub(super) output_dir: Option<String>,
     /// Set the version even if the migration fails

@@ -101,7 +101,7 @@ impl MemberData {
 }
 
 pub(super) fn warn_of_damage(logger: &Logger, damage: &str) {
-    logger.warn("passing over damage", &[("error", damage.into())]);
+    logger.warn("skipping damaged data", &[("error", damage.into())]);
 }
 
 /// Damage in one of keel's own files, for the operator.

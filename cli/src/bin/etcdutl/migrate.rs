@@ -34,14 +34,13 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
         (Some(_), None) => {
             common.logger.info(
                 "nothing to migrate: keel's files have the same format for all versions of etcd; \
-                 --output-dir writes a data directory of etcd's",
+                 --output-dir writes an etcd data directory",
                 &[("data-dir", data_dir.into())],
             );
             return Ok(());
         }
         (None, Some(_)) => {
-            let line = "--output-dir requires a data directory of keel's: etcd's is changed in \
-                        place";
+            let line = "--output-dir requires a keel data directory: etcd's is changed in place";
             return Err(ExitError::arguments(line));
         }
         (None, None) => {}
@@ -119,7 +118,7 @@ fn home(
         ("revision", written.revision.into()),
         ("entries", written.entries.into()),
     ];
-    common.logger.info("wrote a data directory of etcd's", &fields);
+    common.logger.info("wrote an etcd data directory", &fields);
     Ok(())
 }
 

@@ -26,7 +26,7 @@ pub(super) struct NewMemberArgs {
     /// Data directory to create; by default the member's name with the suffix .etcd
     #[arg(long, default_value = "")]
     data_dir: String,
-    /// Directory to create for the log, if it is not to be in the data directory
+    /// WAL directory to create, if outside the data directory
     #[arg(long, default_value = "")]
     wal_dir: String,
     /// Members of the new cluster, as name=URL pairs separated by commas
@@ -163,7 +163,7 @@ impl NewMember {
     fn name_alarms(&self, common: &Common, state: &Checkpoint) {
         for (member, alarm) in state.alarms.iter() {
             let message = match self.cluster.members.contains_key(member) {
-                true => "the restored state has an alarm; end it with `etcdctl alarm disarm`",
+                true => "the restored state has an alarm; clear it with `etcdctl alarm disarm`",
                 false => {
                     "the restored state has an alarm of a former member; the leader will disarm it"
                 }

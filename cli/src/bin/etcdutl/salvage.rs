@@ -31,7 +31,7 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     }
     let stopped = Source::open_ours(common, data_dir, wal_dir.as_deref())?;
     let stopped = stopped
-        .ok_or_else(|| ExitError::new(format!("{data_dir} is no data directory of keel's")))?;
+        .ok_or_else(|| ExitError::new(format!("{data_dir} is not a keel data directory")))?;
     let mut is_damaged = false;
     let mut warn = |error: String| {
         is_damaged = true;
@@ -46,7 +46,8 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let state = partial.unwrap_or(state);
     if state.index == Index(0) {
         return Err(ExitError::new(format!(
-            "{data_dir} holds neither a whole checkpoint nor the beginning of its log: restore a backup, or try --skip-damaged"
+            "{data_dir} holds neither a complete checkpoint nor the beginning of its log: restore \
+             a backup, or try --skip-damaged"
         )));
     }
     save(contents(&state)?, Path::new(file))

@@ -82,8 +82,8 @@ impl Source {
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Source::Database(_) => "a database",
-            Source::Keel(_) => "a data directory of keel's",
-            Source::Etcd(_) => "a data directory of etcd's",
+            Source::Keel(_) => "a keel data directory",
+            Source::Etcd(_) => "an etcd data directory",
         }
     }
 
@@ -109,7 +109,7 @@ impl Source {
                 let files = wal.files.iter().enumerate().map(|(nth, name)| {
                     let records = wal.records.iter().filter(|(file, ..)| *file == nth).count();
                     let cut = torn.filter(|(last, _)| *last == nth);
-                    let cut = cut.map(|(_, at)| format!(", cut short by a crash at offset {at}"));
+                    let cut = cut.map(|(_, at)| format!(", truncated by a crash at offset {at}"));
                     (name.clone(), format!("{records} records{}", cut.unwrap_or_default()))
                 });
                 Ok(LogEntries {
@@ -161,8 +161,8 @@ impl Source {
     fn snapshot_file(common: &Common, path: &str) -> Result<(Bytes, Option<Bytes>), ExitError> {
         if let Some(dir) = without_database(Path::new(path)) {
             return Err(ExitError::new(format!(
-                "{} is a data directory of keel's, which has no database file: take a snapshot \
-                 with `etcdctl snapshot save`, or of a stopped member with `etcdutl snapshot salvage`",
+                "{} is a keel data directory, which has no database file: take a snapshot with \
+                 `etcdctl snapshot save`, or of a stopped member with `etcdutl snapshot salvage`",
                 dir.display()
             )));
         }

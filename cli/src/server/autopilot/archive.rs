@@ -171,8 +171,8 @@ impl StoredBackups {
         };
         let hash = hash.ok_or_else(|| {
             ExitError::new(format!(
-                "{from} is cut short or no snapshot: name a file from `etcdctl snapshot save` or \
-                 `etcdutl snapshot salvage`"
+                "{from} is truncated or not a snapshot: name a file from `etcdctl snapshot save` \
+                 or `etcdutl snapshot salvage`"
             ))
         })?;
         database_file::check_hash(&self.logger, &database, &hash)

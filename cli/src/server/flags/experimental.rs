@@ -92,9 +92,14 @@ impl ExperimentalFlag {
 /// The flags as a table for `docs/reference/configuration.md`.
 pub(super) fn reference() -> String {
     let mut text = String::from(
-        "\n## Flags of etcd 3.5 and 3.6\n\n\
+        "\n\
+         ## Flags of etcd 3.5 and 3.6\n\
+         \n\
          Each acts as its successor, with a warning, also as a variable and in a file. If both are \
-         set, the successor counts.\n\n| flag | successor |\n|---|---|\n",
+         set, the successor wins.\n\
+         \n\
+         | flag | successor |\n\
+         |---|---|\n",
     );
     for flag in experimental_flags() {
         text.push_str(&format!("| `--{}` | `{}` |\n", flag.name, flag.replacement()));

@@ -50,8 +50,8 @@ const MEMBER: &[Flag] = &[
         "",
         "YAML or JSON file with all settings; other flags and variables are then ignored.",
     ),
-    text("name", "default", "Name of this member, for people and for --initial-cluster."),
-    text("data-dir", "", "Directory of this member's data; ${name}.etcd where it is not set."),
+    text("name", "default", "Human-readable name of this member, as used in --initial-cluster."),
+    text("data-dir", "", "Directory of this member's data; by default ${name}.etcd."),
     text(
         "wal-dir",
         "",
@@ -75,11 +75,11 @@ const MEMBER: &[Flag] = &[
     text(
         "listen-client-http-urls",
         "",
-        "URLs for the JSON gateway and the HTTP pages only; --listen-client-urls then serve gRPC \
-         only.",
+        "URLs for the JSON gateway and the HTTP endpoints only; --listen-client-urls then serve \
+         gRPC only.",
     ),
     count("max-snapshots", "5", "Older checkpoints that stay on disk; 0 keeps all."),
-    count("max-wals", "5", "Maximum number of older log files to keep; 0 keeps all."),
+    count("max-wals", "5", "Maximum number of older WAL files to keep; 0 keeps all."),
     switch("memory-mlock", "false", "Keeps the server's memory from being swapped out."),
     integer(
         "quota-backend-bytes",
@@ -87,18 +87,18 @@ const MEMBER: &[Flag] = &[
         "Size of the store in bytes above which puts are refused; 0 means 2 GiB.",
     ),
     text("backend-bbolt-freelist-type", "map", "How bbolt keeps its free pages.").moot(NO_BACKEND),
-    duration("backend-batch-interval", "0s", "Longest time between two commits of the database.")
+    duration("backend-batch-interval", "0s", "Maximum time between commits of the database.")
         .moot(NO_BACKEND),
-    integer("backend-batch-limit", "0", "Most operations between two commits of the database.")
+    integer("backend-batch-limit", "0", "Maximum operations between commits of the database.")
         .moot(NO_BACKEND),
-    count("max-txn-ops", "128", "Most operations in one transaction."),
-    count("max-request-bytes", "1572864", "Largest request of a client, in bytes."),
+    count("max-txn-ops", "128", "Maximum number of operations in one transaction."),
+    count("max-request-bytes", "1572864", "Maximum size of a client request, in bytes."),
     count(
         "max-concurrent-streams",
         "4294967295",
-        "Most concurrent calls of a client on one connection; 0 sets no limit.",
+        "Maximum concurrent streams per client connection; 0 sets no limit.",
     ),
-    duration("grpc-keepalive-min-time", "5s", "Shortest time between two pings of a client.")
+    duration("grpc-keepalive-min-time", "5s", "Minimum interval between client pings.")
         .moot("clients may send pings at any rate"),
     duration(
         "grpc-keepalive-interval",
@@ -134,17 +134,17 @@ const CLUSTERING: &[Flag] = &[
     text(
         "initial-cluster",
         "",
-        "Members that begin a cluster, as name=url,name=url; counts for a new member only.",
+        "Initial members, as name=url,name=url; only used by a new member.",
     ),
     text(
         "initial-cluster-state",
         "new",
-        "new to begin a cluster, existing to join one; counts for a new member only.",
+        "new to bootstrap a cluster, existing to join one; only used by a new member.",
     ),
     text(
         "initial-cluster-token",
         "etcd-cluster",
-        "Token that tells clusters with equal URLs apart; counts for a new member only.",
+        "Token that tells clusters with equal URLs apart; only used by a new member.",
     ),
     text(
         "advertise-client-urls",
@@ -152,16 +152,13 @@ const CLUSTERING: &[Flag] = &[
         "URLs at which clients reach this member, as the member list shows them.",
     ),
     text("discovery", "", "URL of a v2 discovery service.").gone(NO_DISCOVERY),
-    text("discovery-token", "", "Token of the cluster to begin, at a discovery service.")
+    text("discovery-token", "", "Token of the cluster to bootstrap, at a discovery service.")
         .at(&["discovery-config", "token"]),
     text("discovery-endpoints", "", "Endpoints of the etcd cluster that is the discovery service.")
         .at(&["discovery-config", "client", "endpoints"]),
-    duration("discovery-dial-timeout", "2s", "Time to connect to the discovery service.").at(&[
-        "discovery-config",
-        "client",
-        "dial-timeout",
-    ]),
-    duration("discovery-request-timeout", "5s", "Time for a request to the discovery service.")
+    duration("discovery-dial-timeout", "2s", "Timeout for connecting to the discovery service.")
+        .at(&["discovery-config", "client", "dial-timeout"]),
+    duration("discovery-request-timeout", "5s", "Timeout for a request to the discovery service.")
         .at(&["discovery-config", "client", "request-timeout"]),
     duration("discovery-keepalive-time", "2s", "Time between two pings of the discovery service.")
         .at(&["discovery-config", "client", "keepalive-time"])
@@ -211,19 +208,14 @@ const CLUSTERING: &[Flag] = &[
         "auth",
         "password",
     ]),
-    text("discovery-fallback", "exit", "What to do where v2 discovery fails.").gone(NO_DISCOVERY),
-    text("discovery-proxy", "", "HTTP proxy on the way to a v2 discovery service.")
-        .gone(NO_DISCOVERY),
-    text(
-        "discovery-srv",
-        "",
-        "DNS domain whose SRV records name the members that begin a cluster.",
-    ),
+    text("discovery-fallback", "exit", "What to do if v2 discovery fails.").gone(NO_DISCOVERY),
+    text("discovery-proxy", "", "HTTP proxy for a v2 discovery service.").gone(NO_DISCOVERY),
+    text("discovery-srv", "", "DNS domain whose SRV records name the initial members."),
     text("discovery-srv-name", "", "Suffix of the SRV records' service name."),
     switch(
         "strict-reconfig-check",
         "true",
-        "Refuses changes of the membership that would leave the cluster without a quorum.",
+        "Refuses membership changes that would leave the cluster without a quorum.",
     ),
     switch(
         "pre-vote",
@@ -337,7 +329,7 @@ const MONITORING: &[Flag] = &[
         "basic",
         "extensive adds histograms of each method's duration to the metrics; basic does not.",
     ),
-    text("listen-metrics-urls", "", "Further URLs for /metrics and the health pages."),
+    text("listen-metrics-urls", "", "Additional URLs for /metrics and the health endpoints."),
 ];
 
 const LOGGING: &[Flag] = &[
@@ -348,23 +340,20 @@ const LOGGING: &[Flag] = &[
         "Where the log goes: stderr (default), stdout and files, separated by commas, or \
          systemd/journal alone.",
     ),
-    text(
-        "log-level",
-        "info",
-        "Least severe lines to log: debug, info, warn, error, panic or fatal.",
-    ),
-    text("log-format", "json", "Form of log lines: json or console."),
-    switch("enable-log-rotation", "false", "Begins a new log file when the current one is full."),
+    text("log-level", "info", "Minimum log level: debug, info, warn, error, panic or fatal."),
+    text("log-format", "json", "Log format: json or console."),
+    switch("enable-log-rotation", "false", "Rotates log files by size."),
     text(
         "log-rotation-config-json",
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
-        "Size of a full log file (maxsize, MB); how long (maxage, days) and how many full ones are \
-         kept; whether their names have the local time, and whether they are compressed.",
+        "Size at which a log file is rotated (maxsize, MB); how long (maxage, days) and how many \
+         rotated files are kept; whether their names have the local time, and whether they are \
+         compressed.",
     ),
     duration(
         "warning-unary-request-duration",
         "300ms",
-        "Duration from which on a request is logged as slow.",
+        "Duration above which a request is logged as slow.",
     ),
 ];
 
@@ -377,29 +366,21 @@ const TRACING: &[Flag] = &[
         "Service name in spans, equal on all members.",
     ),
     text("distributed-tracing-instance-id", "", "Instance id in spans, different on each member."),
-    integer("distributed-tracing-sampling-rate", "0", "Traces to keep of each million."),
+    integer("distributed-tracing-sampling-rate", "0", "Traces to sample per million."),
 ];
 
 const FEATURES: &[Flag] = &[
-    duration(
-        "corrupt-check-time",
-        "0s",
-        "Time between two comparisons of the members' states; 0 turns them off.",
-    ),
+    duration("corrupt-check-time", "0s", "Interval between corruption checks; 0 turns them off."),
     duration(
         "compact-hash-check-time",
         "1m",
-        "Time between two comparisons of compactions' hashes, with the gate CompactHashCheck.",
+        "Interval between compaction hash checks, with the gate CompactHashCheck.",
     ),
-    integer(
-        "compaction-batch-limit",
-        "1000",
-        "Most versions that a compaction processes between two pauses.",
-    ),
+    integer("compaction-batch-limit", "1000", "Maximum key versions per compaction batch."),
     duration(
         "compaction-sleep-interval",
         "0s",
-        "Length of these pauses; 0 for none, since a compaction gives way to requests anyway.",
+        "Pause between compaction batches; 0 for none, since a compaction yields to requests anyway.",
     ),
     duration(
         "watch-progress-notify-interval",
@@ -409,14 +390,14 @@ const FEATURES: &[Flag] = &[
     duration(
         "warning-apply-duration",
         "100ms",
-        "Duration from which on applying a request is logged as slow.",
+        "Duration above which applying a request is logged as slow.",
     ),
     count(
         "bootstrap-defrag-threshold-megabytes",
         "0",
-        "Free space from which on the store is defragmented at startup; 0 for never.",
+        "Free space above which the store is defragmented at startup; 0 for never.",
     ),
-    integer("max-learners", "1", "Most learners that the cluster may have."),
+    integer("max-learners", "1", "Maximum number of learners."),
     duration("downgrade-check-time", "5s", "Time between two checks of a downgrade's progress.")
         .moot("the leader checks whenever a member reports another version"),
     count(
@@ -430,7 +411,7 @@ const UNSAFE: &[Flag] = &[
     switch(
         "force-new-cluster",
         "false",
-        "Makes a new cluster of this member alone, if the others are permanently lost.",
+        "Forces a new single-member cluster from this member's data, if the others are permanently lost.",
     ),
     switch(
         "unsafe-no-fsync",
@@ -455,7 +436,8 @@ const AUTOPILOT: &[Flag] = &[
     count(
         "autopilot-size",
         "0",
-        "Number of members, at most 9. Required with {n} or a DNS name; of a list, the first so many, or all if 0.",
+        "Number of members, at most 9. Required with {n} or a DNS name; with a list, how many of \
+         its first entries to use, or 0 for all.",
     ),
     text(
         "autopilot-root-password-file",
@@ -465,12 +447,13 @@ const AUTOPILOT: &[Flag] = &[
     switch(
         "autopilot-found-alone",
         "false",
-        "Lets an empty member found a cluster of one, although nobody can tell it that it has lost its data.",
+        "Allows bootstrapping a single-member cluster. Remove it after the first start, or a lost \
+         volume starts an empty cluster.",
     ),
     switch(
         "autopilot-restore",
         "false",
-        "Lets members that are all empty restore the newest moment of their deployment at --archive-url.",
+        "If all members are empty, restores their deployment's latest state from --archive-url.",
     ),
     text(
         "autopilot-restore-from",
@@ -480,7 +463,8 @@ const AUTOPILOT: &[Flag] = &[
     text(
         "archive-identity",
         "",
-        "Files with the secret keys of age with which the autopilot reads an archive or a snapshot, separated by commas.",
+        "Identity files (age) with which the autopilot decrypts an archive or a snapshot, \
+         separated by commas.",
     ),
 ];
 
@@ -488,7 +472,8 @@ const OWN: &[Flag] = &[
     switch(
         "redirect-clients",
         "true",
-        "Sends clients to their other endpoints while this member cannot serve. With false they wait, as with etcd.",
+        "Redirects clients to their other endpoints while this member cannot serve. With false \
+         they wait, as with etcd.",
     ),
     switch(
         "self-repair",
@@ -503,35 +488,36 @@ const OWN: &[Flag] = &[
     text(
         "way-back",
         "",
-        "Keeps the directory such that etcd 3.5, 3.6 or 3.7 can start on it, or ends that: off. The directory \
-         remembers it. On after an import.",
+        "Rollback mode: 3.5, 3.6 or 3.7 lets that etcd start on the data directory; off disables \
+         it. Persists across restarts. Enabled by a migration from etcd.",
     ),
     text(
         "archive-url",
         "",
         "Where the cluster is archived continuously: file:///PATH, s3://BUCKET/PATH, gs:// or az://.",
     ),
-    duration("archive-interval", "10s", "How far the archive may be behind."),
+    duration("archive-interval", "10s", "Maximum archive lag: the recovery point objective (RPO)."),
     duration(
         "archive-retention",
         "720h",
-        "How far back the archive can restore a moment; what is older is deleted.",
+        "Window for point-in-time restores; older data is deleted.",
     ),
     text(
         "archive-recipients",
         "",
-        "Public keys of age to which the archive is encrypted, or files with such keys, separated by commas.",
+        "Public keys (age) to which the archive is encrypted, or files with such keys, separated \
+         by commas.",
     ),
     text(
         "audit-log-level",
         "none",
-        "Calls with a line in the audit log: none, writes (all that change something) or all.",
+        "Calls to audit: none, writes (all that change something) or all.",
     ),
     text(
         "audit-log-outputs",
         "stderr",
-        "Where the audit log goes: stderr, stdout and files, separated by commas. Log rotation counts \
-         for its files, too.",
+        "Where the audit log goes: stderr, stdout and files, separated by commas. Log rotation \
+         applies to its files, too.",
     ),
     count(
         "client-memory-bytes",
@@ -547,7 +533,7 @@ const OWN: &[Flag] = &[
     count(
         "recorder-size",
         "0",
-        "Most bytes that the recording takes; 0 is four times the state, and at least 1 GiB.",
+        "Maximum size of the recording; 0 is four times the state, and at least 1 GiB.",
     ),
     text("runtime", "tokio", "Runtime of the server: tokio, glommio (io_uring) or auto."),
     text(

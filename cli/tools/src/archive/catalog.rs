@@ -47,7 +47,7 @@ pub struct ArchivePart {
     /// Id of the cluster, if the archive holds several
     #[arg(long, value_parser = hexadecimal)]
     pub cluster: Option<ClusterId>,
-    /// Line of the archive, as `etcdutl archive status` names it
+    /// Timeline of the archive, as `etcdutl archive status` names it
     #[arg(long, value_parser = parse_line)]
     pub line: Option<ArchiveLine>,
 }

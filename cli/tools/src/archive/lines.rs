@@ -25,7 +25,7 @@ const NAMED_MAX: usize = 5;
 /// Parses the name of a line.
 pub fn parse_line(text: &str) -> Result<ArchiveLine, String> {
     ArchiveLine::parse(&text.trim().to_ascii_lowercase())
-        .ok_or_else(|| String::from("see `etcdutl archive status` for the lines"))
+        .ok_or_else(|| String::from("see `etcdutl archive status` for the timelines"))
 }
 
 /// From when to when a line goes, by its names.
@@ -64,7 +64,8 @@ impl<'a> LineChoice<'a> {
         if let Some(wanted) = wanted {
             if !lines.contains(&wanted) {
                 let store = &catalog.store;
-                let line = format!("{store} has no line {wanted}: see `etcdutl archive status`");
+                let line =
+                    format!("{store} has no timeline {wanted}: see `etcdutl archive status`");
                 return Err(ExitError::new(line));
             }
             lines = vec![wanted];
@@ -90,8 +91,8 @@ impl<'a> LineChoice<'a> {
             return Ok(());
         }
         Err(ExitError::arguments(format!(
-            "{} has lines that were written at the same time, as by two clusters with equal ids: \
-             choose one with --line, of {}",
+            "{} has timelines that were written at the same time, as by two clusters with equal \
+             ids: choose one with --line, of {}",
             self.catalog.store,
             rivals.join(", ")
         )))
@@ -108,16 +109,16 @@ impl<'a> LineChoice<'a> {
             Moment::Entry(_) => false,
         };
         let lacks = match first {
-            None => "no whole checkpoint left",
+            None => "no complete checkpoint left",
             // A line that it follows is filled up to its first whole checkpoint.
             Some(first) if first.time <= line.begun || !follows.is_empty() => return Ok(()),
             Some(first) if at == 0 || moment.is_after(first) => return Ok(()),
-            Some(_) => "no whole checkpoint before that moment",
+            Some(_) => "no complete checkpoint before that point in time",
         };
         match may_have_had {
             true => Err(ExitError::new(format!(
-                "line {line} has {lacks}: choose an older state with --line, see `etcdutl archive \
-                 status`"
+                "timeline {line} has {lacks}: choose an older state with --line, see `etcdutl \
+                 archive status`"
             ))),
             false => Ok(()),
         }
@@ -162,7 +163,7 @@ impl<'a> LineChoice<'a> {
             named.push(String::from("more in `etcdutl archive status`"));
         }
         logger.warn(
-            "the archive has other lines; if keys are missing in this one, choose with --line or --at",
+            "the archive has other timelines; if keys are missing in this one, choose with --line or --at",
             &[("line", read.to_string().into()), ("other-lines", named.into())],
         );
     }
@@ -173,7 +174,7 @@ impl LineSpan {
         let end = shown(self.end);
         match self.first {
             Some(first) => format!("{} at revision {} to {end}", shown(first.time), first.revision),
-            None => format!("to {end}, without a whole checkpoint"),
+            None => format!("to {end}, without a complete checkpoint"),
         }
     }
 }

@@ -28,10 +28,11 @@ pub struct Millis(pub u64);
 /// The moment to restore.
 #[derive(Clone, Debug, Args)]
 pub struct MomentArgs {
-    /// Time of the moment, such as 2026-12-24T18:30:00Z or "10m ago"; without a zone it is local. By default the newest
+    /// Point in time, such as 2026-12-24T18:30:00Z or "10m ago"; without a zone it is local. By default the
+    /// newest
     #[arg(long, value_parser = parse_time, conflicts_with = "revision")]
     at: Option<Millis>,
-    /// Revision of the last change that is to be there
+    /// Last revision to include
     #[arg(long)]
     revision: Option<i64>,
 }
@@ -131,7 +132,7 @@ impl Moment {
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Moment::Newest => f.write_str("the newest moment"),
+            Moment::Newest => f.write_str("the newest point in time"),
             Moment::Time(time) => f.write_str(&shown(*time)),
             Moment::Revision(revision) => write!(f, "revision {revision}"),
             Moment::Entry(index) => write!(f, "entry {}", index.0),

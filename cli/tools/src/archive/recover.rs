@@ -95,7 +95,9 @@ impl<'a> Recovery<'a> {
                 choice.refuse_rivals(line).await?;
                 let opened = self.open_line(line, folders, moment, start).await?;
                 return opened.ok_or_else(|| {
-                    ExitError::new(format!("line {line} of the archive has no whole checkpoint"))
+                    ExitError::new(format!(
+                        "timeline {line} of the archive has no complete checkpoint"
+                    ))
                 });
             }
         }
@@ -177,8 +179,8 @@ impl<'a> Recovery<'a> {
             }
         }
         Ok(ExitError::new(format!(
-            "{error}; no other checkpoint of line {line} leads to this moment: choose one of another line \
-             with --at or --line, see `etcdutl archive status`"
+            "{error}; no other checkpoint of timeline {line} leads to this point in time: choose \
+             one of another timeline with --at or --line, see `etcdutl archive status`"
         )))
     }
 
@@ -314,14 +316,15 @@ fn check_piece(
 pub(super) fn nearest(error: &ExitError, time: u64, revision: i64) -> ExitError {
     let time = shown(time);
     ExitError::new(format!(
-        "{error}; the nearest moment that is whole is {time}: use --revision={revision}"
+        "{error}; the nearest intact recovery point is {time}: use --revision={revision}"
     ))
 }
 
 /// What to say of a line whose runs differ from an entry on.
 pub fn forked(line: ArchiveLine, entry: Index) -> ExitError {
     ExitError::new(format!(
-        "line {line} has two histories from entry {} on, because a copy of the cluster has written to it",
+        "timeline {line} has two histories from entry {} on, because a copy of the cluster has \
+         written to it",
         entry.0
     ))
 }

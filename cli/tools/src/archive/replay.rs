@@ -92,7 +92,8 @@ impl<'a> MomentReader<'a> {
             ("asked-for", self.moment.to_string().into()),
             ("line", self.position.line.to_string().into()),
         ];
-        logger.warn("the archive's line ends before that time; its last state is used", &fields);
+        logger
+            .warn("the archive's timeline ends before that time; its last state is used", &fields);
     }
 
     /// Applies the next entry; `None` at the moment, or at the end of the archive.

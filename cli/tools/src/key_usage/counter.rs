@@ -13,7 +13,7 @@ pub struct UsageRows {
     /// Separator between the parts of a key
     #[arg(long, default_value = "/")]
     separator: OsString,
-    /// Number of levels to show behind the prefix; 0 means each key by itself
+    /// Number of levels to show below the prefix; 0 means each key by itself
     #[arg(long, default_value_t = 3)]
     depth: u64,
     /// Maximum number of prefixes, the largest first; 0 means all

@@ -14,9 +14,9 @@ use thiserror::Error;
 pub(super) enum ObjectError {
     #[error("it ends too early")]
     Truncated,
-    #[error("it is no valid protobuf")]
+    #[error("it is not valid protobuf")]
     Malformed,
-    #[error("it is no valid CBOR")]
+    #[error("it is not valid CBOR")]
     MalformedCbor,
     #[error("the API server has encrypted it")]
     Encrypted,

@@ -85,10 +85,10 @@ fn a_deployment_restores_only_its_own_archive() {
         "
         may           |                                   | | Bootstrap
         served        |                                   | | waiting for data
-        name=shop     | name=shop                         | | consent
+        name=shop     | name=shop                         | | opt-in
         name=shop may | name=shop, name=shop, name=bank   | | Own 2
         name=shop may | name=shop, name=shop partial      | | Own 1
-        name=shop may | name=shop partial                 | | no whole checkpoint
+        name=shop may | name=shop partial                 | | no complete checkpoint
         name=shop may | at=a+b                            | | Own 1
         name=shop     | name=bank at=x                    | | Bootstrap
         name=shop may | name=bank at=x                    | | of 1 (bank, revision 15 or later)

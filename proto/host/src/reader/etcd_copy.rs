@@ -129,7 +129,7 @@ impl EtcdCopy {
         self.damage.extend(self.log.damage().iter().map(|damage| format!("{home}{damage}")));
         let home = home.trim_end_matches('/');
         if self.last_log_file().is_none() {
-            self.damage.push(format!("{home} holds no log of etcd's (is --wal-dir right?)"));
+            self.damage.push(format!("{home} holds no etcd WAL (is --wal-dir right?)"));
         } else if self.log.owner().is_none() {
             self.damage.push(format!("{home}: the log does not name its member"));
         }
@@ -222,8 +222,9 @@ impl EtcdCopy {
             return Ok(());
         };
         Err(Failure::new(format!(
-            "{} holds data of the v2 API, such as {path:?}, which cannot be migrated: delete it with etcd \
-             3.5 and restart that once with --snapshot-count=1, or give it up with --way-back=off",
+            "{} holds data of the v2 API, such as {path:?}, which cannot be migrated: delete it \
+             with etcd 3.5 and restart that once with --snapshot-count=1, or discard it with \
+             --etcd-rollback=off",
             self.dir
         )))
     }

@@ -58,15 +58,19 @@ impl ArchiveLog {
         let (logger, url) = (&self.logger, self.url());
         match note {
             ArchiveNote::Begun { line } => {
-                logger.info("began a line of the archive", &[url, ("line", line.to_string().into())]);
+                logger.info(
+                    "started a new archive timeline",
+                    &[url, ("line", line.to_string().into())],
+                );
             }
             ArchiveNote::Continued { line, after } => {
-                let fields = [url, ("line", line.to_string().into()), ("after-index", after.0.into())];
+                let fields =
+                    [url, ("line", line.to_string().into()), ("after-index", after.0.into())];
                 logger.info("continuing the archive", &fields);
             }
             ArchiveNote::LogGone { archived, first } => logger.warn(
-                "the log no longer holds what the archive lacks: it begins anew with a checkpoint, and \
-                 the moments between cannot be restored unless another member adds them",
+                "the log no longer holds what the archive lacks: it restarts from a checkpoint, \
+                 and the gap cannot be restored unless another member adds them",
                 &[url, ("archived-index", archived.0.into()), ("first-index", first.0.into())],
             ),
             ArchiveNote::CheckpointArchived { index, bytes } => {
@@ -74,7 +78,10 @@ impl ArchiveLog {
                 logger.info("archived a checkpoint", &fields);
             }
             ArchiveNote::Removed { objects } => {
-                logger.info("deleted old objects of the archive", &[url, ("objects", objects.into())]);
+                logger.info(
+                    "deleted old objects of the archive",
+                    &[url, ("objects", objects.into())],
+                );
             }
         }
     }
@@ -92,15 +99,15 @@ impl ArchiveLog {
                 &self.entries(line, entries),
             ),
             ArchiveEvent::Forked { line, entries } => logger.warn(
-                "a copy of this cluster has written to its line of the archive, and a new line begins: give \
-                 the copy another --archive-url",
+                "a copy of this cluster has written to its archive timeline, and a new \
+                 timeline begins: give the copy another --archive-url",
                 &self.entries(line, entries),
             ),
             ArchiveEvent::Filled { line, entries } => {
                 logger.info("added entries that the archive lacked", &self.entries(line, entries));
             }
             ArchiveEvent::Unfilled { line, entries } => logger.warn(
-                "this member, too, lacks the entries between two lines of the archive",
+                "this member, too, lacks the entries between two timelines of the archive",
                 &self.entries(line, entries),
             ),
         }

@@ -22,8 +22,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest response, in bytes.
 const ANSWER_MAX: usize = 64 * 1024;
 /// Advice to the operator about a member whose data differ.
-const REPAIR: &str = "restart that member with --self-repair, and it takes its state from the \
-                      others; then end the alarm with `etcdctl alarm disarm`";
+const REPAIR: &str = "restart that member with --self-repair to fetch its state from the others; \
+                      then clear the alarm with `etcdctl alarm disarm`";
 
 /// Requests hashes from the other members.
 pub(super) struct Corruption<H> {
@@ -75,7 +75,7 @@ impl<H: Host> Corruption<H> {
         let at = config.data_dir.join("member");
         Err(Failure::new(format!(
             "{found}, and no majority agrees on a hash; if this member is the damaged one, move {} \
-             away and start it with --self-repair, and it takes its state from the other members",
+             away and start it with --self-repair to fetch its state from the other members",
             at.display()
         )))
     }

@@ -450,8 +450,9 @@ impl<H: Host, D: Disk> Driver<H, D> {
 /// The error of a member that cannot apply an entry of its leader's log.
 fn unreadable(peer: NodeId, index: Index, term: Term, why: &str) -> Failure {
     Failure::new(format!(
-        "entry {index} of term {term} in the log of member {peer} cannot be applied here: {why}; start a \
-         version that knows it, or start this one again once the others' log begins behind that entry",
+        "entry {index} of term {term} in the log of member {peer} cannot be applied here: {why}; \
+         start a version that knows it, or start this one again once the others' log begins after \
+         that entry",
         index = index.0,
         term = term.0
     ))

@@ -123,8 +123,8 @@ pub(super) fn boot(
         return Ok(match config.initial {
             InitialMembership::New if !config.cluster.members.contains_key(&me) => {
                 return Err(Failure::new(format!(
-                    "couldn't find local name {:?} in the initial cluster configuration: {} holds a \
-                     member that never began, so --initial-cluster must name it",
+                    "couldn't find local name {:?} in the initial cluster configuration: {} holds \
+                     a member that never started, so --initial-cluster must name it",
                     config.node.name,
                     config.data_dir.display()
                 )));
@@ -155,9 +155,9 @@ pub(super) fn boot(
 /// about a sync, or an old copy is in their place.
 pub(super) fn log_lost(leader: NodeId, committed: Index, last: Index) -> Failure {
     Failure::new(format!(
-        "this member has acknowledged entry {}, as the leader {leader} knows, but its log ends at {}: was \
-         an old copy of the data directory put in its place? Move the data directory away, and start \
-         the member with --self-repair: it takes its state from the other members",
+        "this member has acknowledged entry {}, as the leader {leader} knows, but its log ends at \
+         {}: was an old copy of the data directory put in its place? Move the data directory away, \
+         and start the member with --self-repair to fetch its state from the other members",
         committed.0, last.0
     ))
 }

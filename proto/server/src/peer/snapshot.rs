@@ -222,7 +222,7 @@ impl SnapshotAnnouncement {
     pub(crate) fn complete(&self, mut state: Restored) -> Result<Restored, FileError> {
         if state.index != self.index {
             return Err(format!(
-                "the database stands at entry {}, not at {} as announced",
+                "the database is at entry {}, not at {} as announced",
                 state.index.0, self.index.0
             )
             .into());

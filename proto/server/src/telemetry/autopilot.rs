@@ -52,13 +52,13 @@ impl AutopilotStatus {
             registry.register(Box::new(gauge)).expect(VALID);
         };
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        gauge("declared_members", "The size that is in force.", None, count(page.size));
+        gauge("declared_members", "The desired number of members.", None, count(page.size));
         gauge("voters", "The number of voters.", None, count(page.voters));
         let help = "The voters that answer, have caught up and can help to commit.";
         gauge("healthy_voters", help, None, count(page.healthy_voters));
         let help = "How many more voters may fail; -1 without a healthy quorum.";
         gauge("failure_tolerance", help, None, page.failure_tolerance.map_or(-1, count));
-        let help = "Whether the cluster is as declared.";
+        let help = "Whether the cluster has its desired membership.";
         gauge("at_rest", help, None, i64::from(page.is_at_rest()));
         let help = "The members' URLs at which another deployment answers.";
         gauge("strangers", help, None, count(strangers.len()));

@@ -239,19 +239,19 @@ impl Metrics {
                 registry,
                 IntCounter,
                 "etcd_server_proposals_failed_total",
-                "Clients' changes without a result: they timed out or there was no leader."
+                "Failed proposals: they timed out or there was no leader."
             ),
             fsync: histogram(
                 &registry,
                 "etcd_disk_wal_fsync_duration_seconds",
-                "Time to make a batch of log records durable.",
+                "Time to make a batch of WAL records durable.",
                 0.001,
                 14,
             ),
             log_write: histogram(
                 &registry,
                 "etcd_disk_wal_write_duration_seconds",
-                "Time to write a batch of log records, without its sync where that is separate.",
+                "Time to write a batch of WAL records, without its sync where that is separate.",
                 0.001,
                 14,
             ),
@@ -259,7 +259,7 @@ impl Metrics {
                 registry,
                 IntGauge,
                 "etcd_disk_wal_write_bytes_total",
-                "Bytes written to the log since the start."
+                "Bytes written to the WAL since the start."
             ),
             backend_commit: histogram(
                 &registry,

@@ -33,17 +33,17 @@ pub(crate) struct Layout<'a> {
 #[derive(Debug, Error)]
 pub(crate) enum LayoutError {
     #[error(
-        "{}: its log is missing in {}, and lies in {}: name that with --wal-dir",
+        "{}: its log is missing in {}, but exists in {}: set --wal-dir to that",
         .dir.display(), .here.display(), .there.display()
     )]
     LogElsewhere { dir: PathBuf, here: PathBuf, there: PathBuf },
     #[error(
-        "--wal-dir: a log lies in the data directory, in {}: leave the flag out, or move those files \
-         to {} in place of the ones there; remove them only if they are an old copy",
+        "--wal-dir: there is a WAL in the data directory, in {}: leave the flag out, or move those \
+         files to {} in place of the ones there; remove them only if they are an old copy",
         .inside.display(), .logs.display()
     )]
     LogInside { inside: PathBuf, logs: PathBuf },
-    #[error("{}: data format {format} is that of a newer version: start that one", .path.display())]
+    #[error("{}: data format {format} is from a newer version: start that one", .path.display())]
     NewerFormat { path: PathBuf, format: u32 },
     #[error(transparent)]
     Unreadable(DiskFailure),

@@ -194,12 +194,12 @@ fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
         (
             "the flag is forgotten",
             |home| TestMember { logs: None, ..apart(home) },
-            Some("/logs: name that with --wal-dir"),
+            Some("/logs: set --wal-dir to that"),
         ),
         (
             "the flag is new",
             |home| TestMember { logs: Some(home.join("logs")), ..inside(home) },
-            Some("a log lies in the data directory"),
+            Some("there is a WAL in the data directory"),
         ),
         (
             "the log was moved as a whole",
@@ -230,7 +230,7 @@ fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
                 TestMember::create(old.dir.clone(), Some(home.join("new")));
                 old
             },
-            Some("/new: name that with --wal-dir"),
+            Some("/new: set --wal-dir to that"),
         ),
         (
             "both in format 1",
@@ -240,7 +240,7 @@ fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
                 inside(home).into_format_1(true);
                 old
             },
-            Some("a log lies in the data directory"),
+            Some("there is a WAL in the data directory"),
         ),
         (
             "an empty directory, and a log in format 1",
@@ -286,7 +286,7 @@ fn a_state_takes_only_its_own_log_and_a_used_directory_is_never_new() {
                 fs::write(&member.layout().identity_files()[0], "format 3\n").expect("it is there");
                 member
             },
-            Some("data format 3 is that of a newer version"),
+            Some("data format 3 is from a newer version"),
         ),
     ];
     for (name, prepare, refusal) in cases {

@@ -81,8 +81,8 @@ pub(crate) fn missing_read_right(url: &str, error: &object_store::Error) -> &'st
         return "";
     };
     match provider {
-        Provider::S3 => ": reading needs the right s3:GetObject",
-        Provider::Google => ": reading needs the right storage.objects.get",
+        Provider::S3 => ": reading needs the permission s3:GetObject",
+        Provider::Google => ": reading needs the permission storage.objects.get",
         Provider::Azure => ": reading needs the role Storage Blob Data Reader",
     }
 }

@@ -56,7 +56,7 @@ pub async fn snapshot(
     spill: &mut dyn Spill,
 ) -> Result<Restored, FileError> {
     let database = strip(file)?;
-    let database = database.ok_or("the snapshot is cut short")?;
+    let database = database.ok_or("the snapshot is truncated")?;
     restore_database(cluster_id, database, 0, spill).await
 }
 

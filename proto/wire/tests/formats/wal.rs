@@ -169,5 +169,5 @@ fn a_hole_in_a_file_that_others_follow_is_damage() {
     let first = files.first_entry().expect("two files").into_mut();
     let middle = first.len() / 1024 * 512;
     first[middle..middle + 512].fill(0);
-    assert_eq!(read(&files).expect_err("others follow it").why, "a record is cut short");
+    assert_eq!(read(&files).expect_err("others follow it").why, "a record is truncated");
 }

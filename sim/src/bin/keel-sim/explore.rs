@@ -15,11 +15,11 @@ use std::{fs, thread};
 
 #[derive(clap::Args)]
 pub(crate) struct ExploreOptions {
-    /// Level to simulate: core (raft cores on a message bus, fast), world (whole servers) or
-    /// autopilot (whole servers that look after their cluster).
+    /// Level to simulate: core (raft cores on a message bus, fast), world (whole servers) or autopilot (whole
+    /// servers with the autopilot).
     #[arg(long, default_value = "core", value_parser = Level::named)]
     level: Level,
-    /// Range of seeds without its end, such as 1..1000.
+    /// Half-open range of seeds, such as 1..1000.
     #[arg(long, value_parser = seeds)]
     seeds: (u64, u64),
     /// Stop after this many minutes.

@@ -17,7 +17,7 @@ pub(crate) struct RealOptions {
     /// Scenario files to run.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// What the members run: keel or glommio (the `etcd` beside this program), a server's path, or
+    /// What the members run: keel or glommio (the `etcd` next to this program), a server's path, or
     /// glommio:PATH. With commas, one for each member in turn. Repeat it to compare servers.
     #[arg(long = "server", value_name = "SPEC", default_value = "keel")]
     servers: Vec<String>,

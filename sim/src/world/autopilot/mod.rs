@@ -321,7 +321,7 @@ impl Fleet<'_> {
             let tolerance = page.failure_tolerance == Some((count - 1) / 2);
             if [size, voters, healthy_voters] != [count; 3] || !tolerance || !activity.is_empty() {
                 let state = format!("size {size}, {healthy_voters} of {voters} voters healthy");
-                return Err(format!("{count} are declared, {} has {state}: {activity}", name(at)));
+                return Err(format!("{count} are desired, {} has {state}: {activity}", name(at)));
             }
         }
         if ledger.voters() != (0..count).collect::<Vec<_>>() || !(0..count).all(|at| self.votes(at))

@@ -67,7 +67,7 @@ impl Fleet<'_> {
         let Ok(fields) = serde_json::from_str::<Value>(line) else { return };
         let told = match fields["msg"].as_str().unwrap_or_default() {
             "autopilot" => fields["activity"].as_str().unwrap_or_default(),
-            message @ "put the files of this member aside" => {
+            message @ "quarantined this member's files" => {
                 context.count_reached(CoveragePoint::PutAside);
                 message
             }

@@ -48,7 +48,7 @@ impl Fleet<'_> {
             deployed.iter().filter_map(|at| Some(self.page(*at)?.activity)).collect();
         let awaits =
             |what: &str| activities.iter().any(|it| it.starts_with(&format!("waiting for {what}")));
-        if !["consent", "data", "a named source", "an operator"].into_iter().any(awaits) {
+        if !["opt-in", "data", "a named source", "an operator"].into_iter().any(awaits) {
             return;
         }
         if !std::mem::replace(&mut self.has_tried_quarantine, true) && self.restore_copy(deployed) {

@@ -24,9 +24,9 @@ const HEADS: [&str; 8] = ["MEMBER", "COPY", "REASON", "CLUSTER", "TERM", "INDEX"
 pub(crate) enum QuarantineCommand {
     /// Lists the quarantined copies of all members that answer
     List,
-    /// Makes a new cluster of a copy, while the other members have no quorum
+    /// Rebuilds the cluster from a copy, while the other members have no quorum
     Restore(NamedCopy),
-    /// Deletes a copy for good
+    /// Deletes a copy permanently
     Delete(NamedCopy),
 }
 

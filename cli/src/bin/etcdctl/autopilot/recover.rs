@@ -84,7 +84,7 @@ impl PeerRequest {
         if !io::stdin().is_terminal() {
             return Err(ExitError::new(format!("nothing was changed: add --yes to {verb}")));
         }
-        eprint!("Type \"{verb}\" to go on: ");
+        eprint!("Type \"{verb}\" to continue: ");
         let mut line = String::new();
         io::stdin().read_line(&mut line)?;
         match line.trim().eq_ignore_ascii_case(verb) {
@@ -166,7 +166,7 @@ fn plan(
     if !silent.is_empty() {
         effects.push(format!(
             "- No answer from {}. If their data still exists, start them instead. Make sure that \
-             they do not run behind a partition: they would go on as the old cluster.",
+             they do not run behind a partition: they would continue as the old cluster.",
             silent.join(", ")
         ));
     }

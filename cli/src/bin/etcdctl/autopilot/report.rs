@@ -58,11 +58,11 @@ pub(crate) fn summary(page: &StatusPage) -> Vec<String> {
     let tolerance = match page.failure_tolerance {
         None if page.cluster.is_empty() => String::from("There is no cluster yet."),
         None => format!("{cluster} has no healthy quorum."),
-        Some(0) => format!("{cluster} can take no failure."),
-        Some(1) => format!("{cluster} can take 1 failure."),
-        Some(failures) => format!("{cluster} can take {failures} failures."),
+        Some(0) => format!("{cluster} tolerates no failure."),
+        Some(1) => format!("{cluster} tolerates 1 failure."),
+        Some(failures) => format!("{cluster} tolerates {failures} failures."),
     };
-    let counts = format!("Healthy voters: {healthy_voters} of {voters}. Declared members: {size}.");
+    let counts = format!("Healthy voters: {healthy_voters} of {voters}. Desired members: {size}.");
     let activity = match (page.activity.as_str(), Condition::of(page)) {
         ("", Condition::AtRest) => String::from("at rest"),
         ("", _) => String::from("waiting for members to become healthy voters"),
@@ -233,9 +233,8 @@ mod tests {
 
     #[test]
     fn one_screen_tells_the_tolerance_the_activity_and_the_members() {
-        let expected = "\
-Cluster cdf818194e3a8c32 can take no failure.
-Healthy voters: 2 of 3. Declared members: 3.
+        let expected = "Cluster cdf818194e3a8c32 tolerates no failure.
+Healthy voters: 2 of 3. Desired members: 3.
 Autopilot: waiting for
   https://keel-2.keel-headless.default.svc.cluster.local:2380 to catch up.
 

@@ -66,5 +66,7 @@ impl Api {
 /// An argument; empty if it is missing.
 fn bytes_of(arguments: &Value, name: &str) -> Result<Vec<u8>, ExitError> {
     let text = arguments[name].as_str().unwrap_or_default();
-    STANDARD.decode(text).map_err(|error| ExitError::new(format!("{name} is no base64: {error}")))
+    STANDARD
+        .decode(text)
+        .map_err(|error| ExitError::new(format!("{name} is not valid base64: {error}")))
 }

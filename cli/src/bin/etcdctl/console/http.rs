@@ -95,7 +95,7 @@ async fn answer(console: &Console, request: Request<Incoming>) -> Response<Full<
     let done = match Limited::new(request.into_body(), REQUEST_MAX).collect().await {
         Ok(body) => match serde_json::from_slice(&body.to_bytes()) {
             Ok(arguments) => console.api.call(&path, &arguments).await,
-            Err(error) => Err(ExitError::new(format!("the request is no JSON: {error}"))),
+            Err(error) => Err(ExitError::new(format!("the request is not valid JSON: {error}"))),
         },
         Err(error) => Err(ExitError::new(error.to_string())),
     };

@@ -42,7 +42,7 @@ pub(super) async fn one(client: &CtlClient, id: &str) -> Result<Value, ExitError
 }
 
 async fn described(client: &CtlClient, id: &str, keys_max: usize) -> Result<Value, ExitError> {
-    let id = u64::from_str_radix(id, 16).map_err(|_| ExitError::new("this is no id of a lease"))?;
+    let id = u64::from_str_radix(id, 16).map_err(|_| ExitError::new("invalid lease id"))?;
     let request = pb::LeaseTimeToLiveRequest { id: id.cast_signed(), keys: true };
     let mut lease = client.short(client.lease().await?.lease_time_to_live(request)).await?;
     lease.keys.sort_unstable();

@@ -54,7 +54,7 @@ pub(super) async fn run(client: CtlClient, args: ConsoleArgs) -> Result<(), Exit
     let console = Console { secret: secret()?, api: Api::new(client, args.read_only) };
     say(format!("http://{address}/#{}", console.secret))?;
     eprintln!(
-        "Open this address in a browser on this machine. Whoever has it acts with your rights."
+        "Open this address in a browser on this machine. Whoever has it acts with your permissions."
     );
     LocalSet::new().run_until(http::serve(listener, Rc::new(console))).await
 }

@@ -121,7 +121,7 @@ async fn write(
         let key = tokio::select! {
             biased;
             () = &mut interrupted => {
-                return Err(ExitError::new("interrupted: run the command again to go on"));
+                return Err(ExitError::new("interrupted: run the command again to continue"));
             }
             key = keys.next() => key?,
         };

@@ -66,12 +66,12 @@ impl PastState {
             (Moment::Newest, true) => 0,
             (Moment::Revision(revision), true) => revision,
             _ if args.part.line.is_some() => {
-                let line = format!("{path} is no archive: --line needs the URL of one");
+                let line = format!("{path} is not an archive: --line needs the URL of one");
                 return Err(ExitError::arguments(line));
             }
             _ => {
                 return Err(ExitError::arguments(format!(
-                    "{path} is no archive: --at and --cluster need the URL of one"
+                    "{path} is not an archive: --at and --cluster need the URL of one"
                 )));
             }
         };

@@ -100,11 +100,11 @@ impl Safeguards {
     pub(crate) fn phrases(&self) -> Vec<String> {
         let archive = self.archive_age.map(|seconds| match seconds.is_finite() {
             true => format!("archive restorable up to {} ago", age(seconds as u64)),
-            false => String::from("archive has no restorable moment"),
+            false => String::from("archive has no recovery point"),
         });
         let versions = crate::fields::plain(self.ways_back.join(", ").as_bytes());
         let way_back =
-            (!versions.is_empty()).then(|| format!("way back to etcd {versions} is open"));
+            (!versions.is_empty()).then(|| format!("rollback to etcd {versions} is enabled"));
         archive.into_iter().chain(way_back).collect()
     }
 
@@ -162,10 +162,10 @@ mod tests {
             (vec![MetricsPage::default()], ""),
             (
                 vec![member("4000", 1), member("75.5", 1), MetricsPage::default()],
-                "archive restorable up to 1m15s ago; way back to etcd 3.6 is open",
+                "archive restorable up to 1m15s ago; rollback to etcd 3.6 is enabled",
             ),
             (vec![member("90000", 1), member("NaN", 0)], "archive restorable up to 1d1h ago"),
-            (vec![member("+Inf", 0)], "archive has no restorable moment"),
+            (vec![member("+Inf", 0)], "archive has no recovery point"),
         ] {
             assert_eq!(Safeguards::of(&members).phrases().join("; "), expected);
         }

@@ -165,7 +165,7 @@ impl LoadReport {
                 [&client.address, &client.user, &client.resource].map(|text| name(text));
             vec![client.waited.to_string(), client.refused.to_string(), resource, address, user]
         });
-        add(&["HELD BACK", "REFUSED", "SHORT OF", "CLIENT", "USER"], rows.collect());
+        add(&["THROTTLED", "REFUSED", "RESOURCE", "CLIENT", "USER"], rows.collect());
         let rows = self.slowest.iter().map(|call| {
             let took = format!("{:.1}ms", call.microseconds as f64 / 1000.0);
             let key = shown(&call.key);
@@ -246,7 +246,7 @@ impl MemberLoad {
         let mut errors = status.errors;
         errors.extend(now.status.as_ref().err().cloned());
         let refused = now.refused.as_ref();
-        errors.extend(refused.map(|why| format!("does not tell what its clients do: {why}")));
+        errors.extend(refused.map(|why| format!("does not report client activity: {why}")));
         let syncs = growth(SYNCS).filter(|syncs| *syncs > 0.0);
         let rate = |name| growth(name).map(|bytes| bytes / seconds.max(0.001));
         MemberLoad {

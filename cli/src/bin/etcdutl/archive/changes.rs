@@ -27,13 +27,13 @@ pub(in super::super) struct Changes {
     /// Prefix of the keys; by default all keys
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Time from which on changes are listed, such as "2h ago"; by default the archive's begin
+    /// Time from which changes are listed, such as "2h ago"; by default the archive's start
     #[arg(long, value_parser = parse_time)]
     since: Option<Millis>,
     /// Time up to which changes are listed; by default the archive's end
     #[arg(long, value_parser = parse_time)]
     until: Option<Millis>,
-    /// Line of the archive; by default all
+    /// Timeline of the archive; by default all
     #[arg(long, value_parser = parse_line)]
     line: Option<ArchiveLine>,
     /// List only deletions
@@ -189,7 +189,7 @@ impl ChangeList<'_> {
             ChangeOutput::Json(list) => list.push(&change.json()),
             ChangeOutput::Text(page) => {
                 if is_first {
-                    page.line("time                      user           revision  change   key")?;
+                    page.line("time                      user             revision  change   key")?;
                 }
                 page.line(change.text())
             }
@@ -247,9 +247,10 @@ impl KeyChange<'_> {
 
     fn text(&self) -> String {
         let (time, user, kind) = (shown(self.time), shown_user(self.user), self.kind());
-        let revision = self.revision.map_or_else(|| String::from("new line"), |it| it.to_string());
+        let revision =
+            self.revision.map_or_else(|| String::from("new timeline"), |it| it.to_string());
         let lease = if self.had_lease && self.is_deleted { ", had a lease" } else { "" };
-        format!("{time:<25} {user:<12} {revision:>10}  {kind}  {}{lease}", quoted(self.key))
+        format!("{time:<25} {user:<12} {revision:>12}  {kind}  {}{lease}", quoted(self.key))
     }
 
     fn json(&self) -> serde_json::Value {

@@ -27,7 +27,10 @@ pub(super) fn holes(lines: &[RestorableLine]) -> Vec<String> {
         let is_joined = later.follows.contains(&earlier.line) && earlier.last >= later.first.index;
         (!is_joined && earlier.until < later.first.time).then(|| {
             let (from, to) = (shown(earlier.until), shown(later.first.time));
-            format!("from {from} to {to}, between the lines {} and {}", earlier.line, later.line)
+            format!(
+                "from {from} to {to}, between the timelines {} and {}",
+                earlier.line, later.line
+            )
         })
     };
     lines.iter().enumerate().filter_map(hole).collect()
@@ -63,7 +66,7 @@ pub(super) fn staleness(
         false => format!("{distance} ahead: set the clocks of this machine and of the servers"),
     };
     let mut text =
-        format!("the newest restorable moment of line {}, {until}, is {what}", stale.line);
+        format!("the newest recovery point of timeline {}, {until}, is {what}", stale.line);
     if current.len() > 1 {
         let lines: Vec<_> = current.iter().map(|it| it.line.to_string()).collect();
         text += &format!(

@@ -29,15 +29,15 @@ use std::sync::Arc;
 /// Subcommands of `archive`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveCommand {
-    /// Shows which moments an archive holds, and how large it is
+    /// Shows an archive's timelines, restorable time ranges and size
     Status(status::ArchiveStatus),
     /// Lists what was deleted or changed below a prefix, when and by whom
     Changes(changes::Changes),
-    /// Restores a moment to the data directory of a new cluster's member
+    /// Restores a point in time to the data directory of a new cluster's member
     Restore(Box<restore::ArchiveRestore>),
     /// Reads all objects, and compares restored states with the hashes that the cluster had
     Verify(verify::Verify),
-    /// Deletes what is too old
+    /// Deletes objects older than the retention
     Prune(prune::Prune),
 }
 

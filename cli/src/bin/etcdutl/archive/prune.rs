@@ -20,7 +20,7 @@ use std::time::Duration;
 pub(in super::super) struct Prune {
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// How far back moments must remain restorable, such as 720h or 30d
+    /// Window for point-in-time restores, such as 720h or 30d
     #[arg(long, value_parser = retention)]
     retention: Retention,
     /// Accept a retention of zero, which leaves only the newest checkpoint and the log after it
@@ -104,12 +104,12 @@ async fn newest_restorable(catalog: &Catalog, logger: &Logger) -> Result<Archive
         }
         if was_whole {
             return Err(ExitError::new(format!(
-                "no checkpoint of the newest line {line} can be used, so nothing is deleted: see \
-                 `etcdutl archive verify`"
+                "no checkpoint of the newest timeline {line} can be used, so nothing is deleted: \
+                 see `etcdutl archive verify`"
             )));
         }
     }
-    Err(ExitError::new("the archive has no line with a whole checkpoint"))
+    Err(ExitError::new("the archive has no timeline with a complete checkpoint"))
 }
 
 /// Whether the checkpoint in a folder can take the place of older ones. Without the secret key, names and

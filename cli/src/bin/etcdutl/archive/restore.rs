@@ -21,7 +21,7 @@ pub(in super::super) struct ArchiveRestore {
     archive: ArchiveArgs,
     #[command(flatten)]
     moment: MomentArgs,
-    /// Line of the archive; by default the newest one that reaches the moment
+    /// Timeline of the archive; by default the newest one that reaches the point in time
     #[arg(long, value_parser = parse_line)]
     line: Option<ArchiveLine>,
     #[command(flatten)]
@@ -60,7 +60,7 @@ pub(super) async fn run(common: &Common, args: ArchiveRestore) -> Result<(), Exi
             Moment::Newest | Moment::Entry(_) => format!("--at={}", shown(time)),
         };
         let fields = [("flags", format!("--line={line} {moment}").into())];
-        common.logger.info("restore the other members with the same moment", &fields);
+        common.logger.info("restore the other members to the same point in time", &fields);
     }
     let dir = member.data_dir.display().to_string();
     if json {

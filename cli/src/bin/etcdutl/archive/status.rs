@@ -18,7 +18,7 @@ const REPLAY_RUNS_MAX: usize = 2000;
 
 const HEADS: [&str; 9] = [
     "CLUSTER",
-    "LINE",
+    "TIMELINE",
     "FROM",
     "FIRST REVISION",
     "TO",
@@ -33,7 +33,7 @@ const HEADS: [&str; 9] = [
 pub(in super::super) struct ArchiveStatus {
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// Find the last revision of large lines, too, which takes as long as a restore of each
+    /// Find the last revision of large timelines, too, which takes as long as a restore of each
     #[arg(long)]
     exact: bool,
 }
@@ -161,10 +161,10 @@ impl LineStatus {
     fn text(&self) -> String {
         let (line, objects) = (self.line, counted(self.objects, "object"));
         let Some((first, newest)) = self.whole else {
-            return format!("line {line}: no whole checkpoint yet, {objects}");
+            return format!("timeline {line}: no complete checkpoint yet, {objects}");
         };
         format!(
-            "line {line}: {} (revision {}) to {}, {}, {} in {objects}, last revision {}",
+            "timeline {line}: {} (revision {}) to {}, {}, {} in {objects}, last revision {}",
             shown(first.time),
             first.revision,
             shown(self.to),

@@ -35,10 +35,10 @@ const RUNS_AHEAD: usize = 32;
 pub(in super::super) struct Verify {
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// Fail if the newest restorable moment is older than this, such as 5m
+    /// Fail if the newest recovery point is older than this, such as 5m
     #[arg(long, value_parser = command_line::duration)]
     max_age: Option<Duration>,
-    /// Only this line, as `etcdutl archive status` names it
+    /// Only this timeline, as `etcdutl archive status` names it
     #[arg(long)]
     line: Option<String>,
 }
@@ -94,7 +94,7 @@ pub(super) async fn run(common: &Common, verify: &Verify) -> Result<(), ExitErro
     }
     for hole in &found.holes {
         common.logger.warn(
-            "no line of the archive holds these moments",
+            "no timeline of the archive covers this period",
             &[("moments", hole.as_str().into())],
         );
     }
@@ -109,8 +109,8 @@ impl Verify {
             if lines.is_empty() {
                 let Catalog { store, cluster } = catalog;
                 return Err(ExitError::arguments(format!(
-                    "cluster {cluster:x} in {store} has no such line: see `etcdutl archive status`, and \
-                     --cluster"
+                    "cluster {cluster:x} in {store} has no such timeline: see `etcdutl archive \
+                     status`, and --cluster"
                 )));
             }
         }
@@ -229,11 +229,11 @@ impl Findings {
         whole: &[Whole],
     ) -> Result<(), ExitError> {
         let lacks = |first: Index, last: Index| {
-            format!("line {line} lacks the entries {} to {}", first.0, last.0)
+            format!("timeline {line} lacks the entries {} to {}", first.0, last.0)
         };
         self.damaged.extend(found.gaps.iter().map(|gap| lacks(gap.first, gap.last)));
         if found.has_lost_checkpoints {
-            self.damaged.push(format!("line {line} has no whole checkpoint left"));
+            self.damaged.push(format!("timeline {line} has no complete checkpoint left"));
         }
         if let Some(((last, until), first)) = found.newest.zip(whole.first().map(|it| it.folder)) {
             let links =
@@ -250,7 +250,7 @@ impl Findings {
         if lines.is_empty() {
             let cluster = catalog.cluster;
             self.damaged.push(format!(
-                "nothing of cluster {cluster:x} can be restored: it has no whole checkpoint"
+                "nothing of cluster {cluster:x} can be restored: it has no complete checkpoint"
             ));
         }
         let current = current(&lines);
@@ -342,8 +342,8 @@ impl Findings {
             }))?;
         } else if damaged.is_empty() {
             page.line(format_args!(
-                "sound: {objects} objects with {bytes} bytes; {equal} restored states have the cluster's \
-                 hash; restorable until {}",
+                "intact: {objects} objects with {bytes} bytes; {equal} restored states have the \
+                 cluster's hash; restorable until {}",
                 shown(self.until.unwrap_or_default())
             ))?;
         } else {
@@ -386,7 +386,7 @@ fn before_first(line: ArchiveLine, first: &CheckpointFolder, runs: &[RunName]) -
     // A line begins with some entries that are older than it.
     let run = runs.iter().find(|run| run.last < first.index && run.earliest > line.begun)?;
     let (from, to) = (shown(run.earliest), shown(first.time));
-    Some(format!("from {from} to {to}, before the oldest whole checkpoint of line {line}"))
+    Some(format!("from {from} to {to}, before the oldest complete checkpoint of timeline {line}"))
 }
 
 async fn still_whole(

@@ -64,7 +64,7 @@ impl Walk {
             let opened = recovery.open_line(line, folders, moment, Start::Since(since)).await?;
             let Some(mut reader) = opened else {
                 let fields = [("line", line.to_string().into())];
-                common.logger.warn("a line without a whole checkpoint is left out", &fields);
+                common.logger.warn("a timeline without a complete checkpoint is left out", &fields);
                 continue;
             };
             each(WalkStep::Begin { state: &reader.position, is_one_of_several })?;

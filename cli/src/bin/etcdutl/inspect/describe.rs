@@ -124,7 +124,7 @@ fn keys(keys: &Keys) -> (String, Value) {
             json!({ "key": base64(from), "rangeEnd": base64(to) }),
         ),
         Keys::From(from) => (
-            format!("{} and all behind it", shown(from)),
+            format!("{} and all after it", shown(from)),
             json!({ "key": base64(from), "rangeEnd": base64(&[0]) }),
         ),
         Keys::All => {

@@ -20,7 +20,7 @@ use std::cmp::Ordering;
 pub(crate) struct Diff {
     #[command(flatten)]
     at: StateArgs,
-    /// Second data directory, database or archive; without it, two moments of the first one are compared
+    /// Second data directory, database or archive; without it, two states of the first one are compared
     other: Option<String>,
     /// Time in the archive to compare with; by default the newest
     #[arg(long, value_parser = parse_time)]

@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub(crate) struct Export {
     #[command(flatten)]
     at: RevisionArgs,
-    /// Directory to create: a data directory of etcd's without a database
+    /// Directory to create: an etcd data directory without a database
     #[arg(long)]
     output_dir: String,
 }

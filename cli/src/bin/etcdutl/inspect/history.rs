@@ -25,7 +25,7 @@ pub(crate) struct History {
     /// Show all keys with a matching prefix
     #[arg(long)]
     prefix: bool,
-    /// Time in the archive from which on all changes are wanted; by default its begin
+    /// Show all changes in the archive since this time; by default its start
     #[arg(long, value_parser = parse_time)]
     since: Option<Millis>,
     /// Print Kubernetes' objects as YAML
@@ -107,7 +107,7 @@ async fn of_archive(
             entered = Some((line, is_one_of_several));
             if is_one_of_several {
                 let (time, revision) = (moment::shown(state.time), view.revision());
-                list.say(format_args!("line {line}, from {time} (revision {revision}):"))?;
+                list.say(format_args!("timeline {line}, from {time} (revision {revision}):"))?;
             }
             view.records()
                 .filter(|it| {

@@ -47,9 +47,9 @@ pub(super) enum Inspect {
 /// The source to inspect.
 #[derive(Debug, Args)]
 pub(super) struct RevisionArgs {
-    /// Data directory of keel's or etcd's, database file or snapshot
+    /// keel or etcd data directory, database file or snapshot
     path: String,
-    /// Directory of the log, if it is not in the data directory
+    /// WAL directory, if it is not in the data directory
     #[arg(long)]
     wal_dir: Option<String>,
 }
@@ -57,9 +57,9 @@ pub(super) struct RevisionArgs {
 /// The state to inspect.
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
-    /// Data directory of keel's or etcd's, database file, snapshot, or the URL of an archive
+    /// keel or etcd data directory, database file, snapshot, or the URL of an archive
     path: String,
-    /// Directory of the log, if it is not in the data directory
+    /// WAL directory, if it is not in the data directory
     #[arg(long)]
     wal_dir: Option<String>,
     /// Time in the archive, such as 2026-12-24T18:30:00Z or "10m ago"; by default the newest
@@ -91,7 +91,7 @@ async fn state_at(
     match (StorageUrl::is_url(path), at) {
         (true, at) => archive::state_at(common, path, part, at).await,
         (false, None) if part != ArchivePart::default() => Err(ExitError::arguments(format!(
-            "{path} is no archive: --cluster and --line need the URL of one"
+            "{path} is not an archive: --cluster and --line need the URL of one"
         ))),
         (false, None) => Source::open_with(common, path, logs)?.state(common).await,
         (false, Some(_)) => Err(ExitError::arguments(format!(

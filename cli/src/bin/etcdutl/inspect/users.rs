@@ -53,7 +53,7 @@ pub(super) fn request(request: &Request) -> EntryDescription {
 fn span(key: &[u8], range_end: &[u8]) -> String {
     match range_end {
         [] => shown(key),
-        [0] => format!("{} and all behind it", shown(key)),
+        [0] => format!("{} and all after it", shown(key)),
         end => format!("{} up to {}", shown(key), shown(end)),
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn run(
             "logFiles": files,
         }))?,
         InspectFormat::Simple => page.line(format_args!(
-            "sound: {}, {} versions of keys, {entries} entries in {files} log files",
+            "intact: {}, {} versions of keys, {entries} entries in {files} log files",
             source.kind(),
             usage.records
         ))?,

@@ -136,7 +136,7 @@ impl Visitor<'_> for ValueSeed<'_> {
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Option<Value>, E> {
         if value.fract() != 0.0 {
-            return Err(E::custom(format!("{value} is no whole number")));
+            return Err(E::custom(format!("{value} is not an integer")));
         }
         // The cast saturates, so a number that is too large for every field stays so.
         self.whole(value as i128)

@@ -84,7 +84,7 @@ impl<H: Host> Pilot<H> {
     /// Goes on as a voter while the clients finish their calls and leave. If it is not removed then, it starts again
     /// to serve them.
     async fn await_removal(&mut self, handle: &Handle) {
-        self.logger.info("sending clients away: this member is about to be removed", &[]);
+        self.logger.info("draining clients: this member is about to be removed", &[]);
         self.gate.close();
         self.host.time().sleep(self.interval * 2).await;
         self.exchange.is_drained.set(true);
@@ -148,11 +148,13 @@ fn describe(step: &Step, cluster: &Cluster) -> String {
     match step {
         Step::Rest => String::new(),
         Step::Wait(wait) => wait.to_string(),
-        Step::Declare(it) => format!("committing the declaration of {} members", it.peers.len()),
+        Step::Declare(it) => {
+            format!("committing a desired membership of {} members", it.peers.len())
+        }
         Step::AddLearner(_, url) => format!("adding {url} as a learner"),
         Step::Promote(id) => format!("promoting {}", url(id)),
         Step::Remove(id, Removal::Undeclared) => {
-            format!("removing {}, which is not declared", url(id))
+            format!("removing {}, which is not in the desired membership", url(id))
         }
         Step::Remove(id, Removal::Lost) if cluster.members[id].learner => {
             format!("removing the learner {}, which is down or has lost its data", url(id))
@@ -160,7 +162,7 @@ fn describe(step: &Step, cluster: &Cluster) -> String {
         Step::Remove(id, Removal::Lost) => {
             format!("replacing {}, which has lost its data", url(id))
         }
-        Step::MoveLeader(id) => format!("handing the leadership to {}", url(id)),
+        Step::MoveLeader(id) => format!("transferring leadership to {}", url(id)),
     }
 }
 
@@ -197,7 +199,8 @@ impl<H: Host> PilotEnd<H> {
         reason: QuarantineReason,
         last: (Term, Index),
     ) -> Result<(), Failure> {
-        self.logger.warn("this member gives up its files", &[("reason", reason.name().into())]);
+        self.logger
+            .warn("this member is quarantining its files", &[("reason", reason.name().into())]);
         record(disk, StartStage::Vacant(Vacancy::after_member(self.next_id)))?;
         // Only now: files that could still change would outgrow their label.
         let (cluster, reached) = (self.cluster, self.exchange.copies.reached.get());

@@ -49,9 +49,7 @@ pub async fn load_initial_state<H: Host, D: Disk>(
 ) -> Result<InitialState, Failure> {
     match load(config, &PeerHost::new(host.clone()), None, &NoPorts, disk, logger).await? {
         (state, None) => Ok(state),
-        (_, Some(_)) => {
-            Err(Failure::new("only `start` keeps the way back to etcd open: close it first"))
-        }
+        (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
     }
 }
 
@@ -338,7 +336,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
             ("members", members.len().into()),
             ("revision", state.kv.revision().into()),
         ];
-        self.logger.info("founding a cluster", &fields);
+        self.logger.info("bootstrapping a cluster", &fields);
         Ok((id, founded(&state, cluster, members)))
     }
 
@@ -382,7 +380,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
             way_back::inherit(self.disk, minor)?;
         }
         if phase == StartPhase::Repairing {
-            self.logger.info("took the state from the other members", &fields);
+            self.logger.info("fetched the state from the other members", &fields);
         }
         Ok(())
     }
@@ -396,7 +394,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;
         let fields = [("path", self.kept.quarantine.as_str().into())];
-        self.logger.warn("put the files of this member aside", &fields);
+        self.logger.warn("quarantined this member's files", &fields);
         if let Some(pilot) = &self.pilot {
             pilot.load_copies(self.disk).await;
         }
@@ -429,7 +427,7 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         }
         if phase == StartPhase::Repairing {
             let fields = [("error", reason.into())];
-            self.logger.warn("the other members cannot give their state yet", &fields);
+            self.logger.warn("the other members cannot send their state yet", &fields);
             return self.host.time().sleep(REPAIR_PAUSE).await;
         }
         if reason != self.kept.logged_wait {

@@ -95,7 +95,8 @@ impl Marker {
         let version = self.version.map(|version| format!("version {version}\n"));
         let imported = self.imported.map(|(one, other)| format!("imported {one} {other}\n"));
         let head = String::from(
-            "# etcd can start on this directory. To end that, start keel with --way-back=off.\n",
+            "# etcd can start on this directory. To disable rollback, start keel with \
+             --etcd-rollback=off.\n",
         );
         let text: String = [Some(head), version, imported].into_iter().flatten().collect();
         super::writer::put(files, EtcdFile::Marker, 0, text.as_bytes())

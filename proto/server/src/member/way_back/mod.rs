@@ -139,7 +139,7 @@ impl WayBack {
         let version = version.map(|version| version.to_string());
         self.metrics.iter().for_each(|metrics| metrics.way_back_open(version.as_deref()));
         if let Some(version) = version {
-            let text = "the way back to etcd is open: it can start on this directory at any moment";
+            let text = "rollback mode is enabled: etcd can start on this directory at any time";
             self.logger.info(text, &[("etcd-version", version.into())]);
         }
     }
@@ -147,7 +147,8 @@ impl WayBack {
     fn log(&self, event: RollbackEvent) {
         match event {
             RollbackEvent::Postponed(shortfall) => {
-                let text = "no room to renew etcd's database, so it falls behind: free disk space";
+                let text =
+                    "no space to rewrite etcd's database, so it falls behind: free disk space";
                 self.logger.warn(text, &[("needed-free-bytes", shortfall.needed.into())]);
             }
             RollbackEvent::Suspended(shortfall) => {

@@ -36,15 +36,16 @@ impl FoundWayBack {
             (Some(WayBackSetting::To(asked)), Some(_)) => check_version(asked, boot)
                 .unwrap_or_else(|why| {
                     logger.warn(
-                        "the way back does not reach so far",
+                        "rollback to that etcd version is not possible",
                         &[("error", why.to_string().into())],
                     );
                     lowest_version(boot)
                 }),
             (None, Some(marker)) => marker.version.into_iter().fold(lowest_version(boot), Ord::max),
         };
-        let files = files
-            .ok_or_else(|| Failure::new("--way-back: this disk has no place for etcd's files"))?;
+        let files = files.ok_or_else(|| {
+            Failure::new("--etcd-rollback: this disk does not support etcd's files")
+        })?;
         let tail = Mutex::new(end.as_ref().map(|(_, file, tail)| (*file, *tail)));
         let writer = EtcdWriter { files, owner, version, tail, is_cancelled: false.into() };
         let rollback = match end.zip(marker) {
@@ -79,8 +80,9 @@ fn check_version(asked: EtcdVersion, boot: &Boot) -> Result<EtcdVersion, Failure
         return Ok(asked);
     }
     let line = format!(
-        "--way-back={asked}: the cluster runs at version {lowest}, so no older etcd can be a member: name \
-         {lowest}, or lower the cluster's version with `etcdctl downgrade enable` first"
+        "--etcd-rollback={asked}: the cluster runs at version {lowest}, so no older etcd can be a \
+         member: name {lowest}, or lower the cluster's version with `etcdctl downgrade enable` \
+         first"
     );
     Err(Failure::new(line).with_kind(FailureKind::InvalidConfig))
 }
@@ -124,6 +126,6 @@ fn open(
 fn close(files: &dyn EtcdFiles, logger: &Logger) -> Result<(), Failure> {
     clear(files)?;
     files.remove(EtcdFile::Marker)?;
-    logger.warn("closed the way back to etcd: it cannot start on this directory any more", &[]);
+    logger.warn("disabled rollback mode: etcd can no longer start on this directory", &[]);
     Ok(())
 }

@@ -44,7 +44,7 @@ const HISTOGRAMS: [(&str, &str); 2] = [
     ),
 ];
 
-const PROXY: &str = "Always 0 here: `etcd grpc-proxy` counts this on its own page.";
+const PROXY: &str = "Always 0 here: `etcd grpc-proxy` exports this itself.";
 
 pub(super) fn register(registry: &Registry) {
     for (name, help) in GAUGES {

@@ -25,7 +25,7 @@ impl AdmissionMetrics {
                 registry,
                 IntGauge,
                 "keel_client_memory_limit_bytes",
-                "The budget for that memory."
+                "The memory budget for clients."
             ),
             state: metric!(
                 registry,
@@ -37,7 +37,7 @@ impl AdmissionMetrics {
                 registry,
                 IntCounterVec,
                 "keel_held_back_total",
-                "Times that a call waited or was refused, by what was short.",
+                "Throttled calls, by exhausted resource and outcome.",
                 ["resource", "outcome"]
             ),
             redirected: metric!(
@@ -51,7 +51,7 @@ impl AdmissionMetrics {
                 registry,
                 IntGaugeVec,
                 "keel_held_back_client",
-                "The same for each client that was held back within the last minute.",
+                "Throttled calls of each client that was throttled within the last minute.",
                 ["resource", "outcome", "address", "user"]
             ),
         }

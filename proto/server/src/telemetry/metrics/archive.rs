@@ -23,7 +23,7 @@ impl ArchiveCounters {
                 registry,
                 IntCounter,
                 "keel_archive_failures_total",
-                "Requests to the archive's store that failed, and are repeated."
+                "Requests to the archive's store that failed and are retried."
             ),
             bytes: metric!(
                 registry,
@@ -41,7 +41,7 @@ impl super::Metrics {
     pub fn watch_archive_age(&self, age: impl Fn() -> Option<Duration> + Send + Sync + 'static) {
         let gauge = PullingGauge::new(
             "keel_archive_restorable_age_seconds",
-            "The age of the newest moment that is known to be restorable from the archive.",
+            "The age of the archive's newest known recovery point.",
             Box::new(move || age().map_or(f64::INFINITY, |age| age.as_secs_f64())),
         );
         let gauge = Box::new(gauge.expect(super::VALID));

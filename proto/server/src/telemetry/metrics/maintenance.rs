@@ -50,7 +50,7 @@ impl MaintenanceDurations {
                 registry,
                 IntGauge,
                 "etcd_disk_defrag_inflight",
-                "1 while this member defragments on request. It goes on serving meanwhile."
+                "1 while this member defragments on request. It keeps serving meanwhile."
             ),
             scrubbed_bytes: metric!(
                 registry,

@@ -59,7 +59,7 @@ impl PeerCounters {
             ),
             sent_failures: counter(
                 "etcd_network_peer_sent_failures_total",
-                "Messages to a peer that did not get there: no connection, or a full queue.",
+                "Messages to a peer that were not delivered: no connection, or a full queue.",
                 "To",
             ),
             received_failures: counter(

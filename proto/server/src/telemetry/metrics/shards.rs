@@ -36,7 +36,7 @@ impl ShardMetrics {
                 registry,
                 IntGauge,
                 "etcd_server_proposals_pending",
-                "Clients' changes that wait to be committed and applied."
+                "Proposals waiting to be committed and applied."
             ),
             received: metric!(
                 registry,

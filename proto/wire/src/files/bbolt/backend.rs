@@ -246,7 +246,7 @@ impl<'a> Iterator for Records<'a> {
         let read = |item: Item<'a>| {
             let revision = read_revision(item.key);
             let (revision, tombstone) =
-                require_readable(revision, item.at, "a key that is no revision")?;
+                require_readable(revision, item.at, "a key that is not a revision")?;
             Ok((revision, tombstone, item.value))
         };
         let item = self.items.as_mut()?.next()?.and_then(read);

@@ -89,13 +89,13 @@ impl<'a> Db<'a> {
     pub fn open_bucket(&self, item: &Item<'a>) -> Result<Tree<'a>, Damage> {
         let fault = |why| Damage { at: item.at, why };
         if !item.bucket {
-            return Err(fault("a plain value stands where a bucket is due"));
+            return Err(fault("expected a bucket, found a plain value"));
         }
-        let root = u64_at(item.value, 0).ok_or(fault("a bucket's header is cut short"))?;
+        let root = u64_at(item.value, 0).ok_or(fault("a bucket's header is truncated"))?;
         if root != 0 {
             return Ok(Tree { db: *self, root: Root::Page(root) });
         }
-        let image = item.value.get(ELEMENT..).ok_or(fault("a bucket's header is cut short"))?;
+        let image = item.value.get(ELEMENT..).ok_or(fault("a bucket's header is truncated"))?;
         Ok(Tree { db: *self, root: Root::Inline { at: item.at, image } })
     }
 
@@ -118,7 +118,7 @@ impl<'a> Db<'a> {
             for item in self.open_bucket(&bucket?)?.items() {
                 let item = item?;
                 if item.bucket {
-                    let why = "a bucket stands where a plain value is due";
+                    let why = "expected a plain value, found a bucket";
                     return Err(Damage { at: item.at, why });
                 }
             }
@@ -134,7 +134,7 @@ impl<'a> Db<'a> {
         }
         let at = self.offset(id);
         let fault = |why| Damage { at: at as u64, why };
-        let header = Header::read(&self.bytes[at..]).ok_or(fault("a page is cut short"))?;
+        let header = Header::read(&self.bytes[at..]).ok_or(fault("a page is truncated"))?;
         if header.id != id {
             return Err(fault("a page carries another page's number"));
         }
@@ -163,7 +163,7 @@ fn newest_meta(bytes: &[u8]) -> Result<(usize, Meta), Damage> {
     };
     let first = first.map(|meta| (meta.page_size as usize, meta));
     let newest = first.into_iter().chain(second).max_by_key(|(_, meta)| meta.txid);
-    newest.ok_or(Damage { at: 0, why: "neither meta page is sound" })
+    newest.ok_or(Damage { at: 0, why: "neither meta page is intact" })
 }
 
 /// The meta at this offset, if it is valid and states this page size.
@@ -216,9 +216,9 @@ impl<'a> Tree<'a> {
 
 /// The page that is stored inline in a bucket's value.
 fn inline_page(at: u64, image: &[u8]) -> Result<Page<'_>, Damage> {
-    let header = Header::read(image).ok_or(Damage { at, why: "an inline page is cut short" })?;
+    let header = Header::read(image).ok_or(Damage { at, why: "an inline page is truncated" })?;
     if header.flags != LEAF {
-        return Err(Damage { at, why: "an inline page is no leaf" });
+        return Err(Damage { at, why: "an inline page is not a leaf" });
     }
     Page::new(image, at, header)
 }
@@ -291,7 +291,7 @@ impl Cursor {
         self.budget = self
             .budget
             .checked_sub(1)
-            .ok_or(Damage { at: from, why: "a page hangs in the tree twice" })?;
+            .ok_or(Damage { at: from, why: "a page is referenced twice" })?;
         self.path.push((PageRef::Page { id, from }, 0));
         Ok(())
     }
@@ -305,7 +305,7 @@ impl Cursor {
         }
         let last = self.last.map(|(start, len)| &db.bytes[start..start + len]);
         if last.is_some_and(|last| last >= item.key) {
-            return Err(Damage { at: item.at, why: "keys do not rise" });
+            return Err(Damage { at: item.at, why: "keys are out of order" });
         }
         self.last = Some((db.position(item.key), item.key.len()));
         Ok(item)

@@ -92,7 +92,7 @@ impl SummaryBuilder {
 
     fn version_of_a_key(&mut self, at: &[u8], value: &Bytes) -> Result<(), FileError> {
         let (revision, tombstone) =
-            read_revision(at).ok_or_else(|| format!("bucket key: {at:02x?} is no revision"))?;
+            read_revision(at).ok_or_else(|| format!("bucket key: {at:02x?} is not a revision"))?;
         if record::decode(value).is_none() {
             let (main, sub) = (revision.main, revision.sub);
             let why = format!("bucket key: the record at revision {main}/{sub} is damaged");

@@ -62,7 +62,7 @@ pub fn strip(file: &[u8]) -> Result<Option<&[u8]>, Damage> {
     let mut sum = Trailer::new();
     sum.update(db);
     if sum.finish() != trailer {
-        return Err(Damage { at: db.len() as u64, why: "the sha256 is not that of the bytes" });
+        return Err(Damage { at: db.len() as u64, why: "the sha256 does not match the data" });
     }
     Ok(Some(db))
 }

@@ -58,7 +58,7 @@ pub(super) fn scan(
             let was_durable = file + 1 < files.len() || shows_sync(bytes, next, written);
             each(match stop {
                 WalEnd::Bad(why) => damage(at, why),
-                WalEnd::Torn if was_durable => damage(at, "a record is cut short"),
+                WalEnd::Torn if was_durable => damage(at, "a record is truncated"),
                 WalEnd::Clean if was_durable && next.is_some() => damage(at, "records are zeroed"),
                 WalEnd::Torn | WalEnd::Clean => {
                     let (tail, is_torn) =

@@ -178,7 +178,7 @@ fn a_page_that_hangs_under_itself_ends_the_run() {
     let own = (branch as u64).to_le_bytes();
     file[branch * 4096 + 16 + 8..][..8].copy_from_slice(&own);
     let damage = Backend::open(&file).unwrap().records().unwrap().find_map(Result::err).unwrap();
-    assert_eq!(damage.why, "a page hangs in the tree twice");
+    assert_eq!(damage.why, "a page is referenced twice");
     assert_eq!(damage.at, branch as u64 * 4096);
 }
 
