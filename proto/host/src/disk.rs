@@ -134,7 +134,7 @@ pub trait Disk: 'static {
     }
 
     /// Moves all files aside, where nothing reads them, and records durably that the disk is not
-    /// settled. Returns their new location. No plan is in flight.
+    /// settled. Returns their new location, which may be empty if there were none. No plan is in flight.
     ///
     /// # Errors
     ///

@@ -324,6 +324,18 @@ fn a_repair_replaces_a_foreign_log_but_not_one_that_is_only_elsewhere() {
 }
 
 #[test]
+fn the_repair_of_a_wiped_member_is_marked_but_leaves_no_copy() {
+    for logs in [None, Some("logs")] {
+        let home = tempfile::tempdir().expect("there is room");
+        let (dir, logs) = (home.path().join("data"), logs.map(|it| home.path().join(it)));
+        let member = TestMember { dir, logs };
+        let mut disk = member.start();
+        assert_eq!(disk.set_aside().expect("it can be marked"), "");
+        assert!(disk.is_unsettled() && !member.dir.join("member.damaged-1").exists());
+    }
+}
+
+#[test]
 fn a_log_inside_the_members_directory_is_set_aside_with_it() {
     let home = tempfile::tempdir().expect("there is room");
     let dir = home.path().join("data");
@@ -369,6 +381,7 @@ fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log()
     };
     quarantine.label("first").expect("there is room");
     for _ in 1..=4 {
+        fs::write(member.dir.join("member/remnant"), "data").expect("there is room");
         disk.set_aside().expect("it can be moved");
     }
     quarantine.delete(2).blocking_recv().expect("it ends").expect("it is there");

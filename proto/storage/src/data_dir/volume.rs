@@ -56,6 +56,12 @@ pub(crate) fn finish_move(member: &Path) -> Result<(), DiskFailure> {
     Ok(())
 }
 
+/// Whether [`move_out`] would move only empty directories.
+pub(crate) fn has_no_files(member: &Path) -> bool {
+    let is_empty_dir = |path: &PathBuf| fs::read_dir(path).is_ok_and(|mut it| it.next().is_none());
+    contents(member).is_ok_and(|paths| paths.iter().all(is_empty_dir))
+}
+
 /// The entries of `member` that belong to the member.
 fn contents(member: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
     let mut paths = entries(member)?;

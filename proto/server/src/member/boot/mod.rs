@@ -393,8 +393,10 @@ impl<H: Host, D: Disk> Starter<'_, H, D> {
         }
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;
-        let fields = [("path", self.kept.quarantine.as_str().into())];
-        self.logger.warn("quarantined this member's files", &fields);
+        if !self.kept.quarantine.is_empty() {
+            let fields = [("path", self.kept.quarantine.as_str().into())];
+            self.logger.warn("quarantined this member's files", &fields);
+        }
         if let Some(pilot) = &self.pilot {
             pilot.load_copies(self.disk).await;
         }

@@ -2,7 +2,7 @@
 
 use super::Files;
 use crate::data_dir::change::{DirChange, make_all};
-use crate::data_dir::volume::{cannot, copies_home, move_back, move_into, move_out};
+use crate::data_dir::volume::{cannot, copies_home, has_no_files, move_back, move_into, move_out};
 use crate::data_dir::{MEMBER_DIR, is_stand_in_file, segments_in, sync_dir};
 use crate::disk::quarantine::{QUARANTINED, QuarantineDir};
 use crate::etcd_dir::EtcdDir;
@@ -23,10 +23,16 @@ impl Files {
         QuarantineDir { dir: self.dir.path().into(), logs: self.logs_apart().map(PathBuf::from) }
     }
 
-    /// Moves the member's files into quarantine, and returns its path.
+    /// Moves the member's files into quarantine, and returns its path: an empty one if there were no files.
     pub(in crate::disk) fn set_aside(&self) -> Result<String, DiskFailure> {
         let root = self.dir.path();
+        let is_blank = self.is_blank();
         self.mark_unsettled()?;
+        if is_blank {
+            self.forget_files();
+            self.dir.create_member_dirs()?;
+            return Ok(String::new());
+        }
         self.dir.create_inside(MEMBER_DIR)?;
         let logs_in_member = self.dir.layout().log_dir_in_member();
         let logs_apart = self.logs_apart();
@@ -82,6 +88,14 @@ impl Files {
         move_into(logs, self.log_files(aside)?)?;
         fs::remove_dir(aside).map_err(cannot("remove", aside))?;
         sync_dir(logs)
+    }
+
+    /// Whether the directories are those of a new member. In doubt they are not.
+    fn is_blank(&self) -> bool {
+        let has_no_log = |logs| self.log_files(logs).is_ok_and(|files| files.is_empty());
+        self.dir.layout().check().is_ok()
+            && has_no_files(&self.dir.path().join(MEMBER_DIR))
+            && self.logs_apart().is_none_or(has_no_log)
     }
 
     fn mark_unsettled(&self) -> Result<(), DiskFailure> {
