@@ -109,3 +109,20 @@ impl HeldBackClients {
         lock(&self.listed).values().cloned().collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_are_exported_before_their_first_event() {
+        let text = Metrics::new().exposition_without_state();
+        for resource in [Resource::Memory, Resource::Time, Resource::Log].map(Resource::name) {
+            for outcome in [Outcome::Waited, Outcome::Refused].map(Outcome::name) {
+                let labels = format!("outcome={outcome:?},resource={resource:?}");
+                assert!(text.contains(&format!("keel_held_back_total{{{labels}}} 0")), "{labels}");
+            }
+        }
+        assert!(text.contains(r#"keel_redirected_total{kind="call"} 0"#));
+    }
+}

@@ -14,7 +14,7 @@ pub(super) struct AdmissionMetrics {
 
 impl AdmissionMetrics {
     pub(super) fn new(registry: &Registry) -> AdmissionMetrics {
-        AdmissionMetrics {
+        let metrics = AdmissionMetrics {
             memory: metric!(
                 registry,
                 IntGauge,
@@ -54,7 +54,17 @@ impl AdmissionMetrics {
                 "Throttled calls of each client that was throttled within the last minute.",
                 ["resource", "outcome", "address", "user"]
             ),
+        };
+        // `increase()` misses the event with which a series appears.
+        for resource in ["memory", "time", "log"] {
+            for outcome in ["waited", "refused"] {
+                metrics.total.with_label_values(&[resource, outcome]);
+            }
         }
+        for kind in ["call", "stream"] {
+            metrics.redirected.with_label_values(&[kind]);
+        }
+        metrics
     }
 }
 
