@@ -19,7 +19,7 @@ use keel_process::listen_address;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
     CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits, Listen,
-    QUOTA_DEFAULT, RecorderConfig, check_intervals,
+    QUOTA_DEFAULT, RecorderConfig, WayBackSetting, check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
@@ -92,7 +92,7 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         )?
         .unwrap_or_default(),
         autopilot,
-        way_back: optional(settings, flag!("way-back"), |text| Ok(text.parse()?))?,
+        way_back: rollback(settings)?,
         stay_resident: settings.parsed(flag!("memory-mlock"))?,
         checks: CorruptionChecks {
             at_start: gates.on("InitialCorruptCheck"),
@@ -384,6 +384,17 @@ fn optional<T>(
     text.map(read).transpose().map_err(|why| settings.invalid(name, &why))
 }
 
+/// Neither of the flag's two names wins over the other, since `off` deletes etcd's files.
+fn rollback(settings: &Settings) -> Result<Option<WayBackSetting>, ExitError> {
+    let read = |name| optional(settings, name, |text| Ok(text.parse::<WayBackSetting>()?));
+    match (read(flag!("etcd-rollback"))?, read(flag!("way-back"))?) {
+        (Some(new), Some(old)) if new != old => Err(ExitError::new(
+            "--etcd-rollback and its older name --way-back differ: set only one",
+        )),
+        (new, old) => Ok(new.or(old)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -393,6 +404,30 @@ mod tests {
         let args = [arg, "--data-dir=/nowhere/data"].map(String::from);
         let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
         config(&settings).expect("etcd takes it")
+    }
+
+    #[test]
+    fn rollback_mode_has_two_names_that_must_agree() {
+        let mode = |arg: &str, variable: &str| {
+            let read = Settings::read([arg.into()], [(variable.into(), "3.6".into())]);
+            let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
+            rollback(&settings).map_err(|error| error.line)
+        };
+        let enabled = Some("3.6".parse::<WayBackSetting>().expect("a version"));
+        let file = tempfile::NamedTempFile::new().expect("there is room");
+        let config_file = format!("--config-file={}", file.path().display());
+        for (name, variable) in
+            [("etcd-rollback", "ETCD_ETCD_ROLLBACK"), ("way-back", "ETCD_WAY_BACK")]
+        {
+            std::fs::write(&file, format!("{name}: 3.6")).expect("there is room");
+            assert_eq!(read(&format!("--{name}=3.6")).way_back, enabled);
+            assert_eq!(read(&config_file).way_back, enabled);
+            assert_eq!(mode("--name=a", variable), Ok(enabled));
+        }
+        assert_eq!(mode("--etcd-rollback=v3.6", "ETCD_WAY_BACK"), Ok(enabled));
+        assert!(
+            mode("--etcd-rollback=off", "ETCD_WAY_BACK").is_err_and(|it| it.contains("differ"))
+        );
     }
 
     #[test]

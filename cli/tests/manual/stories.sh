@@ -14,7 +14,7 @@ tutorial() {
 }
 
 with_autopilot() {
-  set_up 'With the autopilot' ETCD_WAY_BACK=3.7
+  set_up 'With the autopilot' ETCD_ETCD_ROLLBACK=3.7
   back_up
   lost_member
   corruption
@@ -90,11 +90,11 @@ back_up() {
   run 'Archive continuously'
 }
 
-# Without a leader these are redirected, and then pile up. Both counters appear with their first event.
+# Without a leader these are redirected, and then pile up.
 pile_up_writes() (
   for _ in {1..6}; do printf '%1000000s' x | ETCDCTL_COMMAND_TIMEOUT=5s etcdctl put /big 2>/dev/null & done
   wait
-  exports etcd-0 ^keel_redirected_total && exports etcd-0 ^keel_held_back_total
+  exports etcd-0 '^keel_redirected_total.* [1-9]' && exports etcd-0 '^keel_held_back_total.* [1-9]'
 )
 
 no_leader() {

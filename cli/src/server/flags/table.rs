@@ -486,11 +486,12 @@ const OWN: &[Flag] = &[
         "Peer URLs of members that --self-repair asks, besides those of --initial-cluster. One is enough.",
     ),
     text(
-        "way-back",
+        "etcd-rollback",
         "",
         "Rollback mode: 3.5, 3.6 or 3.7 lets that etcd start on the data directory; off disables \
          it. Persists across restarts. Enabled by a migration from etcd.",
     ),
+    text("way-back", "", "The older name of --etcd-rollback."),
     text(
         "archive-url",
         "",
