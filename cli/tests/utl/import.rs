@@ -196,7 +196,7 @@ fn what_is_damaged_is_named_and_left_alone() {
         fs::create_dir_all(data.join("member/log")).expect("a directory");
         fs::write(data.join("member/log/0000000000000001.log"), "ours").expect("a file");
         let error = refused(dir).await;
-        assert!(error.contains("000001.log keel data"), "{error}");
+        assert!(error.contains("000001.log holds keel data"), "{error}");
     });
 }
 

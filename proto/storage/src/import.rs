@@ -37,7 +37,7 @@ pub fn claim_etcd_files(
         segments_in(logs.unwrap_or(&dir.join("member/log")))?.into_iter().map(|(_, path)| path);
     if let Some(ours) = list_dir(&dir.join("member/state"))?.into_iter().chain(segments).next() {
         return Err(Failure::new(format!(
-            "{} holds etcd data and {} keel data, and rollback mode is off: either may be newer; \
+            "{} holds etcd data and {} holds keel data, and rollback mode is off: either may be newer; \
              move one of them away",
             dir.display(),
             ours.display()

@@ -15,7 +15,7 @@ const GAP: &str = "  ";
 
 /// The headings of a [`member_row`].
 pub(crate) const MEMBER_HEADS: [&str; 6] =
-    ["MEMBER", "ID", "ROLE", "STATE", "REVISION", "DECLARES"];
+    ["MEMBER", "ID", "ROLE", "STATE", "REVISION", "DESIRED SIZE"];
 
 /// How a cluster is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,7 +238,7 @@ Healthy voters: 2 of 3. Desired members: 3.
 Autopilot: waiting for
   https://keel-2.keel-headless.default.svc.cluster.local:2380 to catch up.
 
-MEMBER  ID                ROLE    STATE     REVISION    DECLARES
+MEMBER  ID                ROLE    STATE     REVISION    DESIRED SIZE
 keel-0  8e9e05c521646940  leader  healthy   1000000042  3
 keel-1  8e9e05c521646941  voter   healthy   1000000042  3
 keel-2  8e9e05c521646942  voter   fetching  -           3
