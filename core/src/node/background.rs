@@ -1,62 +1,103 @@
-//! How many steps compaction and defragmentation get beside the inputs.
+//! The work beside the requests: compaction, defragmentation and checkpoints.
 
 use super::Node;
-use crate::command::{Command, Op, Txn};
-use crate::entry::Payload;
-use crate::input::Input;
-use crate::limits::COMPACT_MAX;
-use crate::raft::Body;
-
-/// A compaction visits each new version three times, so with this many it stays ahead of puts.
-const OPERATIONS_PER_STEP: u64 = COMPACT_MAX as u64 / 4;
+use crate::command::Reply;
+use crate::entry::{Entry, HardState};
+use crate::mvcc::Chunk;
+use crate::note::Note;
+use crate::output::Output;
+use crate::state::Checkpoint;
+use crate::types::{Index, Mark, Ticket};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 impl Node {
-    /// Runs a step of compaction and of defragmentation for the first of the inputs that come together, and
-    /// then after every [`OPERATIONS_PER_STEP`]. A step may wait for the disk, and the outputs of all these inputs
-    /// wait for it.
-    pub(super) fn run_background_step(&mut self, input: &Input, is_first: bool) {
-        if is_first || self.operations_since_step >= OPERATIONS_PER_STEP {
-            self.operations_since_step = 0;
-            if self.prepared.is_some() {
-                self.steps_owed += 1;
-            } else {
-                self.run_compact_step();
-                self.run_defragment_step();
-                self.steps_owed = self.steps_owed.saturating_sub(1);
+    /// Runs a step of compaction, and one of defragmentation once compactions have ended or pause.
+    pub(super) fn run_maintenance_step(&mut self) {
+        let (now, is_urgent) = (self.now, self.quota.is_short());
+        if self.maintenance.is_compacting(now, is_urgent, &self.state) {
+            let replies = self.maintenance.compact_step(now, &mut self.state, &mut self.outbox);
+            for (ticket, reply) in replies {
+                self.send_reply(ticket, reply);
             }
         }
-        if self.store.compacting() || self.defragmentation.is_some() {
-            self.operations_since_step += operations(input).max(1);
-        } else {
-            self.steps_owed = 0;
+        if self.maintenance.is_compacting(now, is_urgent, &self.state) {
+            return;
+        }
+        let has_ended = self.maintenance.defragment_step(&mut self.state, &mut self.outbox);
+        // A checkpoint rewrites the files. A member that has applied no entry has no state to store.
+        if has_ended && self.state.index() > Index(0) {
+            self.outbox.push(Output::Defragment);
+            self.checkpoint_now();
         }
     }
-}
 
-/// The operations that an input brings, at most.
-fn operations(input: &Input) -> u64 {
-    let of_command = |command: &Command| match command {
-        Command::Txn(txn) => txn_operations(txn),
-        _ => 1,
-    };
-    let of_payload = |payload: &Payload| payload.command().map_or(1, of_command);
-    match input {
-        Input::Propose { proposal } => of_command(&proposal.command),
-        Input::Peer { message, .. } => match &message.body {
-            Body::Append { entries, .. } => entries.iter().map(|it| of_payload(&it.payload)).sum(),
-            Body::Propose { payloads } => payloads.iter().map(of_payload).sum(),
-            _ => 0,
-        },
-        _ => 0,
+    pub(super) fn defragment(&mut self, asker: Option<Ticket>) {
+        if !self.raft.is_damaged() {
+            self.maintenance.defragment(asker);
+        }
     }
-}
 
-/// Those of its longer branch.
-fn txn_operations(txn: &Txn) -> u64 {
-    let of_op = |op: &Op| match op {
-        Op::Txn(nested) => txn_operations(nested),
-        _ => 1,
-    };
-    let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<u64>();
-    of_branch(&txn.success).max(of_branch(&txn.failure))
+    /// The applied state, for a checkpoint or a snapshot.
+    #[must_use]
+    pub fn checkpoint(&self) -> Arc<Checkpoint> {
+        self.state.checkpoint(self.lineage(), self.raft.config().clone())
+    }
+
+    /// The hard state and the entries after the applied state; `None` unless the disk was given just those.
+    pub(crate) fn unapplied_log(&self) -> Option<(HardState, Vec<Entry>)> {
+        self.raft.written_after(self.state.index()).filter(|_| !self.outbox.has_outputs())
+    }
+
+    /// Starts a checkpoint however little has changed, unless one is under way.
+    pub(super) fn checkpoint_early(&mut self) {
+        if !self.checkpoints.is_under_way() && self.state.index() > Index(0) {
+            self.checkpoint_now();
+        }
+    }
+
+    /// Starts a checkpoint if one was requested or enough entries were written since the last one.
+    pub(super) fn checkpoint_if_due(&mut self) {
+        if self.checkpoints.is_under_way() {
+            return;
+        }
+        for ticket in self.checkpoints.take_covered() {
+            self.send_reply(ticket, Ok(Reply::Done));
+        }
+        if self.checkpoints.is_due(
+            self.state.index(),
+            self.config.snapshot_count,
+            self.raft.budget(),
+        ) {
+            self.checkpoint_now();
+        }
+    }
+
+    /// Starts a checkpoint. It replaces one whose writing has not started.
+    pub(super) fn checkpoint_now(&mut self) {
+        let index = self.state.index();
+        let mark = self.checkpoints.begin(index);
+        let checkpoint = self.checkpoint();
+        self.outbox.note(Note::CheckpointStarted { index });
+        self.outbox.push(Output::Store { mark, checkpoint });
+    }
+
+    /// Handles a durable checkpoint: its chunks may be served from the mapped file, and the log
+    /// before it may be compacted.
+    pub(super) fn on_checkpoint_stored(&mut self, mark: Mark, chunks: &[Chunk]) {
+        if self.checkpoints.is_current(mark) {
+            self.state.adopt(chunks);
+            if let Some(index) = self.checkpoints.take_unacknowledged() {
+                self.raft.acknowledge(self.now, index);
+            }
+        }
+        let Some(index) = self.checkpoints.finish(mark) else { return };
+        self.outbox.note(Note::CheckpointFinished { index });
+        if self.raft.feeds_state() {
+            // A follower that receives a snapshot needs the log entries after it.
+            return self.checkpoint_if_due();
+        }
+        self.raft.compact(index, self.config.catch_up_entries, self.raft.budget().catch_up());
+        self.checkpoint_if_due();
+    }
 }

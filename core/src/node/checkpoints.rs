@@ -1,14 +1,7 @@
-//! Checkpoints: when the state is written to disk, and what follows once it is durable.
+//! Checkpoints: when the state is written to disk, and who waits until it is durable.
 
-use super::Node;
-use crate::command::Reply;
-use crate::entry::{Entry, HardState};
-use crate::mvcc::Chunk;
-use crate::note::Note;
-use crate::output::Output;
-use crate::state::Checkpoint;
+use crate::budget::Budget;
 use crate::types::{Index, Mark, Ticket};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Decides when a checkpoint is written.
@@ -29,6 +22,7 @@ pub(super) struct CheckpointSchedule {
     forced: Vec<(Ticket, Index)>,
     /// An entry that must not be replayed.
     required: Index,
+    lineage: Lineage,
 }
 
 crate::code::code!(struct CheckpointSchedule {
@@ -40,7 +34,23 @@ crate::code::code!(struct CheckpointSchedule {
     under_way,
     forced,
     required,
+    lineage,
 });
+
+/// Distinguishes the checkpoints of the current state from those of a state that a snapshot has
+/// replaced.
+#[derive(Debug, Default)]
+struct Lineage {
+    /// How many snapshots were installed.
+    number: u64,
+    /// The first checkpoint of the current state. The chunks of earlier ones belong to a replaced
+    /// state.
+    since: Mark,
+    /// The index to acknowledge to the leader when the installed snapshot is durable.
+    owed: Option<Index>,
+}
+
+crate::code::code!(struct Lineage { number, since, owed });
 
 impl CheckpointSchedule {
     pub(super) fn new(durable: Index, is_disk_full: bool) -> CheckpointSchedule {
@@ -53,6 +63,7 @@ impl CheckpointSchedule {
             under_way: None,
             forced: Vec::new(),
             required: durable,
+            lineage: Lineage::default(),
         }
     }
 
@@ -70,115 +81,70 @@ impl CheckpointSchedule {
     pub(super) fn count_applied(&mut self, bytes: usize) {
         self.applied_bytes = self.applied_bytes.saturating_add(bytes);
     }
-}
 
-impl Node {
     /// Whether entries must wait for a checkpoint before they are applied. One is under way or due then.
-    pub(super) fn is_heap_full(&self) -> bool {
-        let CheckpointSchedule { applied_bytes, written_bytes, is_disk_full, .. } =
-            self.checkpoints;
-        applied_bytes + written_bytes > self.raft.budget().changes()
-            && !is_disk_full
+    pub(super) fn is_heap_full(&self, budget: Budget) -> bool {
+        self.applied_bytes + self.written_bytes > budget.changes()
+            && !self.is_disk_full
             && !mutant!(OutrunsCheckpoints)
     }
 
-    /// The applied state, for a checkpoint or a snapshot.
-    #[must_use]
-    pub fn checkpoint(&self) -> Arc<Checkpoint> {
-        let index = match self.applied.0 {
-            index if mutant!(CheckpointBehind) => index.prev(),
-            index if mutant!(CheckpointAhead) => index.next(),
-            index => index,
-        };
-        Arc::new(Checkpoint {
-            index,
-            term: self.applied.1,
-            lineage: self.lineage.number,
-            kv: self.store.view(),
-            leases: if mutant!(CheckpointLosesLeases) { Vec::new() } else { self.lessor.records() },
-            alarms: Arc::clone(self.alarms.all()),
-            cluster: Arc::clone(&self.cluster),
-            auth: Arc::clone(&self.auth),
-            config: self.raft.config().clone(),
-        })
+    /// Lets a request wait for a checkpoint that covers this entry.
+    pub(super) fn force(&mut self, ticket: Ticket, index: Index) {
+        self.forced.push((ticket, index));
     }
 
-    /// The hard state and the entries after the applied state; `None` unless the disk was given just those.
-    pub(crate) fn unapplied_log(&self) -> Option<(HardState, Vec<Entry>)> {
-        self.raft.written_after(self.applied.0).filter(|_| self.outputs.is_empty())
+    /// The requests whose checkpoint is durable.
+    pub(super) fn take_covered(&mut self) -> Vec<Ticket> {
+        let covered = self.forced.extract_if(.., |(_, index)| *index <= self.durable);
+        covered.map(|(ticket, _)| ticket).collect()
     }
 
-    /// Starts a checkpoint however little has changed, unless one is under way.
-    pub(super) fn checkpoint_early(&mut self) {
-        if self.checkpoints.under_way.is_none() && self.applied.0 > Index(0) {
-            self.checkpoint_now();
-        }
+    pub(super) fn is_due(&self, applied: Index, entries_max: u64, budget: Budget) -> bool {
+        let behind = applied.0 - self.durable.0;
+        let large = self.applied_bytes > budget.checkpoint();
+        let forced = !self.forced.is_empty() || self.required > self.durable;
+        behind > 0 && (behind > entries_max || large || forced)
     }
 
-    /// Requests a checkpoint now.
-    pub(super) fn force_checkpoint(&mut self, ticket: Ticket) {
-        self.checkpoints.forced.push((ticket, self.applied.0));
-        self.checkpoint_if_due();
+    pub(super) fn is_under_way(&self) -> bool {
+        self.under_way.is_some()
     }
 
-    /// Starts a checkpoint if one was requested or enough entries were written since the last one.
-    pub(super) fn checkpoint_if_due(&mut self) {
-        let checkpoints = &mut self.checkpoints;
-        if checkpoints.under_way.is_some() {
-            return;
-        }
-        let durable = checkpoints.durable;
-        let behind = self.applied.0.0 - durable.0;
-        let large = checkpoints.applied_bytes > self.raft.budget().checkpoint();
-        let covered = |(_, index): &mut (Ticket, Index)| *index <= durable;
-        let done: Vec<_> = checkpoints.forced.extract_if(.., covered).collect();
-        let forced = !checkpoints.forced.is_empty() || checkpoints.required > durable;
-        for (ticket, _) in done {
-            self.send_reply(ticket, Ok(Reply::Done));
-        }
-        if behind > 0 && (behind > self.config.snapshot_count || large || forced) {
-            self.checkpoint_now();
-        }
-    }
-
-    /// Starts a checkpoint. It replaces one whose writing has not started.
-    pub(super) fn checkpoint_now(&mut self) -> Mark {
-        let checkpoints = &mut self.checkpoints;
-        checkpoints.written_bytes = core::mem::take(&mut checkpoints.applied_bytes);
-        let mark = Mark(checkpoints.next);
-        checkpoints.next += 1;
-        let index = self.applied.0;
-        checkpoints.under_way = Some((mark, index));
-        let checkpoint = self.checkpoint();
-        self.note(Note::CheckpointStarted { index });
-        self.outputs.push_back(Output::Store { mark, checkpoint });
+    pub(super) fn begin(&mut self, index: Index) -> Mark {
+        self.written_bytes = core::mem::take(&mut self.applied_bytes);
+        let mark = Mark(self.next);
+        self.next += 1;
+        self.under_way = Some((mark, index));
         mark
     }
 
-    /// Handles a durable checkpoint: its chunks may be served from the mapped file, and the log
-    /// before it may be compacted.
-    pub(super) fn on_checkpoint_stored(&mut self, mark: Mark, chunks: &[Chunk]) {
-        if self.lineage.is_current(mark) {
-            for chunk in chunks {
-                self.store.adopt(chunk);
-            }
-            if let Some(prepared) = &mut self.prepared {
-                prepared.write.adopt(chunks);
-            }
-            self.changed |= !chunks.is_empty();
-        }
-        self.acknowledge_snapshot(mark);
-        let done = self.checkpoints.under_way.take_if(|(under_way, _)| *under_way <= mark);
-        let Some((_, index)) = done else { return };
-        self.checkpoints.durable = index;
-        self.checkpoints.written_bytes = 0;
-        self.checkpoints.is_disk_full = false;
-        self.note(Note::CheckpointFinished { index });
-        if self.raft.feeds_state() {
-            // A follower that receives a snapshot needs the log entries after it.
-            return self.checkpoint_if_due();
-        }
-        self.raft.compact(index, self.config.catch_up_entries, self.raft.budget().catch_up());
-        self.checkpoint_if_due();
+    /// A checkpoint is durable. Returns its index, unless a later one has replaced it.
+    pub(super) fn finish(&mut self, mark: Mark) -> Option<Index> {
+        let (_, index) = self.under_way.take_if(|(under_way, _)| *under_way <= mark)?;
+        self.durable = index;
+        self.written_bytes = 0;
+        self.is_disk_full = false;
+        Some(index)
+    }
+
+    /// The next checkpoint is the first of a new lineage.
+    pub(super) fn on_snapshot_installed(&mut self, index: Index) {
+        self.lineage =
+            Lineage { number: self.lineage.number + 1, since: Mark(self.next), owed: Some(index) };
+    }
+
+    pub(super) fn lineage(&self) -> u64 {
+        self.lineage.number
+    }
+
+    /// Whether a checkpoint belongs to the current state.
+    pub(super) fn is_current(&self, mark: Mark) -> bool {
+        mark >= self.lineage.since || mutant!(AdoptsOldChunks)
+    }
+
+    /// The index of an installed snapshot that the leader has not been told of.
+    pub(super) fn take_unacknowledged(&mut self) -> Option<Index> {
+        self.lineage.owed.take()
     }
 }

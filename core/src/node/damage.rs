@@ -14,31 +14,32 @@ impl Node {
     /// Whether a copy or a hash of the store has met damage. The driver then passes [`Input::StoreDamaged`].
     #[must_use]
     pub fn damage(&self) -> Option<DamagedChunk> {
-        self.store.damage()
+        self.state.store().damage()
     }
 
     /// Whether this member is damaged and may stop to be repaired, because a quorum serves without it.
     #[must_use]
     pub fn is_ready_for_repair(&self) -> bool {
-        let serves =
-            |id| id != self.config.id && self.is_connected(id) && self.raft.is_peer_serving(id);
+        let serves = |id| {
+            id != self.config.id
+                && self.links.connected(self.now, id)
+                && self.raft.is_peer_serving(id)
+        };
         self.raft.is_damaged()
             && ![NodeId::NONE, self.config.id].contains(&self.raft.leader())
             && self.raft.config().is_majority(serves)
     }
 
     pub(super) fn on_file_damaged(&mut self) {
-        if !self.raft.is_damaged() && self.applied.0 > Index(0) {
+        if !self.raft.is_damaged() && self.state.index() > Index(0) {
             self.checkpoint_now();
         }
     }
 
     pub(super) fn on_store_damaged(&mut self) {
         self.raft.set_damaged(true);
-        self.prepared = None;
-        self.store.abandon_compactions();
-        self.end_defragmentation(Some(Refusal::Corrupt));
-        for (ticket, _) in core::mem::take(&mut self.compacting) {
+        self.state.abandon_work();
+        for ticket in self.maintenance.abandon(&mut self.outbox) {
             self.send_reply(ticket, Err(Refusal::Corrupt));
         }
     }

@@ -4,7 +4,6 @@
 //! covers the numbers in an output. All other content follows from the persisted entries, whose
 //! bytes it covers.
 
-use super::Node;
 use crate::entry::Write;
 use crate::output::Output;
 use crate::raft::{Body, Message};
@@ -19,10 +18,14 @@ impl DecisionDigest {
         self.0 = (self.0.rotate_left(5) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 
-    fn mix_all(&mut self, numbers: &[u64]) {
+    pub(super) fn mix_all(&mut self, numbers: &[u64]) {
         for number in numbers {
             self.mix(*number);
         }
+    }
+
+    pub(super) fn value(self) -> u64 {
+        self.0
     }
 
     pub(super) fn output(&mut self, output: &Output) {
@@ -93,29 +96,5 @@ impl DecisionDigest {
             let bytes = u64::from(crc32fast::hash(entry.payload.bytes()));
             self.mix_all(&[entry.index.0, entry.term.0, bytes]);
         }
-    }
-}
-
-impl Node {
-    /// A digest of all decisions so far and of the current state. Equal runs have equal digests. It
-    /// takes O(1) and is cheap enough to be called after every input.
-    #[must_use]
-    pub fn digest(&self) -> u64 {
-        let mut trace = self.trace;
-        self.raft.digest(&mut |number| trace.mix(number));
-        trace.mix_all(&[
-            self.now.0,
-            self.applied.0.0,
-            self.applied.1.0,
-            self.store.revision().cast_unsigned(),
-            self.store.compacted().cast_unsigned(),
-            self.store.digest(),
-            self.lessor.len() as u64,
-            self.lessor.deadline().map_or(0, |due| due.0),
-            self.alarms.all().len() as u64,
-            self.auth.revision(),
-            self.tickets.len() as u64,
-        ]);
-        trace.0
     }
 }

@@ -19,7 +19,7 @@ impl Node {
             (AlarmKind::Corrupt, HealthCause::Corrupt),
             (AlarmKind::NoSpace, HealthCause::NoSpace),
         ];
-        let alarm = alarms.into_iter().find(|(kind, _)| self.alarms.is_raised(*kind));
+        let alarm = alarms.into_iter().find(|(kind, _)| self.state.alarms().is_raised(*kind));
         MemberHealth { cause: alarm.map(|(_, cause)| cause).or(health.cause), ..health }
     }
 
@@ -34,11 +34,13 @@ impl Node {
             return;
         }
         let upstream = self.upstream();
-        self.raft.review(self.quota_report());
+        self.raft.review(self.quota.report(&self.raft, &self.state));
         if self.upstream() != upstream {
             self.retry_read_round();
         }
-        self.disarm_if_room_lasts();
+        if self.quota.has_room_lasted(self.now, &self.raft, &self.state) {
+            self.disarm_no_space();
+        }
     }
 
     pub(super) fn on_extension(&mut self, from: NodeId, message: Message) {
@@ -47,7 +49,10 @@ impl Node {
             Some(Extension::Committed { term, entries, commit, .. }) => {
                 self.raft.on_committed(from, term, entries, commit);
             }
-            Some(Extension::LeaseTimes(times)) => self.on_lease_times(times),
+            Some(Extension::LeaseTimes(times)) => {
+                self.leadership.on_lease_times(times);
+                self.inherit_lease_times();
+            }
             None => {}
         }
     }

@@ -6,46 +6,56 @@
 //!            └ apply   committed entries change the state and answer pending requests
 //!   poll ───── gather  the outputs of raft and of the state, in order
 //! ```
+//!
+//! The fields of [`Node`] are parts that keep their own state and do not know the node. Its methods pass the
+//! results of one part to the next.
 
+// The parts.
+mod checkpoints;
+mod compactor;
+mod digest;
+mod forwarded;
+mod incarnation;
+mod leadership;
+mod lease_waiters;
+mod links;
+mod maintenance;
+mod outbox;
+mod quota;
+mod reads;
+mod requests;
+mod retry;
+mod spill;
+mod state;
+mod tickets;
+
+// The node's methods.
 mod admit;
 mod alarms;
 mod apply;
-mod auth;
 mod background;
-mod change_fields;
-mod checkpoints;
-mod compaction;
-mod compactor;
-mod config;
 mod damage;
-mod defragment;
-mod digest;
-mod forwarded;
 mod health;
-mod internal;
-mod large_write;
-mod leadership;
-mod lease_times;
 mod members;
-mod membership;
-mod offline;
 mod proposals;
-mod quota;
-mod quota_recovery;
-mod reads;
 mod recording;
 mod renewals;
-mod repair;
-mod retry;
 mod snapshot;
-mod spill;
-mod start;
-mod tickets;
 mod timers;
+
+// Rules and formats without state, and members that do not run.
+mod change_check;
+mod change_fields;
+mod config;
+mod internal;
+mod membership;
+mod offline;
+mod repair;
+mod start;
 
 pub use change_fields::with_declaration;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
-pub(crate) use members::LINK_UPTIME_MIN;
+pub(crate) use links::LINK_UPTIME_MIN;
 pub use offline::{EntryReplay, begin_anew, reborn, still};
 #[doc(hidden)]
 pub use offline::{idle_config, still_for_check};
@@ -53,41 +63,30 @@ pub(crate) use quota::adds_data;
 pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
 
-use crate::auth::Auth;
 use crate::budget::Resources;
-use crate::command::{Event, Refusal, Reply};
-use crate::entry::Proposal;
+use crate::command::{Refusal, Reply};
 use crate::input::Input;
-use crate::lease::Lessor;
 use crate::limits::APPLY_LARGE_BYTES;
-use crate::members::Cluster;
-use crate::mvcc::Store;
 use crate::note::Note;
-use crate::output::{Batch, Output};
-use crate::raft::{Body, LeaseTimes, Raft, Ready};
+use crate::output::Output;
+use crate::raft::{Body, Raft, Ready};
 use crate::rng::Rng;
-use crate::types::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
+use crate::types::{Index, Instant, Mark, Term, Ticket};
 use crate::view::View;
-use admit::BehindRequest;
-use alarms::Alarms;
-use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-use auth::Backlog;
 use checkpoints::CheckpointSchedule;
-use compaction::CompactionPace;
-use compactor::Compactor;
-use defragment::Defragmentation;
-use digest::DecisionDigest;
 use forwarded::HeldProposals;
-use large_write::PreparedWrite;
-use members::PeerLinks;
-use proposals::InternalProposal;
-use quota::Shortage;
+use incarnation::Incarnation;
+use leadership::Leadership;
+use lease_waiters::LeaseWaiters;
+use links::PeerLinks;
+use maintenance::Maintenance;
+use outbox::OutputQueue;
+use quota::Quota;
 use reads::{PendingReads, Purpose};
-use retry::Retry;
-use snapshot::{Lineage, ReceivedSnapshot};
-use tickets::{PendingTicket, PendingTickets};
+use requests::{PendingRequests, Requester};
+use spill::Spiller;
+use state::StateMachine;
 
 /// One member of the cluster.
 #[derive(Debug)]
@@ -95,78 +94,23 @@ pub struct Node {
     config: Config,
     now: Instant,
     rng: Rng,
-    /// A digest of all outputs so far.
-    trace: DecisionDigest,
     raft: Raft,
-    store: Store,
-    lessor: Lessor,
-    /// What the previous leader has handed over, until this member's timers run.
-    lease_times: Option<LeaseTimes>,
-    alarms: Alarms,
-    cluster: Arc<Cluster>,
-    auth: Arc<Auth>,
-    /// The entries that are older than this process.
-    backlog: Backlog,
-    /// A lack of space that may pass by itself.
-    shortage: Option<Shortage>,
+    state: StateMachine,
+    requests: PendingRequests,
+    reads: PendingReads,
+    lease_waiters: LeaseWaiters,
+    held: HeldProposals,
+    leadership: Leadership,
     links: PeerLinks,
-    /// A received snapshot that raft has not accepted yet.
-    arrived: Option<ReceivedSnapshot>,
-    lineage: Lineage,
-    /// Pending leadership transfers: the request and the new leader.
-    transfers: Vec<(Ticket, NodeId)>,
-    /// The last applied entry.
-    applied: (Index, Term),
-    /// The next one, if it is a large write that has begun.
-    prepared: Option<PreparedWrite>,
-    /// Whether nobody wants the events, as in most replays of a stopped member's log.
-    discards_events: bool,
-    /// Whether an [`Output::Spill`] is not answered yet.
-    is_spilling: bool,
+    incarnation: Incarnation,
+    quota: Quota,
+    maintenance: Maintenance,
+    checkpoints: CheckpointSchedule,
+    spiller: Spiller,
+    outbox: OutputQueue,
     /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
     /// tick, so that the many inputs of one turn do not add up to a long one.
     is_apply_behind: bool,
-    /// See [`reply_with_views`](Node::reply_with_views).
-    replies_with_views: bool,
-    tickets: PendingTickets,
-    /// Proposals of the node itself that are pending, and their purpose.
-    own: BTreeMap<Ticket, InternalProposal>,
-    reads: PendingReads,
-    retry: Retry,
-    held: HeldProposals,
-    /// Proposals that wait until a leader is known.
-    parked: VecDeque<Proposal>,
-    /// Requests that wait for the end of a physical compaction, and their replies.
-    compacting: Vec<(Ticket, Result<Reply, Refusal>)>,
-    compaction_pace: CompactionPace,
-    defragmentation: Option<Defragmentation>,
-    /// Keep-alives of expired leases. They are answered when the lease is revoked.
-    renewals: BTreeMap<LeaseId, Vec<Ticket>>,
-    /// Requests that wait until all entries committed before them are applied.
-    behind: Vec<BehindRequest>,
-    /// Checks of permissions that wait for the end of a large revocation.
-    held_orders: Vec<(Ticket, crate::Order)>,
-    /// The steps that compaction and defragmentation have waited for large writes. The next one waits as long.
-    steps_owed: u64,
-    /// The operations that inputs have brought since the last of those steps was due.
-    operations_since_step: u64,
-    compactor: Compactor,
-    checkpoints: CheckpointSchedule,
-    /// The leader as of the last step, and whether this member was leading.
-    leader: NodeId,
-    leads: bool,
-    /// When the current leader became known.
-    led_since: Instant,
-    /// Whether this member has published its name and client URLs since it started.
-    published: bool,
-    /// Whether the leader must check the cluster version again.
-    versions_moved: bool,
-    /// Whether the state changed since the last published batch.
-    changed: bool,
-    before: i64,
-    events: Vec<Event>,
-    replies: Vec<(Ticket, Result<Reply, Refusal>)>,
-    outputs: VecDeque<Output>,
 }
 
 impl Node {
@@ -187,76 +131,44 @@ impl Node {
         resources: Resources,
     ) -> Node {
         let mut rng = Rng::new(seed);
-        let mut outputs = VecDeque::new();
+        let mut outbox = OutputQueue::default();
         if let Some(write) = boot.unwritten.take() {
             // Raft numbers its writes from 1, so each of its marks covers this one: the log is
             // written in order.
-            outputs.push_back(Output::Persist { mark: Mark(0), write });
+            outbox.push(Output::Persist { mark: Mark(0), write });
         }
-        let start = start::initial_state(&config, boot);
-        let mut raft = Raft::new(start::raft_options(&config), start.raft, rng.next_u64(), now)
+        let (state, log) = start::initial_state(&config, boot);
+        let mut raft = Raft::new(start::raft_options(&config), log, rng.next_u64(), now)
             .with_resources(resources);
         if resources.is_monitored {
             raft.start_monitor();
         }
         raft.set_disk_full(resources.is_disk_full);
-        let revision = start.store.revision();
-        let mut node = Node {
-            now,
-            trace: DecisionDigest::default(),
-            backlog: Backlog::new(raft.last()),
-            shortage: None,
-            raft,
-            lessor: start.lessor,
-            lease_times: None,
-            alarms: start.alarms,
-            cluster: Arc::new(start.cluster),
-            auth: Arc::new(start.auth),
-            links: PeerLinks::default(),
-            arrived: None,
-            lineage: Lineage::default(),
-            transfers: Vec::new(),
-            applied: start.applied,
-            prepared: None,
-            discards_events: false,
-            is_spilling: false,
-            is_apply_behind: false,
-            replies_with_views: false,
-            tickets: PendingTickets::new(start::request_timeout(&config)),
-            own: BTreeMap::new(),
-            reads: PendingReads::default(),
-            retry: Retry::default(),
-            held: HeldProposals::default(),
-            parked: VecDeque::new(),
-            compacting: Vec::new(),
-            compaction_pace: CompactionPace::default(),
-            defragmentation: None,
-            renewals: BTreeMap::new(),
-            behind: Vec::new(),
-            held_orders: Vec::new(),
-            steps_owed: 0,
-            operations_since_step: 0,
-            compactor: Compactor::new(config.auto_compaction, now, revision),
-            checkpoints: CheckpointSchedule::new(start.applied.0, resources.is_disk_full),
-            leader: NodeId::NONE,
-            leads: false,
-            led_since: now,
-            published: false,
-            versions_moved: false,
-            changed: false,
-            before: revision,
-            events: Vec::new(),
-            replies: Vec::new(),
-            outputs,
-            store: start.store,
-            config,
-            rng,
-        };
-        if node.store.compacting() {
-            node.note(Note::CompactionResumed { revision: node.store.compacted() });
+        if state.store().compacting() {
+            outbox.note(Note::CompactionResumed { revision: state.store().compacted() });
         }
+        let mut node = Node {
+            requests: PendingRequests::new(config.id, start::request_timeout(&config)),
+            reads: PendingReads::default(),
+            lease_waiters: LeaseWaiters::default(),
+            held: HeldProposals::default(),
+            leadership: Leadership::new(now),
+            links: PeerLinks::default(),
+            incarnation: Incarnation::new(raft.last()),
+            quota: Quota::new(config.id, config.quota_bytes),
+            maintenance: Maintenance::new(config.auto_compaction, now, state.store().revision()),
+            checkpoints: CheckpointSchedule::new(state.index(), resources.is_disk_full),
+            spiller: Spiller::default(),
+            is_apply_behind: false,
+            config,
+            now,
+            rng,
+            raft,
+            state,
+            outbox,
+        };
         node.emit_members();
-        node.apply_committed();
+        node.apply_committed(usize::MAX);
         if node.raft.config().only_voter_is(node.config.id) {
             // No other member can become leader, so there is nothing to wait for.
             node.raft.campaign(now);
@@ -273,35 +185,41 @@ impl Node {
         self.raft.tick(now);
         self.review_if_due();
         self.run_due_timers();
-        self.run_background_step(&input, is_first);
+        if self.maintenance.take_turn(is_first, &self.state) {
+            self.run_maintenance_step();
+        }
+        self.maintenance.count(&input, &self.state);
         self.is_apply_behind &= !matches!(input, Input::Tick);
         self.process_input(input);
         if self.raft.is_damaged() {
             self.raft.resign();
         }
         if !self.is_apply_behind {
-            self.apply_committed_within(APPLY_LARGE_BYTES);
+            self.apply_committed(APPLY_LARGE_BYTES);
         }
-        self.spill_if_due();
+        self.spiller.spill_if_due(&mut self.raft, &mut self.state, &mut self.outbox);
         self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes());
-        self.review_shortage();
-        if core::mem::take(&mut self.versions_moved) {
+        if self.quota.review_shortage(&self.raft, &self.state) {
+            self.raise_no_space(None);
+        }
+        if self.state.take_version_change() {
             self.update_cluster_version();
         }
         self.answer_linearizable_requests();
-        self.resume_proposals();
+        self.held.release(self.now, &mut self.raft);
+        if self.raft.leads() && !self.raft.hands_over() {
+            self.propose_parked();
+        }
         self.update_leadership();
     }
 
     /// The next output. The driver must poll until `None` before it waits.
     pub fn poll(&mut self) -> Option<Output> {
         self.is_apply_behind = false;
-        if self.outputs.is_empty() {
+        if !self.outbox.has_outputs() {
             self.collect_outputs();
         }
-        let output = self.outputs.pop_front()?;
-        self.trace.output(&output);
-        Some(output)
+        self.outbox.pop()
     }
 
     /// Whether the next [`Input::Tick`] applies committed entries.
@@ -313,42 +231,42 @@ impl Node {
     /// The deadline of the next timer: the driver must call `step` with [`Input::Tick`] by then.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        // Background work rests during a large write, which may itself wait for the disk.
-        let may_work = self.prepared.is_none();
-        let defragments = may_work && self.defragmentation.is_some();
-        if self.can_apply() || self.can_release_held() || defragments {
+        if self.can_apply()
+            || self.held.can_release(&self.raft)
+            || self.maintenance.can_defragment(&self.state)
+        {
             return Some(self.now);
         }
         [
-            self.compaction_deadline().filter(|_| may_work),
+            self.maintenance.deadline(self.now, self.quota.is_short(), &self.state),
             self.raft.deadline().map(|(due, _)| due),
             self.raft.review_deadline(),
-            self.lessor.deadline(),
-            self.tickets.deadline(),
+            self.state.lessor().deadline(),
+            self.requests.deadline(),
             self.reads.deadline(),
-            self.compactor.deadline(),
         ]
         .into_iter()
         .flatten()
         .min()
     }
 
-    /// [`Store::set_read_ahead`], also for the stores of later snapshots. No decision depends on this.
+    /// [`Store::set_read_ahead`](crate::mvcc::Store::set_read_ahead), also for the stores of later snapshots.
+    /// No decision depends on this.
     pub fn set_read_ahead(&mut self, read_ahead: Option<crate::mvcc::ReadAhead>) {
-        self.store.set_read_ahead(read_ahead);
+        self.state.set_read_ahead(read_ahead);
+    }
+
+    /// Makes the node answer a large deletion or transaction with [`Reply::Point`]: the state after it, from
+    /// which [`KvView::outline_written`](crate::mvcc::KvView::outline_written) reads the response in steps.
+    /// By default the node builds the response, however large that is. No decision depends on this.
+    pub fn reply_with_views(&mut self) {
+        self.state.reply_with_views();
     }
 
     /// A view of the applied state, in O(1).
     #[must_use]
     pub fn view(&self) -> View {
-        View {
-            kv: self.store.view(),
-            index: self.applied.0,
-            term: self.applied.1,
-            alarms: Arc::clone(self.alarms.all()),
-            cluster: Arc::clone(&self.cluster),
-            auth: Arc::clone(&self.auth),
-        }
+        self.state.view()
     }
 
     /// The member's status.
@@ -359,8 +277,8 @@ impl Node {
             leader: self.raft.leader(),
             term: self.raft.term(),
             commit: self.raft.commit(),
-            applied: self.applied.0,
-            alone: self.leads && self.raft.config().only_voter_is(self.config.id),
+            applied: self.state.index(),
+            alone: self.leadership.leads() && self.raft.config().only_voter_is(self.config.id),
         }
     }
 
@@ -368,7 +286,7 @@ impl Node {
     #[must_use]
     pub fn last_entry(&self) -> (Term, Index) {
         let last = self.raft.last();
-        (self.raft.term_at(last).unwrap_or(self.applied.1), last)
+        (self.raft.term_at(last).unwrap_or(self.state.term()), last)
     }
 
     /// How many bytes of proposals this member's clients may have in flight. It falls while the disk, the
@@ -384,7 +302,7 @@ impl Node {
     /// with debug assertions count them: the simulator takes this for the time that steps need.
     #[must_use]
     pub fn visits(&self) -> u64 {
-        self.store.visits()
+        self.state.store().visits()
     }
 
     /// The number of log entries in memory, including those kept for slow followers.
@@ -405,49 +323,37 @@ impl Node {
                 match ready {
                     Ready::Send { to, message } => match message.body {
                         Body::Snapshot { .. } => self.send_snapshot(to, message.term),
-                        _ => self.outputs.push_back(Output::Send { to, message }),
+                        _ => self.outbox.push(Output::Send { to, message }),
                     },
                     Ready::Persist { mark, write } => {
                         if let Some(cut) = write.cut_from {
-                            self.backlog.truncate(cut.prev());
+                            self.incarnation.truncate(cut.prev());
                         }
-                        self.outputs.push_back(Output::Persist { mark, write });
+                        self.outbox.push(Output::Persist { mark, write });
                     }
                     Ready::Read { context, index } => self.reads.confirm(context, index),
                     Ready::Restore { from, index, .. } => self.install(from, index),
-                    Ready::Note(note) => self.outputs.push_back(Output::Note(note)),
+                    Ready::Note(note) => self.outbox.note(note),
                 }
             }
             self.release_reads();
-            self.publish();
-            for (ticket, reply) in self.replies.drain(..) {
-                self.outputs.push_back(Output::Reply { ticket, reply });
+            if let Some(batch) = self.state.take_batch() {
+                self.outbox.push(Output::Applied(Arc::new(batch)));
             }
+            self.outbox.release_replies();
             if !self.reads.can_start_round() {
                 break;
             }
         }
         // Raft has not accepted this snapshot.
-        self.arrived = None;
-    }
-
-    /// Publishes the state and its changes since the last batch.
-    fn publish(&mut self) {
-        if !self.changed {
-            return;
-        }
-        self.changed = false;
-        let before = core::mem::replace(&mut self.before, self.store.revision());
-        let events = core::mem::take(&mut self.events);
-        let batch = Batch { view: self.view(), before, events };
-        self.outputs.push_back(Output::Applied(Arc::new(batch)));
+        self.state.discard_snapshot();
     }
 
     fn release_reads(&mut self) {
-        for asker in self.reads.release(self.applied.0) {
+        for asker in self.reads.release(self.state.index()) {
             match asker.purpose {
                 Purpose::Point => {
-                    if self.tickets.is_open(asker.ticket) {
+                    if self.requests.is_open(asker.ticket) {
                         let point = Reply::Point(self.view());
                         self.send_reply(asker.ticket, Ok(point));
                     }
@@ -457,22 +363,26 @@ impl Node {
         }
     }
 
-    /// Sends the reply to a request, if it is still pending.
-    fn send_reply(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
-        if !self.tickets.close(ticket) {
-            return;
-        }
-        self.retry.remove_in_flight(ticket);
-        if mutant!(Canary) {
-            self.replies.push((ticket, reply.clone()));
-        }
-        match self.own.remove(&ticket) {
-            Some(own) => self.on_internal_reply(own, &reply),
-            None => self.replies.push((ticket, reply)),
+    /// Asks for the read index again, since the last request may never be answered.
+    fn retry_read_round(&mut self) {
+        if let Some(context) = self.reads.retry_round(self.now, self.rng.next_u64()) {
+            self.raft.read_index(self.now, context);
         }
     }
 
-    fn note(&mut self, note: Note) {
-        self.outputs.push_back(Output::Note(note));
+    /// Sends the reply to a request, if it is still pending.
+    fn send_reply(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
+        let Some(requester) = self.requests.close(ticket) else { return };
+        if mutant!(Canary) {
+            self.outbox.reply(ticket, reply.clone());
+        }
+        self.deliver(requester, reply);
+    }
+
+    fn deliver(&mut self, requester: Requester, reply: Result<Reply, Refusal>) {
+        match requester {
+            Requester::Client(ticket) => self.outbox.reply(ticket, reply),
+            Requester::Node(own) => self.on_internal_reply(own, &reply),
+        }
     }
 }

@@ -76,12 +76,13 @@ fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> 
 }
 
 fn apply_all(node: &mut Node, goal: ReplayGoal) {
-    node.discards_events = goal != ReplayGoal::Events;
+    let discards_events = goal != ReplayGoal::Events;
+    node.state.set_discards_events(discards_events);
     let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
-    while node.raft.has_committed() && node.unspilled_write_bytes() <= bytes_max {
-        node.apply_committed();
-        if node.discards_events {
-            node.events.clear();
+    while node.raft.has_committed() && node.state.unspilled_write_bytes() <= bytes_max {
+        node.apply_committed(usize::MAX);
+        if discards_events {
+            node.state.take_events();
         }
     }
 }
@@ -139,7 +140,7 @@ impl EntryReplay {
         let Checkpoint { index, term, leases, alarms, cluster, auth, config, .. } =
             Arc::unwrap_or_clone(self.state());
         let (cluster, auth) = (Arc::unwrap_or_clone(cluster), Arc::unwrap_or_clone(auth));
-        let (mut store, alarms) = (self.0.store, alarms.to_vec());
+        let (mut store, alarms) = (self.0.state.into_store(), alarms.to_vec());
         // It may still have the list from before the entries.
         store.take_leased();
         Restored { index, term, store, leases, alarms, cluster, auth, config }
@@ -148,19 +149,19 @@ impl EntryReplay {
     /// The last applied entry.
     #[must_use]
     pub fn index(&self) -> Index {
-        self.0.applied.0
+        self.0.state.index()
     }
 
     /// The store's revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.0.store.revision()
+        self.0.state.store().revision()
     }
 
     /// Applies the next entry, which must follow the last one. Returns its changes of keys.
     pub fn apply(&mut self, entry: Entry) -> Vec<Event> {
         self.run(entry, ReplayGoal::Events);
-        core::mem::take(&mut self.0.events)
+        self.0.state.take_events()
     }
 
     /// The same without the changes, of which one entry may have millions.
@@ -182,22 +183,21 @@ impl EntryReplay {
         let node = &mut self.0;
         node.raft.push_committed(entry);
         apply_all(node, goal);
-        while node.store.compacting() {
-            node.store.compact_step(COMPACT_MAX);
+        while node.state.store().compacting() {
+            node.state.compact_step(COMPACT_MAX);
         }
-        node.outputs.clear();
-        node.replies.clear();
+        node.outbox.clear();
     }
 
     /// The number of the first chunk of the history that is not sealed.
     #[must_use]
     pub fn sealed_chunks(&self) -> u64 {
-        self.0.store.view().chunks_end()
+        self.0.state.store().view().chunks_end()
     }
 
     /// Takes a copy of a sealed chunk that is not on the heap.
     pub fn adopt(&mut self, chunk: &Chunk) {
-        self.0.store.adopt(chunk);
+        self.0.state.adopt(core::slice::from_ref(chunk));
     }
 
     /// A view of the state.

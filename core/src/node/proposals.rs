@@ -1,48 +1,62 @@
-//! Proposals that the node itself makes, and what follows when they are applied.
+//! Proposing: for clients, again after a change of the leader, and for the node itself.
 
 use super::Node;
-use crate::command::{AlarmKind, Command, Refusal, Reply};
+use super::requests::InternalProposal;
+use crate::auth::{Identity, ROOT};
+use crate::command::{Command, Refusal, Reply};
+use crate::entry::{Payload, Proposal};
 use crate::note::Note;
-use crate::types::{LeaseId, NodeId, Ticket};
-use alloc::vec::Vec;
-
-/// The purpose of a proposal that the node itself makes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum InternalProposal {
-    /// Revoke an expired lease.
-    Revoke,
-    /// Write a lease checkpoint. These keep-alives continue when it is applied.
-    LeaseCheckpoint { renewals: Vec<(Ticket, LeaseId)> },
-    /// Raise a NOSPACE alarm. These requests fail when it is raised.
-    NoSpace { askers: Vec<Ticket> },
-    /// Compact the history.
-    AutoCompaction { revision: i64 },
-    /// Publish this member's name and client URLs.
-    Publish,
-    /// Set the cluster version, or end a downgrade.
-    Version,
-    /// Disarm an alarm whose cause is gone.
-    Disarm { member: NodeId, kind: AlarmKind },
-}
-
-crate::code::code!(enum InternalProposal {
-    1 Revoke,
-    2 LeaseCheckpoint { renewals },
-    3 NoSpace { askers },
-    4 AutoCompaction { revision },
-    5 Publish,
-    6 Version,
-    7 Disarm { member, kind },
-});
-
-impl InternalProposal {
-    /// Whether the proposal is about the cluster version.
-    pub(super) fn is_version(&self) -> bool {
-        *self == InternalProposal::Version
-    }
-}
+use crate::types::Term;
+use alloc::borrow::ToOwned;
 
 impl Node {
+    pub(super) fn propose(&mut self, proposal: Proposal) {
+        let ticket = proposal.ticket;
+        if let Err(refusal) = self.requests.propose(self.now, proposal, &mut self.raft) {
+            self.send_reply(ticket, Err(refusal));
+        }
+    }
+
+    /// Proposes the queued proposals again.
+    pub(super) fn propose_parked(&mut self) {
+        for proposal in self.requests.take_parked() {
+            if self.requests.is_open(proposal.ticket) {
+                self.propose(proposal);
+            }
+        }
+    }
+
+    /// Retries the proposals in flight from before this term. An entry of the term is applied, so
+    /// they can never be committed.
+    pub(super) fn retry_before(&mut self, term: Term) {
+        for (ticket, payload) in self.requests.take_lost(term, &self.raft) {
+            if self.requests.is_internal(ticket) {
+                self.send_reply(ticket, Err(Refusal::NotPrimary));
+                continue;
+            }
+            self.outbox.note(Note::ProposalRetried);
+            match payload {
+                Payload::Command(proposal) => self.propose(proposal),
+                Payload::Change { bytes, change } => self.propose_change(ticket, bytes, change),
+                Payload::Empty => unreachable!("only raft appends empty entries"),
+            }
+        }
+    }
+
+    /// Proposes a command of the node itself and records its purpose.
+    pub(super) fn propose_internal(&mut self, command: Command, why: InternalProposal) {
+        let ticket = self.requests.open_internal(self.now, why, &mut self.rng);
+        let by = self.internal_identity(&command);
+        self.propose(super::internal::proposal(ticket, command, by));
+    }
+
+    /// The identity for a command that the node itself proposes. Revoking a lease may delete any
+    /// user's keys, so it needs root.
+    fn internal_identity(&self, command: &Command) -> Option<Identity> {
+        let asked = matches!(command, Command::Revoke { .. }) && self.state.auth().is_enabled();
+        asked.then(|| Identity { user: ROOT.to_owned(), revision: self.state.auth().revision() })
+    }
+
     /// Handles the reply to a proposal of the node itself.
     pub(super) fn on_internal_reply(
         &mut self,
@@ -68,7 +82,7 @@ impl Node {
             }
             InternalProposal::AutoCompaction { revision } => {
                 if matches!(reply, Ok(_) | Err(Refusal::Compacted)) {
-                    self.compactor.succeeded(self.now, revision);
+                    self.maintenance.on_auto_compacted(self.now, revision);
                 }
             }
             // A leader that cannot propose at all fails at once, and leaves it to the next one.
@@ -76,8 +90,8 @@ impl Node {
             InternalProposal::Disarm { .. } => self.disarm_orphans(),
             InternalProposal::Publish => match reply {
                 Ok(_) => {
-                    self.published = true;
-                    self.note(Note::Published);
+                    self.incarnation.on_published();
+                    self.outbox.note(Note::Published);
                 }
                 Err(_) => self.publish_self(),
             },
@@ -97,8 +111,7 @@ impl Node {
     /// Repeats that proposal after a snapshot, which may cover it. Otherwise a new member would serve
     /// only after its timeout. It does no harm if both are applied.
     pub(super) fn publish_self_again(&mut self) {
-        let pending = self.own.iter().find(|(_, own)| **own == InternalProposal::Publish);
-        if let Some((&ticket, _)) = pending {
+        if let Some(ticket) = self.requests.find_internal(&InternalProposal::Publish) {
             self.send_reply(ticket, Err(Refusal::Timeout));
         }
     }

@@ -8,71 +8,33 @@ crate::code::code!(struct Node {
     config,
     now,
     rng,
-    trace,
     raft,
-    store,
-    lessor,
-    lease_times,
-    alarms,
-    cluster,
-    auth,
-    backlog,
-    shortage,
-    links,
-    lineage,
-    transfers,
-    applied,
-    discards_events,
-    is_spilling,
-    tickets,
-    own,
+    state,
+    requests,
     reads,
-    parked,
-    renewals,
-    behind,
-    steps_owed,
-    operations_since_step,
-    compactor,
-    checkpoints,
-    leader,
-    leads,
-    led_since,
-    published,
-    versions_moved,
-    changed,
-    before,
-    retry,
+    lease_waiters,
     held,
-    compaction_pace,
-} with nothing in
-    arrived,
-    compacting,
-    defragmentation,
-    prepared,
-    held_orders,
-    is_apply_behind,
-    replies_with_views,
-    events,
-    replies,
-    outputs
-);
+    leadership,
+    links,
+    incarnation,
+    quota,
+    maintenance,
+    checkpoints,
+    spiller,
+    outbox,
+} with nothing in is_apply_behind);
 
 impl Node {
     /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot, large write
     /// or defragmentation is in progress, and no request waits for a compaction.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.outputs.is_empty()
-            && self.replies.is_empty()
-            && self.events.is_empty()
-            && self.arrived.is_none()
-            && self.compacting.is_empty()
-            && self.defragmentation.is_none()
-            && self.prepared.is_none()
-            && self.held_orders.is_empty()
+        self.outbox.is_at_rest()
+            && self.maintenance.is_at_rest()
+            && self.lease_waiters.is_at_rest()
             && !self.is_apply_behind
             && self.raft.is_polled()
-            && self.store.is_at_rest()
+            && self.state.is_at_rest()
     }
 
     /// The time of the last step.
@@ -87,13 +49,38 @@ impl Node {
     pub fn complete(&self, mut input: Input) -> Input {
         if let Input::Stored { chunks, .. } = &mut input {
             for chunk in chunks {
-                if let Some(own) =
-                    self.store.chunk(chunk.number).filter(|own| own.version == chunk.version)
+                if let Some(own) = self
+                    .state
+                    .store()
+                    .chunk(chunk.number)
+                    .filter(|own| own.version == chunk.version)
                 {
                     chunk.bytes = own.bytes;
                 }
             }
         }
         input
+    }
+
+    /// A digest of all decisions so far and of the current state. Equal runs have equal digests. It
+    /// takes O(1) and is cheap enough to be called after every input.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let mut trace = self.outbox.digest();
+        self.raft.digest(&mut |number| trace.mix(number));
+        trace.mix_all(&[
+            self.now.0,
+            self.state.index().0,
+            self.state.term().0,
+            self.state.store().revision().cast_unsigned(),
+            self.state.store().compacted().cast_unsigned(),
+            self.state.store().digest(),
+            self.state.lessor().len() as u64,
+            self.state.lessor().deadline().map_or(0, |due| due.0),
+            self.state.alarms().all().len() as u64,
+            self.state.auth().revision(),
+            self.requests.len() as u64,
+        ]);
+        trace.value()
     }
 }

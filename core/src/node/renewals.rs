@@ -7,9 +7,9 @@
 //! Otherwise a quorum confirms the leadership first, as for a read.
 
 use super::Node;
-use super::admit::LinearizableRequest;
-use super::proposals::InternalProposal;
+use super::lease_waiters::LinearizableRequest;
 use super::reads::{Purpose, ReadWaiter};
+use super::requests::InternalProposal;
 use crate::command::{Command, Refusal, Reply};
 use crate::lease::Renewal;
 use crate::types::{Instant, LeaseId, Ticket};
@@ -22,7 +22,7 @@ impl Node {
         let window = if mutant!(DeposedLeaderRenews) { election * 2 } else { election / 2 };
         let is_recent = |at: Instant| self.now.since(at) <= window;
         let is_confirmed = self.raft.confirmed_at().is_some_and(is_recent);
-        self.leads && (is_confirmed || mutant!(DoubtfulLeaderRenews))
+        self.leadership.leads() && (is_confirmed || mutant!(DoubtfulLeaderRenews))
     }
 
     /// Renews a lease without opening a ticket. Nearly all keep-alives end here.
@@ -30,8 +30,10 @@ impl Node {
         if !self.is_confirmed_leader() {
             return None;
         }
-        let Renewal::Granted { ttl } = self.lessor.renew(self.now, lease) else { return None };
-        Some(Reply::Renew { lease, ttl, revision: self.store.revision() })
+        let Renewal::Granted { ttl } = self.state.lease_timers().renew(self.now, lease) else {
+            return None;
+        };
+        Some(Reply::Renew { lease, ttl, revision: self.state.store().revision() })
     }
 
     /// Renews leases for the clients of another member.
@@ -39,7 +41,7 @@ impl Node {
         if !self.is_confirmed_leader() {
             return Err(Refusal::NotPrimary);
         }
-        let granted = |lease: &LeaseId| match self.lessor.renew(self.now, *lease) {
+        let granted = |lease: &LeaseId| match self.state.lease_timers().renew(self.now, *lease) {
             Renewal::Granted { ttl } => ttl,
             _ => 0,
         };
@@ -49,9 +51,9 @@ impl Node {
     /// Processes a keep-alive. Only the leader renews leases, after it has confirmed its leadership
     /// if that is in doubt.
     pub(super) fn admit_renewal(&mut self, ticket: Ticket, lease: LeaseId) {
-        if !self.leads && !mutant!(FollowerRenews) {
+        if !self.leadership.leads() && !mutant!(FollowerRenews) {
             self.send_reply(ticket, Err(Refusal::NotPrimary));
-        } else if !self.is_confirmed_leader() && self.leads {
+        } else if !self.is_confirmed_leader() && self.leadership.leads() {
             self.reads.add_waiter(ReadWaiter { ticket, purpose: Purpose::Renew(lease) });
         } else {
             self.renew(ticket, lease);
@@ -60,8 +62,8 @@ impl Node {
 
     /// Processes a keep-alive of a lease that was unknown, now that all earlier entries are applied.
     pub(super) fn renew_after_wait(&mut self, ticket: Ticket, lease: LeaseId) {
-        if self.is_confirmed_leader() && !self.lessor.knows(lease) {
-            let revision = self.store.revision();
+        if self.is_confirmed_leader() && !self.state.lessor().knows(lease) {
+            let revision = self.state.store().revision();
             return self.send_reply(ticket, Ok(Reply::Renew { lease, ttl: 0, revision }));
         }
         self.admit_renewal(ticket, lease);
@@ -70,12 +72,12 @@ impl Node {
     /// Renews a lease as the confirmed leader. If the lease is unknown, the entry that grants it
     /// may be committed but not applied yet.
     pub(super) fn renew(&mut self, ticket: Ticket, lease: LeaseId) {
-        if !self.lessor.knows(lease) && self.applied.0 < self.raft.commit() {
-            self.wait_for_committed(ticket, LinearizableRequest::Renew(lease));
+        if !self.state.lessor().knows(lease) && self.state.index() < self.raft.commit() {
+            self.lease_waiters.wait_for_committed(ticket, LinearizableRequest::Renew(lease));
             return;
         }
-        let revision = self.store.revision();
-        match self.lessor.renew(self.now, lease) {
+        let revision = self.state.store().revision();
+        match self.state.lease_timers().renew(self.now, lease) {
             Renewal::Granted { ttl } => {
                 self.send_reply(ticket, Ok(Reply::Renew { lease, ttl, revision }));
             }
@@ -90,7 +92,7 @@ impl Node {
             Renewal::NotPrimary => self.send_reply(ticket, Err(Refusal::NotPrimary)),
             // The lease has expired: the reply waits until it is revoked, or until this member
             // loses the leadership.
-            Renewal::Expired => self.renewals.entry(lease).or_default().push(ticket),
+            Renewal::Expired => self.lease_waiters.hold_renewal(ticket, lease),
         }
     }
 }

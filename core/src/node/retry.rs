@@ -36,23 +36,23 @@
 //! leadership: a former leader would revoke leases that its successor has renewed since. They fail,
 //! and the node decides again whether they are needed.
 
-use super::Node;
 use crate::command::Refusal;
 use crate::entry::Payload;
-use crate::note::Note;
-use crate::types::{NodeId, Term, Ticket};
+use crate::raft::Raft;
+use crate::types::{Instant, NodeId, Term, Ticket};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The state needed to retry proposals.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Retry {
+    me: NodeId,
     /// Peers that append forwarded proposals only in the term that they name.
     checking: BTreeSet<NodeId>,
     in_flight: BTreeMap<Ticket, Attempt>,
 }
 
-crate::code::code!(struct Retry { checking, in_flight });
+crate::code::code!(struct Retry { me, checking, in_flight });
 
 /// A proposal that raft accepted.
 #[derive(Debug)]
@@ -65,12 +65,39 @@ struct Attempt {
 crate::code::code!(struct Attempt { term, payload });
 
 impl Retry {
+    pub(super) fn new(me: NodeId) -> Retry {
+        Retry { me, checking: BTreeSet::new(), in_flight: BTreeMap::new() }
+    }
+
     /// Records whether a peer checks the term of forwarded proposals.
     pub(super) fn peer_checks_term(&mut self, peer: NodeId, checks: bool) {
         if checks {
             self.checking.insert(peer);
         } else {
             self.checking.remove(&peer);
+        }
+    }
+
+    /// Passes a proposal to raft. Returns its term if it may be retried.
+    pub(super) fn submit(
+        &self,
+        now: Instant,
+        payload: Payload,
+        raft: &mut Raft,
+    ) -> Result<Option<Term>, Refusal> {
+        let bound = self.all_check_terms(raft);
+        if bound {
+            raft.propose_in_term(now, payload)?;
+        } else {
+            raft.propose(now, payload)?;
+        }
+        Ok((bound || mutant!(RetriesBesideOthers)).then(|| raft.term()))
+    }
+
+    /// Records a proposal that raft accepted.
+    pub(super) fn track_in_flight(&mut self, ticket: Ticket, term: Option<Term>, payload: Payload) {
+        if let Some(term) = term {
+            self.in_flight.insert(ticket, Attempt { term, payload });
         }
     }
 
@@ -85,53 +112,19 @@ impl Retry {
             self.in_flight.clear();
         }
     }
-}
 
-impl Node {
-    /// Passes a proposal to raft. Returns its term if it may be retried.
-    pub(super) fn submit(&mut self, payload: Payload) -> Result<Option<Term>, Refusal> {
-        let bound = self.all_check_terms();
-        if bound {
-            self.raft.propose_in_term(self.now, payload)?;
-        } else {
-            self.raft.propose(self.now, payload)?;
-        }
-        Ok((bound || mutant!(RetriesBesideOthers)).then(|| self.raft.term()))
-    }
-
-    /// Records a proposal that raft accepted.
-    pub(super) fn track_in_flight(&mut self, ticket: Ticket, term: Option<Term>, payload: Payload) {
-        if let Some(term) = term {
-            self.retry.in_flight.insert(ticket, Attempt { term, payload });
-        }
+    /// The proposals to retry now that an entry of this term is applied: they can never be committed.
+    pub(super) fn take_lost(&mut self, term: Term, raft: &Raft) -> Vec<(Ticket, Payload)> {
+        let may_retry = self.all_check_terms(raft) || mutant!(RetriesBesideOthers);
+        let lost = self.in_flight.extract_if(.., |_, attempt| attempt.term < term);
+        let lost = lost.map(|(ticket, attempt)| (ticket, attempt.payload)).collect();
+        if may_retry { lost } else { Vec::new() }
     }
 
     /// Whether the leader, and all members that may lead later, append forwarded proposals only in
     /// the term that they name.
-    fn all_check_terms(&self) -> bool {
-        let checks = |id| id == self.config.id || self.retry.checking.contains(&id);
-        checks(self.raft.leader()) && self.raft.config().ids().all(checks)
-    }
-
-    /// Retries the proposals in flight from before this term. An entry of the term is applied, so
-    /// they can never be committed.
-    pub(super) fn retry_before(&mut self, term: Term) {
-        let lost = |_: &Ticket, attempt: &mut Attempt| attempt.term < term;
-        let lost: Vec<_> = self.retry.in_flight.extract_if(.., lost).collect();
-        if !self.all_check_terms() && !mutant!(RetriesBesideOthers) {
-            return;
-        }
-        for (ticket, Attempt { payload, .. }) in lost {
-            if self.own.contains_key(&ticket) {
-                self.send_reply(ticket, Err(Refusal::NotPrimary));
-                continue;
-            }
-            self.note(Note::ProposalRetried);
-            match payload {
-                Payload::Command(proposal) => self.propose(proposal),
-                Payload::Change { bytes, change } => self.propose_change(ticket, bytes, change),
-                Payload::Empty => unreachable!("only raft appends empty entries"),
-            }
-        }
+    fn all_check_terms(&self, raft: &Raft) -> bool {
+        let checks = |id| id == self.me || self.checking.contains(&id);
+        checks(raft.leader()) && raft.config().ids().all(checks)
     }
 }

@@ -1,54 +1,60 @@
 //! When data is [spilled](SpillBatch). One batch is written while the next one fills.
 
-use super::Node;
+use super::outbox::OutputQueue;
+use super::state::StateMachine;
 use crate::output::Output;
+use crate::raft::Raft;
 use crate::spill::SpillBatch;
 use alloc::boxed::Box;
 
-impl Node {
-    pub(super) fn spill_if_due(&mut self) {
+#[derive(Debug, Default)]
+pub(super) struct Spiller {
+    /// Whether an [`Output::Spill`] is not answered yet.
+    is_spilling: bool,
+}
+
+crate::code::code!(struct Spiller { is_spilling });
+
+impl Spiller {
+    pub(super) fn spill_if_due(
+        &mut self,
+        raft: &mut Raft,
+        state: &mut StateMachine,
+        outbox: &mut OutputQueue,
+    ) {
         if self.is_spilling {
             return;
         }
-        if let Some(batch) = self.raft.take_spill().or_else(|| self.take_write_spill()) {
+        let batch = match raft.take_spill() {
+            None if has_write_to_spill(raft, state) => state.take_write_spill(),
+            entries => entries,
+        };
+        if let Some(batch) = batch {
             self.is_spilling = true;
-            self.outputs.push_back(Output::Spill(Box::new(batch)));
+            outbox.push(Output::Spill(Box::new(batch)));
         }
-    }
-
-    fn take_write_spill(&mut self) -> Option<SpillBatch> {
-        let is_due = self.has_write_to_spill();
-        let prepared = self.prepared.as_mut().filter(|_| is_due)?;
-        // They would keep the chunks in the heap.
-        prepared.omit_events();
-        Some(SpillBatch {
-            chunks: prepared.write.take_sealed(),
-            applied: self.applied.0,
-            reserve_bytes: prepared.write.expected_bytes(),
-            ..SpillBatch::default()
-        })
-    }
-
-    pub(super) fn unspilled_write_bytes(&self) -> u64 {
-        self.prepared.as_ref().map_or(0, |prepared| prepared.write.unspilled_bytes())
-    }
-
-    fn has_write_to_spill(&self) -> bool {
-        self.raft.can_spill()
-            && self.unspilled_write_bytes() > self.raft.budget().checkpoint() as u64
     }
 
     /// Whether a large write has filled the next batch before the last one is written.
-    pub(super) fn awaits_spill(&self) -> bool {
-        self.is_spilling && self.has_write_to_spill()
+    pub(super) fn is_behind(&self, raft: &Raft, state: &StateMachine) -> bool {
+        self.is_spilling && has_write_to_spill(raft, state)
     }
 
-    pub(super) fn on_spilled(&mut self, copy: SpillBatch) {
+    pub(super) fn on_spilled(
+        &mut self,
+        copy: SpillBatch,
+        raft: &mut Raft,
+        state: &mut StateMachine,
+    ) {
         self.is_spilling = false;
-        self.raft.spilled(copy.entries);
+        raft.spilled(copy.entries);
         // After a snapshot, the next write may use the same numbers for other chunks.
-        if let Some(prepared) = self.prepared.as_mut().filter(|_| copy.applied == self.applied.0) {
-            prepared.write.adopt(&copy.chunks);
+        if copy.applied == state.index() {
+            state.adopt_into_write(&copy.chunks);
         }
     }
+}
+
+fn has_write_to_spill(raft: &Raft, state: &StateMachine) -> bool {
+    raft.can_spill() && state.unspilled_write_bytes() > raft.budget().checkpoint() as u64
 }

@@ -1,14 +1,10 @@
 //! The initial state of a node, and what its configuration means for its parts.
 
-use super::alarms::Alarms;
-use super::config::{Boot, Config, Restored};
-use crate::auth::Auth;
+use super::config::{Boot, Config};
+use super::state::StateMachine;
 use crate::lease::Lessor;
 use crate::limits::{APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT_BASE};
-use crate::members::Cluster;
-use crate::mvcc::Store;
 use crate::raft;
-use crate::types::{Index, Term};
 use core::time::Duration;
 
 /// The timeout of requests, as in etcd.
@@ -39,45 +35,15 @@ pub(super) fn raft_options(config: &Config) -> raft::RaftOptions {
     }
 }
 
-/// The initial state of a node.
-pub(super) struct StartState {
-    pub(super) raft: raft::Start,
-    pub(super) store: Store,
-    pub(super) lessor: Lessor,
-    pub(super) alarms: Alarms,
-    pub(super) cluster: Cluster,
-    pub(super) auth: Auth,
-    pub(super) applied: (Index, Term),
+/// Builds the initial state from a checkpoint, or for an empty data directory.
+pub(super) fn initial_state(config: &Config, boot: Boot) -> (StateMachine, raft::Start) {
+    let Boot { hard, checkpoint, entries, unwritten: _ } = boot;
+    let mut state = StateMachine::new(config.cluster_id, empty_lessor(config));
+    let config = checkpoint.map(|restored| state.start_from(restored)).unwrap_or_default();
+    let (applied, term) = (state.index(), state.term());
+    (state, raft::Start { hard, config, snapshot: (applied, term), entries, applied })
 }
 
-/// Builds the initial state from a checkpoint, or for an empty data directory.
-pub(super) fn initial_state(config: &Config, boot: Boot) -> StartState {
-    let mut lessor = Lessor::new(lease_ttl_min(config), config.lease_checkpoint);
-    let Boot { hard, checkpoint, entries, unwritten: _ } = boot;
-    let Some(restored) = checkpoint else {
-        let cluster = Cluster { id: config.cluster_id, ..Cluster::default() };
-        let raft = raft::Start {
-            hard,
-            config: raft::Configuration::default(),
-            snapshot: (Index::default(), Term::default()),
-            entries,
-            applied: Index::default(),
-        };
-        let alarms = Alarms::default();
-        let applied = (Index::default(), Term::default());
-        let (store, auth) = (Store::new(), Auth::default());
-        return StartState { raft, store, lessor, alarms, cluster, auth, applied };
-    };
-    let Restored { index, term, mut store, leases, alarms, cluster, auth, config: voting } =
-        restored;
-    // The keys of a lease are not stored with it: the records of the keys name their lease.
-    if !leases.is_empty() {
-        lessor.restore_with(&leases, store.take_leased());
-    }
-    store.set_omitted(None);
-    store.set_leases(lessor.len());
-    let raft =
-        raft::Start { hard, config: voting, snapshot: (index, term), entries, applied: index };
-    let alarms = Alarms::restore(alarms);
-    StartState { raft, store, lessor, alarms, cluster, auth, applied: (index, term) }
+pub(super) fn empty_lessor(config: &Config) -> Lessor {
+    Lessor::new(lease_ttl_min(config), config.lease_checkpoint)
 }

@@ -1,7 +1,7 @@
 //! `Maintenance.Downgrade`: back to the previous minor version, member by member.
 //!
 //! The leader lowers the cluster version once the log allows it, and ends the downgrade when every
-//! member runs the lower version; both are rules of `core/src/node/members.rs`.
+//! member runs the lower version; both are rules of `core/src/node/links.rs`.
 
 use super::ServiceContext;
 use super::identity::CallerIdentity;

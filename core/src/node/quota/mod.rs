@@ -5,21 +5,22 @@
 //! is only a shortage at first. It raises the NOSPACE alarm if it is still there when the member
 //! has applied what the cluster had committed, and has finished those compactions.
 
-use super::Node;
-use super::proposals::InternalProposal;
-use super::quota_recovery::begins_compaction;
-use crate::command::{AlarmAction, AlarmKind, Command, Op, Txn};
+mod recovery;
+
+use super::state::StateMachine;
+use crate::command::{AlarmKind, Command, Op, Txn};
 use crate::limits::LEASE_BYTES;
 use crate::mvcc::Usage;
-use crate::types::{Index, Ticket};
-use alloc::vec::Vec;
+use crate::raft::Raft;
+use crate::types::{Index, NodeId};
+use recovery::{QuotaRecovery, begins_compaction};
 
 /// The bytes that a put costs besides its key and value, as in etcd.
 const PUT_OVERHEAD: i64 = 256;
 
 /// The result of a quota check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SpaceCheck {
+pub(super) enum SpaceCheck {
     /// The change fits.
     Enough,
     /// The change fits once the space of removed versions is released.
@@ -49,7 +50,7 @@ fn check_space(usage: Usage, cost: i64, quota: i64) -> SpaceCheck {
 
 /// A lack of space that may pass by itself, and what must happen before it counts.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Shortage {
+struct Shortage {
     /// The entry to apply first: what the cluster had committed when the shortage began.
     index: Option<Index>,
     /// The compaction to finish after that.
@@ -58,73 +59,67 @@ pub(super) struct Shortage {
 
 crate::code::code!(struct Shortage { index, compacted });
 
-impl Node {
-    /// Whether `cost` more bytes would exceed the quota, and no pending work changes that.
-    pub(super) fn lacks_space(&mut self, cost: i64) -> bool {
-        let lacks_space = self.is_over_quota(cost) && self.has_shortage_lasted();
-        if lacks_space {
-            let refused = &mut self.alarms.recovery.refused_bytes;
-            *refused = cost.max(*refused);
-        }
-        lacks_space
+#[derive(Debug)]
+pub(super) struct Quota {
+    me: NodeId,
+    /// Zero or less means no quota.
+    bytes: i64,
+    shortage: Option<Shortage>,
+    recovery: QuotaRecovery,
+}
+
+crate::code::code!(struct Quota { me, bytes, shortage, recovery });
+
+impl Quota {
+    pub(super) fn new(me: NodeId, bytes: i64) -> Quota {
+        Quota { me, bytes, shortage: None, recovery: QuotaRecovery::default() }
     }
 
-    /// Whether `cost` more bytes would exceed the quota at the moment. If so, a shortage begins.
-    pub(super) fn is_over_quota(&mut self, cost: i64) -> bool {
-        let space = check_space(self.store.database_usage(), cost, self.config.quota_bytes);
-        match space {
-            SpaceCheck::Enough => {}
-            SpaceCheck::NeedsDefragmentation => self.defragment(None),
-            SpaceCheck::Lacking => _ = self.shortage.get_or_insert_default(),
+    /// Whether `cost` more bytes fit at the moment. If not, a shortage begins.
+    pub(super) fn check(&mut self, cost: i64, state: &StateMachine) -> SpaceCheck {
+        let space = check_space(state.store().database_usage(), cost, self.bytes);
+        if space == SpaceCheck::Lacking {
+            self.shortage.get_or_insert_default();
         }
-        space == SpaceCheck::Lacking
+        space
     }
 
-    /// Ends a shortage whose pending work is done, with an alarm if the store is still full.
-    pub(super) fn review_shortage(&mut self) {
-        if !self.has_shortage_lasted() {
-            return;
+    pub(super) fn is_short(&self) -> bool {
+        self.shortage.is_some()
+    }
+
+    /// Whether to refuse a change that does not fit, because no pending work makes room.
+    pub(super) fn refuses(&mut self, cost: i64, raft: &Raft, state: &StateMachine) -> bool {
+        let refuses = self.has_shortage_lasted(raft, state);
+        if refuses {
+            self.recovery.count_refused(cost);
+        }
+        refuses
+    }
+
+    /// Ends a shortage whose pending work is done. Returns whether the store is still full and needs an alarm.
+    pub(super) fn review_shortage(&mut self, raft: &Raft, state: &StateMachine) -> bool {
+        if !self.has_shortage_lasted(raft, state) {
+            return false;
         }
         self.shortage = None;
-        let is_full = self.store.database_usage().in_use >= self.config.quota_bytes;
-        if is_full && !self.alarms.is_raised(AlarmKind::NoSpace) {
-            self.raise_no_space(None);
-        }
+        let is_full = state.store().database_usage().in_use >= self.bytes;
+        is_full && !state.alarms().is_raised(AlarmKind::NoSpace)
     }
 
     /// Whether there is a shortage that has outlasted the work that was pending at its beginning.
     /// Later entries and compactions are not waited for, so that no load can put off the alarm.
-    fn has_shortage_lasted(&mut self) -> bool {
+    fn has_shortage_lasted(&mut self, raft: &Raft, state: &StateMachine) -> bool {
         let Some(shortage) = &mut self.shortage else { return false };
         if mutant!(ReplayRaisesNoSpace) {
             return true;
         }
-        shortage.index = shortage.index.or(self.raft.cluster_commit());
-        if shortage.index.is_none_or(|index| index > self.applied.0) {
+        shortage.index = shortage.index.or(raft.cluster_commit());
+        if shortage.index.is_none_or(|index| index > state.index()) {
             return false;
         }
-        let compacted = *shortage.compacted.get_or_insert(self.store.compacted());
-        self.store.has_finished_compaction(compacted)
-    }
-
-    /// Proposes a NOSPACE alarm for this member. The request gets `NoSpace` when that proposal
-    /// ends.
-    pub(super) fn raise_no_space(&mut self, asker: Option<Ticket>) {
-        let under_way = self.own.values_mut().find_map(|own| match own {
-            InternalProposal::NoSpace { askers } => Some(askers),
-            _ => None,
-        });
-        if let Some(askers) = under_way {
-            askers.extend(asker);
-            return;
-        }
-        let command = Command::Alarm {
-            action: AlarmAction::Activate,
-            member: self.config.id,
-            kind: Some(AlarmKind::NoSpace),
-        };
-        let askers: Vec<Ticket> = asker.into_iter().collect();
-        self.propose_internal(command, InternalProposal::NoSpace { askers });
+        let compacted = *shortage.compacted.get_or_insert(state.store().compacted());
+        state.store().has_finished_compaction(compacted)
     }
 }
 

@@ -1,0 +1,165 @@
+//! Entries that take several steps to apply. Raft goes on meanwhile, and reads get the state before the
+//! entry; only later entries wait.
+//!
+//! The entry stays the next one in raft's log while its result is prepared. It is then applied like any
+//! other, in one step that takes this result.
+
+use super::StateMachine;
+use crate::command::{Command, Event, Refusal, Reply};
+use crate::lease::Lessor;
+use crate::limits::SMALL_REQUEST_KEYS;
+use crate::mvcc::{Chunk, LargeWrite, OmittedEvents};
+use crate::spill::SpillBatch;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// The next entry, while its result is prepared. The store must not change meanwhile.
+#[derive(Debug)]
+pub(super) struct PreparedWrite {
+    write: LargeWrite,
+    is_revocation: bool,
+    /// All its events, or none once they are omitted.
+    events: Vec<Event>,
+    omitted: Option<OmittedEvents>,
+    /// The size of the omitted records.
+    omitted_bytes: usize,
+}
+
+impl PreparedWrite {
+    /// Runs one step. Returns whether the result is complete.
+    fn step(&mut self, lessor: &mut Lessor, events_max: usize) -> bool {
+        for event in self.write.step(&|lease| lessor.knows(lease)) {
+            lessor.follow(&event);
+            self.events.push(event);
+        }
+        if self.omitted.is_some() || self.events.len() > events_max {
+            self.omit_events();
+        }
+        self.write.is_complete()
+    }
+
+    fn omit_events(&mut self) {
+        for event in core::mem::take(&mut self.events) {
+            self.omitted.get_or_insert_with(|| OmittedEvents::of(&event)).include(&event.key);
+            self.omitted_bytes += event.record.len();
+        }
+    }
+}
+
+impl StateMachine {
+    pub(crate) fn reply_with_views(&mut self) {
+        self.replies_with_views = true;
+    }
+
+    /// Whether a large write has begun.
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.prepared.is_some()
+    }
+
+    /// Whether a lease has lost its keys, which are still there, to a revocation in progress.
+    pub(crate) fn is_revoking(&self) -> bool {
+        self.prepared.as_ref().is_some_and(|write| write.is_revocation)
+    }
+
+    /// The keys that a command visits at most, unless it is a large write.
+    pub(crate) fn small_write(&self, command: &Command) -> Option<u64> {
+        match command {
+            Command::Revoke { lease } => {
+                Some(1 + self.lessor.count_keys(*lease)).filter(|keys| *keys <= SMALL_REQUEST_KEYS)
+            }
+            _ => self.store.small_write(command),
+        }
+    }
+
+    pub(crate) fn begin_large_write(&mut self, command: &Arc<Command>) {
+        assert!(self.prepared.is_none(), "one large write runs at a time");
+        let (write, is_revocation) = match **command {
+            Command::Revoke { lease } => {
+                (self.store.begin_large_removal(self.lessor.take_keys(lease)), true)
+            }
+            _ => (self.store.begin_large_write(command), false),
+        };
+        self.prepared = Some(PreparedWrite {
+            write,
+            is_revocation,
+            events: Vec::new(),
+            omitted: None,
+            omitted_bytes: 0,
+        });
+    }
+
+    /// Runs one step, and omits the events if they are too many. Returns whether the result is complete.
+    pub(crate) fn step_large_write(&mut self, events_max: usize) -> bool {
+        let events_max = if self.batch.discards_events { 0 } else { events_max };
+        self.prepared.as_mut().expect("a large write has begun").step(&mut self.lessor, events_max)
+    }
+
+    /// Takes the prepared result. Returns the reply, which is built only if it `is_awaited`, and the size of
+    /// the changes that have no events.
+    pub(crate) fn finish_large_write(
+        &mut self,
+        command: &Arc<Command>,
+        is_awaited: bool,
+    ) -> (Result<Reply, Refusal>, usize) {
+        let PreparedWrite { write, events, omitted, omitted_bytes, .. } =
+            self.prepared.take().expect("a large write has begun");
+        let (store, refusal) = write.finish();
+        self.store = store;
+        let outcome = match refusal {
+            Some(refusal) => (Err(refusal), 0),
+            None => {
+                self.add_to_batch(events, omitted);
+                (self.conclude(command, is_awaited), omitted_bytes)
+            }
+        };
+        self.collect_events();
+        outcome
+    }
+
+    fn add_to_batch(&mut self, mut events: Vec<Event>, omitted: Option<OmittedEvents>) {
+        if let Some(mut omitted) = omitted {
+            if let Some(earlier) = self.store.view().omitted_after(self.batch.before) {
+                omitted.include(&earlier.lowest);
+                omitted.include(&earlier.highest);
+            }
+            self.store.set_omitted(Some(omitted));
+        }
+        // After several steps the earlier events are published, and these need no copy.
+        if self.batch.events.is_empty() {
+            self.batch.events = events;
+        } else {
+            self.batch.events.append(&mut events);
+        }
+    }
+
+    fn conclude(&mut self, command: &Arc<Command>, is_awaited: bool) -> Result<Reply, Refusal> {
+        match **command {
+            Command::Revoke { lease } => self.revoke(lease),
+            _ if !is_awaited => Ok(Reply::Done),
+            _ if self.replies_with_views => Ok(Reply::Point(self.view())),
+            _ => Ok(self.store.view().outline_written(Arc::clone(command)).finish().whole()),
+        }
+    }
+
+    pub(crate) fn unspilled_write_bytes(&self) -> u64 {
+        self.prepared.as_ref().map_or(0, |prepared| prepared.write.unspilled_bytes())
+    }
+
+    pub(crate) fn take_write_spill(&mut self) -> Option<SpillBatch> {
+        let prepared = self.prepared.as_mut()?;
+        // They would keep the chunks in the heap.
+        prepared.omit_events();
+        Some(SpillBatch {
+            chunks: prepared.write.take_sealed(),
+            applied: self.applied.0,
+            reserve_bytes: prepared.write.expected_bytes(),
+            ..SpillBatch::default()
+        })
+    }
+
+    pub(crate) fn adopt_into_write(&mut self, chunks: &[Chunk]) {
+        if let Some(prepared) = &mut self.prepared {
+            prepared.write.adopt(chunks);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! The replicated state: keys, leases, alarms, members and users.
+//!
+//! Only entries and snapshots change what it holds. It knows nothing of raft or of pending requests.
+
+mod alarms;
+mod commands;
+mod large_write;
+
+use super::config::Restored;
+use super::outbox::OutputQueue;
+use crate::auth::{Auth, Token};
+use crate::command::Event;
+use crate::lease::Lessor;
+use crate::members::Cluster;
+use crate::mvcc::{Chunk, Compaction, Operations, ReadAhead, Store};
+use crate::output::{Batch, Output};
+use crate::raft::Configuration;
+use crate::state::Checkpoint;
+use crate::types::{Index, Term};
+use crate::view::View;
+use alarms::Alarms;
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+use large_write::PreparedWrite;
+
+#[derive(Debug)]
+pub(super) struct StateMachine {
+    store: Store,
+    lessor: Lessor,
+    alarms: Alarms,
+    cluster: Arc<Cluster>,
+    auth: Arc<Auth>,
+    /// The last applied entry.
+    applied: (Index, Term),
+    /// The next one, if it is a large write that has begun.
+    prepared: Option<PreparedWrite>,
+    /// A received snapshot that raft has not accepted yet.
+    arrived: Option<Box<Restored>>,
+    batch: UnpublishedChanges,
+    /// Whether the leader must check the cluster version again.
+    versions_moved: bool,
+    /// See [`Node::reply_with_views`](crate::Node::reply_with_views).
+    replies_with_views: bool,
+}
+
+crate::code::code!(struct StateMachine {
+    store,
+    lessor,
+    alarms,
+    cluster,
+    auth,
+    applied,
+    batch,
+    versions_moved,
+} with nothing in prepared, arrived, replies_with_views);
+
+/// What has changed since the last published batch.
+#[derive(Debug, Default)]
+struct UnpublishedChanges {
+    is_due: bool,
+    /// The revision of the last one.
+    before: i64,
+    events: Vec<Event>,
+    /// Whether nobody wants the events, as in most replays of a stopped member's log.
+    discards_events: bool,
+}
+
+crate::code::code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events);
+
+/// Starts and snapshots.
+impl StateMachine {
+    /// The state before the first entry.
+    pub(super) fn new(cluster_id: u64, lessor: Lessor) -> StateMachine {
+        let store = Store::new();
+        StateMachine {
+            batch: UnpublishedChanges { before: store.revision(), ..UnpublishedChanges::default() },
+            store,
+            lessor,
+            alarms: Alarms::default(),
+            cluster: Arc::new(Cluster { id: cluster_id, ..Cluster::default() }),
+            auth: Arc::default(),
+            applied: Default::default(),
+            prepared: None,
+            arrived: None,
+            versions_moved: false,
+            replies_with_views: false,
+        }
+    }
+
+    /// Fills a new state from a checkpoint, and returns raft's part of that.
+    pub(super) fn start_from(&mut self, checkpoint: Restored) -> Configuration {
+        self.batch.before = checkpoint.store.revision();
+        self.restore(checkpoint)
+    }
+
+    pub(super) fn offer_snapshot(&mut self, snapshot: Box<Restored>) {
+        self.arrived = Some(snapshot);
+    }
+
+    pub(super) fn discard_snapshot(&mut self) {
+        self.arrived = None;
+    }
+
+    /// Replaces the state by the offered snapshot if that ends at `index`, and returns raft's part of it.
+    pub(super) fn install_snapshot(
+        &mut self,
+        index: Index,
+        empty: Lessor,
+        outbox: &mut OutputQueue,
+    ) -> Option<Configuration> {
+        let snapshot = self.arrived.take_if(|arrived| arrived.index == index)?;
+        assert!(index > self.index(), "an installed snapshot is ahead of the applied index");
+        if snapshot.auth != *self.auth {
+            // It is unknown which tokens are still valid.
+            outbox.push(Output::Token(Token::AllEnded));
+        }
+        self.prepared = None;
+        self.lessor = empty;
+        self.batch.is_due = true;
+        let read_ahead = self.store.read_ahead();
+        let config = self.restore(*snapshot);
+        self.store.set_read_ahead(read_ahead);
+        Some(config)
+    }
+
+    fn restore(&mut self, restored: Restored) -> Configuration {
+        let Restored { index, term, mut store, leases, alarms, cluster, auth, config } = restored;
+        // The keys of a lease are not stored with it: the records of the keys name their lease.
+        if !leases.is_empty() {
+            self.lessor.restore_with(&leases, store.take_leased());
+        }
+        store.set_omitted(None);
+        store.set_leases(self.lessor.len());
+        self.store = store;
+        self.alarms = Alarms::restore(alarms);
+        self.cluster = Arc::new(cluster);
+        self.auth = Arc::new(auth);
+        self.applied = (index, term);
+        config
+    }
+
+    pub(super) fn into_store(self) -> Store {
+        self.store
+    }
+}
+
+/// Reading.
+impl StateMachine {
+    /// The last applied entry.
+    pub(super) fn index(&self) -> Index {
+        self.applied.0
+    }
+
+    pub(super) fn term(&self) -> Term {
+        self.applied.1
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    pub(super) fn lessor(&self) -> &Lessor {
+        &self.lessor
+    }
+
+    pub(super) fn alarms(&self) -> &Alarms {
+        &self.alarms
+    }
+
+    pub(super) fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    pub(super) fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    pub(super) fn view(&self) -> View {
+        View {
+            kv: self.store.view(),
+            index: self.applied.0,
+            term: self.applied.1,
+            alarms: Arc::clone(self.alarms.all()),
+            cluster: Arc::clone(&self.cluster),
+            auth: Arc::clone(&self.auth),
+        }
+    }
+
+    pub(super) fn checkpoint(&self, lineage: u64, config: Configuration) -> Arc<Checkpoint> {
+        let index = match self.applied.0 {
+            index if mutant!(CheckpointBehind) => index.prev(),
+            index if mutant!(CheckpointAhead) => index.next(),
+            index => index,
+        };
+        Arc::new(Checkpoint {
+            index,
+            term: self.applied.1,
+            lineage,
+            kv: self.store.view(),
+            leases: if mutant!(CheckpointLosesLeases) { Vec::new() } else { self.lessor.records() },
+            alarms: Arc::clone(self.alarms.all()),
+            cluster: Arc::clone(&self.cluster),
+            auth: Arc::clone(&self.auth),
+            config,
+        })
+    }
+
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.batch.events.is_empty()
+            && self.arrived.is_none()
+            && self.prepared.is_none()
+            && self.store.is_at_rest()
+    }
+}
+
+/// Publishing.
+impl StateMachine {
+    /// Ends the entry that was executed last.
+    pub(super) fn advance(&mut self, index: Index, term: Term) {
+        self.applied = (index, term);
+        self.batch.is_due = true;
+    }
+
+    /// The state and its changes since the last batch, if there are any.
+    pub(super) fn take_batch(&mut self) -> Option<Batch> {
+        mem::take(&mut self.batch.is_due).then(|| {
+            let before = mem::replace(&mut self.batch.before, self.store.revision());
+            Batch { view: self.view(), before, events: self.take_events() }
+        })
+    }
+
+    /// The events of the next batch.
+    pub(super) fn events(&self) -> &[Event] {
+        &self.batch.events
+    }
+
+    pub(super) fn take_events(&mut self) -> Vec<Event> {
+        mem::take(&mut self.batch.events)
+    }
+
+    pub(super) fn set_discards_events(&mut self, discards: bool) {
+        self.batch.discards_events = discards;
+    }
+
+    pub(super) fn take_operations(&mut self) -> Operations {
+        self.store.take_operations()
+    }
+
+    /// Whether an entry has set the cluster version or a downgrade since the last call.
+    pub(super) fn take_version_change(&mut self) -> bool {
+        mem::take(&mut self.versions_moved)
+    }
+}
+
+/// What each member does for itself, without an entry.
+impl StateMachine {
+    /// For the leases' deadlines, which are not replicated.
+    pub(super) fn lease_timers(&mut self) -> &mut Lessor {
+        &mut self.lessor
+    }
+
+    pub(super) fn set_read_ahead(&mut self, read_ahead: Option<ReadAhead>) {
+        self.store.set_read_ahead(read_ahead);
+    }
+
+    pub(super) fn compact_step(&mut self, max: usize) -> Compaction {
+        let step = self.store.compact_step(max);
+        self.batch.is_due |= matches!(step, Compaction::Finished { .. });
+        step
+    }
+
+    /// Returns the chunk for the next step, unless this was the last one.
+    pub(super) fn defragment_step(&mut self, chunk: u64, max: u64) -> Option<u64> {
+        let next = self.store.defragment_step(chunk, max);
+        self.batch.is_due |= next.is_none();
+        next
+    }
+
+    /// Serves these chunks from their copies, which are not on the heap.
+    pub(super) fn adopt(&mut self, chunks: &[Chunk]) {
+        for chunk in chunks {
+            self.store.adopt(chunk);
+        }
+        self.adopt_into_write(chunks);
+        self.batch.is_due |= !chunks.is_empty();
+    }
+
+    /// Gives up all work in progress, whose results may depend on damaged bytes.
+    pub(super) fn abandon_work(&mut self) {
+        self.prepared = None;
+        self.store.abandon_compactions();
+    }
+}
