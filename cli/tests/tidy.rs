@@ -252,7 +252,8 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "runtime-glommio/src/disk.rs",
         "runtime-glommio/src/net.rs",
         "runtime-glommio/src/probe.rs",
-        "runtime-glommio/src/workarounds/thread_start.rs",
+        "runtime-glommio/src/workarounds/readable.rs",
+        "runtime-glommio/src/workarounds/watchdog.rs",
         "sim/src/real/host/process.rs",
         "sim/src/real/host/syncs.rs",
     ];

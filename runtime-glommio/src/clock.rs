@@ -134,7 +134,7 @@ mod tests {
         if let Err(failure) = crate::probe() {
             return skipped(failure);
         }
-        crate::run::run_test(async {
+        crate::executor::run_test(async {
             let mut wait = ClockWait::for_duration(Duration::from_millis(50));
             let early = Pin::new(&mut wait).poll(&mut Context::from_waker(Waker::noop()));
             assert!(early.is_pending());

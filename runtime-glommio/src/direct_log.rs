@@ -8,7 +8,7 @@
 //!
 //! Direct I/O works in whole pages, and so does the log.
 
-use crate::net::to_io_error;
+use crate::executor::{spawn, to_io_error};
 use bytes::Bytes;
 use glommio::io::{DmaFile, OpenOptions};
 use keel_core::limits::PAGE;
@@ -61,7 +61,7 @@ impl DirectSegment {
         // Otherwise each write would first have to drop its pages from the page cache.
         let cached = Arc::clone(&file);
         let forget = move || fadvise(&*cached, 0, None, Advice::DontNeed);
-        glommio::spawn_local(glommio::executor().spawn_blocking(forget)).detach();
+        spawn(glommio::executor().spawn_blocking(forget)).detach();
         Ok(DirectSegment { file, direct_file: ring })
     }
 

@@ -14,7 +14,7 @@
 //! If direct I/O is not possible, that thread copies batches into the page cache, and the ring syncs them.
 
 use crate::direct_log::{DirectSegment, is_direct_io_unavailable};
-use crate::net::to_io_error;
+use crate::executor::{spawn, to_io_error};
 use bytes::Bytes;
 use glommio::io::BufferedFile;
 use keel_core::disk::{DiskOp, File, Lane};
@@ -40,7 +40,7 @@ pub fn ring_lane(
 ) -> Result<Box<dyn LogLane>, DiskFailure> {
     let (plans, inbox) = mpsc::unbounded_channel();
     let commits = CommitTask { direct_io: true, tail: None, last_synced: None };
-    glommio::spawn_local(commits.carry_out_plans(Arc::downgrade(&files), inbox, report)).detach();
+    spawn(commits.carry_out_plans(Arc::downgrade(&files), inbox, report)).detach();
     Ok(Box::new(RingLane { plans }))
 }
 

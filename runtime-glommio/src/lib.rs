@@ -18,13 +18,15 @@
 //! machine may forbid io_uring, which [`probe`] checks before an executor is created.
 //!
 //! The ring can do one thing that a thread cannot (`direct_log.rs`): write a batch of the log and
-//! make it durable in one operation that no thread waits for. Its other features do not pay here:
+//! make it durable in one operation that no thread waits for, so that commits can overlap. Its other
+//! features do not pay here:
 //!
 //! - Busy polling makes a put slower and takes more CPU: the kernel thread that carries out the
 //!   sync needs the core that polls.
 //! - Registered buffers: there is only one write per commit. A write that is linked to its sync
 //!   costs as much as the copy and the sync that it replaces.
 //! - Multishot accepts and receives: glommio 0.9 has neither.
+//! - Direct I/O for state files: with as many requests in flight, the page cache is as fast.
 
 #![cfg(target_os = "linux")]
 
@@ -32,8 +34,10 @@ mod clock;
 mod deprecated;
 mod direct_log;
 mod disk;
+mod executor;
 mod net;
 mod probe;
+mod readiness;
 mod run;
 #[cfg(test)]
 mod tests;

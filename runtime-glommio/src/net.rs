@@ -1,10 +1,9 @@
 //! The glommio runtime as the server uses it, and its sockets.
 
 use crate::clock::{Clock, MovableTimer, Timers};
-use crate::workarounds::accept::Acceptor;
-use futures_io::{AsyncRead as _, AsyncWrite as _};
-use glommio::net::{TcpListener, TcpStream};
-use glommio::{GlommioError, Latency, Shares, TaskQueueHandle};
+use crate::executor::{spawn, spawn_into};
+use crate::readiness::{Direction, PolledSocket};
+use glommio::{Latency, Shares, TaskQueueHandle};
 use hyper_util::rt::TokioIo;
 use keel_host::net::{dial, resolve_first, tune};
 use keel_host::tls::Connector;
@@ -13,24 +12,21 @@ use keel_process::ports::bind_socket;
 use keel_server::config::{ListenAddress, SOCKET_CLIENT};
 use keel_server::{Listener, ServerRuntime, SocketFile};
 use keel_wire::messages::urls::socket_path;
-use std::cell::RefCell;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::oneshot;
 
 /// The most connections per listener that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// How long a thread waits for a connection from a given address. Callers have shorter timeouts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// The most slices that the kernel takes in one call.
+const SLICES_MAX: usize = libc::UIO_MAXIOV as usize;
 
 /// Connections that are accepted in a row before the thread's other tasks run: glommio has no task
 /// budget that would interrupt a loop which always finds a connection. Accepting this many takes
@@ -92,7 +88,7 @@ impl Host for Ring {
     }
 
     fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
-        glommio::spawn_local(task).detach();
+        spawn(task).detach();
     }
 }
 
@@ -143,83 +139,61 @@ impl ServerRuntime for Ring {
     }
 }
 
-/// Spawns a task in another queue than that of the task that runs.
-fn spawn_into(queue: TaskQueueHandle, task: BoxedTask) {
-    glommio::spawn_local_into(task, queue).expect("this executor has the queue").detach();
-}
-
+/// Connects from the address `local`, or from one that the system chooses.
 async fn connect_to_address(to: SocketAddr, local: Option<IpAddr>) -> io::Result<Stream> {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM.nonblocking(), None)?;
     if let Some(local) = local {
-        return connect_from(local, to).await;
+        socket.bind(&SocketAddr::new(local, 0).into())?;
     }
-    let stream = TcpStream::connect(to).await.map_err(to_io_error)?;
-    // SAFETY: the stream keeps the descriptor open while it is borrowed.
-    let socket = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
-    tune((&socket).into());
-    Ok(Stream::new(stream))
-}
-
-/// Connects from an address of this machine. glommio does not connect bound sockets, so a thread does:
-/// not one of the executor's pool, for which an exit would wait.
-async fn connect_from(local: IpAddr, to: SocketAddr) -> io::Result<Stream> {
-    let socket =
-        socket2::Socket::new(socket2::Domain::for_address(to), socket2::Type::STREAM, None)?;
-    socket.bind(&SocketAddr::new(local, 0).into())?;
-    let (result, connected) = oneshot::channel();
-    std::thread::Builder::new().name(String::from("keel-connect")).spawn(move || {
-        // The caller may have given up.
-        let _ = result.send(socket.connect_timeout(&to.into(), CONNECT_TIMEOUT).map(|()| socket));
-    })?;
-    let socket = connected.await.map_err(io::Error::other)??;
-    tune((&socket).into());
-    Ok(Stream::from_socket(socket.into()))
+    match socket.connect(&to.into()) {
+        Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => {}
+        result => result?,
+    }
+    let stream = Stream::new(socket)?;
+    stream.polled.clear_ready(Direction::Write);
+    let outcome = poll_fn(|cx| stream.polled.poll_io(cx, Direction::Write, Socket::take_error));
+    if let Some(error) = outcome.await? {
+        return Err(error);
+    }
+    tune(stream.polled.socket().into());
+    Ok(stream)
 }
 
 /// Connects to a Unix socket, which succeeds or fails at once.
 fn connect_to_file(path: &Path) -> io::Result<Stream> {
-    let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
-    socket.set_nonblocking(true)?;
-    socket.connect(&socket2::SockAddr::unix(path)?)?;
-    // The ring waits for the socket only if that may block.
-    socket.set_nonblocking(false)?;
-    Ok(Stream::from_socket(socket.into()))
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    socket.connect(&SockAddr::unix(path)?)?;
+    Stream::new(socket)
 }
 
 /// Listens on this machine.
 pub(crate) struct RingListener {
     /// The file of a Unix socket. Declared before the socket, so that it goes first.
     file: Option<SocketFile>,
-    socket: Acceptor,
+    polled: PolledSocket,
     /// The number of accepted connections, including those that were closed at once.
     accept_count: usize,
 }
 
 impl RingListener {
-    /// Listens on an address that other shards of this process may listen on, too. glommio's own
-    /// `bind` does not set SO_REUSEADDR.
+    /// Listens on an address that other shards of this process may listen on, too.
     pub(crate) fn bind(addr: SocketAddr) -> io::Result<RingListener> {
         RingListener::on(bind_socket(addr, true)?, None)
     }
 
     fn bind_to_file(path: &Path) -> io::Result<RingListener> {
         let (file, socket) = SocketFile::bind(path, || {
-            let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
-            socket.bind(&socket2::SockAddr::unix(path)?)?;
+            let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+            socket.bind(&SockAddr::unix(path)?)?;
             Ok(socket)
         })?;
         RingListener::on(socket, Some(file))
     }
 
-    /// Listens on a bound socket. glommio's TCP serves a Unix socket with the same system calls.
-    pub(crate) fn on(
-        socket: socket2::Socket,
-        file: Option<SocketFile>,
-    ) -> io::Result<RingListener> {
+    /// Listens on a bound socket.
+    pub(crate) fn on(socket: Socket, file: Option<SocketFile>) -> io::Result<RingListener> {
         socket.listen(BACKLOG)?;
-        // SAFETY: the descriptor is a copy of a listening socket, and `into_raw_fd` gave up its only
-        // owner. The new listener owns it.
-        let listener = unsafe { TcpListener::from_raw_fd(socket.try_clone()?.into_raw_fd()) };
-        Ok(RingListener { file, socket: Acceptor::new(listener, socket), accept_count: 0 })
+        Ok(RingListener { file, polled: PolledSocket::new(socket)?, accept_count: 0 })
     }
 }
 
@@ -233,68 +207,43 @@ impl Listener for RingListener {
             if self.accept_count.is_multiple_of(ACCEPTS_PER_YIELD) {
                 yield_now().await;
             }
-            let stream = self.socket.accept().await?;
+            let (stream, _) =
+                poll_fn(|cx| self.polled.poll_io(cx, Direction::Read, Socket::accept)).await?;
             if self.file.is_some() {
                 break (stream, SOCKET_CLIENT);
             }
             // A client that disconnected before it was accepted has no address.
-            if let Ok(peer) = stream.peer_addr() {
+            if let Some(peer) = stream.peer_addr().ok().and_then(|peer| peer.as_socket()) {
                 break (stream, peer);
             }
         };
         // Small responses must not wait for the acknowledgement of the previous one. The call fails
         // only if the client has disconnected, which the first read reports.
-        let _ = stream.set_nodelay(true);
-        // SAFETY: the stream keeps the descriptor open until it has been duplicated.
-        let socket = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }.try_clone_to_owned()?;
+        let _ = stream.set_tcp_nodelay(true);
         // A socket for both families shows clients of IPv4 as a part of IPv6.
-        Ok((socket, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
+        Ok((stream.into(), SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
 
     fn serve(socket: OwnedFd) -> io::Result<Stream> {
-        Ok(Stream::from_socket(socket))
+        Stream::new(socket.into())
     }
 
     fn addr(&self) -> io::Result<SocketAddr> {
-        match self.file {
-            Some(_) => Ok(SOCKET_CLIENT),
-            None => self.socket.local_addr(),
-        }
-    }
-}
-
-/// Removes what glommio adds to an error, so that the system's error code stays readable.
-pub(crate) fn to_io_error<T: std::fmt::Debug>(error: GlommioError<T>) -> io::Error {
-    match error {
-        GlommioError::IoError(error) => error,
-        GlommioError::EnhancedIoError { source, .. } => source,
-        other => io::Error::other(format!("{other:?}")),
+        Ok(self.polled.socket().local_addr()?.as_socket().unwrap_or(SOCKET_CLIENT))
     }
 }
 
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    socket: TcpStream,
+    polled: PolledSocket,
     reads_since_yield: usize,
 }
 
-thread_local! {
-    /// A buffer between the socket and hyper's buffer, whose memory is not initialized: copying the
-    /// received bytes is cheaper than clearing the whole buffer.
-    static TAKEN: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BUFFER_BYTES].into());
-}
-
 impl Stream {
-    fn new(socket: TcpStream) -> Stream {
-        Stream { socket, reads_since_yield: 0 }
-    }
-
-    /// Takes over a connection that any shard accepted. The calling shard serves it.
-    pub(crate) fn from_socket(socket: OwnedFd) -> Stream {
-        // SAFETY: the descriptor is a connected socket that [`RingListener`] accepted, and
-        // `into_raw_fd` gave up its only owner. The new stream owns it.
-        Stream::new(unsafe { TcpStream::from_raw_fd(socket.into_raw_fd()) })
+    /// Takes over a connection that any thread has made. The calling shard serves it.
+    fn new(socket: Socket) -> io::Result<Stream> {
+        Ok(Stream { polled: PolledSocket::new(socket)?, reads_since_yield: 0 })
     }
 }
 
@@ -309,23 +258,43 @@ impl AsyncRead for Stream {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        TAKEN.with_borrow_mut(|taken| {
-            let most = buf.remaining().min(taken.len());
-            let read = Pin::new(&mut self.socket).poll_read(cx, &mut taken[..most]);
-            self.reads_since_yield = if read.is_ready() { self.reads_since_yield + 1 } else { 0 };
-            buf.put_slice(&taken[..ready!(read)?]);
-            Poll::Ready(Ok(()))
-        })
+        // SAFETY: only `recv` gets the memory, and it writes nothing but initialized bytes.
+        let room = unsafe { buf.unfilled_mut() };
+        let read = self.polled.poll_io(cx, Direction::Read, |socket| socket.recv(room));
+        self.reads_since_yield = if read.is_ready() { self.reads_since_yield + 1 } else { 0 };
+        let len = ready!(read)?;
+        if (1..room.len()).contains(&len) {
+            self.polled.clear_ready(Direction::Read);
+        }
+        // SAFETY: `recv` has written so many bytes to the start of the unfilled part.
+        unsafe { buf.assume_init(len) };
+        buf.advance(len);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        let send = |socket: &Socket| socket.send_with_flags(bytes, libc::MSG_NOSIGNAL);
+        self.polled.poll_io(cx, Direction::Write, send)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let slices = &slices[..slices.len().min(SLICES_MAX)];
+        let send = |socket: &Socket| socket.send_vectored_with_flags(slices, libc::MSG_NOSIGNAL);
+        self.polled.poll_io(cx, Direction::Write, send)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -333,8 +302,8 @@ impl AsyncWrite for Stream {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_close(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.polled.socket().shutdown(Shutdown::Write))
     }
 }
 

@@ -1,10 +1,9 @@
 //! Starts a server with the machine's rings, clock, threads and signals.
 
 use crate::disk::ring_lane;
-use crate::net::{self, Ring, RingListener};
+use crate::executor::{block_on, spawn};
+use crate::net::{Ring, RingListener};
 use crate::probe::probe;
-use crate::workarounds::heartbeat;
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use keel_host::disk::{CommitMethod, DiskFailure, MakeLane, PolledDisk};
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::{Recorder, ServerSetup};
@@ -17,18 +16,8 @@ use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
-
-/// How long tasks that are always ready may keep the executor from its ring: a completed sync is
-/// noticed after twice this time at the latest. glommio's default of 100 ms would delay every
-/// commit by as much; 1 ms would cost a twentieth of a put's CPU time.
-const PREEMPT_INTERVAL: Duration = Duration::from_millis(3);
-
-/// Memory that is registered with each ring for direct I/O. glommio allocates more if needed.
-const IO_MEMORY: usize = 64 * 1024;
 
 /// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the calling thread.
 ///
@@ -76,14 +65,9 @@ fn serve_prepared(
     serve_until_signal(&config, parts, handover)
 }
 
-/// Makes a port that of a shard. The ring waits for a socket only if that may block.
+/// Makes a port that of a shard.
 fn adopt(OpenPort { file, socket, waiting }: OpenPort) -> io::Result<AdoptedPort<Ring>> {
-    let blocking = |socket: OwnedFd| {
-        let socket = socket2::Socket::from(socket);
-        socket.set_nonblocking(false).map(|()| socket)
-    };
-    let waiting = waiting.into_iter().map(|(socket, peer)| Ok((blocking(socket)?.into(), peer)));
-    Ok((RingListener::on(blocking(socket)?, file)?, waiting.collect::<io::Result<_>>()?))
+    Ok((RingListener::on(socket.into(), file)?, waiting.into_iter().collect()))
 }
 
 /// What a server gets from its process.
@@ -107,9 +91,9 @@ pub(crate) fn serve_until_signal(
         signals::exit_on_signals()?;
     }
     let logger = parts.logger.clone();
-    let result = heartbeat::run(&executor()?, run_first_shard(config, parts, handover));
+    let result = block_on(run_first_shard(config, parts, handover));
     logger.flush();
-    result
+    result?
 }
 
 /// Runs a server on the thread of shard 0.
@@ -138,7 +122,7 @@ async fn run_first_shard(
     let server = keel_server::start_with_handover(config, parts, handover, spawn_shard).await?;
     // Before this call the signals end the process.
     stop_on_signals(stop, logger.clone())?;
-    let result = glommio::spawn_local(server.run()).await;
+    let result = spawn(Box::pin(server.run())).await;
     lifecycle_log::closed(&logger, config);
     result
 }
@@ -147,31 +131,12 @@ async fn run_first_shard(
 fn spawn_shard(shard: Shard<Ring>) -> Result<(), Failure> {
     let results = shard.results();
     let body = move || {
-        let life = async {
-            shard.run().await;
-            Ok(())
-        };
-        if let Err(failure) = executor().and_then(|executor| heartbeat::run(&executor, life)) {
+        if let Err(failure) = block_on(shard.run()) {
             results.report(Err(failure));
         }
     };
     let thread = thread::Builder::new().name(String::from("keel-shard")).spawn(body);
     thread.map(drop).map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
-}
-
-/// Creates a thread's executor with its rings.
-fn executor() -> Result<LocalExecutor, Failure> {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound)
-        .preempt_timer(PREEMPT_INTERVAL)
-        .io_memory(IO_MEMORY)
-        .make();
-    executor.map_err(|error| {
-        let error = net::to_io_error(error);
-        Failure::unavailable(format!(
-            "--runtime=glommio: cannot set up io_uring: {error}; raise the limit of locked memory \
-             (`ulimit -l`), or use --runtime=tokio"
-        ))
-    })
 }
 
 /// Stops the server at the first SIGTERM or SIGINT. glommio does not handle signals, so a thread
@@ -189,58 +154,4 @@ fn stop_on_signals(stop: Stop, logger: Logger) -> Result<(), Failure> {
     };
     let thread = thread::Builder::new().name(String::from("keel-signals")).spawn(forward_signals);
     thread.map(drop).map_err(fail)
-}
-
-/// Runs a test on an executor like a shard's. A bare one may sleep for ever on a busy machine.
-#[cfg(test)]
-pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
-    let life = async { Ok(test.await) };
-    executor().and_then(|executor| heartbeat::run(&executor, life)).expect("there are rings")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use keel_host::{Host, Time, yield_now};
-    use keel_runtime_testing::skipped;
-    use keel_server::Listener;
-    use std::cell::Cell;
-    use std::rc::Rc;
-
-    /// Turns of a task that never waits, after which the ring must have been checked: a hundred
-    /// times as many as are usually needed.
-    const TURNS_MAX: u32 = 2_000_000;
-
-    #[test]
-    fn the_ring_is_polled_beside_a_task_that_never_waits() {
-        if let Err(failure) = probe() {
-            return skipped(failure);
-        }
-        let ring = Ring::machine();
-        run_test(async {
-            let any = ([127, 0, 0, 1], 0).into();
-            let mut listener = RingListener::bind(any).expect("the loopback has ports");
-            let addr = listener.addr().expect("it is bound").to_string();
-            for _ in 0..20 {
-                // These tasks end their turns long before the preemption timer fires, which is then
-                // moved.
-                for _ in 0..20 {
-                    ring.connect(&addr).await.expect("it listens");
-                    listener.accept().await.expect("it is there");
-                }
-                let fired = Rc::new(Cell::new(false));
-                let fired_in_task = Rc::clone(&fired);
-                ring.spawn(async move {
-                    ring.clock.sleep(Duration::from_millis(1)).await;
-                    fired_in_task.set(true);
-                });
-                let mut turns = 0;
-                while !fired.get() {
-                    turns += 1;
-                    assert!(turns < TURNS_MAX, "nobody looked at the ring");
-                    yield_now().await;
-                }
-            }
-        });
-    }
 }

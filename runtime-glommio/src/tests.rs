@@ -32,7 +32,7 @@ fn with_server<F: Future<Output = ()>>(client: impl FnOnce(Ring, SocketAddr, Sto
     if let Err(failure) = crate::probe() {
         return skipped(failure);
     }
-    crate::run::run_test(async move {
+    crate::executor::run_test(async move {
         let ring = Ring::machine();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = RingListener::bind(any).expect("the loopback has ports");
@@ -51,7 +51,7 @@ fn with_server<F: Future<Output = ()>>(client: impl FnOnce(Ring, SocketAddr, Sto
             logger,
             stop: mine,
         };
-        let server = glommio::spawn_local(serve_alone(server, listener));
+        let server = crate::executor::spawn(serve_alone(server, listener));
         client(ring, addr, stop.clone()).await;
         stop.trigger();
         server.await;
@@ -62,7 +62,7 @@ async fn connect(ring: &Ring, addr: SocketAddr) -> http2::SendRequest<Full<Bytes
     let stream = ring.connect(&addr.to_string()).await.expect("the door listens");
     let (sender, connection) =
         http2::handshake(Spawner(ring.clone()), stream).await.expect("the door speaks HTTP/2");
-    glommio::spawn_local(connection).detach();
+    crate::executor::spawn(connection).detach();
     sender
 }
 
@@ -93,7 +93,7 @@ fn both_protocols_share_the_port() {
         let stream = ring.connect(&addr.to_string()).await.expect("the door listens");
         let (mut sender, connection) =
             http1::handshake(stream).await.expect("the door speaks HTTP/1.1");
-        glommio::spawn_local(connection).detach();
+        crate::executor::spawn(connection).detach();
         let request = Request::get("/one").header("host", "keel").body(Full::<Bytes>::default());
         let answer = sender.send_request(request.expect("it is a request")).await;
         assert_eq!(read_body(answer.expect("it answers")).await, "/one");

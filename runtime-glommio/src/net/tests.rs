@@ -3,13 +3,15 @@
 use super::*;
 use keel_runtime_testing::skipped;
 use std::io::Write as _;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Runs a test on an executor, or skips it if io_uring is not available.
 fn with_executor(test: impl Future<Output = ()>) {
     if let Err(failure) = crate::probe() {
         return skipped(failure);
     }
-    crate::run::run_test(test);
+    crate::executor::run_test(test);
 }
 
 fn listen() -> (RingListener, SocketAddr) {
@@ -52,7 +54,7 @@ fn a_client_that_is_gone_before_it_is_accepted_is_passed_over() {
 }
 
 #[test]
-fn a_connection_that_the_ring_accepts_as_the_listener_goes_is_closed() {
+fn a_connection_that_arrives_as_the_listener_goes_is_closed() {
     with_executor(async {
         let (mut listener, addr) = listen();
         let pause = || glommio::timer::sleep(Duration::from_millis(10));
@@ -70,6 +72,42 @@ fn a_connection_that_the_ring_accepts_as_the_listener_goes_is_closed() {
         let read = io::Read::read(&mut client, &mut [0]).map_err(|error| error.kind());
         assert!(matches!(read, Ok(0) | Err(io::ErrorKind::ConnectionReset)), "{read:?}");
         std::net::TcpStream::connect(addr).expect_err("nobody listens");
+    });
+}
+
+#[test]
+fn an_end_that_is_announced_with_the_last_bytes_is_read() {
+    with_executor(async {
+        let (near, far) =
+            Socket::pair(Domain::UNIX, Type::STREAM, None).expect("there are sockets");
+        let mut stream = Stream::new(near).expect("the set has room");
+        stream.polled.clear_ready(Direction::Read);
+        far.send(b"last").expect("the kernel keeps it");
+        far.shutdown(Shutdown::Write).expect("it is connected");
+        let mut all = Vec::new();
+        stream.read_to_end(&mut all).await.expect("the end is orderly");
+        assert_eq!(all, b"last");
+    });
+}
+
+#[test]
+fn more_slices_than_the_socket_holds_arrive_in_order() {
+    with_executor(async {
+        let pair = Socket::pair(Domain::UNIX, Type::STREAM, None).expect("there are sockets");
+        let [mut near, mut far] = [pair.0, pair.1].map(|it| Stream::new(it).expect("it fits"));
+        let reader = spawn(async move {
+            let mut all = Vec::new();
+            far.read_to_end(&mut all).await.map(|_| all)
+        });
+        let sent: Vec<u8> = (0..=250).cycle().take(2 << 20).collect();
+        let mut slices: Vec<_> = sent.chunks(1000).map(IoSlice::new).collect();
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            let wrote = near.write_vectored(rest).await.expect("the reader is there");
+            IoSlice::advance_slices(&mut rest, wrote);
+        }
+        drop(near);
+        assert!(reader.await.expect("the end is orderly") == sent, "the bytes differ");
     });
 }
 
@@ -105,7 +143,7 @@ fn a_client_that_always_has_more_lets_others_have_their_turn() {
         let (mut listener, addr) = listen();
         let mut client = std::net::TcpStream::connect(addr).expect("the kernel takes it");
         let (socket, _) = listener.accept().await.expect("it is there");
-        let mut stream = Stream::from_socket(socket);
+        let mut stream = RingListener::serve(socket).expect("the set has room");
         let mut buf = [0; 512];
         client.write_all(&[0; 512]).expect("the kernel keeps it");
         read(&mut stream, &mut buf).await;

@@ -1,6 +1,5 @@
 //! Workarounds for faults of glommio 0.9. Each file names the fault, and can be removed once that
 //! is fixed.
 
-pub(crate) mod accept;
-pub(crate) mod heartbeat;
-mod thread_start;
+pub(crate) mod readable;
+pub(crate) mod watchdog;

@@ -1,0 +1,120 @@
+//! A thread's executor, and its tasks. All are spawned here, so that the watchdog knows them.
+
+use crate::readiness::SocketSet;
+use crate::workarounds::watchdog::{supervise, watched};
+use glommio::{
+    GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
+};
+use keel_host::Failure;
+use std::io;
+use std::time::Duration;
+
+/// How long tasks that are always ready may keep the executor from its ring: a completed sync is
+/// noticed after twice this time at the latest. glommio's default of 100 ms would delay every
+/// commit by as much; 1 ms would cost a twentieth of a put's CPU time.
+const PREEMPT_INTERVAL: Duration = Duration::from_millis(3);
+
+/// Memory that is registered with each ring for direct I/O. glommio allocates more if needed.
+const IO_MEMORY: usize = 64 * 1024;
+
+/// Runs `main` to its end on a new executor.
+pub(crate) fn block_on<F: Future>(main: F) -> Result<F::Output, Failure> {
+    let executor = executor()?;
+    let sockets = SocketSet::install()
+        .map_err(|error| Failure::new(format!("cannot create an epoll set: {error}")))?;
+    // Each wrapper would double the size of a future that is not boxed.
+    let main = Box::pin(main);
+    Ok(executor.run(supervise(async {
+        let _dispatcher = spawn(sockets.dispatch());
+        main.await
+    })?))
+}
+
+/// Spawns a task in the queue of the one that runs, and polls it at once. Dropping the result cancels it.
+pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> Task<T> {
+    glommio::spawn_local(watched(task))
+}
+
+/// Spawns a detached task in any queue.
+pub(crate) fn spawn_into(queue: TaskQueueHandle, task: impl Future<Output = ()> + 'static) {
+    glommio::spawn_local_into(watched(task), queue).expect("this executor has the queue").detach();
+}
+
+/// Creates a thread's executor with its rings.
+fn executor() -> Result<LocalExecutor, Failure> {
+    let executor = LocalExecutorBuilder::new(Placement::Unbound)
+        .preempt_timer(PREEMPT_INTERVAL)
+        .io_memory(IO_MEMORY)
+        .make();
+    executor.map_err(|error| {
+        let error = to_io_error(error);
+        Failure::unavailable(format!(
+            "--runtime=glommio: cannot set up io_uring: {error}; raise the limit of locked memory \
+             (`ulimit -l`), or use --runtime=tokio"
+        ))
+    })
+}
+
+/// Removes what glommio adds to an error, so that the system's error code stays readable.
+pub(crate) fn to_io_error<T: std::fmt::Debug>(error: GlommioError<T>) -> io::Error {
+    match error {
+        GlommioError::IoError(error) => error,
+        GlommioError::EnhancedIoError { source, .. } => source,
+        other => io::Error::other(format!("{other:?}")),
+    }
+}
+
+/// Runs a test on an executor like a shard's. A bare one may sleep for ever on a busy machine.
+#[cfg(test)]
+pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
+    block_on(test).expect("there are rings")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::{Ring, RingListener};
+    use crate::probe;
+    use keel_host::{Host, Time, yield_now};
+    use keel_runtime_testing::skipped;
+    use keel_server::Listener;
+    use std::cell::Cell;
+    use std::rc::Rc;
+
+    /// Turns of a task that never waits, after which the ring must have been checked: a hundred
+    /// times as many as are usually needed.
+    const TURNS_MAX: u32 = 2_000_000;
+
+    #[test]
+    fn the_ring_is_polled_beside_a_task_that_never_waits() {
+        if let Err(failure) = probe() {
+            return skipped(failure);
+        }
+        let ring = Ring::machine();
+        run_test(async {
+            let any = ([127, 0, 0, 1], 0).into();
+            let mut listener = RingListener::bind(any).expect("the loopback has ports");
+            let addr = listener.addr().expect("it is bound").to_string();
+            for _ in 0..20 {
+                // These tasks end their turns long before the preemption timer fires, which is then
+                // moved.
+                for _ in 0..20 {
+                    ring.connect(&addr).await.expect("it listens");
+                    listener.accept().await.expect("it is there");
+                }
+                let fired = Rc::new(Cell::new(false));
+                let fired_in_task = Rc::clone(&fired);
+                ring.spawn(async move {
+                    ring.clock.sleep(Duration::from_millis(1)).await;
+                    fired_in_task.set(true);
+                });
+                let mut turns = 0;
+                while !fired.get() {
+                    turns += 1;
+                    assert!(turns < TURNS_MAX, "nobody looked at the ring");
+                    yield_now().await;
+                }
+            }
+        });
+    }
+}
