@@ -4,7 +4,8 @@
 //! of [`DiskOp`]s. After each call, its driver polls both lanes, executes the operations of each
 //! plan in order and reports [`Planner::done`]. If an operation fails, the driver ends the process,
 //! unless it can [postpone](Planner::postpone) the plan.
-//! Each lane has one plan in flight, and neither waits for the other. The log's plans are urgent.
+//! Each lane has one plan in flight, unless the driver lets commits overlap, and neither waits for the
+//! other. The log's plans are urgent.
 //! The plans of the bulk lane are small; the driver pauses between them and starts the write-back
 //! of each, because flushing much data at once stalls every commit.
 //!
@@ -83,7 +84,8 @@ pub struct Planner {
     /// Log segments that are no longer needed since a newer one is durable.
     obsolete_segments: VecDeque<File>,
     next_id: u64,
-    log_flight: Option<u64>,
+    /// Oldest first.
+    log_flights: VecDeque<u64>,
     bulk_flight: Option<(u64, BulkJob)>,
     /// The free space that a start and its first checkpoint may need, in bytes.
     startup_bytes: u64,
@@ -109,7 +111,7 @@ impl Planner {
             removals,
             obsolete_segments: spent,
             next_id: 1,
-            log_flight: None,
+            log_flights: VecDeque::new(),
             bulk_flight: None,
             startup_bytes: 0,
             is_disk_full: false,
@@ -296,11 +298,11 @@ impl Planner {
         let id = self.next_id;
         self.share_room();
         let ops = match lane {
-            Lane::Log if self.log_flight.is_some() => return None,
+            Lane::Log if !self.log_flights.is_empty() => return None,
             Lane::Bulk if self.bulk_flight.is_some() => return None,
             Lane::Log => {
                 let ops = self.poll_log()?;
-                self.log_flight = Some(id);
+                self.log_flights.push_back(id);
                 ops
             }
             Lane::Bulk => {
@@ -312,6 +314,19 @@ impl Planner {
         self.next_id += 1;
         self.space.begin_plan(id, &ops);
         Some(Plan { id, lane, ops })
+    }
+
+    /// The log's next plan, even while others are in flight if it may overlap them. The log's plans must be
+    /// reported as done in their order.
+    #[doc(hidden)]
+    pub fn poll_overlapping(&mut self) -> Option<Plan> {
+        if self.log_flights.is_empty() {
+            return self.poll(Lane::Log);
+        }
+        let plan = Plan { id: self.next_id, lane: Lane::Log, ops: self.log.poll_overlapping()? };
+        self.next_id += 1;
+        self.log_flights.push_back(plan.id);
+        Some(plan)
     }
 
     /// The next plan of the bulk lane, by priority. Segments that a newer one made obsolete go
@@ -350,8 +365,7 @@ impl Planner {
             self.space.has_failed = false;
             self.expire_space();
         }
-        if self.log_flight == Some(id) {
-            self.log_flight = None;
+        if self.log_flights.pop_front_if(|oldest| *oldest == id).is_some() {
             let (persisted, spent) = self.log.done();
             self.obsolete_segments.extend(spent);
             return Done { persisted, stored: None };

@@ -34,8 +34,10 @@ struct Image {
     dirty: BTreeMap<usize, Box<[u8]>>,
     /// Where the writes to this file end. What follows is of a removed one.
     written: usize,
-    /// Where the data begins that the last sync made durable.
+    /// Where the data begins that the last sync made durable, or the writes that it overlapped.
     last_synced: usize,
+    /// For the offset of a write that began beside others, the offset of the oldest of them.
+    overlapped: BTreeMap<usize, usize>,
 }
 
 /// Owner of the bytes that a reader holds.
@@ -104,7 +106,8 @@ impl Image {
 
     fn sync(&mut self) {
         if let Some((first, _)) = std::mem::take(&mut self.dirty).first_key_value() {
-            self.last_synced = first * SECTOR;
+            let at = first * SECTOR;
+            self.last_synced = self.overlapped.remove(&at).unwrap_or(at);
         }
     }
 
@@ -393,6 +396,23 @@ impl Device {
             image.lose_power(random);
         }
         self.etcds.lose_power(random);
+    }
+
+    /// Notes that a write begins while those from `oldest` on are in flight, so it cannot prove their syncs.
+    pub(crate) fn note_overlap(&mut self, file: File, at: u64, oldest: u64) {
+        let [at, oldest] =
+            [at, oldest].map(|at| usize::try_from(at).expect("it is within the file"));
+        self.image(file).overlapped.insert(at, oldest);
+    }
+
+    /// A write that has overtaken earlier ones when its process ends.
+    pub(crate) fn write_out_of_order(&mut self, write: &DiskOp) {
+        let DiskOp::Write { file, at, bytes } = write else {
+            unreachable!("{write:?} is no write")
+        };
+        if let Some(image) = self.files.get_mut(file) {
+            image.write(*at, bytes);
+        }
     }
 
     /// The device writes dirty sectors by itself, as real ones may at any time.

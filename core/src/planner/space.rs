@@ -149,7 +149,7 @@ impl Planner {
         if core::mem::replace(&mut self.space.has_failed, true) {
             self.space.distrusts_until = now.after(RETRY_INTERVAL);
         }
-        if self.log_flight.take_if(|flight| *flight == id).is_some() {
+        if self.log_flights.pop_front_if(|flight| *flight == id).is_some() {
             self.space.postponed_log = Some(ops);
             return false;
         }
@@ -196,7 +196,7 @@ impl Planner {
 
     /// Whether every queued write is durable.
     pub(crate) fn is_log_durable(&self) -> bool {
-        self.staged().is_none() && self.log_flight.is_none() && self.space.postponed_log.is_none()
+        self.staged().is_none() && self.log_flights.is_empty() && self.space.postponed_log.is_none()
     }
 
     /// Removes older checkpoints and the log that the newest covers, if the disk is short.

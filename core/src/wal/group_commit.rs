@@ -10,8 +10,12 @@
 //! Waiting is useless if writes arrive at a steady rate that does not depend on responses: then it
 //! would last until the time limit. The rate of writes during a commit shows this, because clients
 //! that wait for a response send nothing then.
+//!
+//! On a slow disk the wait for the commit in flight is up to half of a write's latency. If the disk can overlap
+//! commits, they start at even intervals instead, so that a write waits only for a part of one.
 
 use crate::types::Instant;
+use alloc::collections::VecDeque;
 use core::time::Duration;
 
 /// Cores count as scarce if the event loop waits for one for more than 1/12 of its time. Where
@@ -48,15 +52,25 @@ const WAIT_FACTOR: u32 = 8;
 /// The upper limit of that time, for slow disks.
 const WAIT_MAX: Duration = Duration::from_millis(15);
 
+/// The most commits in flight. Twice as many would save another tenth of the latency at best.
+const OVERLAP_MAX: u32 = 4;
+
+/// The least time between overlapping commits: each costs CPU, and one of the I/O operations that cloud
+/// volumes ration. A disk is slow if a commit takes two such intervals.
+const OVERLAP_INTERVAL_MIN: Duration = Duration::from_micros(500);
+
+/// The estimate of the disk's latency falls at once, and rises by at most this part of a commit's duration. So
+/// neither a stall nor a busy event loop makes a fast disk look slow.
+const LATENCY_RISE_PARTS: u32 = 32;
+
 /// Decides when the next commit starts, based on the previous ones.
 #[derive(Debug, Default)]
 pub struct GroupCommit {
-    /// When the last commit started.
-    begun: Instant,
-    /// The number of entries in the last commit.
-    entries: u64,
-    /// Whether the last commit is still in progress.
-    commit_in_flight: bool,
+    /// When each commit in flight started, and the number of its entries. Oldest first.
+    in_flight: VecDeque<(Instant, u64)>,
+    is_overlap_allowed: bool,
+    /// The duration of the fastest recent commits.
+    latency: Duration,
     /// The number of entries expected for the next commit, if all answered clients write again.
     expected: u64,
     /// The time limit of the wait for them.
@@ -72,13 +86,28 @@ impl GroupCommit {
         bytes >= crate::limits::LARGE_COMMIT_BYTES
     }
 
+    /// Sets whether the disk can have several commits in flight.
+    #[doc(hidden)]
+    pub fn allow_overlap(&mut self, is_allowed: bool) {
+        self.is_overlap_allowed = is_allowed;
+    }
+
+    /// Whether the next commit need not wait for those in flight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_overlap(&self) -> bool {
+        self.is_overlap_allowed
+            && self.latency >= 2 * OVERLAP_INTERVAL_MIN
+            && self.in_flight.len() < OVERLAP_MAX as usize
+    }
+
     /// A commit with this many entries starts.
     pub fn begin(&mut self, now: Instant, entries: u64) {
-        (self.begun, self.entries, self.commit_in_flight) = (now, entries, true);
+        self.in_flight.push_back((now, entries));
         self.closed_loop.on_commit_start(now, entries);
     }
 
-    /// The commit is done, and `staged` entries have arrived meanwhile. `queued` returns the total
+    /// The oldest commit is done, and `staged` entries are waiting. `queued` returns the total
     /// time that the event loop has waited for a core. Returns the duration of the commit.
     pub fn end(
         &mut self,
@@ -86,15 +115,16 @@ impl GroupCommit {
         staged: u64,
         queued: impl FnOnce() -> Duration,
     ) -> Duration {
-        let took = now.since(self.begun);
-        self.commit_in_flight = false;
+        let (begun, entries) = self.in_flight.pop_front().unwrap_or((now, 0));
+        let took = now.since(begun);
         if now.since(self.cores.seen.0) >= CHECK_INTERVAL {
             self.cores.note(now, queued());
         }
         // A commit without entries only advances the commit index, and no client waits for it.
-        if self.entries > 0 {
-            self.expected = self.entries + staged;
-            self.until = self.begun.after((took * WAIT_FACTOR).min(WAIT_MAX));
+        if entries > 0 {
+            self.latency = took.min(self.latency + took / LATENCY_RISE_PARTS);
+            self.expected = entries + staged;
+            self.until = begun.after((took * WAIT_FACTOR).min(WAIT_MAX));
             self.closed_loop.on_commit_end(took, staged);
             if self.until(now, staged).is_some() {
                 self.closed_loop.awaited = Some((now, staged));
@@ -107,10 +137,16 @@ impl GroupCommit {
     /// `None` if it should start now.
     #[must_use]
     pub fn until(&self, now: Instant, staged: u64) -> Option<Instant> {
+        if self.may_overlap() {
+            let interval = (self.latency / OVERLAP_MAX).max(OVERLAP_INTERVAL_MIN);
+            let (newest, _) = self.in_flight.iter().rfind(|(_, entries)| *entries > 0)?;
+            return Some(newest.after(interval)).filter(|due| now < *due);
+        }
         let enough =
             if self.closed_loop.is_steady() { ENOUGH_STEADY_TENTHS } else { ENOUGH_TENTHS };
         let enough = staged * 10 >= self.expected * enough;
-        let waits = !self.commit_in_flight && !enough && now < self.until && self.cores.is_scarce();
+        let waits =
+            self.in_flight.is_empty() && !enough && now < self.until && self.cores.is_scarce();
         waits.then_some(self.until)
     }
 }
@@ -194,7 +230,9 @@ impl EntryRate {
 
 #[cfg(test)]
 mod tests {
-    use super::{CHECK_INTERVAL, GroupCommit, WAIT_FACTOR, WAIT_MAX};
+    use super::{
+        CHECK_INTERVAL, GroupCommit, OVERLAP_INTERVAL_MIN, OVERLAP_MAX, WAIT_FACTOR, WAIT_MAX,
+    };
     use crate::types::Instant;
     use core::time::Duration;
 
@@ -310,6 +348,35 @@ mod tests {
         gathering.begin(now, 0);
         gathering.end(now, 0, || SYNC * 50);
         assert_eq!(gathering.until(now, 1), until);
+    }
+
+    #[test]
+    fn commits_overlap_at_intervals_and_end_in_order() {
+        let (mut commits, first) = after(50, 100, 0);
+        assert!(!commits.may_overlap(), "the disk cannot");
+        commits.allow_overlap(true);
+        let mut now = first;
+        for nth in 0..OVERLAP_MAX {
+            now = commits.until(now, 1).unwrap_or(now);
+            assert_eq!(now.since(first), OVERLAP_INTERVAL_MIN * nth);
+            assert!(commits.may_overlap() && commits.until(now, 1).is_none());
+            commits.begin(now, 1);
+        }
+        assert!(!commits.may_overlap() && commits.until(now, 1).is_none(), "only an end helps");
+        assert_eq!(commits.end(now, 1, || Duration::ZERO), now.since(first));
+        assert!(commits.may_overlap());
+    }
+
+    #[test]
+    fn a_fast_disk_with_some_slow_commits_overlaps_none() {
+        let (mut commits, mut now) = after(0, 1, 0);
+        commits.allow_overlap(true);
+        for took in [STEP, 4 * SYNC, 10 * SYNC].repeat(100) {
+            commits.begin(now, 1);
+            now = now.after(took);
+            commits.end(now, 0, || Duration::ZERO);
+            assert!(!commits.may_overlap());
+        }
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl LogPlanner {
     /// The first plan of a start that continues in the newest segment.
     pub(super) fn settle_in_place(&mut self) -> Vec<DiskOp> {
         let synced = self.tail.expect("the log continues in its newest segment").offset;
-        self.flight = Some(BatchInFlight { mark: None, synced, restated: false });
+        self.flights.push_back(BatchInFlight { mark: None, synced, restated: false });
         core::mem::take(&mut self.startup_ops)
     }
 }

@@ -16,8 +16,8 @@
 //! 4. A renamed file is durable under its new name once the directory was synced.
 //! 5. After a failed sync, nothing is known about the data on disk: the process ends.
 //!
-//! A lane has one plan in flight, so no sync is in progress while a batch is written, and a batch
-//! never changes a page that is being synced.
+//! Commits that append to the same segment may be in flight together, and complete in order. A crash may keep
+//! any of them. The log then ends before the first that is lost, after which none was acknowledged.
 //!
 //! # How the end of the log is distinguished from damage
 //!
@@ -29,7 +29,7 @@
 //! such proof was never acknowledged, and the log ends before it. A batch is used as a whole or not
 //! at all.
 //!
-//! The last batch has no such proof until the next one comes. So a log that is idle for a moment is
+//! A batch has no such proof until another begins after its sync. So a log that is idle for a moment is
 //! **sealed** (`seal`).
 //!
 //! Batches of a removed segment are invalid, since each segment has its own seed.
@@ -169,7 +169,8 @@ pub(crate) struct LogPlanner {
     /// The offset in the previous segment where its records end.
     before_end: u64,
     spare: SpareSegment,
-    flight: Option<BatchInFlight>,
+    /// Oldest first.
+    flights: VecDeque<BatchInFlight>,
     /// The newest durable checkpoint. After a start only its index is known.
     stored: StoredState,
     /// Whether the next segment must be short, even if a longer one was created in advance.
@@ -234,7 +235,7 @@ impl LogPlanner {
             durable_segment: 0,
             before_end: 0,
             spare: SpareSegment::None,
-            flight: None,
+            flights: VecDeque::new(),
             stored: StoredState::default(),
             shrinks: false,
             startup_ops: Vec::new(),
@@ -387,7 +388,7 @@ impl LogPlanner {
 
     /// The operations for the next batch; `None` if there is nothing to do or a batch is in flight.
     pub(crate) fn poll(&mut self) -> Option<Vec<DiskOp>> {
-        if self.flight.is_some() {
+        if !self.flights.is_empty() {
             return None;
         }
         if !self.startup_ops.is_empty() && !self.needs_segment {
@@ -415,6 +416,20 @@ impl LogPlanner {
         Some(ops)
     }
 
+    /// The operations for a commit that need not wait for the batches in flight: it only appends to a segment
+    /// whose header is durable. A batch without a sync always waits, because it may serve as the seal.
+    pub(crate) fn poll_overlapping(&mut self) -> Option<Vec<DiskOp>> {
+        let tail = self.tail.filter(|tail| tail.number == self.durable_segment)?;
+        let (count, bytes) = self.group();
+        let is_commit = bytes > 0 && self.staged.iter().take(count).any(|staged| staged.needs_sync);
+        if !is_commit || self.needs_segment || tail.offset + batch_bytes(bytes) > tail.len {
+            return None;
+        }
+        let mut ops = Vec::new();
+        self.write_batch(count, &mut ops);
+        Some(ops)
+    }
+
     /// The number of queued writes in the next batch, and their size in bytes.
     fn group(&self) -> (usize, u64) {
         let (mut count, mut bytes) = (0, 0);
@@ -433,7 +448,7 @@ impl LogPlanner {
     fn complete_empty_writes(&mut self, count: usize) -> Vec<DiskOp> {
         let mark = self.staged.drain(..count).map(|staged| staged.mark).next_back();
         let synced = self.tail.map_or(0, |tail| tail.synced);
-        self.flight = Some(BatchInFlight { mark, synced, restated: false });
+        self.flights.push_back(BatchInFlight { mark, synced, restated: false });
         Vec::new()
     }
 
@@ -513,7 +528,7 @@ impl LogPlanner {
             synced = tail.offset;
             self.seal = Seal::Missing { idle_since: None };
         }
-        self.flight = Some(BatchInFlight { mark, synced, restated });
+        self.flights.push_back(BatchInFlight { mark, synced, restated });
     }
 
     /// The write of a batch at the end of the log.
@@ -531,10 +546,10 @@ impl LogPlanner {
         self.durable_segment > 0
     }
 
-    /// Completes the batch in flight. Returns the highest durable mark, and the segments that are
+    /// Completes the oldest batch in flight. Returns the highest durable mark, and the segments that are
     /// no longer needed.
     pub(crate) fn done(&mut self) -> (Option<Mark>, Vec<File>) {
-        let flight = self.flight.take().expect("the planner knows what is in flight");
+        let flight = self.flights.pop_front().expect("the planner knows what is in flight");
         if let Some(tail) = &mut self.tail {
             tail.synced = flight.synced;
             self.durable_segment = tail.number;

@@ -32,7 +32,7 @@ impl LogPlanner {
     /// Takes the time. Returns when the seal will be due, if one is missing.
     pub(crate) fn tick(&mut self, now: Instant) -> Option<Instant> {
         let Seal::Missing { idle_since } = &mut self.seal else { return None };
-        if self.flight.is_some() || mutant!(NeverSealed) {
+        if !self.flights.is_empty() || mutant!(NeverSealed) {
             return None;
         }
         let due = idle_since.get_or_insert(now).after(SEAL_DELAY);
@@ -67,7 +67,7 @@ impl LogPlanner {
         }
         ops.push(DiskOp::Sync { file: File::Segment(tail.number) });
         (self.seal, self.ends_with_commit) = (Seal::Present, false);
-        self.flight = Some(BatchInFlight { mark: None, synced, restated: false });
+        self.flights.push_back(BatchInFlight { mark: None, synced, restated: false });
         Some(ops)
     }
 }

@@ -6,7 +6,7 @@ use keel_core::disk::{Damage, DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::planner::{
     Done, FileOptions, Plan, Planner, Recovered, Recovery, Salvaged, salvage,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The unit in which a write can be torn: also the bytes of it that the write has not touched.
 pub(crate) const SECTOR: usize = 4096;
@@ -198,13 +198,32 @@ pub(crate) struct Runner {
     pub(crate) planner: Planner,
     pub(crate) disk: Disk,
     flights: [Option<(Plan, usize)>; 2],
+    /// Commits that overlap the log's plan in flight.
+    overlapping: VecDeque<Plan>,
     /// The number of executed operations.
     pub(crate) steps: usize,
 }
 
 impl Runner {
     pub(crate) fn new(planner: Planner, disk: Disk) -> Runner {
-        Runner { planner, disk, flights: [None, None], steps: 0 }
+        Runner { planner, disk, flights: [None, None], overlapping: VecDeque::new(), steps: 0 }
+    }
+
+    /// Begins a plan of the log beside those in flight. Returns whether there was one.
+    pub(crate) fn overlap(&mut self) -> bool {
+        let Some(plan) = self.planner.poll_overlapping() else { return false };
+        match self.flights[0] {
+            None => self.flights[0] = Some((plan, 0)),
+            Some(_) => self.overlapping.push_back(plan),
+        }
+        true
+    }
+
+    /// Before a crash: some of the overlapping writes have overtaken the plan in flight.
+    pub(crate) fn overtake(&mut self, dice: &mut Dice) {
+        for plan in self.overlapping.iter().filter(|_| dice.below(3) > 0) {
+            self.disk.carry_out(&plan.ops[0]);
+        }
     }
 
     /// Executes the next operation of a lane. Returns the result of the plan if this was its last
@@ -224,7 +243,8 @@ impl Runner {
             return Some(Done::default());
         }
         let id = plan.id;
-        self.flights[at] = None;
+        self.flights[at] =
+            self.overlapping.pop_front_if(|_| lane == Lane::Log).map(|plan| (plan, 0));
         Some(self.planner.done(id))
     }
 }

@@ -9,5 +9,6 @@ mod damage;
 mod disk;
 mod golden;
 mod model;
+mod overlap;
 mod random;
 mod space;

@@ -117,7 +117,7 @@ fn check_salvage(world: &World) {
     assert!(found.entries.starts_with(&committed) && found.hard.commit >= started.hard.commit);
 }
 
-fn live(seed: u64, moves: usize, defragments: bool) {
+fn live(seed: u64, moves: usize, defragments: bool, overlaps: bool) {
     let (mut dice, mut others) = (Dice::new(seed), Dice::new(!seed));
     let mut world = World::new(if seed.is_multiple_of(2) { options() } else { roomy_options() });
     for _ in 0..moves {
@@ -133,6 +133,9 @@ fn live(seed: u64, moves: usize, defragments: bool) {
             0..10 => {
                 let write = write(&world, &mut dice);
                 world.persist(write);
+                if overlaps {
+                    world.runner.overlap();
+                }
             }
             10..24 => drop(world.step(Lane::Log)),
             24..36 => drop(world.step(Lane::Bulk)),
@@ -140,6 +143,7 @@ fn live(seed: u64, moves: usize, defragments: bool) {
             38 if dice.below(4) == 0 => install(&mut world, &mut dice),
             38 => world.settle(),
             _ => {
+                world.runner.overtake(&mut others);
                 match dice.below(8) {
                     0 => world.runner.disk.kill(),
                     1 => world.crash(Keep::Old, &mut dice),
@@ -159,7 +163,7 @@ proptest! {
 
     #[test]
     fn what_was_promised_is_found_again(seed: u64) {
-        live(seed, 400, true);
+        live(seed, 400, true, seed % 4 < 2);
     }
 }
 
@@ -174,6 +178,6 @@ fn lives_that_once_ended_badly() {
         2_535_704_894_249_783_608,
     ];
     for seed in seeds {
-        live(seed, 400, false);
+        live(seed, 400, false, false);
     }
 }

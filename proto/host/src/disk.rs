@@ -118,6 +118,13 @@ pub trait Disk: 'static {
         true
     }
 
+    /// Whether commits that append to one segment run in parallel. They still complete in order, but a crash
+    /// may keep a later one and lose an earlier one.
+    #[doc(hidden)]
+    fn overlaps_commits(&self) -> bool {
+        false
+    }
+
     /// Temporary storage for a state that is being received.
     ///
     /// # Errors
@@ -286,6 +293,10 @@ impl Disk for Box<dyn PolledDisk> {
         (**self).writes_on_submit()
     }
 
+    fn overlaps_commits(&self) -> bool {
+        (**self).overlaps_commits()
+    }
+
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
         (**self).spill()
     }
@@ -413,7 +424,7 @@ pub enum CommitMethod {
 }
 
 /// Executes the log's plans on a real disk: each runtime may wait for a device in its own way.
-/// Plans are executed one by one, in the order of their submission.
+/// Plans complete in the order of their submission.
 pub trait LogLane: fmt::Debug {
     /// Whether the lane writes the next plan's batches itself.
     #[deprecated(note = "a lane gets all operations of a plan")]
@@ -423,6 +434,12 @@ pub trait LogLane: fmt::Debug {
 
     /// Queues the operations of a plan, or the error with which it has failed already.
     fn submit(&mut self, plan: u64, rest: Result<Vec<DiskOp>, DiskFailure>);
+
+    /// See [`Disk::overlaps_commits`].
+    #[doc(hidden)]
+    fn overlaps_commits(&self) -> bool {
+        false
+    }
 }
 
 /// Creates the lane for the log of a disk, which reports the plans that it has completed.

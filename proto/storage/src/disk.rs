@@ -224,6 +224,10 @@ impl Disk for MapDisk {
         false
     }
 
+    fn overlaps_commits(&self) -> bool {
+        self.log.overlaps_commits()
+    }
+
     fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
         self.spills.start(
             Arc::downgrade(&self.files),

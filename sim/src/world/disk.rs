@@ -1,5 +1,6 @@
 //! A member's disk for the production runtime: the simulated device, with one operation at a time
-//! in each lane.
+//! in each lane. Some members overlap commits: their syncs take their time in parallel, and a crash may keep the
+//! write of one that was not the oldest.
 
 use super::context::RunContext;
 use super::machine::Machine;
@@ -41,9 +42,18 @@ pub(super) struct WorldDisk {
     looked: Cell<(Instant, u64)>,
 }
 
+struct QueuedPlan {
+    id: u64,
+    ops: VecDeque<DiskOp>,
+    /// Its offset, if it is a commit that only appends.
+    appends_at: Option<u64>,
+    /// When it began beside earlier plans, if it did.
+    overlaps_since: Option<Instant>,
+}
+
 #[derive(Default)]
 struct LaneWork {
-    plans: VecDeque<(u64, VecDeque<DiskOp>)>,
+    plans: VecDeque<QueuedPlan>,
     /// When the first operation will be finished.
     due: Option<Instant>,
     /// Whether an operation failed. Then all later ones fail as well.
@@ -52,6 +62,8 @@ struct LaneWork {
 
 impl WorldDisk {
     pub(super) fn new(context: Rc<RunContext>, machine: Rc<Machine>) -> WorldDisk {
+        // Those of a server that has ended by itself must not land in its successor's log.
+        machine.overlapping_writes.take();
         let (log, bulk) = (LaneWork::default(), LaneWork::default());
         let began = Instant::now();
         WorldDisk { context, machine, log, bulk, began, looked: Cell::new((began, 0)) }
@@ -90,9 +102,9 @@ impl WorldDisk {
         if work.due.is_some() {
             return;
         }
-        let Some((_, ops)) = work.plans.front() else { return };
-        let op = ops.front().cloned();
-        let due = Instant::now() + self.takes(op.as_ref());
+        let Some(plan) = work.plans.front() else { return };
+        let op = plan.ops.front().cloned();
+        let due = plan.overlaps_since.unwrap_or_else(Instant::now) + self.takes(op.as_ref());
         self.work(lane).due = Some(due);
         self.machine.begins(lane, op);
     }
@@ -103,8 +115,12 @@ impl WorldDisk {
         let work = self.work(lane);
         work.due = None;
         let failed = work.failed;
-        let (plan, ops) = work.plans.front_mut().expect("only a lane at work has something due");
-        let plan = *plan;
+        let QueuedPlan { id, ops, overlaps_since, .. } =
+            work.plans.front_mut().expect("only a lane at work has something due");
+        let plan = *id;
+        if overlaps_since.is_some() {
+            machine.overlapping_writes.borrow_mut().pop_front_if(|op| ops.front() == Some(op));
+        }
         let result = match ops.pop_front() {
             _ if failed => Err(keel_host::disk::after_a_failure()),
             Some(op) => carry_out(&context, &machine, &op),
@@ -122,7 +138,7 @@ impl WorldDisk {
 
     /// Whether a lane is in a sync that does not end.
     fn is_hung(&mut self, lane: Lane) -> bool {
-        let op = self.work(lane).plans.front().and_then(|(_, ops)| ops.front());
+        let op = self.work(lane).plans.front().and_then(|plan| plan.ops.front());
         matches!(op, Some(DiskOp::Sync { .. }))
             && self.context.faults_of(self.machine.at).is_disk_hung
     }
@@ -201,8 +217,35 @@ impl Disk for WorldDisk {
     }
 
     fn submit(&mut self, plan: Plan) {
-        self.work(plan.lane).plans.push_back((plan.id, plan.ops.into()));
-        self.begin(plan.lane);
+        let Plan { id, lane, ops } = plan;
+        let append = match ops[..] {
+            [DiskOp::Write { file, at, .. }, DiskOp::Sync { .. }] if lane == Lane::Log => {
+                Some((file, at))
+            }
+            _ => None,
+        };
+        let mut overlaps_since = None;
+        if let Some((file, at)) =
+            append.filter(|_| self.overlaps_commits() && !self.log.plans.is_empty())
+        {
+            let oldest = self.log.plans.iter().find_map(|plan| plan.appends_at).unwrap_or(at);
+            self.machine.device.borrow_mut().note_overlap(file, at, oldest);
+            self.machine.overlapping_writes.borrow_mut().push_back(ops[0].clone());
+            overlaps_since = Some(Instant::now());
+        }
+        let appends_at = append.map(|(_, at)| at);
+        self.work(lane).plans.push_back(QueuedPlan {
+            id,
+            ops: ops.into(),
+            appends_at,
+            overlaps_since,
+        });
+        self.begin(lane);
+    }
+
+    fn overlaps_commits(&self) -> bool {
+        // A third of the members stand for tokio.
+        self.machine.at as u64 % 3 != self.context.knobs.seed % 3
     }
 
     fn set_aside(&mut self) -> Result<String, DiskFailure> {

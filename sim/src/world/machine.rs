@@ -21,7 +21,7 @@ use keel_runtime_tokio::{World, start};
 use keel_server::config::AutopilotConfig;
 use keel_server::{Config, Handle};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -87,6 +87,8 @@ pub(super) struct Machine {
     random: RefCell<Random>,
     /// The current disk operation of each lane.
     under_way: RefCell<[Option<DiskOp>; 2]>,
+    /// Writes of commits behind the current one, oldest first.
+    pub(super) overlapping_writes: RefCell<VecDeque<DiskOp>>,
     lines: RefCell<Arc<Mutex<Vec<u8>>>>,
 }
 
@@ -135,6 +137,7 @@ impl Machine {
             active_peers: RefCell::default(),
             random: RefCell::new(Random::stream(seed, &format!("disk {at}"))),
             under_way: RefCell::default(),
+            overlapping_writes: RefCell::default(),
             lines: RefCell::default(),
         }
     }
@@ -177,6 +180,11 @@ impl Machine {
         self.suspended_until.set(Instant(0));
         let under_way: Vec<DiskOp> = self.under_way.take().into_iter().flatten().collect();
         let mut device = self.device.borrow_mut();
+        for write in self.overlapping_writes.take() {
+            if self.with_random(|random| random.happens(750)) {
+                device.write_out_of_order(&write);
+            }
+        }
         match power {
             true => self.with_random(|random| device.lose_power(&under_way, random)),
             false => device.lose_process(),

@@ -197,14 +197,15 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         [seals, gathers, measures].into_iter().flatten().min()
     }
 
-    /// Submits the next plan of each idle lane. Returns until when that of the log waits, if it
-    /// does. A lane has one plan in flight: writes during a sync are collected in the planner, and
-    /// the next sync serves them all.
+    /// Submits the next plan of each lane with room. Returns until when that of the log waits, if it
+    /// does. Meanwhile writes are collected in the planner, and the next sync serves them all.
     pub(super) fn submit_plans(
         &mut self,
         phase: ShutdownPhase,
         notes: &mut Notes,
     ) -> Option<Instant> {
+        self.group_commit
+            .allow_overlap(self.disk.overlaps_commits() && !self.commits_in_etcd_log());
         // At the end no more writes are expected.
         let gathers = self.group_commit_deadline().filter(|_| phase == ShutdownPhase::NotRequested);
         let staged = self.planner.staged().unwrap_or(0);
@@ -213,7 +214,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
             self.planner.set_time(u64::try_from(date).unwrap_or(u64::MAX));
         }
         if gathers.is_none()
-            && let Some(plan) = self.planner.poll(Lane::Log)
+            && let Some(plan) = self.poll_log()
         {
             let left = self.planner.staged().unwrap_or(0);
             // A follower that has truncated its log may have staged less than it had written.
@@ -241,6 +242,13 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
             false => self.group_commit.until(self.now(), staged),
         };
         until.filter(|_| !GroupCommit::is_large(self.planner.staged_bytes()))
+    }
+
+    fn poll_log(&mut self) -> Option<Plan> {
+        match self.group_commit.may_overlap() {
+            true => self.planner.poll_overlapping(),
+            false => self.planner.poll(Lane::Log),
+        }
     }
 
     fn submit(&mut self, plan: Plan) {
