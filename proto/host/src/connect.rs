@@ -5,6 +5,8 @@ use super::tls::Stream;
 use keel_wire::messages::urls;
 use std::io;
 
+pub use keel_base::keepalive;
+
 /// Connects to a URL. `protocol` is announced to servers that must know it with the TLS handshake.
 /// Also returns what requests call the server.
 ///
@@ -30,14 +32,4 @@ pub async fn connect_to_url<H: Host>(
         Some(tls) => tls.secure(&place, stream, protocol).await?,
     };
     Ok((stream, urls::authority(&place).to_owned()))
-}
-
-/// The time without traffic between two probes of a connection, as in etcd: balancers and NAT forget
-/// connections that stay silent.
-const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(30);
-
-/// The keep-alive settings of every TCP connection.
-#[must_use]
-pub fn keepalive() -> socket2::TcpKeepalive {
-    socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE)
 }

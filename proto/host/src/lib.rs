@@ -1,20 +1,17 @@
 //! What a server needs from its machine, as traits that a runtime and the simulator implement ([`Host`],
-//! [`Time`], [`disk::Disk`]), and what builds on them: TLS, the logger, signals, and errors for an operator.
+//! [`Time`], [`disk::Disk`]), and what builds on them: connections, signals, and errors for an operator.
+//! It re-exports `keel-base` and `keel-tls`, whose types those traits name.
 
 // What only the server calls is unused elsewhere.
 #![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
 pub mod connect;
-mod date;
 pub mod disk;
 pub mod etcd_files;
 mod failure;
 pub mod fixed;
 mod host;
 pub mod http1;
-pub mod logger;
-#[doc(hidden)]
-pub mod net;
 mod peer_urls;
 #[doc(hidden)]
 pub mod quarantine;
@@ -23,14 +20,15 @@ pub mod reader;
 #[cfg(unix)]
 pub mod signals;
 mod stop;
-pub mod text;
-pub mod tls;
 mod yielding;
 
-pub use date::http_date;
-pub use date::{format_timestamp, parse_timestamp, timestamp};
 pub use failure::{Failure, FailureKind, REPAIR_ADVICE, UNAVAILABLE};
-pub use host::{AnyTime, BoxedTask, Host, Spawner, TaskGuard, Time, TimedOut};
+pub use host::{BoxedTask, Host, Spawner, TaskGuard};
+#[doc(hidden)]
+pub use keel_base::net;
+pub use keel_base::{AnyTime, Time, TimedOut, logger, text};
+pub use keel_base::{format_timestamp, http_date, parse_timestamp, timestamp};
+pub use keel_tls as tls;
 pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};
 pub use peer_urls::advertised_as_listed;
 pub use peer_urls::check_same_urls;

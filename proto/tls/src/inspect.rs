@@ -36,7 +36,7 @@ pub fn key_advice(path: &Path) -> Option<&'static str> {
 /// bytes tell its form.
 #[must_use]
 pub fn public_key(pem: &[u8]) -> Option<(KeyKind, Vec<u8>)> {
-    let text = String::from_utf8_lossy(&crate::text::without_marks(pem)).into_owned();
+    let text = String::from_utf8_lossy(&keel_base::text::without_marks(pem)).into_owned();
     let der = text.split("-----BEGIN ").skip(1).find_map(decode_public_block)?;
     if let Some(bits) = rsa_bits(&der) {
         return Some((KeyKind::Rsa(bits), der.to_vec()));

@@ -60,7 +60,7 @@ pub fn resolve_blocking(place: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// All names of an address; none if the lookup fails.
 #[cfg(unix)]
-pub(crate) async fn lookup_names(address: IpAddr) -> Vec<String> {
+pub async fn lookup_names(address: IpAddr) -> Vec<String> {
     static LOOKUPS: InFlight<IpAddr, Vec<String>> = InFlight::new();
     LOOKUPS.run(address, find_names).await.unwrap_or_default()
 }

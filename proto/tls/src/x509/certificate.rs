@@ -4,7 +4,7 @@ use super::der::{Algorithm, Malformed, Oid, Signed, Timestamp, read, whole_bytes
 use super::extensions::{Extension, Extensions};
 use super::names::{self, AltName};
 use super::public_key::PublicKey;
-use crate::tls::algorithms::ALGORITHMS;
+use crate::algorithms::ALGORITHMS;
 use asn1::{Asn1Read, BigUint, BitString, SequenceOf, Tlv};
 use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error};
@@ -20,25 +20,25 @@ const CLIENT_AUTH: Oid<'_> = Oid(&[0x2b, 6, 1, 5, 5, 7, 3, 2]);
 
 /// What a certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::tls) enum Purpose {
+pub(crate) enum Purpose {
     Client,
     Server,
 }
 
 /// A parsed certificate.
-pub(in crate::tls) struct Certificate<'a> {
+pub(crate) struct Certificate<'a> {
     /// The serial number, by which its issuer revokes it.
-    pub(in crate::tls) serial: &'a [u8],
+    pub(crate) serial: &'a [u8],
     /// The subject's common name; empty if it has none.
-    pub(in crate::tls) common_name: String,
-    pub(in crate::tls) key: PublicKey<'a>,
+    pub(crate) common_name: String,
+    pub(crate) key: PublicKey<'a>,
     pub(super) encoded: &'a [u8],
-    pub(in crate::tls) subject: &'a [u8],
-    pub(in crate::tls) issuer: &'a [u8],
+    pub(crate) subject: &'a [u8],
+    pub(crate) issuer: &'a [u8],
     pub(super) extensions: Extensions<'a>,
     version: u8,
     /// In seconds since 1970.
-    pub(in crate::tls) validity: Range<i64>,
+    pub(crate) validity: Range<i64>,
     /// What the issuer has signed, and how.
     content: &'a [u8],
     algorithm: Algorithm<'a>,
@@ -70,7 +70,7 @@ struct Validity {
 }
 
 impl<'a> Certificate<'a> {
-    pub(in crate::tls) fn parse(encoded: &'a [u8]) -> Result<Certificate<'a>, Malformed> {
+    pub(crate) fn parse(encoded: &'a [u8]) -> Result<Certificate<'a>, Malformed> {
         let signed: Signed<'a> = read(encoded).ok_or(Malformed("certificate"))?;
         let content: Content<'a> =
             read(signed.content.full_data()).ok_or(Malformed("tbs certificate"))?;
@@ -102,7 +102,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// The host names that it is valid for.
-    pub(in crate::tls) fn host_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn host_names(&self) -> impl Iterator<Item = &str> {
         self.extensions.alt_names.iter().filter_map(|name| match name {
             AltName::Host(host) => Some(*host),
             _ => None,
@@ -110,7 +110,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// The addresses that it is valid for.
-    pub(in crate::tls) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.extensions.alt_names.iter().filter_map(|name| match name {
             AltName::Address(address) => Some(address.to_canonical()),
             _ => None,
@@ -118,7 +118,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Whether it is valid for a host name or an address. The common name does not count.
-    pub(in crate::tls) fn is_for_host(&self, host: &str) -> bool {
+    pub(crate) fn is_for_host(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         match bare.parse::<IpAddr>() {
             Ok(address) => self.addresses().any(|one| one == address.to_canonical()),

@@ -13,7 +13,7 @@ use jiff::civil::{DateTime, datetime};
 /// The part of a certificate that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("x509: malformed {0}")]
-pub(in crate::tls) struct Malformed(pub(super) &'static str);
+pub(crate) struct Malformed(pub(super) &'static str);
 
 impl From<Malformed> for rustls::Error {
     fn from(why: Malformed) -> rustls::Error {

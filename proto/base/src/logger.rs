@@ -398,11 +398,32 @@ fn digits(unit: u128) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixed::FixedHost;
+    use keel_core::Instant;
+    use std::future::{Pending, pending};
+
+    /// A clock that stands still at a date.
+    #[derive(Clone)]
+    struct FixedTime(Duration);
+
+    impl Time for FixedTime {
+        type Sleep = Pending<()>;
+
+        fn now(&self) -> Instant {
+            Instant(0)
+        }
+
+        fn unix(&self) -> Duration {
+            self.0
+        }
+
+        fn sleep_until(&self, _: Instant) -> Pending<()> {
+            pending()
+        }
+    }
 
     fn written(level: Level, format: LogFormat, write: impl Fn(&Logger)) -> String {
         let (logger, lines) =
-            Logger::memory(level, format, FixedHost(Duration::from_secs(1_787_238_795)));
+            Logger::memory(level, format, FixedTime(Duration::from_secs(1_787_238_795)));
         write(&logger);
         let bytes = lines.lock().expect("no test thread panics with it").clone();
         String::from_utf8(bytes).expect("lines are text")
@@ -429,7 +450,7 @@ mod tests {
     fn lines_that_an_output_did_not_take_are_counted_in_the_log() {
         let pipe = Arc::new(Mutex::new((false, Vec::new())));
         let sink = Box::new(FullPipe(Arc::clone(&pipe)));
-        let time = FixedHost(Duration::ZERO);
+        let time = FixedTime(Duration::ZERO);
         let logger = Logger::new(Level::Info, LogFormat::Json, time, vec![sink]);
         for (full, msg) in [(false, "a"), (true, "b"), (true, "c"), (false, "d"), (false, "e")] {
             pipe.lock().expect("no test thread panics with it").0 = full;

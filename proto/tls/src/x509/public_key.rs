@@ -33,12 +33,12 @@ pub enum KeyKind {
 }
 
 /// A public key.
-pub(in crate::tls) struct PublicKey<'a> {
+pub(crate) struct PublicKey<'a> {
     /// The key with its algorithm.
-    pub(in crate::tls) encoded: &'a [u8],
+    pub(crate) encoded: &'a [u8],
     /// The key alone.
-    pub(in crate::tls) bytes: &'a [u8],
-    pub(in crate::tls) kind: KeyKind,
+    pub(crate) bytes: &'a [u8],
+    pub(crate) kind: KeyKind,
     algorithm: Algorithm<'a>,
 }
 
@@ -55,7 +55,7 @@ struct RsaKey<'a> {
 }
 
 impl<'a> PublicKey<'a> {
-    pub(in crate::tls) fn parse(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
+    pub(crate) fn parse(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
         let KeyInfo { algorithm, key } = read(encoded)?;
         let bytes = whole_bytes(&key)?;
         let kind = match algorithm.id {
@@ -71,7 +71,7 @@ impl<'a> PublicKey<'a> {
     /// A key that an operator has configured, alone or in a certificate of which nothing else counts. A point of
     /// P-521 may be compressed.
     #[cfg(unix)]
-    pub(in crate::tls) fn find(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
+    pub(crate) fn find(encoded: &'a [u8]) -> Option<PublicKey<'a>> {
         let fields = read::<asn1::SequenceOf<'a, asn1::Tlv<'a>>>;
         let parse = |encoded| match read(encoded)? {
             KeyInfo { algorithm, key } if algorithm.encoded == &*alg_id::ECDSA_P521 => {
@@ -90,7 +90,7 @@ impl<'a> PublicKey<'a> {
     }
 
     /// Whether a signature is of this key, by the first of these algorithms that is for such keys.
-    pub(in crate::tls) fn has_signed(
+    pub(crate) fn has_signed(
         &self,
         message: &[u8],
         signature: &[u8],
@@ -103,7 +103,7 @@ impl<'a> PublicKey<'a> {
 }
 
 /// The length of a key in PKCS #1.
-pub(in crate::tls) fn rsa_bits(key: &[u8]) -> Option<usize> {
+pub(crate) fn rsa_bits(key: &[u8]) -> Option<usize> {
     let RsaKey { modulus, exponent } = read(key)?;
     let modulus = super::der::without_zeros(modulus.as_bytes());
     let bits = 8 * modulus.len() - modulus.first()?.leading_zeros() as usize;

@@ -15,6 +15,9 @@
 //!            x509 (chains to trusted certificates) · AllowedNames (their names) · origin (their hosts)
 //! ```
 
+// What only the server calls is unused elsewhere.
+#![cfg_attr(not(unix), allow(dead_code, unused_imports))]
+
 mod accept;
 mod algorithms;
 mod allowed;
@@ -67,7 +70,7 @@ cfg_if::cfg_if! {
     }
 }
 
-use super::Logger;
+use keel_base::Logger;
 use std::fmt::Debug;
 use std::io;
 use std::net::IpAddr;

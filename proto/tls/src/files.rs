@@ -3,7 +3,7 @@
 use super::keys::{MISMATCH, signing_key};
 use super::system;
 use super::x509::{Certificate, Purpose, Roots};
-use crate::text::without_marks;
+use keel_base::text::without_marks;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};

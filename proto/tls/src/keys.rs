@@ -4,7 +4,7 @@
 use super::other_curves::OtherCurveKey;
 use super::other_rsa::OtherRsaKey;
 use super::x509::{Certificate, Purpose};
-use crate::text::without_marks;
+use keel_base::text::without_marks;
 use p521::pkcs8::PrivateKeyInfoRef;
 use p521::pkcs8::der::Encode;
 use rustls::crypto::ring::sign::any_supported_type;

@@ -7,7 +7,7 @@
 
 use super::expiry::{Expiries, expiries};
 use super::files::CertificateSource;
-use crate::Logger;
+use keel_base::Logger;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fmt, io};
 

@@ -21,5 +21,5 @@ pub use dial::{connect, dial, tune};
 pub use dns::{SrvRecord, lookup_srv};
 pub use proxy::{proxy_for, tunnel};
 #[cfg(unix)]
-pub(crate) use resolve::lookup_names;
+pub use resolve::lookup_names;
 pub use resolve::{lookup_host, resolve_blocking, resolve_first, resolve_listener};

@@ -1,8 +1,8 @@
 //! Revocation lists.
 
 use super::der::{Algorithm, Signed, Timestamp, read, without_zeros};
-use crate::text::without_marks;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
+use keel_base::text::without_marks;
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::{self, PemObject};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ struct Revocation<'a> {
 
 /// The serial numbers in a file of revocation lists: in DER, or in PEM as etcd 3.5 takes them. Signatures are
 /// not checked: the operator provided the file.
-pub(in crate::tls) fn revoked_serials(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+pub(crate) fn revoked_serials(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
     if file.first() == Some(&SEQUENCE) {
         return serials_in(file);
     }
@@ -42,7 +42,7 @@ pub(in crate::tls) fn revoked_serials(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> 
 }
 
 /// Whether a file that is no revocation list may be the beginning of one.
-pub(in crate::tls) fn is_cut_short(file: &[u8]) -> bool {
+pub(crate) fn is_cut_short(file: &[u8]) -> bool {
     if file.first() == Some(&SEQUENCE) {
         return asn1::strip_tlv(file).is_err();
     }

@@ -19,10 +19,10 @@ const RSA_BITS_MAX: usize = 8192;
 
 /// The trusted certificates, by subject.
 #[derive(Clone, Debug, Default)]
-pub(in crate::tls) struct Roots(BTreeMap<Vec<u8>, Vec<CertificateDer<'static>>>);
+pub(crate) struct Roots(BTreeMap<Vec<u8>, Vec<CertificateDer<'static>>>);
 
 impl Roots {
-    pub(in crate::tls) fn add(&mut self, root: CertificateDer<'static>) -> Result<(), Malformed> {
+    pub(crate) fn add(&mut self, root: CertificateDer<'static>) -> Result<(), Malformed> {
         let subject = Certificate::parse(&root)?.subject.to_vec();
         let namesakes = self.0.entry(subject).or_default();
         if !namesakes.contains(&root) {
@@ -32,12 +32,12 @@ impl Roots {
     }
 
     /// The issuers that a server names when it asks for a certificate.
-    pub(in crate::tls) fn subjects(&self) -> Vec<DistinguishedName> {
+    pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {
         self.0.keys().cloned().map(DistinguishedName::from).collect()
     }
 
     /// Verifies that a leaf is trusted now, and returns it and the others that were sent with it.
-    pub(in crate::tls) fn verify<'a>(
+    pub(crate) fn verify<'a>(
         &self,
         leaf: &'a CertificateDer<'_>,
         others: &'a [CertificateDer<'_>],
