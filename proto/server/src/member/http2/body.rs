@@ -1,7 +1,9 @@
 //! The body of a request whose data arrives while the call runs.
 
 use bytes::Bytes;
+use flate2::bufread::GzDecoder;
 use http_body::{Body, Frame, SizeHint};
+use std::io::{self, Read};
 use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,36 +52,59 @@ struct Collected {
     /// What has arrived of the last message, and the beginning of that.
     last: usize,
     prefix: [u8; 5],
-    /// The last four bytes. In gzip they are the inflated length.
-    tail: u32,
+    /// The rest of it, if it is compressed. Only inflating it tells its size: a trailer can lie.
+    compressed: Vec<u8>,
     most: usize,
 }
 
 impl Collected {
     fn add(&mut self, mut data: &[u8]) {
-        while !data.is_empty() {
-            let [_, length @ ..] = self.prefix;
-            let mut taken = data.len();
-            if self.has_messages && self.last < self.prefix.len() {
-                (self.prefix[self.last], taken) = (data[0], 1);
-            } else if self.has_messages {
-                taken =
-                    taken.min(self.prefix.len() + u32::from_be_bytes(length) as usize - self.last);
-            }
-            let tail = data[taken.saturating_sub(4)..taken].iter();
-            self.tail = tail.fold(self.tail, |tail, byte| tail >> 8 | u32::from(*byte) << 24);
+        if !self.has_messages {
+            self.most = COLLECTED_MAX.min(self.most + data.len());
+            return;
+        }
+        while !data.is_empty() && self.most < COLLECTED_MAX {
+            let taken = if self.last < self.prefix.len() {
+                self.prefix[self.last] = data[0];
+                1
+            } else {
+                let part = &data[..data.len().min(self.framed_len() - self.last)];
+                if self.prefix[0] != 0 {
+                    self.compressed.extend_from_slice(part);
+                }
+                part.len()
+            };
             data = &data[taken..];
-            self.last = if taken == 0 { 0 } else { self.last + taken };
-            self.most = self.most.max(self.last + self.inflated()).min(COLLECTED_MAX);
+            self.last += taken;
+            let mut bytes = self.last;
+            if self.last == self.framed_len() {
+                // The reader keeps that buffer, too.
+                bytes += inflated_len(&mem::take(&mut self.compressed));
+                self.last = 0;
+            }
+            self.most = bytes.clamp(self.most, COLLECTED_MAX);
         }
     }
 
-    /// What the last message inflates to, if it is compressed and complete. The reader keeps that buffer, too.
-    fn inflated(&self) -> usize {
-        let [is_compressed, length @ ..] = self.prefix;
-        let is_complete = self.last == self.prefix.len() + u32::from_be_bytes(length) as usize;
-        if is_compressed != 0 && is_complete { self.tail as usize } else { 0 }
+    fn framed_len(&self) -> usize {
+        let [_, length @ ..] = self.prefix;
+        self.prefix.len() + u32::from_be_bytes(length) as usize
     }
+
+    /// The gateway counts what it collects itself.
+    fn memory(&self) -> usize {
+        if self.has_messages { self.most + self.compressed.capacity() } else { 0 }
+    }
+}
+
+fn inflated_len(compressed: &[u8]) -> usize {
+    if compressed.is_empty() {
+        return 0;
+    }
+    let mut inflated = GzDecoder::new(compressed).take(COLLECTED_MAX as u64);
+    // The reader gets as far, and tells the client what is wrong.
+    let _ = io::copy(&mut inflated, &mut io::sink());
+    COLLECTED_MAX - inflated.limit() as usize
 }
 
 /// Both ends of a body. The call that `waker` wakes asks for what was read.
@@ -126,10 +151,10 @@ impl BodySender {
         mem::take(&mut lock(&self.0).read)
     }
 
-    /// The memory that the body may take, here and in its reader. The gateway counts what it collects itself.
+    /// The memory that the body may take, here and in its reader.
     pub(super) fn memory(&self) -> usize {
         let state = lock(&self.0);
-        state.data.len() + if state.collected.has_messages { state.collected.most } else { 0 }
+        state.data.len() + state.collected.memory()
     }
 
     /// The length of its longest message or value so far.
@@ -198,5 +223,28 @@ impl Body for ReceivedBody {
 
     fn size_hint(&self) -> SizeHint {
         lock(&self.0).length.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flate2::read::GzEncoder;
+
+    #[test]
+    fn a_compressed_message_counts_as_inflated_whatever_its_last_bytes_say() {
+        let mut honest = Vec::new();
+        let mut encoder = GzEncoder::new(io::repeat(7).take(500_000), Default::default());
+        encoder.read_to_end(&mut honest).expect("it is in memory");
+        let ending_in_zero = |len| [&honest[..len], &[0; 4]].concat();
+        for message in [&honest, &ending_in_zero(honest.len()), &ending_in_zero(honest.len() - 4)] {
+            let framed = [&[1], &(message.len() as u32).to_be_bytes()[..], message].concat();
+            let stream = [&[0; 5], &framed[..], &[0, 0, 0, 0, 1, 9]].concat();
+            for piece in [1, 7, stream.len()] {
+                let mut collected = Collected { has_messages: true, ..Collected::default() };
+                stream.chunks(piece).for_each(|data| collected.add(data));
+                assert_eq!(collected.memory(), framed.len() + 500_000);
+            }
+        }
     }
 }
