@@ -57,7 +57,7 @@ pub use import::Import;
 pub(crate) use large_write::LargeWrite;
 pub use list::{DetachedList, Outline, RecordList};
 pub use operations::Operations;
-pub use outline::TxnOutline;
+pub use outline::{TxnOutline, ViewMark};
 pub use range::Page;
 pub use read_ahead::ReadAhead;
 pub use restore::RestoredStore;

@@ -24,15 +24,47 @@ use alloc::vec::Vec;
 /// The result of a read-only transaction, and the operations that it has made.
 pub type TxnOutline = (Result<Outline<TxnReply>, Refusal>, Operations);
 
+/// Stands for a view without keeping its memory. A read that has begun in that view, and was not refused, has the
+/// same result as of this mark in any later view of [its generation](KvView::is_in_generation_of).
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct ViewMark {
+    revision: i64,
+    large_write_from: i64,
+}
+
 impl KvView {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mark(&self) -> ViewMark {
+        ViewMark { revision: self.revision(), large_write_from: self.state().large_write_from }
+    }
+
+    fn present_at(&self, ViewMark { revision, .. }: ViewMark) -> Present {
+        assert!(revision <= self.revision(), "an earlier view lacks versions");
+        let moment =
+            if revision == self.revision() { Moment::Now } else { Moment::after(revision) };
+        Present { revision, moment }
+    }
+
     /// Reads a range of any size.
     #[must_use]
     pub fn outline_range(&self, range: Range) -> Steps<Result<Outline<RangeReply>, Refusal>> {
+        self.outline_range_as_of(self.mark(), range)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outline_range_as_of(
+        &self,
+        mark: ViewMark,
+        range: Range,
+    ) -> Steps<Result<Outline<RangeReply>, Refusal>> {
         let view = self.clone();
         Steps::of(|mut pace| async move {
             let state = view.state();
             let (reply, selection) =
-                state.outline_range(&range, state.present(), &mut pace).await?;
+                state.outline_range(&range, view.present_at(mark), &mut pace).await?;
             Ok(Outline { reply, lists: vec![RecordList::selected(&view, selection)] })
         })
     }
@@ -52,16 +84,22 @@ impl KvView {
     /// Executes a read-only transaction of any size.
     #[must_use]
     pub fn outline_txn(&self, txn: Arc<Txn>) -> Steps<TxnOutline> {
-        let view = self.clone();
-        Steps::of(|mut pace| async move { view.read_txn(&txn, &mut pace).await })
+        self.outline_txn_as_of(self.mark(), txn)
     }
 
-    pub(super) async fn read_txn(&self, txn: &Txn, pace: &mut Pace) -> TxnOutline {
-        let path = self.state().choose_branches(txn, Moment::Now, pace).await;
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outline_txn_as_of(&self, mark: ViewMark, txn: Arc<Txn>) -> Steps<TxnOutline> {
+        let view = self.clone();
+        Steps::of(|mut pace| async move { view.read_txn(mark, &txn, &mut pace).await })
+    }
+
+    pub(super) async fn read_txn(&self, mark: ViewMark, txn: &Txn, pace: &mut Pace) -> TxnOutline {
+        let path = self.state().choose_branches(txn, self.present_at(mark).moment, pace).await;
         let mut operations = OperationCounter::default();
         operations.add_ranges(path.reads);
         let checked = self.state().check(txn, &path, &|_| false);
-        let mut reader = ResponseReader::new(self, self.revision(), pace);
+        let mut reader = ResponseReader::new(self, mark.revision, pace);
         let outline = match checked {
             Ok(()) => Ok(reader.outermost(txn, &path).await),
             Err(refusal) => Err(refusal),
@@ -76,9 +114,19 @@ impl KvView {
     /// [`Node::reply_with_views`](crate::Node::reply_with_views).
     #[must_use]
     pub fn outline_written(&self, command: Arc<Command>) -> Steps<Outline<Reply>> {
+        self.outline_written_as_of(self.mark(), command)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outline_written_as_of(
+        &self,
+        mark: ViewMark,
+        command: Arc<Command>,
+    ) -> Steps<Outline<Reply>> {
         let view = self.clone();
         Steps::of(|mut pace| async move {
-            let mut reader = ResponseReader::new(&view, view.state().large_write_from, &mut pace);
+            let mut reader = ResponseReader::new(&view, mark.large_write_from, &mut pace);
             let reply = match &*command {
                 Command::Delete(delete) => Reply::Delete(reader.delete(delete).await),
                 Command::Txn(txn) => {
@@ -88,7 +136,7 @@ impl KvView {
                 }
                 other => unreachable!("{:?} is not answered with a view", other.kind()),
             };
-            assert!(reader.present().revision == view.revision(), "the view is of this command");
+            assert!(reader.present().revision == mark.revision, "the view is of this command");
             Outline { reply, lists: reader.lists }
         })
     }

@@ -126,7 +126,8 @@ impl KvView {
 
     /// Executes a read-only transaction, and counts its operations.
     pub fn count_txn(&self, txn: &Txn) -> (Result<TxnReply, Refusal>, Operations) {
-        let (outline, operations) = at_once(async |pace| self.read_txn(txn, pace).await);
+        let (outline, operations) =
+            at_once(async |pace| self.read_txn(self.mark(), txn, pace).await);
         (outline.map(|outline| outline.whole()), operations)
     }
 

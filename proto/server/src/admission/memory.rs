@@ -1,8 +1,9 @@
 //! The memory that clients make a member hold, and the one bound on bytes in transit: requests, responses and events.
 //!
-//! Whatever can wait asks before it allocates, at one of a few [`Stage`]s. It gets the bytes if they are free and
-//! its connection then holds no more than stays free, so greedy connections leave room for a modest one. Otherwise
-//! it waits, and flow control passes that on to its client. What lasts is counted apart: see `caps`.
+//! Whatever can wait asks before it allocates, at one of a few [`Stage`]s. A connection's first call there gets the
+//! bytes if they are free. Its further calls leave a quarter of the budget, and as much as the connection holds. So
+//! clients that ask for much and read nothing wait for themselves, and flow control passes that on to them. What
+//! lasts is counted apart: see `caps`.
 //!
 //! # No wait can deadlock
 //!
@@ -31,6 +32,11 @@ const LIGHT_BYTES: usize = 64 * 1024;
 
 /// No call waits for less than it takes itself.
 const NEGLIGIBLE_BYTES: usize = 2 * 1024;
+
+/// The eighths of the budget that only the first call of each connection may use.
+const FIRST_CALL_EIGHTHS: usize = 2;
+
+const STAGES: usize = Stage::Backup as usize + 1;
 
 /// What a call waits for, in the order in which it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,16 +104,26 @@ impl PoolUsage {
 pub(super) struct MemoryBudget {
     bytes: AtomicUsize,
     pub(super) used: PoolUsage,
-    is_overdrawn: [AtomicBool; Stage::Backup as usize + 1],
-    waiters: Waiters<(Account, Stage, usize), Grant>,
+    is_overdrawn: [AtomicBool; STAGES],
+    waiters: Waiters<Claim, Grant>,
+}
+
+/// A call's request for more bytes.
+#[derive(Debug)]
+struct Claim {
+    account: Account,
+    stage: Stage,
+    /// What the call has at that stage already.
+    granted: usize,
+    bytes: usize,
 }
 
 /// What one connection holds.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionMemory {
     pub(super) held: PoolUsage,
-    /// The part that is in [`Grant`]s.
-    granted: AtomicUsize,
+    /// The part that is in [`Grant`]s, by stage.
+    granted: [AtomicUsize; STAGES],
 }
 
 /// Bytes that count for a connection until this is dropped.
@@ -147,8 +163,8 @@ impl MemoryBudget {
         if !self.waiters.has_any() {
             return;
         }
-        self.waiters.grant(usize::MAX, |(account, stage, bytes)| {
-            if account.has_room(stage.eighths(), *bytes) {
+        self.waiters.grant(usize::MAX, |claim @ Claim { account, stage, bytes, .. }| {
+            if claim.fits() {
                 return Some(account.grant(*stage, *bytes));
             }
             // It is set only here, under the lock of the queue.
@@ -160,6 +176,16 @@ impl MemoryBudget {
                 grant
             })
         });
+    }
+}
+
+impl Claim {
+    fn fits(&self) -> bool {
+        let Some(account) = &self.account.0 else { return true };
+        let of_connection = account.memory.granted[self.stage as usize].load(Relaxed);
+        let is_first = of_connection < self.granted + BLOCK_BYTES;
+        is_first && self.bytes <= account.member.memory.free(self.stage.eighths())
+            || self.account.has_room(self.stage.eighths() - FIRST_CALL_EIGHTHS, self.bytes)
     }
 }
 
@@ -230,7 +256,7 @@ impl Account {
     }
 
     pub(crate) fn has_grants(&self) -> bool {
-        self.0.as_ref().is_some_and(|account| account.memory.granted.load(Relaxed) > 0)
+        self.0.iter().flat_map(|account| &account.memory.granted).any(|it| it.load(Relaxed) > 0)
     }
 
     /// Whether the connection has a grant while somebody waits for one.
@@ -276,19 +302,32 @@ impl Grant {
         self.charge.bytes
     }
 
+    /// The claim to further bytes, unless the call may just take them.
+    fn claim(&self, bytes: usize) -> Option<Claim> {
+        let (stage, granted) = (self.stage, self.bytes());
+        let is_exempt = self.has_overdraft || granted + bytes <= NEGLIGIBLE_BYTES;
+        (!is_exempt).then(|| Claim { account: self.charge.account.clone(), stage, granted, bytes })
+    }
+
     /// Waits for further bytes, to be [merged](Grant::merge) into this grant.
     pub(crate) fn more(&self, bytes: usize) -> impl Future<Output = Grant> + use<> {
-        let (account, stage) = (self.charge.account.clone(), self.stage);
-        let is_exempt = self.has_overdraft || self.bytes() + bytes <= NEGLIGIBLE_BYTES;
+        let (account, stage, claim) = (self.charge.account.clone(), self.stage, self.claim(bytes));
         async move {
-            if is_exempt || account.has_room(stage.eighths(), bytes) {
+            let Some(claim) = claim.filter(|claim| !claim.fits()) else {
                 return account.grant(stage, bytes);
-            }
+            };
             account.count_held_back(Resource::Memory, Outcome::Waited);
             let budget = &account.0.as_ref().expect("without a budget all fits").member.memory;
-            let wanted = (account.clone(), stage, bytes);
-            budget.waiters.wait((account.flow(), bytes), wanted, |_| budget.serve_waiters()).await
+            budget.waiters.wait((account.flow(), bytes), claim, |_| budget.serve_waiters()).await
         }
+    }
+
+    /// Makes it at least so many bytes, unless that needs a wait. Returns whether it has them.
+    pub(crate) fn try_grow_to(&mut self, bytes: usize) -> bool {
+        if bytes > self.bytes() && self.claim(bytes - self.bytes()).is_none_or(|it| it.fits()) {
+            self.set(bytes);
+        }
+        bytes <= self.bytes()
     }
 
     pub(crate) fn merge(&mut self, mut more: Grant) {
@@ -310,7 +349,7 @@ impl Grant {
         let before = self.bytes();
         self.charge.set(bytes);
         let Some(account) = &self.charge.account.0 else { return };
-        account.memory.granted.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        account.memory.granted[self.stage as usize].fetch_add(bytes.wrapping_sub(before), Relaxed);
         if bytes == 0 && take(&mut self.has_overdraft) {
             account.member.memory.is_overdrawn[self.stage as usize].store(false, SeqCst);
             account.member.memory.serve_waiters();

@@ -4,13 +4,18 @@ use super::{Account, Admission, Stage, StallTimer};
 use crate::Metrics;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use keel_core::Instant;
+use keel_core::command::{Op, Put, Range, SortOrder, Txn};
+use keel_core::mvcc::{KvView, Store, ViewMark};
 use keel_core::rng::Rng;
+use keel_core::steps::Steps;
+use keel_core::{Instant, Keys};
 use keel_host::fixed::now;
 use keel_host::{Time, yield_now};
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::iter::from_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 const MB: usize = 1 << 20;
@@ -93,6 +98,59 @@ fn greedy_connections_leave_room_for_a_modest_one_and_a_backup() {
         assert!(now(modest.reserve(Stage::Upload, MB / 4)).is_some(), "{greedy}");
         assert!(now(modest.reserve_view(BUDGET)).is_some(), "{greedy}");
     }
+}
+
+#[test]
+fn connections_that_read_nothing_leave_room_for_a_large_call_of_another() {
+    for stalled in [1, 20, 100] {
+        for stage in [Stage::Upload, Stage::Expansion, Stage::Response, Stage::Relay] {
+            let admission = admission();
+            let accounts: Vec<_> = (0..stalled).map(|_| admission.open("a:1")).collect();
+            let calls = accounts.iter().cycle().take(2000);
+            let _unread: Vec<_> = calls.map(|it| now(it.reserve(stage, MB / 10))).collect();
+            let large = now(admission.open("b:1").reserve(stage, BUDGET / 5));
+            assert!(large.is_some(), "{stage:?} beside {stalled}");
+        }
+    }
+}
+
+#[test]
+fn a_sorted_list_that_waits_moves_to_a_shared_view_and_has_the_same_result() {
+    let mut store = Store::new();
+    let mut write = |keys| {
+        for nth in 0..keys {
+            let put = Put { key: format!("{nth}").into(), ..Put::default() };
+            store.put(&put, &|_| true).expect("it is stored");
+        }
+        store.view()
+    };
+    let (old, new) = (write(1000), write(1500));
+    let sorted = Range { order: SortOrder::Descend, ..Range::of(Keys::All) };
+    let txn = Arc::new(Txn { success: vec![Op::Range(sorted.clone()); 3], ..Txn::default() });
+    let (range, view) =
+        read_after_a_wait(&old, &new, |kv, mark| kv.outline_range_as_of(mark, sorted.clone()));
+    assert_eq!((range.map(|it| it.whole()), view), (old.range(&sorted), new.revision()));
+    let ((reply, _), view) =
+        read_after_a_wait(&old, &new, |kv, mark| kv.outline_txn_as_of(mark, Arc::clone(&txn)));
+    assert_eq!((reply.map(|it| it.whole()), view), (old.txn(&txn), new.revision()));
+}
+
+/// Begins a read in `old`, which waits until a response keeps `new`. Also returns the revision of its last view.
+fn read_after_a_wait<T>(
+    old: &KvView,
+    new: &KvView,
+    begin: impl Fn(&KvView, ViewMark) -> Steps<T>,
+) -> (T, i64) {
+    let (account, last) = (admission().open("a:1"), Cell::new(0));
+    let all = now(account.reserve(Stage::Response, BUDGET));
+    let mut read = pin!(account.read(old.clone(), |kv, mark| {
+        last.set(kv.revision());
+        begin(kv, mark)
+    }));
+    let mut run = || (0..1000).find_map(|_| now(read.as_mut()));
+    assert!(run().is_none());
+    drop((account.keep(new.clone()), all));
+    (run().expect("there is room").expect("it fits").0, last.get())
 }
 
 #[test]

@@ -5,11 +5,13 @@
 //! nobody.
 
 use super::waiters::Waiters;
-use super::{Account, Grant, Outcome, Overloaded, Resource, Stage};
+use super::{Account, Grant, Outcome, Resource, Stage};
+use keel_core::mvcc::{KvView, ViewMark};
 use keel_core::steps::Steps;
 use keel_host::{Host, yield_now, yield_to_sockets};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tonic::Status;
 
 /// The steps of the core in one turn: about a millisecond.
 const STEPS_PER_TURN: usize = 4;
@@ -55,18 +57,44 @@ impl Account {
         turns.waiters.wait((self.flow(), 1), (), entered).await;
     }
 
-    /// Runs work of the core in turns, with the memory that it asks for. Returns its result, and what that
-    /// still holds.
-    pub(crate) async fn run<T>(&self, mut steps: Steps<T>) -> Result<(T, Grant), Overloaded> {
-        let mut memory = self.enter(Stage::Response);
+    /// Reads a view in turns, with the memory that this asks for. Returns the result, and what it still holds.
+    ///
+    /// Waiters with a view each could keep all that was ever written. So a read that has to wait is dropped, and
+    /// begins again from a view that they share.
+    pub(crate) async fn read<T>(
+        &self,
+        mut view: KvView,
+        begin: impl Fn(&KvView, ViewMark) -> Steps<T>,
+    ) -> Result<(T, Grant), Status> {
+        let (mark, mut memory) = (view.mark(), self.enter(Stage::Response));
+        loop {
+            let reserved = memory.bytes();
+            let needed = match self.run(begin(&view, mark), &mut memory).await {
+                Ok(result) => return Ok((result, memory)),
+                Err(needed) => needed,
+            };
+            self.check_size(needed)?;
+            let shared = self.keep(view);
+            memory.set(0);
+            // Doubled, or a transaction could begin again for each of its lists.
+            memory.resize(needed.max(2 * reserved).min(self.budget().unwrap_or(needed))).await;
+            view = shared.get()?;
+        }
+    }
+
+    /// Runs steps until they end, or fails with the bytes that they need and cannot have now.
+    async fn run<T>(&self, mut steps: Steps<T>, memory: &mut Grant) -> Result<T, usize> {
         loop {
             self.turn().await;
             for _ in 0..STEPS_PER_TURN {
-                let result = steps.step();
-                self.check_size(steps.memory())?;
-                memory.resize(steps.memory()).await;
+                let (result, needed) = (steps.step(), steps.memory());
+                let is_too_large = self.budget().is_some_and(|budget| needed > budget);
+                if is_too_large || !memory.try_grow_to(needed) {
+                    return Err(needed);
+                }
                 if let Some(result) = result {
-                    return Ok((result, memory));
+                    memory.set(needed);
+                    return Ok(result);
                 }
             }
         }

@@ -9,6 +9,7 @@ use keel_core::command::{
     Command, DeleteReply, Kind, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn,
     TxnReply,
 };
+use keel_core::mvcc::KvView;
 use keel_core::node::put_cost;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_wire::messages::convert::{Operation, propose, request};
@@ -207,31 +208,16 @@ impl ServiceContext {
         let view = self.read_view(serializable).await?;
         self.authorize_read(by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
         let begun = self.info.timing.now();
-        let answer = self.read_range_at(&by.account, &view, range).await;
+        let revision = view.kv.revision();
+        let header = self.header_at(&view, revision);
+        let answer = read_range_at(&by.account, view, header, range).await;
         self.metrics.range(answer.is_ok(), self.info.timing.since(begun));
         let answer = answer?;
         let volume = || {
             answer.listed_bytes() + answer.message.kvs.iter().map(|kv| kv.0.len()).sum::<usize>()
         };
-        by.record.add_range(view.kv.revision(), volume);
+        by.record.add_range(revision, volume);
         Ok(answer)
-    }
-
-    /// Reads a small range at once, and a large one in turns.
-    pub(super) async fn read_range_at(
-        &self,
-        account: &Account,
-        view: &View,
-        range: &Range,
-    ) -> Result<Outlined<pb::RangeResponse>, Status> {
-        let response =
-            |reply: RangeReply| range_response(self.header_at(view, reply.revision), reply);
-        if view.kv.is_small_range(range) {
-            return Ok(Outlined::whole(response(view.kv.range(range).map_err(refusal::status)?)));
-        }
-        // Boxed, since every call would have room for it otherwise.
-        let (outline, memory) = Box::pin(account.run(view.kv.outline_range(range.clone()))).await?;
-        Ok(Outlined::of((outline.map_err(refusal::status)?, memory), response))
     }
 
     async fn read_txn(
@@ -242,19 +228,20 @@ impl ServiceContext {
     ) -> Result<Outlined<pb::TxnResponse>, Status> {
         let view = self.read_view(serializable).await?;
         self.authorize_read(by, &view, |auth, by| auth.permit_reads(by, &txn)).await?;
-        let txn = Arc::new(txn);
+        let (txn, term) = (Arc::new(txn), view.term);
         let (answer, operations) = if view.kv.is_small_txn(&txn) {
             let (reply, operations) = view.kv.count_txn(&txn);
             (reply.map(Outlined::whole), operations)
         } else {
-            let steps = view.kv.outline_txn(Arc::clone(&txn));
-            let ((outline, operations), memory) = Box::pin(by.account.run(steps)).await?;
+            let begin = |kv: &KvView, mark| kv.outline_txn_as_of(mark, Arc::clone(&txn));
+            let ((outline, operations), memory) =
+                Box::pin(by.account.read(into_kv(view), begin)).await?;
             (outline.map(|outline| Outlined::of((outline, memory), |reply| reply)), operations)
         };
         self.metrics.operations(operations);
         let answer = answer.map_err(refusal::status)?;
         by.record.add_read_txn(&txn, &answer.message);
-        Ok(answer.map(|reply| txn_response(self.header_at(&view, reply.revision), reply)))
+        Ok(answer.map(|reply| txn_response(self.header_in(term, reply.revision), reply)))
     }
 
     /// The error for an invalid request: if it does not fit the quota either, that error takes
@@ -312,7 +299,7 @@ impl ServiceContext {
             _ => span.event("Receive raft result"),
         }
         let answer = match reply {
-            Ok(Reply::Point(view)) => Ok(Box::pin(read_written(account, view, command)).await?),
+            Ok(Reply::Point(view)) => Ok(Box::pin(read_written(account, view.kv, command)).await?),
             reply => reply.map(Outlined::whole),
         };
         record.answered(answer.as_ref().ok().map(|answer| &answer.message));
@@ -320,15 +307,38 @@ impl ServiceContext {
     }
 }
 
+/// Reads a small range at once, and a large one in turns.
+pub(super) async fn read_range_at(
+    account: &Account,
+    view: Arc<View>,
+    header: Option<pb::ResponseHeader>,
+    range: &Range,
+) -> Result<Outlined<pb::RangeResponse>, Status> {
+    let response = |reply| range_response(header, reply);
+    if view.kv.is_small_range(range) {
+        return Ok(Outlined::whole(response(view.kv.range(range).map_err(refusal::status)?)));
+    }
+    let begin = |kv: &KvView, mark| kv.outline_range_as_of(mark, range.clone());
+    // Boxed, since every call would have room for it otherwise.
+    let (outline, memory) = Box::pin(account.read(into_kv(view), begin)).await?;
+    Ok(Outlined::of((outline.map_err(refusal::status)?, memory), response))
+}
+
+/// Consumes the view, so that a read which waits can let go of it.
+fn into_kv(view: Arc<View>) -> KvView {
+    view.kv.clone()
+}
+
 /// Reads the response to a large write from the state after it.
 async fn read_written(
     account: &Account,
-    view: View,
+    view: KvView,
     command: Arc<Command>,
 ) -> Result<Outlined<Reply>, Status> {
     // A refusal would tell the client that nothing was written.
     let why = "the transaction was executed, but its response is too large for the memory limit";
-    let read = account.run(view.kv.outline_written(command)).await;
+    let read =
+        account.read(view, |kv, mark| kv.outline_written_as_of(mark, Arc::clone(&command))).await;
     Ok(Outlined::of(read.map_err(|_| Status::resource_exhausted(why))?, |reply| reply))
 }
 

@@ -32,7 +32,7 @@ use tonic::{Request, Status};
 /// The size of a piece, and of the largest response that is encoded at once.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
-/// The size of a piece of a stream whose connection is short of memory. Each stream that is not read keeps one.
+/// The size of a piece while its connection is short of memory. Each response that is not read keeps one.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
 /// The pieces that are encoded in one turn.
@@ -421,11 +421,10 @@ impl Encoding {
         all
     }
 
-    /// Encodes about [`PIECE_BYTES`], or what one step of a list yields. Events and versions end a piece
-    /// at `stream_max` more bytes.
-    fn next_piece(&mut self, stream_max: usize) -> Result<Bytes, Status> {
+    /// Encodes about so many bytes, or what one step of a list yields.
+    fn next_piece(&mut self, enough: usize) -> Result<Bytes, Status> {
         let mut out = Vec::new();
-        while out.len() < PIECE_BYTES {
+        while out.len() < enough {
             match self.parts.pop_front() {
                 None => break,
                 Some(Part::Fields(bytes)) => out.extend(bytes),
@@ -435,8 +434,8 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Records(number, mut list)) => {
-                    reserve_piece(&mut out, list.encoded_len());
-                    let large = list.encode(number, &mut out, PIECE_BYTES);
+                    reserve_piece(&mut out, list.encoded_len(), enough);
+                    let large = list.encode(number, &mut out, enough);
                     if !list.is_empty() {
                         self.parts.push_front(Part::Records(number, list));
                     }
@@ -444,8 +443,8 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Detached(number, mut list, view)) => {
-                    reserve_piece(&mut out, list.encoded_len());
-                    let large = list.encode(&view.get()?, number, &mut out, PIECE_BYTES);
+                    reserve_piece(&mut out, list.encoded_len(), enough);
+                    let large = list.encode(&view.get()?, number, &mut out, enough);
                     if !list.is_empty() {
                         self.parts.push_front(Part::Detached(number, list, view));
                     }
@@ -453,7 +452,7 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Events(mut events)) => {
-                    let room = stream_max.min(PIECE_BYTES - out.len());
+                    let room = enough - out.len();
                     events.encode(&mut out, room)?;
                     if events.left() > 0 {
                         self.parts.push_front(Part::Events(events));
@@ -461,7 +460,7 @@ impl Encoding {
                     break;
                 }
                 Some(Part::Version(mut version)) => {
-                    let room = stream_max.min(PIECE_BYTES - out.len());
+                    let room = enough - out.len();
                     version.encode(&mut out, room)?;
                     if version.left() > 0 {
                         self.parts.push_front(Part::Version(version));
@@ -481,8 +480,8 @@ impl Encoding {
 }
 
 /// Makes room for the next piece of a list with so many bytes.
-fn reserve_piece(out: &mut Vec<u8>, list_bytes: u64) {
-    out.reserve(usize::try_from(list_bytes).unwrap_or(usize::MAX).min(PIECE_BYTES * 3 / 2));
+fn reserve_piece(out: &mut Vec<u8>, list_bytes: u64, enough: usize) {
+    out.reserve(usize::try_from(list_bytes).unwrap_or(usize::MAX).min(enough * 3 / 2));
 }
 
 impl WithRecords for pb::RangeResponse {

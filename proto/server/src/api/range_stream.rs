@@ -1,6 +1,7 @@
 //! The responses of `RangeStream`: a range in several messages, all at the same revision.
 
 use super::ServiceContext;
+use super::kv::read_range_at;
 use super::pieces::{Outlined, Pieces};
 use crate::admission::{Account, KeptView};
 use crate::telemetry::metrics::InProgress;
@@ -84,8 +85,8 @@ impl RangeStream {
         }
         let left = if self.range.limit > 0 { self.range.limit - self.sent } else { i64::MAX };
         let page = Range { keys: rest, limit: self.keys.min(left), ..self.range.clone() };
-        let steps = self.view.get()?.outline_page(page.clone());
-        let (found, memory) = self.account.run(steps).await?;
+        let (found, memory) =
+            self.account.read(self.view.get()?, |kv, _| kv.outline_page(page.clone())).await?;
         let (list, more) = found.map_err(refusal::status)?;
         self.adapt(list.encoded_len());
         self.sent += i64::try_from(list.len()).unwrap_or(i64::MAX);
@@ -110,8 +111,7 @@ impl RangeStream {
 
     async fn read_whole(&self, range: &Range) -> Result<Outlined<pb::RangeResponse>, Status> {
         let view = View { kv: self.view.get()?, ..self.context.handle.latest() };
-        let response = self.context.read_range_at(&self.account, &view, range).await?;
-        Ok(response.map(|response| pb::RangeResponse { header: self.header, ..response }))
+        read_range_at(&self.account, view.into(), self.header, range).await
     }
 
     /// Doubles the number of keys after a small response, and halves it after a large one.
