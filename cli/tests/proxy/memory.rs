@@ -62,6 +62,31 @@ fn lists_that_nobody_reads_cost_their_windows_and_others_pass_whole() {
 }
 
 #[test]
+fn reads_pass_many_clients_with_many_unread_lists() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let mut paused = Vec::new();
+        for _ in 0..20 {
+            let mut conn =
+                Conn::with_receive_window(&proxy.endpoint, 65_535).await.expect("it serves");
+            for _ in 0..100 {
+                conn.call(&Method::new(RANGE), &list(3));
+            }
+            conn.flush().await.expect("it is open");
+            paused.push(conn);
+        }
+        let calls = |series| metric(&proxy.endpoint, "/proxy/metrics", series);
+        let started = r#"grpc_server_started_total{grpc_method="Range""#;
+        let handled = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Range""#;
+        wait_until("they stall", || calls(started) == 2000 && calls(handled) > 300).await;
+        assert_eq!(ctl_stdout(&proxy.endpoint, "get in/0 --keys-only"), "in/0\n\n");
+        assert!(ctl_stdout(&proxy.endpoint, "get in/ --prefix --limit=2").len() > 2 * MB);
+        assert!(held_bytes(&proxy) < BUDGET / 8 * 7);
+    });
+}
+
+#[test]
 fn a_small_list_does_not_wait_for_connections_that_read_nothing() {
     block_on(async {
         let server = filled().await;
@@ -245,21 +270,43 @@ fn a_write_leaves_nothing_of_its_request_behind() {
 }
 
 #[test]
-fn a_revision_beyond_the_budget_ends_only_the_watch_that_allows_no_fragments() {
-    block_on(async {
-        let server = filled().await;
-        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
-        let large = |fragment| pb::WatchCreateRequest { prev_kv: true, fragment, ..prefix("in/") };
-        let mut fragmented = Watches::of(&proxy.endpoint, large(true)).await;
-        let mut whole = Watches::of(&proxy.endpoint, large(false)).await;
-        whole.create(prefix("other")).await.expect("a watch");
-        ctl_stdout(server.endpoint(), "del in/ --prefix");
-        assert_eq!(fragmented.revisions(40).await, [42; 40]);
-        let end = whole.next().await.expect("the stream goes on");
-        assert!(end.canceled && end.cancel_reason.contains("limit of 128 MiB"), "{end:?}");
-        put(server.endpoint(), "other", 1).await;
-        assert_eq!(whole.revisions(1).await, [43]);
-    });
+fn a_revision_beyond_the_budget_reaches_each_watcher_whole_and_at_its_own_pace() {
+    for (namespace, keys) in [("--namespace=", "in/"), ("--namespace=i", "n/")] {
+        block_on(async {
+            let server = filled().await;
+            // The namespace takes this record from 128 bytes to 127, so the response loses an odd number.
+            put(server.endpoint(), "in/x", 114).await;
+            let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG, namespace]);
+            let large = pb::WatchCreateRequest { prev_kv: true, ..prefix(keys) };
+            let watch = |request| Watches::of(&proxy.endpoint, request);
+            let (mut slow, mut twice) = (watch(large.clone()).await, watch(large.clone()).await);
+            twice.create(large.clone()).await.expect("a watch");
+            let mut later =
+                watch(pb::WatchCreateRequest { start_revision: 44, ..large.clone() }).await;
+            let mut fragmented = watch(pb::WatchCreateRequest { fragment: true, ..large }).await;
+            let before = proxy.peak_memory();
+            ctl_stdout(server.endpoint(), "del in/ --prefix");
+            assert_eq!(fragmented.revisions(41).await, [43; 41]);
+            for (client, watches) in [(&mut twice, 2), (&mut slow, 1)] {
+                for _ in 0..watches {
+                    let whole = client.next().await.expect("it is open");
+                    assert!(!whole.fragment && !whole.created && whole.events.len() == 41);
+                    let deleted = whole.events.iter().flat_map(|event| &event.prev_kv);
+                    let inside = deleted.filter(|kv| kv.key.starts_with(keys.as_bytes()));
+                    assert_eq!(inside.map(|kv| kv.value.len()).sum::<usize>(), 40 * MB + 114);
+                }
+            }
+            let grown = proxy.peak_memory() - before;
+            assert!(grown < BUDGET, "it has grown by {grown} bytes");
+            put(server.endpoint(), "in/0", 1).await;
+            for client in [&mut slow, &mut twice, &mut later, &mut fragmented] {
+                assert_eq!(client.revisions(1).await, [44]);
+            }
+            let watches =
+                || metric(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total ");
+            wait_until("they share a watch again", || watches() == 2).await;
+        });
+    }
 }
 
 #[test]

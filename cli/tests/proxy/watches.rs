@@ -289,6 +289,35 @@ fn requests_are_answered_in_their_order_and_no_id_is_given_twice() {
 }
 
 #[test]
+fn creations_that_overlap_are_answered_in_order_wherever_they_are_decided() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+        // The proxy does not know of revision 2.
+        crate::ctl_stdout(server.endpoint(), "put other value");
+        let client = Client::connect(&proxy.endpoint).await;
+        let mut watcher = Watcher(client.open(PATH));
+        let mut expected = Vec::new();
+        for nth in 1..400 {
+            let (is_duplicate, is_empty) = (nth % 97 == 0, nth % 7 == 0);
+            watcher.say(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+                key: format!("key{}", nth % 50).into(),
+                range_end: if is_empty { "a" } else { "" }.into(),
+                watch_id: if is_duplicate { 1 } else { nth },
+                start_revision: if nth % 150 == 1 { 2 } else { 0 },
+                fragment: nth % 90 == 0,
+                ..Default::default()
+            }));
+            expected.push(if is_duplicate || is_empty { -1 } else { nth });
+        }
+        for id in expected {
+            let answer = watcher.receive().await;
+            assert_eq!((answer.watch_id, answer.created, answer.canceled), (id, true, id < 0));
+        }
+    });
+}
+
+#[test]
 fn progress_is_told_beside_a_watch_from_a_future_revision_and_floods_of_requests_are_merged() {
     block_on(async {
         let server = Server::start(&ours());

@@ -1,11 +1,12 @@
 //! gRPC messages over HTTP/2: each in a frame with its length, and the status in the trailers.
 
 use super::connection::MemberBody;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::io::Read;
@@ -142,19 +143,29 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         }
     }
 
-    /// Drops the next message, whose length is known, as it arrives. Returns its first piece.
-    pub(super) async fn skip(&mut self, len: usize) -> Result<Bytes, Status> {
-        let (mut left, mut first) = (HEAD + len, None);
-        while left > 0 {
-            let piece = left.min(PIECE_BYTES);
-            if self.rest.len() >= piece {
-                first = first.or(Some(self.rest.split_to(piece)));
-                left -= piece;
-            } else if !self.receive().await? {
+    /// Reads the next message, whose length is known, one field at a time.
+    pub(super) fn fields(&mut self, len: usize) -> MessageFields<'_, B> {
+        self.rest.advance(HEAD);
+        MessageFields { messages: self, left: len }
+    }
+
+    /// Waits until so many bytes have arrived.
+    async fn fill(&mut self, len: usize) -> Result<(), Status> {
+        while self.rest.len() < len {
+            if !self.receive().await? {
                 return Err(Status::internal("unexpected EOF"));
             }
         }
-        Ok(first.expect("a message has a head").freeze().slice(HEAD..))
+        Ok(())
+    }
+
+    fn split_to(&mut self, len: usize) -> Bytes {
+        let first = self.rest.split_to(len).freeze();
+        if self.rest.len() < len {
+            // An idle stream must not keep the buffer of its largest message.
+            self.rest = BytesMut::from(&self.rest[..]);
+        }
+        first
     }
 
     /// Waits for a frame; returns whether there was one.
@@ -192,13 +203,48 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> FramedMessages<B> {
         if self.rest.len() < HEAD + len {
             return Ok(None);
         }
-        let message = self.rest.split_to(HEAD + len).freeze().slice(HEAD..);
-        if self.rest.len() < len {
-            // An idle stream must not keep the buffer of its largest message.
-            self.rest = BytesMut::from(&self.rest[..]);
-        }
+        let message = self.split_to(HEAD + len).slice(HEAD..);
         if is_packed { unpacked(&message, self.most).map(Some) } else { Ok(Some(message)) }
     }
+}
+
+/// The rest of a message that is too large to be held whole. It has to be read to its end.
+pub(super) struct MessageFields<'a, B = MemberBody> {
+    messages: &'a mut FramedMessages<B>,
+    left: usize,
+}
+
+impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> MessageFields<'_, B> {
+    /// The bytes that were not read yet.
+    pub(super) fn left(&self) -> usize {
+        self.left
+    }
+
+    /// The next field, with its key.
+    pub(super) async fn next(&mut self) -> Result<Bytes, Status> {
+        /// A key, and a number or a length.
+        const BEGINNING_MAX: usize = 15;
+        self.messages.fill(self.left.min(BEGINNING_MAX)).await?;
+        let len = field_len(&self.messages.rest).filter(|len| *len <= self.left);
+        let len = len.ok_or_else(|| Status::internal("a response has a malformed field"))?;
+        self.messages.allocate(len);
+        self.messages.fill(len).await?;
+        self.left -= len;
+        Ok(self.messages.split_to(len))
+    }
+}
+
+/// The length of the field that begins with these bytes.
+fn field_len(beginning: &[u8]) -> Option<usize> {
+    let mut rest = beginning;
+    let content = match decode_key(&mut rest).ok()?.1 {
+        WireType::Varint => decode_varint(&mut rest).map(|_| 0).ok()?,
+        WireType::LengthDelimited => decode_varint(&mut rest).ok()?.try_into().ok()?,
+        WireType::ThirtyTwoBit => 4,
+        WireType::SixtyFourBit => 8,
+        WireType::StartGroup | WireType::EndGroup => return None,
+    };
+    (beginning.len() - rest.len()).checked_add(content)
 }
 
 impl FramedMessages {

@@ -2,6 +2,7 @@
 //! of its response is known. So a few streams get a wide one, which only saves time, and nobody waits for that.
 
 use super::connection::Pool;
+use super::message::PIECE_BYTES;
 use http_body_util::BodyExt;
 use keel_server::{ClientBudget, ClientShare, HeldBytes};
 use std::sync::Arc;
@@ -82,6 +83,11 @@ impl Windows {
         self.permit(&self.wide_feeds, Pool::WideWatches).unwrap_or((Pool::Watches, None))
     }
 
+    /// Whether a feed's response is too large to be held whole.
+    pub(super) fn is_oversized(&self, len: usize) -> bool {
+        self.budget.is_some() && len > self.budget_bytes() / 4
+    }
+
     /// Waits for the memory of a feed's response.
     ///
     /// # Errors
@@ -132,8 +138,10 @@ impl Windows {
             }
             _ => self.permit(&self.allowance, Pool::Calls),
         };
+        // An unread response also has a piece in its client's connection.
+        let narrow = Pool::Calls.window() + PIECE_BYTES;
         // One byte never waits, and binds the client to the least rate.
-        let memory = share.reserve(if permit.is_some() { 1 } else { Pool::Calls.window() }).await?;
+        let memory = share.reserve(if permit.is_some() { 1 } else { narrow }).await?;
         let (pool, _permit) = permit.unwrap_or_default();
         Ok(Window { pool, memory, _permit, share: share.clone(), ..Window::default() })
     }

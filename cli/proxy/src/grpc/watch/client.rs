@@ -26,7 +26,7 @@ pub(super) struct WatchClient {
     pub(super) watchers: RefCell<BTreeMap<i64, Rc<Watcher>>>,
     /// The feeds for its new watches: those that stay private, and those that others may join.
     pub(super) feeds: [RefCell<Weak<Feed>>; 2],
-    /// The watcher that is between two fragments, and the responses that wait for its last one. Go's client
+    /// The watcher that has part of a revision, and the responses that wait for the rest. Go's client
     /// joins fragments per stream, and silently drops events if another response comes between them.
     pub(super) fragmenting: Cell<Option<i64>>,
     deferred: RefCell<Vec<Bytes>>,
@@ -76,11 +76,15 @@ impl WatchClient {
         (Rc::new(client), body)
     }
 
-    /// Whether it has read nearly everything, so that more should be fetched for it.
+    /// Whether more should be fetched for it.
     pub(super) fn is_ready(&self) -> bool {
+        self.has_read_most() && self.deferred.borrow().is_empty()
+    }
+
+    pub(super) fn has_read_most(&self) -> bool {
         let backlog = self.outbox.backlog();
         let is_low = backlog <= self.backlog_max / LOW_WATER_DIVISOR && !self.share.is_near_limit();
-        (backlog == 0 || is_low) && self.deferred.borrow().is_empty()
+        backlog == 0 || is_low
     }
 
     /// Whether nothing more may wait for it.
@@ -97,9 +101,24 @@ impl WatchClient {
         if self.fragmenting.get().is_some_and(|id| id != head.watch_id) {
             return self.deferred.borrow_mut().extend(chunks);
         }
+        self.end_response(head, chunks);
+    }
+
+    /// Sends a response of which so many more bytes follow. All others wait for its end.
+    pub(super) fn begin_response(&self, head: &pb::WatchResponse, more: usize) {
+        self.fragmenting.set(Some(head.watch_id));
+        self.outbox.push([framed_before(head, more)]);
+    }
+
+    /// Sends the last bytes of a response.
+    pub(super) fn end_response(
+        &self,
+        head: &pb::WatchResponse,
+        chunks: impl IntoIterator<Item = Bytes>,
+    ) {
         self.fragmenting.set(head.fragment.then_some(head.watch_id));
         let deferred = if head.fragment { Vec::new() } else { self.deferred.take() };
-        self.outbox.push(chunks.chain(deferred));
+        self.outbox.push(chunks.into_iter().chain(deferred));
     }
 
     pub(super) fn awaits_progress(&self) -> bool {
@@ -181,6 +200,11 @@ impl Watcher {
     pub(super) fn on_events(&self, head: &pb::WatchResponse, events: &Events, next: i64) {
         let Some(new) = events.since(self.next.get()) else { return };
         self.client.send(&pb::WatchResponse { watch_id: self.id, ..head.clone() }, Some(new));
+        self.advance(next);
+    }
+
+    /// Notes that it was sent all events before a revision.
+    pub(super) fn advance(&self, next: i64) {
         raise(&self.next, next);
         raise(&self.client.newest, next - 1);
     }

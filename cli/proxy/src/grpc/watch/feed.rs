@@ -4,14 +4,14 @@
 use super::client::{WatchClient, Watcher};
 use super::events::Events;
 use super::hub::{Subject, WatchHub};
-use crate::grpc::message::{FramedMessages, framed, streaming_body};
+use super::oversized::{OversizedResponse, PASSING_BYTES};
+use crate::grpc::message::{framed, streaming_body};
 use crate::grpc::window::EventMemory;
 use bytes::Bytes;
 use keel_server::ClientShare;
 use keel_tools::redirects::WatchRetries;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
-use prost::Message;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -76,7 +76,8 @@ pub(super) struct FeedStream {
     pub(super) requested: VecDeque<i64>,
     progress_requests: u64,
     pub(super) progress_responses: u64,
-    is_between_fragments: bool,
+    /// Whether a client has part of a revision: some fragments, or the beginning of an oversized response.
+    pub(super) is_within_revision: bool,
 }
 
 impl Feed {
@@ -122,8 +123,8 @@ impl Feed {
                 end = self.follow(&hub, headers.clone()) => end,
                 never = self.send_progress_requests() => Ok(never),
             };
-            // Another stream would repeat the fragments that a client has.
-            if self.stream.take().is_between_fragments || !retries.resumes_after(&status) {
+            // Another stream would repeat the part that a client has.
+            if self.stream.take().is_within_revision || !retries.resumes_after(&status) {
                 break status;
             }
             for watch in self.watches.borrow().values() {
@@ -146,25 +147,29 @@ impl Feed {
         // The reservation of a first fragment lasts until the last one, which must not wait for memory: the
         // responses that are deferred behind it may have all.
         let mut first_fragment = None;
+        let ended = || Status::unavailable("the watch stream has ended");
         loop {
-            let (response, memory) = self.read(hub, &mut responses).await?;
+            let len = responses.next_len().await?.ok_or_else(ended)?;
+            if hub.upstream.windows.is_oversized(len) {
+                let _memory = self.wait_for_room(hub, PASSING_BYTES).await?;
+                OversizedResponse::new(hub, responses.fields(len)).dispatch(self).await?;
+                first_fragment.take_if(|_| !self.stream.borrow().is_within_revision);
+                continue;
+            }
+            let memory = self.wait_for_room(hub, len).await?;
+            responses.allocate(len);
+            let response = responses.next().await?.ok_or_else(ended)?;
             let (head, events) = Events::split(response, &hub.namespace, memory)
                 .map_err(|error| Status::internal(error.to_string()))?;
-            self.stream.borrow_mut().is_between_fragments = head.fragment;
+            self.stream.borrow_mut().is_within_revision = head.fragment;
             hub.dispatch(self, &head, &events);
             first_fragment = first_fragment.or(Some(events)).filter(|_| head.fragment);
         }
     }
 
-    /// Reads a response once a client is ready for it and there is memory. Until then flow control stops the member.
-    async fn read(
-        &self,
-        hub: &WatchHub,
-        responses: &mut FramedMessages,
-    ) -> Result<(Bytes, EventMemory), Status> {
-        let ended = || Status::unavailable("the watch stream has ended");
-        let len = responses.next_len().await?.ok_or_else(ended)?;
-        let continues = self.stream.borrow().is_between_fragments;
+    /// Waits until a client is ready for a response and there is memory. Until then flow control stops the member.
+    async fn wait_for_room(&self, hub: &WatchHub, len: usize) -> Result<EventMemory, Status> {
+        let continues = self.stream.borrow().is_within_revision;
         self.is_blocked.set(true);
         self.wait_for_a_client(continues).await;
         let share = self.neutral_share.get().unwrap_or(&self.share);
@@ -173,15 +178,7 @@ impl Feed {
             false => hub.upstream.windows.for_events(len, share).await,
         };
         self.is_blocked.set(false);
-        match memory {
-            Ok(memory) => {
-                responses.allocate(len);
-                Ok((responses.next().await?.ok_or_else(ended)?, memory))
-            }
-            Err(refusal) => {
-                Ok((cancellation(responses.skip(len).await?, refusal)?, EventMemory::default()))
-            }
-        }
+        memory
     }
 
     /// Waits until a client is ready, or was so for a moment: otherwise another of its feeds could always be first.
@@ -209,7 +206,8 @@ impl Feed {
                 biased;
                 () = self.progress_requested.notified() => {}
                 () = sleep(RETRY_DELAY), if self.wants_progress.get() => {
-                    if !self.wants_progress.get() || self.is_blocked.get() {
+                    let is_busy = self.is_blocked.get() || self.stream.borrow().is_within_revision;
+                    if !self.wants_progress.get() || is_busy {
                         continue;
                     }
                 }
@@ -235,18 +233,4 @@ impl Feed {
             let _ = requests.send(framed(&pb::WatchRequest { request_union: Some(request) }));
         }
     }
-}
-
-/// What replaces a response that no waiting makes room for, given its beginning. Only its own watch ends.
-fn cancellation(beginning: Bytes, refusal: Status) -> Result<Bytes, Status> {
-    let mut head = pb::WatchResponse::default();
-    // This fails within the events, which follow the id.
-    let _ = head.merge(beginning);
-    if head.watch_id == 0 {
-        return Err(refusal);
-    }
-    head.events.clear();
-    (head.canceled, head.fragment) = (true, false);
-    head.cancel_reason = format!("{}, or watch with fragments", refusal.message());
-    Ok(head.encode_to_vec().into())
 }

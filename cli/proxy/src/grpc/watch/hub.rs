@@ -23,7 +23,7 @@ const SHARED_KEYS_MAX: usize = 4096;
 pub(super) const HEADERS: [&str; 3] = ["token", "authorization", "hasleader"];
 
 /// What the watchers of one watch have in common: the keys at the cluster, and all that affects the responses.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub(super) key: Bytes,
     pub(super) end: Bytes,
@@ -32,14 +32,20 @@ pub(super) struct Subject {
     pub(super) filters: BTreeSet<FilterType>,
     /// The values of [`HEADERS`].
     pub(super) headers: Rc<[Option<HeaderValue>; 3]>,
+    /// Whether it is private only for an oversized response, until it has caught up.
+    pub(super) is_isolated: bool,
 }
 
 impl Subject {
     /// A shared watch may have to move to another feed. That fails once a token has expired, and between two
     /// fragments. And a member ends a whole feed for a request that is too large.
-    fn is_shareable(&self) -> bool {
+    pub(super) fn is_shareable(&self) -> bool {
         let is_anonymous = matches!(*self.headers, [None, None, _]);
-        is_anonymous && !self.fragment && self.key.len() + self.end.len() <= SHARED_KEYS_MAX
+        is_anonymous && !self.fragment && !self.is_isolated && self.has_short_keys()
+    }
+
+    pub(super) fn has_short_keys(&self) -> bool {
+        self.key.len() + self.end.len() <= SHARED_KEYS_MAX
     }
 
     pub(super) fn request(&self, watch_id: i64, start_revision: i64) -> pb::WatchCreateRequest {
@@ -90,6 +96,12 @@ impl WatchHub {
     /// The newest response header from the cluster.
     pub(super) fn header(&self) -> pb::ResponseHeader {
         self.header.get()
+    }
+
+    pub(super) fn observe(&self, header: pb::ResponseHeader) {
+        if header.revision >= self.header().revision {
+            self.header.set(header);
+        }
     }
 
     /// Opens one watch for these watchers, if there are any, on the feed of the first one's client.
@@ -170,9 +182,7 @@ impl WatchHub {
         events: &Events,
     ) {
         let header = head.header.unwrap_or_default();
-        if header.revision >= self.header().revision {
-            self.header.set(header);
-        }
+        self.observe(header);
         let id = match head.watch_id {
             _ if head.created => feed.stream.borrow_mut().requested.pop_front(),
             ALL if !head.canceled => return on_feed_progress(feed, head),
@@ -210,6 +220,10 @@ impl WatchHub {
         }
         if watch.next.get() > header.revision {
             watch.phase.set(Phase::Synced);
+            if watch.subject.is_isolated && !head.created {
+                let shareable = Subject { is_isolated: false, ..Subject::clone(&watch.subject) };
+                return self.open(&Rc::new(shareable), self.close(&watch));
+            }
         }
         self.coalesce(&watch);
     }
@@ -231,6 +245,15 @@ impl WatchHub {
             }
         }
         self.open(&watch.subject, laggards);
+    }
+
+    /// Gives each watcher a private watch instead. Their next event has this revision.
+    pub(super) fn isolate(self: &Rc<Self>, watch: &ClusterWatch, revision: i64) {
+        let subject = Rc::new(Subject { is_isolated: true, ..Subject::clone(&watch.subject) });
+        for watcher in self.close(watch) {
+            raise(&watcher.next, revision);
+            self.open(&subject, vec![watcher]);
+        }
     }
 
     /// Moves a watch's watchers to an older watch that has passed nothing that they lack. Watches of laggards are

@@ -9,13 +9,14 @@
 //! client reads slowly, so does the feed, and the events wait in the member's history.
 //!
 //! A watch that has caught up with an equal one hands its watchers over, and that one's feed then has several
-//! clients. Only there can one client hold up another, and only then is a watch opened anew: on a feed that can wait.
+//! clients. Only there can one client hold up another, and only there is a watch opened anew: on a feed that can wait.
 
 mod client;
 mod events;
 mod feed;
 mod hub;
 mod outbox;
+mod oversized;
 
 pub(super) use hub::WatchHub;
 
@@ -24,15 +25,17 @@ use super::connection::Pool;
 use super::message::{FramedMessages, begun, read};
 use bytes::Bytes;
 use client::{ALL, WatchClient, Watcher};
+use feed::Feed;
 use hub::{HEADERS, Subject};
 use hyper::body::Body as HttpBody;
 use keel_server::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -48,11 +51,18 @@ const WATCHER_BYTES: usize = 768;
 /// Those that come sooner are answered together.
 const PROGRESS_PAUSE: Duration = Duration::from_micros(50);
 
+/// The watches of a stream that the cluster may be asked for before it has answered.
+const CREATING_MAX: usize = 64;
+
 struct ClientStream {
     hub: Rc<WatchHub>,
     client: Rc<WatchClient>,
     headers: Rc<[Option<HeaderValue>; 3]>,
     next_id: i64,
+    /// Each ends when the client has the response to a creation. Clients match those by their order.
+    creating: VecDeque<oneshot::Receiver<()>>,
+    /// The one feed that has all of these, and so answers them in order.
+    creating_on: Weak<Feed>,
     /// The window of its feed, which fills if it stops reading.
     _window: HeldBytes,
 }
@@ -67,7 +77,9 @@ where
     let (mut connection, is_open) = oneshot::channel();
     let (client, body) = WatchClient::new(share, hub.backlog_max, is_open);
     let headers = Rc::new(HEADERS.map(|name| request.headers().get(name).cloned()));
-    let mut stream = ClientStream { hub: Rc::clone(hub), client, headers, next_id: 0, _window };
+    let (next_id, creating, creating_on) = Default::default();
+    let hub = Rc::clone(hub);
+    let mut stream = ClientStream { hub, client, headers, next_id, creating, creating_on, _window };
     let requests = FramedMessages::of(request.into_body(), REQUEST_MAX);
     spawn_local(async move {
         // The least rate binds those with a reservation, and this client may keep events that another has reserved.
@@ -93,6 +105,7 @@ impl ClientStream {
                 self.client.outbox.drained().await;
             }
             if wants_progress && Instant::now() >= progress_due {
+                self.await_creations(0).await;
                 (progress_due, wants_progress) = (self.request_progress(), false);
             }
             let request: pb::WatchRequest = tokio::select! {
@@ -103,11 +116,12 @@ impl ClientStream {
                 else => return std::future::pending().await,
             };
             match request.request_union {
-                Some(RequestUnion::CreateRequest(request)) => match self.create(request) {
-                    // Clients match the responses by their order.
-                    Ok(creation) => drop(creation.await),
-                    Err(reason) => self.send_canceled(ALL, true, reason),
-                },
+                Some(RequestUnion::CreateRequest(request)) => {
+                    if let Err(reason) = self.create(request).await {
+                        self.await_creations(0).await;
+                        self.send_canceled(ALL, true, reason);
+                    }
+                }
                 Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id).await,
                 Some(RequestUnion::ProgressRequest(_)) => wants_progress = true,
                 None => {}
@@ -122,9 +136,25 @@ impl ClientStream {
         Instant::now() + PROGRESS_PAUSE * u32::try_from(watchers.len()).unwrap_or(u32::MAX)
     }
 
-    /// Returns what ends when the client has its response, or the reason for a refusal.
-    fn create(&mut self, request: pb::WatchCreateRequest) -> Result<oneshot::Receiver<()>, String> {
-        let subject = self.subject(&request);
+    /// Waits until no more than so many creations are unanswered.
+    async fn await_creations(&mut self, most: usize) {
+        for creation in self.creating.drain(..self.creating.len().saturating_sub(most)) {
+            let _ = creation.await;
+        }
+    }
+
+    /// Asks the cluster for a watch, or returns the reason for a refusal.
+    async fn create(&mut self, request: pb::WatchCreateRequest) -> Result<(), String> {
+        let subject = Rc::new(self.subject(&request));
+        let feed = |client: &WatchClient| {
+            client.feeds[usize::from(subject.is_shareable())].borrow().clone()
+        };
+        // A refusal may yet free the id.
+        let is_taken =
+            request.watch_id != 0 && self.client.watchers.borrow().contains_key(&request.watch_id);
+        if is_taken || !feed(&self.client).ptr_eq(&self.creating_on) {
+            self.await_creations(0).await;
+        }
         let memory = self
             .client
             .share
@@ -148,12 +178,18 @@ impl ClientStream {
             _memory,
         });
         self.client.watchers.borrow_mut().insert(id, Rc::clone(&watcher));
-        self.hub.open(&Rc::new(subject), vec![Rc::clone(&watcher)]);
+        self.hub.open(&subject, vec![Rc::clone(&watcher)]);
         // The answer will be about all watchers that the stream has then.
         if self.client.awaits_progress() {
             watcher.request_progress();
         }
-        Ok(created)
+        self.creating.push_back(created);
+        self.creating_on = feed(&self.client);
+        // A watch from what may be a future revision can be requested twice, and the next one would overtake it.
+        let keeps_order = request.start_revision <= self.hub.header().revision;
+        let most = if keeps_order && subject.has_short_keys() { CREATING_MAX } else { 0 };
+        self.await_creations(most).await;
+        Ok(())
     }
 
     fn subject(&self, request: &pb::WatchCreateRequest) -> Subject {
@@ -164,7 +200,15 @@ impl ClientStream {
             self.hub.namespace.enter(&mut key, &mut end).expect("the key is not empty");
         }
         let (filters, headers) = (request.filters().collect(), Rc::clone(&self.headers));
-        Subject { key, end, prev_kv: request.prev_kv, fragment: request.fragment, filters, headers }
+        Subject {
+            key,
+            end,
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            filters,
+            headers,
+            is_isolated: false,
+        }
     }
 
     /// The wanted id if it is free, or for zero the next free one.
@@ -176,7 +220,8 @@ impl ClientStream {
         (self.next_id..).find(is_free).inspect(|id| self.next_id = id + 1)
     }
 
-    async fn cancel(&self, id: i64) {
+    async fn cancel(&mut self, id: i64) {
+        self.await_creations(0).await;
         while self.client.fragmenting.get() == Some(id) {
             self.client.outbox.drained().await;
         }
