@@ -128,7 +128,8 @@ mod tests {
 
     /// Many are cut short in their runs, before or behind the byte that tells them apart.
     fn key() -> impl Strategy<Value = Vec<u8>> {
-        let piece = (0..3_u8, select(&[1, 7, 32, 150][..])).prop_map(|(byte, len)| vec![byte; len]);
+        let piece =
+            (0..3_u8, select(&[1, 7, 32, 150, 2048][..])).prop_map(|(byte, len)| vec![byte; len]);
         prop::collection::vec(piece, 1..5).prop_map(|pieces| pieces.concat())
     }
 
