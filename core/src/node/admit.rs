@@ -44,7 +44,11 @@ impl Node {
                 self.raft.link_down(peer);
             }
             Input::CompactionPace { versions, pause } => self.maintenance.set_pace(versions, pause),
-            Input::MemoryBudget { bytes } => self.raft.set_budget(bytes),
+            Input::MemoryBudget { bytes } => {
+                self.raft.set_budget(bytes);
+                // The changes may exceed it. Then no entry is applied, which would start one.
+                self.checkpoint_if_due();
+            }
             Input::Gone { peer } => self.raft.peer_gone(self.now, peer),
             Input::Lost { peer } => self.raft.link_down(peer),
             Input::Propose { proposal } => self.admit_proposal(proposal),
