@@ -2,7 +2,8 @@
 //! tombstones of a deletion in progress, and entries that only a later one can commit.
 //!
 //! The driver copies it to a temporary file, and the node uses the mapped copy. Nothing is synced and no start
-//! reads the file. If the copy fails the data stays in the heap, so a full disk never prevents a deletion.
+//! reads the file. If the copy fails the data stays in the heap, and further tombstones borrow their keys
+//! (`mvcc/borrowed.rs`), so a full disk never prevents a deletion.
 
 use crate::code::{Code, Reader, Writer};
 use crate::entry::{Entry, RawEntry};

@@ -3,8 +3,8 @@
 use allocation_counter::{measure, opt_out};
 use bytes::Bytes;
 use keel_core::command::{Delete, Put};
-use keel_core::mvcc::{Chunk, RestoredStore, Store};
-use keel_core::node::{Restored, idle_config, still_for_check};
+use keel_core::mvcc::{Chunk, Import, RestoredStore, Store};
+use keel_core::node::{Restored, idle_config, still, still_for_check};
 use keel_core::raft::{Body, Configuration, Message};
 use keel_core::rng::Rng;
 use keel_core::state::{LeaseRecord, StateEncoder};
@@ -22,6 +22,8 @@ const SIZES: [u64; 2] = [3_000, 9_000];
 const INDEX_BYTES: u64 = 28;
 /// The latter alone.
 const CHUNK_TABLE_BYTES: u64 = 4;
+/// A tombstone that borrows its key.
+const TOMBSTONE_BYTES: u64 = 24;
 
 const ME: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
@@ -120,7 +122,7 @@ impl Follower {
                     self.node.step(Instant(0), Input::Persisted { mark })
                 }
                 Output::Spill(batch) => assert!(self.spill.replace(batch).is_none()),
-                Output::Store { mark, checkpoint } => {
+                Output::Store { mark, checkpoint } if self.has_disk_space => {
                     let new = checkpoint.kv.chunks_from(self.stored_chunks);
                     let chunks =
                         new.map(|it| Chunk { bytes: mapped([&*it.bytes]), ..it }).collect();
@@ -220,6 +222,70 @@ fn a_deletion_takes_no_more_when_a_start_replays_it() {
             let mut follower = Follower::start(boot);
             follower.settle();
             assert_eq!(follower.keys(), 0);
+        })
+    });
+}
+
+#[test]
+fn a_deletion_without_disk_space_copies_no_keys_and_holds_up_no_compaction() {
+    assert_growth(INDEX_BYTES + TOMBSTONE_BYTES, |keys| {
+        let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
+        peak(|| {
+            let mut follower = Follower { has_disk_space: false, ..Follower::start(boot) };
+            follower.settle();
+            follower.step(Input::DiskFull);
+            follower.compact();
+            assert_eq!((follower.keys(), follower.node.view().kv.usage().records), (0, keys));
+        })
+    });
+}
+
+#[test]
+fn small_deletions_on_a_full_disk_copy_no_keys() {
+    assert_growth(INDEX_BYTES + TOMBSTONE_BYTES, |keys| {
+        let boot = boot(files(keys, LeaseId::NONE, 0), None);
+        let mut follower = Follower { has_disk_space: false, ..Follower::start(boot) };
+        follower.step(Input::DiskFull);
+        peak(|| {
+            for first in (0..=u8::MAX).rev() {
+                let keys = Keys::From(vec![first].into());
+                follower.apply(Command::Delete(Delete { keys, prev_kv: false }));
+            }
+            assert_eq!(follower.keys(), 0);
+        })
+    });
+}
+
+#[test]
+fn entries_are_applied_after_the_budget_has_shrunk_below_the_changes() {
+    let mut follower = Follower::start(boot(files(300, LeaseId::NONE, 0), None));
+    follower.apply(delete_all());
+    follower.step(Input::MemoryBudget { bytes: BUDGET / 32 });
+    follower.apply(Command::Put(Put { key: "k".into(), ..Put::default() }));
+    assert_eq!(follower.keys(), 1);
+}
+
+#[test]
+fn a_tool_that_replays_a_deletion_copies_no_keys() {
+    assert_growth(INDEX_BYTES + TOMBSTONE_BYTES, |keys| {
+        let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
+        peak(|| assert_eq!(still(ME, 0, boot).kv.usage().keys, 0))
+    });
+}
+
+#[test]
+fn an_import_takes_no_more_than_a_start() {
+    assert_growth(2 * INDEX_BYTES, |keys| {
+        let view = Store::restore(files(keys, LeaseId::NONE, 8)).expect("they are intact").view();
+        peak(|| {
+            let mut import = Import::indexed_at_end();
+            for stored in view.records() {
+                import.push(stored.revision, false, &stored.record).expect("they are in order");
+                for chunk in import.take_sealed() {
+                    import.adopt(&Chunk { bytes: mapped([&*chunk.bytes]), ..chunk });
+                }
+            }
+            assert_eq!(import.finish(1, -1).usage(), view.usage());
         })
     });
 }

@@ -244,6 +244,10 @@ impl Lessor {
         self.leases.get_mut(&id).map(|lease| core::mem::take(&mut lease.keys)).unwrap_or_default()
     }
 
+    pub(crate) fn into_keys(self) -> LeasedKeys {
+        LeasedKeys(self.leases.into_iter().map(|(id, lease)| (id, lease.keys)).collect())
+    }
+
     /// The state of a lease; `None` if it does not exist. The keys are included if `keys` is set.
     #[must_use]
     pub fn life(&self, now: Instant, id: LeaseId, keys: bool) -> Option<LeaseLife> {

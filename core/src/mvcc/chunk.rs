@@ -10,6 +10,7 @@
 //! If the bit of a position is not set, its record was dead when the chunk was last rewritten, or the chunk
 //! ended before it.
 
+use super::borrowed::BorrowingBody;
 use super::checksum::PrefixChecksum;
 use super::record::{self, Fields};
 use crate::types::Revision;
@@ -164,6 +165,8 @@ pub(super) enum ChunkBody {
     Packed(Bytes),
     /// Each record in its own allocation: the tail, and chunks of large values.
     Unpacked(Arc<Vec<Bytes>>, PrefixChecksum),
+    /// Without the records of its tombstones, which the versions that they delete have too.
+    Borrowing(BorrowingBody),
 }
 
 /// A chunk's records, and the positions that have one.
@@ -193,9 +196,23 @@ impl ChunkRecords {
         (self.body, self.in_body, self.is_mapped) = (ChunkBody::Packed(bytes), self.present, true);
     }
 
-    /// A body with just the present records.
+    pub(super) fn is_mapped(&self) -> bool {
+        self.is_mapped
+    }
+
+    pub(super) fn borrowing(&self) -> Option<&BorrowingBody> {
+        let ChunkBody::Borrowing(body) = &self.body else { return None };
+        Some(body)
+    }
+
+    /// Replaces the body by one with the same records.
+    pub(super) fn set_borrowing(&mut self, body: BorrowingBody) {
+        self.body = ChunkBody::Borrowing(body);
+    }
+
+    /// A body with just the present records, and all of their bytes.
     fn exact_body(&self) -> Cow<'_, ChunkBody> {
-        if self.in_body == self.present {
+        if self.in_body == self.present && self.borrowing().is_none() {
             return Cow::Borrowed(&self.body);
         }
         // A record that damage has made unreadable shows in the checksum.
@@ -211,6 +228,7 @@ impl ChunkRecords {
                 append_front(self.base, self.present, records, &mut front);
                 checksum.of_chunk(&front, records)
             }
+            ChunkBody::Borrowing(_) => unreachable!("an exact body borrows nothing"),
         }
     }
 
@@ -222,7 +240,7 @@ impl ChunkRecords {
         self.crc.filter(|_| !mutant!(CopiesUnverified))
     }
 
-    /// The record at a slot, including its header.
+    /// The record at a slot, including its header. Only the header if the rest is [borrowed](super::borrowed).
     pub(super) fn get(&self, slot: u32) -> Option<&[u8]> {
         let at = self.nth(slot)?;
         match &self.body {
@@ -231,7 +249,14 @@ impl ChunkRecords {
                 let (from, to) = bounds(bytes, self.in_body, at)?;
                 bytes.get(from..to)
             }
+            ChunkBody::Borrowing(body) => Some(body.own(slot)),
         }
+    }
+
+    /// The size of the records at these slots. They are not read.
+    pub(super) fn weight_of(&self, slots: u64) -> usize {
+        let borrowed = |slot| self.borrowing().map_or(0, |body| body.borrowed_len(slot));
+        set_bits(slots).filter_map(|slot| Some(self.get(slot)?.len() + borrowed(slot))).sum()
     }
 
     /// The record at a slot, including its header. It shares the chunk's memory.
@@ -242,6 +267,9 @@ impl ChunkRecords {
             ChunkBody::Packed(bytes) => {
                 let (from, to) = bounds(bytes, self.in_body, at)?;
                 (from <= to && to <= bytes.len()).then(|| bytes.slice(from..to))
+            }
+            ChunkBody::Borrowing(body) => {
+                Some([body.own(slot), body.borrowed(slot)].concat().into())
             }
         }
     }
@@ -258,26 +286,29 @@ impl ChunkRecords {
 
     /// The size of the records in bytes.
     pub(super) fn weight(&self) -> usize {
-        match &*self.exact_body() {
-            ChunkBody::Packed(bytes) => {
+        match &self.body {
+            ChunkBody::Packed(bytes) if self.in_body == self.present => {
                 bytes.len() - HEADER - 4 * self.present.count_ones() as usize
             }
-            ChunkBody::Unpacked(records, _) => records.iter().map(Bytes::len).sum(),
+            _ => self.weight_of(self.present),
         }
+    }
+
+    /// The size of the chunk in a file.
+    pub(super) fn encoded_len(&self) -> usize {
+        HEADER + 4 * self.present.count_ones() as usize + self.weight()
     }
 
     /// Whether at least one part in `parts` of the bytes belongs to records that are not in `live`.
     pub(super) fn has_dead_fraction(&self, live: u64, parts: u64) -> bool {
-        let bytes = |bits: u64| -> u64 {
-            set_bits(bits).filter_map(|slot| self.get(slot)).map(|record| record.len() as u64).sum()
-        };
+        let bytes = |slots: u64| self.weight_of(slots) as u64;
         let dead = bytes(self.present & !live);
         dead > 0 && dead * parts >= dead + bytes(self.present & live)
     }
 
     /// The chunk with only the records in `live`. If it is in the heap, a copy releases the others.
     pub(super) fn copy_live(&self, live: u64) -> ChunkRecords {
-        if self.is_mapped {
+        if self.is_mapped || self.borrowing().is_some() {
             return self.thinned(live);
         }
         let (present, kept) = self.select_live(live);
@@ -289,7 +320,7 @@ impl ChunkRecords {
     /// the old memory, which is therefore not released.
     pub(super) fn share_live(&self, live: u64) -> ChunkRecords {
         let taken = u64::from(mutant!(DefragmentationTakesLiving)) << live.trailing_zeros();
-        if self.packed_bytes().is_some() {
+        if !matches!(self.body, ChunkBody::Unpacked(..)) {
             return self.thinned(live & !taken);
         }
         let (present, kept) = self.select_live(live & !taken);
@@ -314,6 +345,7 @@ impl ChunkRecords {
         match &*self.exact_body() {
             ChunkBody::Packed(bytes) => bytes.clone(),
             ChunkBody::Unpacked(records, _) => packed(self.base, self.present, records),
+            ChunkBody::Borrowing(_) => unreachable!("an exact body borrows nothing"),
         }
     }
 
@@ -466,6 +498,11 @@ impl ChunkBuilder {
         link.encode(base, &mut self.bytes);
         record::encode(fields, &mut self.bytes);
         self.records.push((link, self.bytes.len()));
+    }
+
+    /// The size of the records.
+    pub(super) fn weight(&self) -> usize {
+        self.bytes.len() - FULL_FRONT
     }
 
     /// The header of the nth record.

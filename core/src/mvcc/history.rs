@@ -14,6 +14,7 @@
 
 mod recording;
 
+use super::borrowed::BorrowingBody;
 use super::checksum::PrefixChecksum;
 use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk, append_packed,
@@ -126,7 +127,19 @@ impl History {
         let mut rest = raw;
         let link =
             RecordLink::decode(base, &mut rest).expect("records are checked where they come in");
-        Some(VersionRef { position: at, link, record: rest })
+        Some(VersionRef { position: at, link, record: self.or_borrowed(at, rest) })
+    }
+
+    /// The record at a position, given what follows its header.
+    fn or_borrowed<'a>(&'a self, at: u64, own: &'a [u8]) -> &'a [u8] {
+        if !own.is_empty() {
+            return own;
+        }
+        self.borrowing_at(at).map_or(own, |body| body.borrowed(slot(at)))
+    }
+
+    fn borrowing_at(&self, at: u64) -> Option<&BorrowingBody> {
+        self.chunks.get(at / CHUNK_POSITIONS)?.borrowing()
     }
 
     /// The encoded `KeyValue` of a live version, sharing its memory.
@@ -143,7 +156,7 @@ impl History {
     /// The key of the live version at a position.
     pub(super) fn key(&self, at: u64) -> &[u8] {
         let (_, raw) = self.raw(at).expect("the index points at living records");
-        record::key_of(RecordLink::skip(raw))
+        record::key_of(self.or_borrowed(at, RecordLink::skip(raw)))
     }
 
     /// The bytes that finding a version reads, if they may be in a file.
@@ -285,7 +298,8 @@ impl History {
     /// chunk when half of its bytes are dead.
     pub(super) fn mark_dead(&mut self, at: u64) {
         let Some((_, raw)) = self.raw(at) else { return };
-        let (len, weight) = (raw.len(), raw.len() as u64);
+        let len = raw.len() + self.borrowing_at(at).map_or(0, |body| body.borrowed_len(slot(at)));
+        let weight = len as u64;
         self.live_bytes -= weight;
         self.live_records -= 1;
         let (chunk, bit) = (at / CHUNK_POSITIONS, 1_u64 << slot(at));
@@ -462,6 +476,18 @@ impl History {
         self.sealed
     }
 
+    pub(super) fn records_of(&self, chunk: u64) -> Option<&ChunkRecords> {
+        self.chunks.get(chunk)
+    }
+
+    pub(super) fn records_from(&self, first: u64) -> impl Iterator<Item = (u64, &ChunkRecords)> {
+        self.chunks.iter_from(first)
+    }
+
+    pub(super) fn set_borrowing(&mut self, chunk: u64, body: BorrowingBody) {
+        self.chunks.get_mut(chunk).expect("the body was made from it").set_borrowing(body);
+    }
+
     /// The sealed chunks from this number on, except those without live records.
     pub(super) fn chunks_from(&self, first: u64) -> impl Iterator<Item = Chunk> {
         self.chunks.iter_from(first).map(|(number, records)| Chunk {
@@ -471,10 +497,10 @@ impl History {
         })
     }
 
-    /// The same without those that are too large to be copied in a step.
+    /// The same without those that borrow, or are too large to be copied in a step.
     pub(super) fn small_chunks_from(&self, first: u64) -> impl Iterator<Item = Chunk> {
-        let small =
-            self.chunks.iter_from(first).filter(|(_, it)| it.weight() as u64 <= STEP_REWRITE_BYTES);
+        let own = self.chunks.iter_from(first).filter(|(_, it)| it.borrowing().is_none());
+        let small = own.filter(|(_, it)| it.weight() as u64 <= STEP_REWRITE_BYTES);
         small.filter_map(|(number, _)| self.chunks_from(number).next())
     }
 
@@ -634,7 +660,7 @@ impl<'a> Iterator for Scan<'a> {
     }
 }
 
-fn slot(at: u64) -> u32 {
+pub(super) fn slot(at: u64) -> u32 {
     u32::try_from(at % CHUNK_POSITIONS).expect("below 64")
 }
 

@@ -3,22 +3,23 @@
 use super::chunk::{CHUNK_POSITIONS, Chunk, ChunkBuilder, RecordLink};
 use super::history::{History, TAIL_BYTES_MAX};
 use super::leaf::Slot;
-use super::newest::{NewestVersion, keep_newest, sort};
 use super::record;
 use super::store::Store;
-use super::tree::Tree;
+use super::survey::HistorySurvey;
 use crate::types::Revision;
-use alloc::vec::{self, Vec};
+use alloc::collections::btree_map::{BTreeMap, Entry};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bytes::Bytes;
-use core::iter::Peekable;
+use core::hash::Hasher;
 
 /// Builds a store record by record, to import a database.
 #[derive(Debug)]
 pub struct Import {
     store: Store,
     last: Revision,
-    /// What is known of records that are not added yet.
-    prepared: Option<PreparedRecords>,
+    /// Stands in for the index, if that is built at the end.
+    unindexed: Option<UnindexedRecords>,
     /// The number of the first chunk that [`take_sealed`](Import::take_sealed) has not returned
     /// yet. `untaken` is the size of the records since.
     next_chunk: u64,
@@ -41,47 +42,33 @@ impl Import {
         Import {
             store,
             last: Revision::default(),
-            prepared: None,
+            unindexed: None,
             next_chunk: 0,
             untaken_bytes: 0,
             bumps: Vec::new(),
         }
     }
 
-    /// Starts with a look at all records, in revision order and with whether they are tombstones. Then
-    /// the same ones must be [added](Import::push). The keys are sorted once, which takes much less time
+    /// The same, but the index is built at the end, in one long step. To sort the keys once takes much less time
     /// than to look up each of them.
+    #[doc(hidden)]
     #[must_use]
-    pub fn prepared_for<'a>(records: impl Iterator<Item = (Revision, bool, &'a [u8])>) -> Import {
-        let (mut keys, mut layout) = (Vec::new(), ImportLayout::default());
-        for (revision, tombstone, bytes) in records {
-            // A damaged record is refused when it is added.
-            let fields = record::decode(bytes).filter(|_| !bytes.is_empty());
-            let slot = Slot { position: layout.place(revision.main, bytes.len()), tombstone };
-            keys.extend(fields.map(|fields| NewestVersion::new(fields.key, slot)));
-        }
-        let repeated = sort(&mut keys);
-        let versions = repeated.iter().flat_map(|run| keys[run.clone()].windows(2));
-        let prev = versions.map(|two| (two[1].slot.position, two[0].slot.position));
-        let mut prev: Vec<_> = prev.collect();
-        prev.sort_unstable();
-        keep_newest(&mut keys, repeated);
-        let mut import = Import::new();
-        import.store.state.tree = Tree::of(&keys);
-        import.prepared = Some(PreparedRecords {
-            end: layout.end,
-            early_ends: layout.early_ends.into_iter().peekable(),
-            prev: prev.into_iter().peekable(),
-            open: ChunkBuilder::new(),
-        });
-        import
+    pub fn indexed_at_end() -> Import {
+        let unindexed = UnindexedRecords { newest: BTreeMap::new(), open: ChunkBuilder::new() };
+        Import { unindexed: Some(unindexed), ..Import::new() }
     }
 
-    /// The same without the revisions, so that chunks of large values cannot end early.
+    /// Starts an import that builds its index at the end. It needs no look at the records for that.
+    #[must_use]
+    pub fn prepared_for<'a>(_: impl Iterator<Item = (Revision, bool, &'a [u8])>) -> Import {
+        Import::indexed_at_end()
+    }
+
+    /// The same.
     #[deprecated(note = "use `prepared_for`")]
     #[must_use]
-    pub fn prepared<'a>(records: impl Iterator<Item = (bool, &'a [u8])>) -> Import {
-        Import::prepared_for(records.map(|(dead, bytes)| (Revision::default(), dead, bytes)))
+    pub fn prepared<'a>(_: impl Iterator<Item = (bool, &'a [u8])>) -> Import {
+        Import::indexed_at_end()
     }
 
     /// Adds the next record, in revision order.
@@ -95,16 +82,20 @@ impl Import {
         tombstone: bool,
         bytes: &[u8],
     ) -> Result<(), &'static str> {
-        if at <= self.last {
+        if at <= self.last || !(0..i64::MAX).contains(&at.sub) {
             return Err("records are out of the order of revisions");
         }
         let before = core::mem::replace(&mut self.last, at);
         let fields = record::decode(bytes).ok_or("a record is damaged")?;
         self.bumps.extend(bytes.is_empty().then_some(at));
         let state = &mut self.store.state;
-        if let Some(prepared) = &mut self.prepared {
+        if let Some(unindexed) = &mut self.unindexed {
             self.untaken_bytes += bytes.len();
-            return prepared.push(&mut state.history, at, tombstone, &fields);
+            if at.main != before.main {
+                unindexed.end_revision(&mut state.history);
+            }
+            unindexed.push(&mut state.history, at, tombstone, &fields);
+            return Ok(());
         }
         if at.main != before.main {
             state.history.end_revision();
@@ -159,14 +150,13 @@ impl Import {
     #[doc(hidden)]
     #[must_use]
     pub fn finish_compacting(self, revision: i64, finished: i64, compacted: i64) -> Store {
-        let Import { mut store, last, prepared, mut bumps, .. } = self;
+        let Import { mut store, last, unindexed, mut bumps, .. } = self;
         let state = &mut store.state;
-        if let Some(PreparedRecords { end, open, .. }) = prepared {
-            state.history.push_tail(&open);
-            assert!(
-                state.history.end() >= end,
-                "the index has keys of records that were not added"
-            );
+        if let Some(unindexed) = unindexed {
+            unindexed.finish(&mut state.history);
+            let survey = HistorySurvey::of(&state.history, last.main, -1, None);
+            let survey = survey.expect("each record was checked when it was added");
+            (state.tree, store.restored_leased) = (survey.tree, Some(Arc::new(survey.leased)));
         }
         state.history.end_revision();
         state.revision = revision.max(last.main).max(compacted).max(1);
@@ -185,71 +175,79 @@ impl Import {
     }
 }
 
-/// The positions of the records of a prepared import, which its index needs before they are added.
-#[derive(Debug, Default)]
-struct ImportLayout {
-    /// The position after the last record.
-    end: u64,
-    /// The first unused position of each chunk that ends early.
-    early_ends: Vec<u64>,
-    /// The main revision of the last record, and the size of the records in its chunk.
-    main: i64,
-    bytes: usize,
-}
-
-impl ImportLayout {
-    /// The position of the next record.
-    fn place(&mut self, main: i64, len: usize) -> u64 {
-        if self.bytes >= TAIL_BYTES_MAX && main != self.main {
-            self.early_ends.push(self.end);
-            (self.end, self.bytes) = (self.end.next_multiple_of(CHUNK_POSITIONS), 0);
-        }
-        let position = self.end;
-        (self.end, self.main) = (position + 1, main);
-        self.bytes = if self.end.is_multiple_of(CHUNK_POSITIONS) { 0 } else { self.bytes + len };
-        position
-    }
-}
-
-/// The links between records that are about to be added.
+/// Links the versions of each key without an index, in about as much memory.
 #[derive(Debug)]
-struct PreparedRecords {
-    /// What is left of the [layout](ImportLayout).
-    end: u64,
-    early_ends: Peekable<vec::IntoIter<u64>>,
-    /// The positions of versions whose key has a version before, and of that, in ascending order.
-    prev: Peekable<vec::IntoIter<(u64, u64)>>,
+struct UnindexedRecords {
+    /// The position of each key's newest version, by the key's hash, or the next number that was free.
+    newest: BTreeMap<u64, u64>,
     /// The newest chunk. The history has only sealed ones.
     open: ChunkBuilder,
 }
 
-impl PreparedRecords {
+impl UnindexedRecords {
     fn push(
         &mut self,
         history: &mut History,
         revision: Revision,
         tombstone: bool,
         fields: &record::Fields<'_>,
-    ) -> Result<(), &'static str> {
-        let sealed = history.end();
-        let at = sealed + self.open.len();
-        if at >= self.end && !fields.key.is_empty() {
-            return Err("there are more records than before");
-        }
-        let link_at = |at: u64| match at.checked_sub(sealed) {
-            Some(nth) => self.open.link(usize::try_from(nth).ok()?),
-            None => history.get(at).map(|found| found.link),
+    ) {
+        let (sealed, open) = (history.end(), &self.open);
+        let at = sealed + open.len();
+        let version = |at: u64| match at.checked_sub(sealed).map(|nth| nth as usize) {
+            Some(nth) => open.link(nth).zip(open.get(nth).map(RecordLink::skip)),
+            None => history.get(at).map(|found| (found.link, found.record)),
         };
-        let prev = self.prev.next_if(|(later, _)| *later == at);
-        let prev = prev.and_then(|(_, prev)| Some((prev, link_at(prev)?)));
+        let has_key = |at| version(at).is_some_and(|(_, it)| record::key_of(it) == fields.key);
+        let link_at = |at| version(at).map(|(link, _)| link);
+        // The record of a revision bump belongs to no key.
+        let prev = (*fields != record::Fields::default())
+            .then(|| replace_newest(&mut self.newest, hash_of(fields.key), at, has_key));
+        let prev = prev.flatten().and_then(|prev| Some((prev, link_at(prev)?)));
         let link = RecordLink::of(revision, tombstone, at, prev, link_at);
         self.open.push(link, fields);
-        let ends_early = self.early_ends.next_if_eq(&(at + 1)).is_some();
-        if ends_early || self.open.len() == CHUNK_POSITIONS {
+        if self.open.len() == CHUNK_POSITIONS {
             history.push_sealed(self.open.seal());
         }
-        Ok(())
     }
+
+    /// See [`History::end_revision`].
+    fn end_revision(&mut self, history: &mut History) {
+        if self.open.weight() >= TAIL_BYTES_MAX {
+            history.push_sealed(self.open.seal());
+        }
+    }
+
+    fn finish(self, history: &mut History) {
+        history.push_tail(&self.open);
+    }
+}
+
+/// Notes the position of a key's newest version, and returns that of the one before.
+fn replace_newest(
+    newest: &mut BTreeMap<u64, u64>,
+    mut hash: u64,
+    at: u64,
+    has_key: impl Fn(u64) -> bool,
+) -> Option<u64> {
+    loop {
+        match newest.entry(hash) {
+            Entry::Vacant(free) => {
+                free.insert(at);
+                return None;
+            }
+            Entry::Occupied(mut taken) if has_key(*taken.get()) => return Some(taken.insert(at)),
+            Entry::Occupied(_) => hash = hash.wrapping_add(1),
+        }
+    }
+}
+
+/// Not a CRC, for which a client could choose any number of keys that collide.
+#[expect(deprecated, reason = "its successor is in `std`")]
+fn hash_of(key: &[u8]) -> u64 {
+    let mut hasher = core::hash::SipHasher::new();
+    hasher.write(key);
+    hasher.finish()
 }
 
 impl Store {
@@ -305,6 +303,15 @@ mod tests {
             for nth in 0..5_000 {
                 assert_eq!(one.get(&key(nth)), other.get(&key(nth)));
             }
+        }
+    }
+
+    #[test]
+    fn keys_with_the_same_hash_are_told_apart() {
+        let mut newest = BTreeMap::new();
+        for at in 0..9 {
+            let prev = replace_newest(&mut newest, u64::MAX, at, |other| other % 3 == at % 3);
+            assert_eq!(prev, at.checked_sub(3));
         }
     }
 

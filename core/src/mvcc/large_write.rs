@@ -96,7 +96,9 @@ impl LargeWrite {
             };
             left = left.saturating_sub(cost);
         }
-        self.store.take_events()
+        let events = self.store.take_events();
+        self.store.lending.shrink_sealed(&mut self.store.state.history);
+        events
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -203,6 +205,16 @@ impl LargeWrite {
         let history = &self.store.state.history;
         let first = core::mem::replace(&mut self.next_chunk, history.sealed());
         history.small_chunks_from(first).collect()
+    }
+
+    /// See [`Store::lend_keys`].
+    pub(crate) fn lend_keys(&mut self) {
+        self.store.lend_keys();
+    }
+
+    /// See [`Store::release_lenders`].
+    pub(crate) fn release_lenders(&mut self) {
+        self.store.release_lenders();
     }
 
     /// See [`Store::adopt`].

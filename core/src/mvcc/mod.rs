@@ -13,6 +13,7 @@
 //! revision; a view never changes; and a compaction keeps the version of each key that is current
 //! at the compacted revision.
 
+mod borrowed;
 mod checksum;
 mod chunk;
 mod compact;

@@ -5,8 +5,6 @@
 
 use super::leaf::{Slot, common_prefix_len, head};
 use alloc::vec;
-use alloc::vec::Vec;
-use core::ops::Range;
 
 /// The number of bytes that are compared at a time.
 const HEAD_BYTES: usize = 24;
@@ -26,24 +24,8 @@ impl<'a> NewestVersion<'a> {
     }
 }
 
-/// Keeps only the newest version of each key, in a sorted list.
-pub(super) fn keep_newest(all: &mut Vec<NewestVersion<'_>>, mut repeated: Vec<Range<usize>>) {
-    if repeated.is_empty() {
-        return;
-    }
-    repeated.sort_unstable_by_key(|run| run.start);
-    let mut older = repeated.into_iter().flat_map(|run| run.start..run.end - 1).peekable();
-    let mut nth = 0;
-    all.retain(|_| {
-        let is_older = older.next_if_eq(&nth).is_some();
-        nth += 1;
-        !is_older
-    });
-}
-
-/// Sorts by key, and the versions of a key by position. Returns where keys with several versions are.
-pub(super) fn sort(all: &mut [NewestVersion<'_>]) -> Vec<Range<usize>> {
-    let mut repeated = Vec::new();
+/// Sorts by key, and the versions of a key by position.
+pub(super) fn sort(all: &mut [NewestVersion<'_>]) {
     let mut runs = vec![(0, all.len(), 0)];
     while let Some((from, to, alike)) = runs.pop() {
         let run = &mut all[from..to];
@@ -63,12 +45,10 @@ pub(super) fn sort(all: &mut [NewestVersion<'_>]) -> Vec<Range<usize>> {
                 runs.push((start, end, depth + HEAD_BYTES));
             } else if like.len() > 1 {
                 like.sort_unstable_by_key(|one| one.slot.position);
-                repeated.push(start..end);
             }
             start = end;
         }
     }
-    repeated
 }
 
 /// The length of the common prefix of all keys in a run, after the `known` bytes.
@@ -84,7 +64,7 @@ fn common_prefix_after(run: &[NewestVersion<'_>], known: usize) -> usize {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::collections::BTreeMap;
+    use std::vec::Vec;
 
     /// Keys with long common prefixes, keys that are prefixes of others, and keys that end in
     /// zeros.
@@ -102,7 +82,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_come_in_order_and_the_youngest_stays(
+        fn keys_come_in_order_and_their_versions_by_position(
             keys in proptest::collection::vec(key(), 0..200),
         ) {
             let slot = |at: usize| Slot { position: at as u64, tombstone: at.is_multiple_of(3) };
@@ -112,12 +92,10 @@ mod tests {
                 .map(|(at, key)| NewestVersion::new(key, slot(at)))
                 .collect();
             sorted.reverse();
-            let repeated = sort(&mut sorted);
-            keep_newest(&mut sorted, repeated);
-            let model: BTreeMap<&[u8], Slot> =
-                keys.iter().enumerate().map(|(at, key)| (key.as_slice(), slot(at))).collect();
-            let sorted: Vec<_> = sorted.iter().map(|one| (one.key, one.slot)).collect();
-            prop_assert_eq!(sorted, model.into_iter().collect::<Vec<_>>());
+            sort(&mut sorted);
+            let mut model: Vec<_> = keys.iter().map(Vec::as_slice).zip(0..).collect();
+            model.sort_unstable();
+            prop_assert!(sorted.iter().map(|one| (one.key, one.slot.position)).eq(model));
         }
     }
 }

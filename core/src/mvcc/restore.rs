@@ -107,6 +107,11 @@ impl Store {
             .map_or_else(|| self.view().leased().collect(), Arc::unwrap_or_clone)
     }
 
+    /// Saves the next [`take_leased`](Store::take_leased) a pass over the history.
+    pub(crate) fn set_leased(&mut self, leased: LeasedKeys) {
+        self.restored_leased = Some(Arc::new(leased));
+    }
+
     /// The memory that these keys take again in a clone of a store that was just restored.
     pub(crate) fn leased_copy_bytes(&self) -> u64 {
         self.restored_leased.as_deref().map_or(0, LeasedKeys::copy_bytes)

@@ -1,5 +1,6 @@
 //! The store, which is the single writer of the key space.
 
+use super::borrowed::KeyLending;
 use super::chunk::Chunk;
 use super::compact::CompactionQueue;
 use super::events;
@@ -27,6 +28,7 @@ pub struct Store {
     pub(super) operations: OperationCounter,
     /// The keys with leases in a restored store, until its first change.
     pub(super) restored_leased: Option<Arc<LeasedKeys>>,
+    pub(super) lending: KeyLending,
 }
 
 impl Default for Store {
@@ -59,7 +61,15 @@ impl Store {
         };
         let operations = OperationCounter::default();
         let compactions = CompactionQueue::default();
-        Store { state, compactions, next_event, txn_changes: 0, operations, restored_leased: None }
+        Store {
+            state,
+            compactions,
+            next_event,
+            txn_changes: 0,
+            operations,
+            restored_leased: None,
+            lending: KeyLending::default(),
+        }
     }
 
     /// Whether there is no transaction in progress, no pending event and no hash in progress.
@@ -143,12 +153,17 @@ impl Store {
     /// A sealed chunk, unless it was removed.
     #[must_use]
     pub fn chunk(&self, number: u64) -> Option<Chunk> {
-        self.state.history.chunks_from(number).next().filter(|chunk| chunk.number == number)
+        self.first_chunk_from(number).filter(|chunk| chunk.number == number)
+    }
+
+    pub(crate) fn first_chunk_from(&self, number: u64) -> Option<Chunk> {
+        self.state.history.chunks_from(number).next()
     }
 
     /// Replaces a chunk's bytes by equal ones from a mapped file. Returns `false` if the chunk has
     /// changed since.
     pub fn adopt(&mut self, chunk: &Chunk) -> bool {
+        self.lending.withdraw_offer();
         self.state.history.adopt(chunk)
     }
 }

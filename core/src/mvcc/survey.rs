@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 /// The keys of each lease, in the form in which a lessor keeps them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LeasedKeys(BTreeMap<LeaseId, BTreeSet<Bytes>>);
+pub(crate) struct LeasedKeys(pub(crate) BTreeMap<LeaseId, BTreeSet<Bytes>>);
 
 impl LeasedKeys {
     pub(crate) fn take(&mut self, lease: LeaseId) -> BTreeSet<Bytes> {

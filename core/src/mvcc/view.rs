@@ -199,6 +199,11 @@ impl KvView {
         self.0.history.first_chunk_from(number)
     }
 
+    /// The sizes of the [chunks](KvView::chunks_from) from this number on, which are not read.
+    pub(crate) fn chunk_lens_from(&self, number: u64) -> impl Iterator<Item = usize> {
+        self.0.history.records_from(number).map(|(_, records)| records.encoded_len())
+    }
+
     /// The number of the first chunk that is not sealed yet.
     #[must_use]
     pub fn chunks_end(&self) -> u64 {

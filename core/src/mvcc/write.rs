@@ -48,6 +48,7 @@ impl Store {
     pub(super) fn finish(&mut self) {
         if self.txn_changes > 0 {
             self.state.history.end_revision();
+            self.lending.shrink_sealed(&mut self.state.history);
         }
         self.state.revision = self.revision_in_txn();
         self.txn_changes = 0;

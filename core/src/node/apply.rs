@@ -1,6 +1,7 @@
 //! Applies committed entries to the state in log order, and answers their pending requests.
 
 use super::Node;
+use super::checkpoints::ChangedBytes;
 use super::quota;
 use crate::auth::{AuthReply, Request, Token};
 use crate::command::{Command, Refusal, Reply};
@@ -27,11 +28,13 @@ impl Node {
                 .store()
                 .announce_writes(entries.iter().filter_map(|entry| entry.payload.command()));
         }
+        if self.raft.is_disk_full() && !entries.is_empty() {
+            self.state.lend_keys();
+        }
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
             assert!(index == self.state.index().next(), "entries are applied without a gap");
-            let has_room =
-                visited < APPLY_MAX as u64 && !self.checkpoints.is_heap_full(self.raft.budget());
+            let has_room = visited < APPLY_MAX as u64 && !self.checkpoints.is_heap_full(&self.raft);
             let keys = if has_room { self.prepare(&entry) } else { None };
             let Some(keys) = keys else {
                 self.raft.put_back(index);
@@ -55,7 +58,7 @@ impl Node {
     }
 
     pub(super) fn may_apply(&self) -> bool {
-        !self.checkpoints.is_heap_full(self.raft.budget())
+        !self.checkpoints.is_heap_full(&self.raft)
             && !self.raft.is_damaged()
             && !self.spiller.is_behind(&self.raft, &self.state)
     }
@@ -102,8 +105,8 @@ impl Node {
             Payload::Change { bytes, change } => self.apply_change(&bytes, &change),
         }
         // A small entry can delete many keys, or copy a large value.
-        let changes = self.state.events()[earlier_events..].iter().map(|event| event.record.len());
-        self.checkpoints.count_applied(entry_bytes.max(changes.sum()));
+        let changes = ChangedBytes::of(&self.state.events()[earlier_events..]);
+        self.checkpoints.count_applied(changes.at_least(entry_bytes));
     }
 
     /// Applies the first entry of a leader's term. All entries of earlier terms are applied, so the

@@ -87,6 +87,7 @@ impl Node {
     pub(super) fn on_checkpoint_stored(&mut self, mark: Mark, chunks: &[Chunk]) {
         if self.checkpoints.is_current(mark) {
             self.state.adopt(chunks);
+            self.state.release_lenders(self.raft.is_disk_full());
             if let Some(index) = self.checkpoints.take_unacknowledged() {
                 self.raft.acknowledge(self.now, index);
             }

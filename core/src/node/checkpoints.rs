@@ -1,8 +1,44 @@
 //! Checkpoints: when the state is written to disk, and who waits until it is durable.
 
 use crate::budget::Budget;
+use crate::command::Event;
+use crate::raft::Raft;
 use crate::types::{Index, Mark, Ticket};
 use alloc::vec::Vec;
+
+/// The size of changes that wait for a checkpoint.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ChangedBytes {
+    all: usize,
+    without_tombstones: usize,
+}
+
+crate::code::code!(struct ChangedBytes { all, without_tombstones });
+
+impl ChangedBytes {
+    pub(super) fn of(events: &[Event]) -> ChangedBytes {
+        events.iter().fold(ChangedBytes::default(), |sum, event| {
+            let all = event.record.len();
+            sum.and(ChangedBytes { all, without_tombstones: if event.tombstone { 0 } else { all } })
+        })
+    }
+
+    pub(super) fn and(self, other: ChangedBytes) -> ChangedBytes {
+        let without_tombstones = self.without_tombstones.saturating_add(other.without_tombstones);
+        ChangedBytes { all: self.all.saturating_add(other.all), without_tombstones }
+    }
+
+    pub(super) fn at_least(self, bytes: usize) -> ChangedBytes {
+        let without_tombstones = self.without_tombstones.max(bytes);
+        ChangedBytes { all: self.all.max(bytes), without_tombstones }
+    }
+
+    /// What counts against the budget. On a full disk tombstones borrow their keys, and must not hold up the
+    /// compaction after which a checkpoint fits again.
+    fn charged(self, raft: &Raft) -> usize {
+        if raft.is_disk_full() { self.without_tombstones } else { self.all }
+    }
+}
 
 /// Decides when a checkpoint is written.
 #[derive(Debug)]
@@ -10,9 +46,9 @@ pub(super) struct CheckpointSchedule {
     /// The applied index of the newest durable checkpoint.
     durable: Index,
     /// Bytes of applied entries, or of their changes, since the newest checkpoint was started.
-    applied_bytes: usize,
+    applied_bytes: ChangedBytes,
     /// The same for the checkpoint under way.
-    written_bytes: usize,
+    written_bytes: ChangedBytes,
     /// See [`Resources::is_disk_full`](crate::Resources::is_disk_full).
     is_disk_full: bool,
     next: u64,
@@ -56,8 +92,8 @@ impl CheckpointSchedule {
     pub(super) fn new(durable: Index, is_disk_full: bool) -> CheckpointSchedule {
         CheckpointSchedule {
             durable,
-            applied_bytes: 0,
-            written_bytes: 0,
+            applied_bytes: ChangedBytes::default(),
+            written_bytes: ChangedBytes::default(),
             is_disk_full,
             next: 1,
             under_way: None,
@@ -73,18 +109,19 @@ impl CheckpointSchedule {
     }
 
     /// The bytes of changes that wait for the next checkpoint while the last one is still written.
-    pub(super) fn backlog_bytes(&self) -> usize {
-        if self.under_way.is_some() && !self.is_disk_full { self.applied_bytes } else { 0 }
+    pub(super) fn backlog_bytes(&self, raft: &Raft) -> usize {
+        let waits = self.under_way.is_some() && !self.is_disk_full;
+        if waits { self.applied_bytes.charged(raft) } else { 0 }
     }
 
     /// Counts the bytes of an applied entry.
-    pub(super) fn count_applied(&mut self, bytes: usize) {
-        self.applied_bytes = self.applied_bytes.saturating_add(bytes);
+    pub(super) fn count_applied(&mut self, bytes: ChangedBytes) {
+        self.applied_bytes = self.applied_bytes.and(bytes);
     }
 
     /// Whether entries must wait for a checkpoint before they are applied. One is under way or due then.
-    pub(super) fn is_heap_full(&self, budget: Budget) -> bool {
-        self.applied_bytes + self.written_bytes > budget.changes()
+    pub(super) fn is_heap_full(&self, raft: &Raft) -> bool {
+        self.applied_bytes.and(self.written_bytes).charged(raft) > raft.budget().changes()
             && !self.is_disk_full
             && !mutant!(OutrunsCheckpoints)
     }
@@ -102,7 +139,7 @@ impl CheckpointSchedule {
 
     pub(super) fn is_due(&self, applied: Index, entries_max: u64, budget: Budget) -> bool {
         let behind = applied.0 - self.durable.0;
-        let large = self.applied_bytes > budget.checkpoint();
+        let large = self.applied_bytes.all > budget.checkpoint();
         let forced = !self.forced.is_empty() || self.required > self.durable;
         behind > 0 && (behind > entries_max || large || forced)
     }
@@ -123,7 +160,7 @@ impl CheckpointSchedule {
     pub(super) fn finish(&mut self, mark: Mark) -> Option<Index> {
         let (_, index) = self.under_way.take_if(|(under_way, _)| *under_way <= mark)?;
         self.durable = index;
-        self.written_bytes = 0;
+        self.written_bytes = ChangedBytes::default();
         self.is_disk_full = false;
         Some(index)
     }

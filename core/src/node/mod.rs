@@ -198,7 +198,7 @@ impl Node {
             self.apply_committed(APPLY_LARGE_BYTES);
         }
         self.spiller.spill_if_due(&mut self.raft, &mut self.state, &mut self.outbox);
-        self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes());
+        self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes(&self.raft));
         if self.quota.review_shortage(&self.raft, &self.state) {
             self.raise_no_space(None);
         }

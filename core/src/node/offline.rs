@@ -80,6 +80,8 @@ fn apply_all(node: &mut Node, goal: ReplayGoal) {
     node.state.set_discards_events(discards_events);
     let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
     while node.raft.has_committed() && node.state.unspilled_write_bytes() <= bytes_max {
+        // Nothing is spilled within an entry.
+        node.state.lend_keys();
         node.apply_committed(usize::MAX);
         if discards_events {
             node.state.take_events();
@@ -140,9 +142,7 @@ impl EntryReplay {
         let Checkpoint { index, term, leases, alarms, cluster, auth, config, .. } =
             Arc::unwrap_or_clone(self.state());
         let (cluster, auth) = (Arc::unwrap_or_clone(cluster), Arc::unwrap_or_clone(auth));
-        let (mut store, alarms) = (self.0.state.into_store(), alarms.to_vec());
-        // It may still have the list from before the entries.
-        store.take_leased();
+        let (store, alarms) = (self.0.state.into_store(), alarms.to_vec());
         Restored { index, term, store, leases, alarms, cluster, auth, config }
     }
 
@@ -193,6 +193,13 @@ impl EntryReplay {
     #[must_use]
     pub fn sealed_chunks(&self) -> u64 {
         self.0.state.store().view().chunks_end()
+    }
+
+    /// The first sealed chunk from this number on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_chunk_from(&self, number: u64) -> Option<Chunk> {
+        self.0.state.store().first_chunk_from(number)
     }
 
     /// Takes a copy of a sealed chunk that is not on the heap.

@@ -47,6 +47,9 @@ impl Spiller {
         state: &mut StateMachine,
     ) {
         self.is_spilling = false;
+        if copy.bytes() == 0 {
+            state.on_spill_failed();
+        }
         raft.spilled(copy.entries);
         // After a snapshot, the next write may use the same numbers for other chunks.
         if copy.applied == state.index() {

@@ -114,6 +114,8 @@ impl Planner {
         let free = if now < self.space.distrusts_until { FreeSpace::shared(0) } else { free };
         (self.space.free, self.space.store_bytes) = (Some(free), store_bytes);
         self.space.measure_at = now.after(MEASURE_INTERVAL);
+        // A deletion's tombstones are far larger than its entry.
+        self.space.storing = self.space.storing.max(self.files.unwritten_bytes());
         let (budget, was_full) = (self.budget(), self.is_disk_full);
         self.space.is_short = !budget.fits(Optional, rollback.wanted);
         self.shed();

@@ -95,6 +95,10 @@ impl Raft {
         self.monitor.due
     }
 
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.monitor.is_disk_full
+    }
+
     pub(crate) fn set_disk_full(&mut self, is_full: bool) {
         self.monitor.is_disk_full = is_full;
         self.update_health();

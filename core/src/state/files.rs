@@ -74,6 +74,8 @@ struct FileJob {
     listed: bool,
     /// Whether it overwrites the chunks of another lineage, which no later search would tell from its own.
     replaces_lineage: bool,
+    /// The bytes that it has yet to append, at least.
+    unwritten: u64,
 }
 
 /// The kind of the plan in flight.
@@ -271,6 +273,7 @@ impl StateFiles {
         self.open.take_if(|open| self.usage.is_damaged(open.number));
         let (todo, placed) = (removals_in_damaged_files(&self.usage), Vec::new());
         self.job = Some(FileJob {
+            unwritten: self.new_bytes(&of.chunks),
             source_checkpoint: of,
             replaces_lineage: matches!(search, ChunkSearch::Changes { replaced: true, .. }),
             search,
@@ -322,6 +325,7 @@ impl StateFiles {
                     }
                     let placed = self.append_frame(&frame);
                     let job = self.job.as_mut().expect("frames belong to a job");
+                    job.unwritten = job.unwritten.saturating_sub(frame.bytes());
                     job.placed.extend((frame.kind == FrameKind::Chunk).then_some(placed));
                 }
                 Some(open) if open.pending_bytes > 0 => return Some(self.write_all_pending()),

@@ -153,6 +153,11 @@ impl SpaceUsage {
         usage.chain = file.chain;
     }
 
+    /// The number after that of the last live chunk.
+    pub(super) fn chunks_end(&self) -> u64 {
+        self.live.last_key_value().map_or(0, |(number, _)| number + 1)
+    }
+
     /// The live chunks from this number on, ascending.
     pub(super) fn live_from(&self, number: u64) -> impl Iterator<Item = u64> {
         self.live.range(number..).map(|(&number, _)| number)

@@ -1,12 +1,19 @@
 //! The space that a member's files take, in the sizes of a server.
 
+use keel_core::command::Put;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
 use keel_core::entry::{HardState, Write};
+use keel_core::mvcc::Store;
+use keel_core::node::still;
 use keel_core::planner::{FileOptions, Planner};
+use keel_core::state::Checkpoint;
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Mark, NodeId, Term};
 use keel_core::wal::GroupCommit;
+use keel_core::{Boot, Instant};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::model::{World, entry, options, payload};
 use bytes::Bytes;
@@ -122,5 +129,22 @@ fn a_commit_is_large_by_the_bytes_of_all_its_writes() {
         let entries = vec![entry(1, index, payload(index, 50_000))];
         planner.persist(Mark(index), Write { entries, ..Write::default() });
         assert_eq!(GroupCommit::is_large(planner.staged_bytes()), is_large, "{index} writes");
+    }
+}
+
+#[test]
+fn a_checkpoint_that_cannot_fit_takes_no_room_and_makes_the_disk_full() {
+    let (mut member, mut store) = (Member::new(), Store::new());
+    member.write(1);
+    let put = Put { key: "k".into(), value: vec![0; MIB as usize].into(), ..Put::default() };
+    (0..32).for_each(|_| drop(store.put(&put, &|_| true)));
+    let empty = Arc::unwrap_or_clone(still(NodeId(0xa1), 0xc1, Boot::default()));
+    let state = Checkpoint { index: Index(1), term: Term(1), kv: store.view(), ..empty };
+    member.planner.store(Mark(9), Arc::new(state));
+    for (free, is_full, is_written) in [(30, false, false), (30, true, false), (40, true, true)] {
+        member.planner.review_space(Instant(0), FreeSpace::shared(free * MIB), 0, <_>::default());
+        member.settle();
+        assert_eq!(member.planner.is_disk_full(), is_full);
+        assert_eq!(member.files.contains_key(&File::State(1)), is_written);
     }
 }

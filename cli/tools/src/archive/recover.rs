@@ -68,7 +68,7 @@ impl<'a> Recovery<'a> {
             }
             choice.refuse_rivals(line).await?;
             if let Some(mut reader) = self.open_line(line, folders, moment, Start::Nearest).await? {
-                while reader.next().await?.is_some() {}
+                reader.skip_to_end().await?;
                 reader.warn_of_end(logger);
                 if let Some(found) = reader.end() {
                     choice.name_others(logger, line);

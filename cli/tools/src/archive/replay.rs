@@ -9,16 +9,12 @@ use crate::progress;
 use indicatif::ProgressBar;
 use keel_core::archive::ArchiveLine;
 use keel_core::entry::Payload;
-use keel_core::mvcc::Chunk;
 use keel_core::node::EntryReplay;
 use keel_core::wal::LoggedEntry;
-use keel_core::{Event, Index};
+use keel_core::{Entry, Event, Index};
 use keel_host::Logger;
-use keel_wire::files::Spill;
+use keel_wire::files::{Spill, SpilledReplay};
 use keel_wire::messages::convert::decode_entry;
-
-/// Bytes of entries after which new versions leave the heap.
-const HEAP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A state in the history of a cluster.
 pub struct Position {
@@ -50,9 +46,7 @@ pub struct MomentReader<'a> {
     ends_at: Option<u64>,
     entries: std::vec::IntoIter<LoggedEntry>,
     spill: &'a mut dyn Spill,
-    /// Bytes of entries since versions left the heap, and the first chunk that did not.
-    applied: usize,
-    first_chunk: u64,
+    spilled: SpilledReplay,
     bar: ProgressBar,
 }
 
@@ -67,20 +61,10 @@ impl<'a> MomentReader<'a> {
         let begin = position.replay.index();
         let end = runs.latest.max(position.time);
         let ends_at = matches!(moment, Moment::Time(time) if is_last && end < time).then_some(end);
-        let first_chunk = position.replay.sealed_chunks();
+        let spilled = SpilledReplay::of(&position.replay);
         let bar = progress::things(runs.last.0.saturating_sub(begin.0), "entries");
         let entries = Vec::new().into_iter();
-        MomentReader {
-            runs,
-            position,
-            moment,
-            ends_at,
-            entries,
-            spill,
-            applied: 0,
-            first_chunk,
-            bar,
-        }
+        MomentReader { runs, position, moment, ends_at, entries, spill, spilled, bar }
     }
 
     /// Warns if the line ends before the time that was asked for. That is no error, since a cluster
@@ -98,6 +82,25 @@ impl<'a> MomentReader<'a> {
 
     /// Applies the next entry; `None` at the moment, or at the end of the archive.
     pub async fn next(&mut self) -> Result<Option<AppliedEntry>, ExitError> {
+        let Some(entry) = self.next_entry().await? else { return Ok(None) };
+        let user = match &entry.payload {
+            Payload::Command(proposal) => proposal.by.as_ref().map(|by| by.user.clone()),
+            Payload::Empty | Payload::Change { .. } => None,
+        };
+        let events = self.position.replay.apply(entry);
+        Ok(Some(AppliedEntry { time: self.position.time, user, events }))
+    }
+
+    /// Applies the remaining entries without collecting their events, of which one entry may have millions.
+    pub(super) async fn skip_to_end(&mut self) -> Result<(), ExitError> {
+        while let Some(entry) = self.next_entry().await? {
+            self.position.replay.advance(entry);
+        }
+        Ok(())
+    }
+
+    async fn next_entry(&mut self) -> Result<Option<Entry>, ExitError> {
+        self.spilled.catch_up(&mut self.position.replay, self.spill)?;
         loop {
             let next = self.position.replay.index().next();
             if next > self.runs.last || self.is_reached() {
@@ -105,7 +108,7 @@ impl<'a> MomentReader<'a> {
                 return Ok(None);
             }
             match self.entries.next() {
-                Some(logged) if logged.entry.index == next => return self.apply(logged).map(Some),
+                Some(logged) if logged.entry.index == next => return self.decode(logged).map(Some),
                 // The checkpoint covers it.
                 Some(_) => {}
                 None => self.read_run(next).await.map_err(|error| self.with_advice(error))?,
@@ -114,39 +117,17 @@ impl<'a> MomentReader<'a> {
     }
 
     async fn read_run(&mut self, next: Index) -> Result<(), ExitError> {
-        self.spill_chunks()?;
         self.entries = self.runs.next(next).await?.into_iter();
         Ok(())
     }
 
-    fn apply(&mut self, logged: LoggedEntry) -> Result<AppliedEntry, ExitError> {
+    fn decode(&mut self, logged: LoggedEntry) -> Result<Entry, ExitError> {
         let position = &mut self.position;
         position.time = if logged.time == 0 { position.time } else { logged.time };
-        self.applied += logged.entry.bytes.len();
-        let index = logged.entry.index.0;
-        let entry = decode_entry(logged.entry)
-            .map_err(|why| ExitError::new(format!("entry {index} cannot be decoded: {why}")))?;
-        let user = match &entry.payload {
-            Payload::Command(proposal) => proposal.by.as_ref().map(|by| by.user.clone()),
-            Payload::Empty | Payload::Change { .. } => None,
-        };
         self.bar.inc(1);
-        let events = position.replay.apply(entry);
-        Ok(AppliedEntry { time: position.time, user, events })
-    }
-
-    /// Moves the new part of the history out of the heap, if it is large.
-    fn spill_chunks(&mut self) -> Result<(), ExitError> {
-        if self.applied < HEAP_BYTES_MAX {
-            return Ok(());
-        }
-        self.applied = 0;
-        let replay = &mut self.position.replay;
-        let chunks: Vec<Chunk> = replay.view().kv.chunks_from(self.first_chunk).collect();
-        chunks.iter().try_for_each(|chunk| self.spill.append_chunk(chunk))?;
-        self.spill.share_chunks(chunks)?.iter().for_each(|chunk| replay.adopt(chunk));
-        self.first_chunk = replay.sealed_chunks();
-        Ok(())
+        let index = logged.entry.index.0;
+        decode_entry(logged.entry)
+            .map_err(|why| ExitError::new(format!("entry {index} cannot be decoded: {why}")))
     }
 
     fn is_reached(&self) -> bool {

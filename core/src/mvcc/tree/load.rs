@@ -1,7 +1,7 @@
 //! Builds the index from a complete list of keys, starting with the leaves.
 
 use super::{FANOUT, Inner, Separators, Tree, TreeNode};
-use crate::mvcc::leaf::{LEAF_KEYS_MAX, Leaf, common_prefix_len};
+use crate::mvcc::leaf::{LEAF_KEYS_MAX, Leaf};
 use crate::mvcc::newest::NewestVersion;
 use crate::mvcc::runs::SortedKey;
 use alloc::sync::Arc;
@@ -20,11 +20,6 @@ struct BuiltNode {
 
 impl Tree {
     /// Builds the index of these keys, which must be unique and in key order.
-    pub(in crate::mvcc) fn of(keys: &[NewestVersion<'_>]) -> Tree {
-        Tree::of_leaves(leaves(keys))
-    }
-
-    /// The same for keys that are not all in memory at once.
     pub(in crate::mvcc) fn of_sorted<'a>(mut keys: impl Iterator<Item = SortedKey<'a>>) -> Tree {
         let (mut parts, mut before) = (Vec::new(), None);
         loop {
@@ -52,23 +47,6 @@ impl Tree {
         }
         parts.pop().map_or_else(Tree::new, |part| Tree { root: part.node })
     }
-}
-
-fn leaves(keys: &[NewestVersion<'_>]) -> Vec<BuiltNode> {
-    let mut parts = Vec::with_capacity(keys.len().div_ceil(LEAF_FILLED));
-    let mut last: &[u8] = &[];
-    for run in even_runs(keys.len(), LEAF_FILLED) {
-        let run = &keys[run];
-        let first = run[0].key;
-        let separator =
-            if parts.is_empty() { &[] } else { &first[..=common_prefix_len(last, first)] };
-        parts.push(BuiltNode {
-            separator: separator.to_vec(),
-            node: TreeNode::Leaf(Arc::new(Leaf::of(run))),
-        });
-        last = run[run.len() - 1].key;
-    }
-    parts
 }
 
 /// The parents of these nodes.

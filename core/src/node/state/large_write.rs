@@ -9,6 +9,7 @@ use crate::command::{Command, Event, Refusal, Reply};
 use crate::lease::Lessor;
 use crate::limits::SMALL_REQUEST_KEYS;
 use crate::mvcc::{Chunk, LargeWrite, OmittedEvents};
+use crate::node::checkpoints::ChangedBytes;
 use crate::spill::SpillBatch;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,18 +17,22 @@ use alloc::vec::Vec;
 /// The next entry, while its result is prepared. The store must not change meanwhile.
 #[derive(Debug)]
 pub(super) struct PreparedWrite {
-    write: LargeWrite,
+    pub(super) write: LargeWrite,
+    has_failed_to_spill: bool,
     is_revocation: bool,
     /// All its events, or none once they are omitted.
     events: Vec<Event>,
     omitted: Option<OmittedEvents>,
     /// The size of the omitted records.
-    omitted_bytes: usize,
+    omitted_bytes: ChangedBytes,
 }
 
 impl PreparedWrite {
     /// Runs one step. Returns whether the result is complete.
     fn step(&mut self, lessor: &mut Lessor, events_max: usize) -> bool {
+        if self.has_failed_to_spill {
+            self.write.lend_keys();
+        }
         for event in self.write.step(&|lease| lessor.knows(lease)) {
             lessor.follow(&event);
             self.events.push(event);
@@ -39,9 +44,9 @@ impl PreparedWrite {
     }
 
     fn omit_events(&mut self) {
+        self.omitted_bytes = self.omitted_bytes.and(ChangedBytes::of(&self.events));
         for event in core::mem::take(&mut self.events) {
             self.omitted.get_or_insert_with(|| OmittedEvents::of(&event)).include(&event.key);
-            self.omitted_bytes += event.record.len();
         }
     }
 }
@@ -81,10 +86,11 @@ impl StateMachine {
         };
         self.prepared = Some(PreparedWrite {
             write,
+            has_failed_to_spill: false,
             is_revocation,
             events: Vec::new(),
             omitted: None,
-            omitted_bytes: 0,
+            omitted_bytes: ChangedBytes::default(),
         });
     }
 
@@ -100,13 +106,13 @@ impl StateMachine {
         &mut self,
         command: &Arc<Command>,
         is_awaited: bool,
-    ) -> (Result<Reply, Refusal>, usize) {
+    ) -> (Result<Reply, Refusal>, ChangedBytes) {
         let PreparedWrite { write, events, omitted, omitted_bytes, .. } =
             self.prepared.take().expect("a large write has begun");
         let (store, refusal) = write.finish();
         self.store = store;
         let outcome = match refusal {
-            Some(refusal) => (Err(refusal), 0),
+            Some(refusal) => (Err(refusal), ChangedBytes::default()),
             None => {
                 self.add_to_batch(events, omitted);
                 (self.conclude(command, is_awaited), omitted_bytes)
@@ -155,6 +161,12 @@ impl StateMachine {
             reserve_bytes: prepared.write.expected_bytes(),
             ..SpillBatch::default()
         })
+    }
+
+    pub(crate) fn on_spill_failed(&mut self) {
+        if let Some(prepared) = &mut self.prepared {
+            prepared.has_failed_to_spill = true;
+        }
     }
 
     pub(crate) fn adopt_into_write(&mut self, chunks: &[Chunk]) {

@@ -141,7 +141,10 @@ impl StateMachine {
         config
     }
 
-    pub(super) fn into_store(self) -> Store {
+    /// The store, for another node to start from.
+    pub(super) fn into_store(mut self) -> Store {
+        self.store.release_lenders();
+        self.store.set_leased(self.lessor.into_keys());
         self.store
     }
 }
@@ -285,6 +288,20 @@ impl StateMachine {
         }
         self.adopt_into_write(chunks);
         self.batch.is_due |= !chunks.is_empty();
+    }
+
+    /// See [`Store::lend_keys`].
+    pub(super) fn lend_keys(&mut self) {
+        self.store.lend_keys();
+    }
+
+    /// See [`Store::release_lenders`]. The published view has them too, so a full disk gets a new one at once.
+    pub(super) fn release_lenders(&mut self, is_disk_full: bool) {
+        self.store.release_lenders();
+        if let Some(prepared) = &mut self.prepared {
+            prepared.write.release_lenders();
+        }
+        self.batch.is_due |= is_disk_full;
     }
 
     /// Gives up all work in progress, whose results may depend on damaged bytes.

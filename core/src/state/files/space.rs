@@ -1,8 +1,9 @@
 //! The state files on a disk that is short of space.
 
-use super::{Frame, JobInFlight, StateFiles};
+use super::{Chunks, Frame, JobInFlight, StateFiles};
 use crate::disk::File;
 use crate::limits::PAGE;
+use crate::state::frame::FRAME_BYTES;
 use crate::wal::round_up;
 use alloc::vec::Vec;
 
@@ -44,6 +45,17 @@ impl StateFiles {
         self.usage.files.values().map(|usage| usage.end).sum()
     }
 
+    /// The bytes that the checkpoint in progress has yet to write, at least.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.job.as_ref().map_or(0, |job| job.unwritten)
+    }
+
+    /// The size of the chunks that come after all in the files. Only tools list theirs, and have no budget.
+    pub(super) fn new_bytes(&self, chunks: &Chunks) -> u64 {
+        let Chunks::FromView(kv) = chunks else { return 0 };
+        kv.chunk_lens_from(self.usage.chunks_end()).map(|len| (FRAME_BYTES + len) as u64).sum()
+    }
+
     pub(crate) fn has_queued(&self) -> bool {
         self.staged.is_some()
     }
@@ -76,10 +88,12 @@ impl StateFiles {
         dropped.map(|(file, _)| File::State(file)).collect()
     }
 
-    /// Whether a file for a frame of this size fits. If not, the job waits.
+    /// Whether a file for a frame of this size fits, and the rest of the job. If not, the job waits: half of it
+    /// would only take the room of the compaction, and of the smaller checkpoint, that can free the disk.
     pub(super) fn admit_file(&mut self, frame_bytes: u64) -> bool {
         let head = Frame::head(self.next_file, self.options.cluster, self.options.node.0);
-        self.room.is_starved = round_up(frame_bytes + head.bytes(), PAGE) > self.room.bytes;
+        let needed = frame_bytes.max(self.unwritten_bytes()) + head.bytes();
+        self.room.is_starved = round_up(needed, PAGE) > self.room.bytes;
         !self.room.is_starved
     }
 

@@ -180,7 +180,7 @@ impl Notes {
     }
 
     pub(super) fn spill_failed(&self, error: &std::io::Error) {
-        let text = "cannot write a temporary file; its data stays in memory, beyond the budget";
+        let text = "cannot write a temporary file; its data stays in memory";
         self.logger.warn(text, &[("error", error.to_string().into())]);
     }
 

@@ -8,7 +8,7 @@ use crate::files::bbolt::Backend;
 use crate::files::restore::reconcile_members;
 use crate::files::restore::restore_database;
 use crate::files::wal::{Wal, WalStream, applied_config};
-use crate::files::{FileError, Spill};
+use crate::files::{FileError, Spill, SpilledReplay};
 use crate::messages::convert::decode_entry;
 use futures_lite::future::yield_now;
 use keel_core::members::Cluster;
@@ -20,6 +20,7 @@ use keel_core::{Boot, Config, Entry, HardState, Index, NodeId, RawEntry, Write};
 const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// About what a parsed entry takes besides its bytes.
 const ENTRY_OVERHEAD: usize = 256;
+const ENTRIES_PER_YIELD: usize = 1024;
 
 /// The content of an etcd member's files.
 #[derive(Debug)]
@@ -153,15 +154,11 @@ async fn apply(
     entries: impl Iterator<Item = RawEntry>,
     spill: &mut dyn Spill,
 ) -> Result<Restored, FileError> {
-    let (mut unspilled, mut first_chunk) = (0, replay.sealed_chunks());
-    for entry in entries {
-        unspilled += memory(&entry);
+    let mut spilled = SpilledReplay::of(&replay);
+    for (nth, entry) in entries.enumerate() {
         replay.advance(decode(entry)?);
-        if unspilled > TAIL_BYTES_MAX {
-            let chunks: Vec<_> = replay.view().kv.chunks_from(first_chunk).collect();
-            chunks.iter().try_for_each(|chunk| spill.append_chunk(chunk))?;
-            spill.share_chunks(chunks)?.iter().for_each(|chunk| replay.adopt(chunk));
-            (unspilled, first_chunk) = (0, replay.sealed_chunks());
+        spilled.catch_up(&mut replay, spill)?;
+        if nth % ENTRIES_PER_YIELD == 0 {
             yield_now().await;
         }
     }

@@ -11,4 +11,4 @@ pub mod v2_data;
 pub mod wal;
 
 pub use error::FileError;
-pub use spill::{MemorySpill, Spill};
+pub use spill::{MemorySpill, Spill, SpilledReplay};

@@ -84,10 +84,8 @@ pub async fn restore_database(
     raise: u64,
     spill: &mut dyn Spill,
 ) -> Result<Restored, FileError> {
-    let backend = Backend::open(database)?;
-    // What is damaged ends the second pass.
-    let import = Import::prepared_for(backend.records()?.map_while(Result::ok));
-    restore(cluster_id, &backend, raise, spill, (import, ALONE)).await
+    let import = (Import::indexed_at_end(), ALONE);
+    restore(cluster_id, &Backend::open(database)?, raise, spill, import).await
 }
 
 async fn restore(
@@ -145,7 +143,7 @@ pub async fn raised(
     });
     let (revision, compacted) = (state.kv.revision(), state.kv.compacted());
     let revisions = (revision, compacted, compacted);
-    let store = add((Import::new(), ALONE), records, revisions, raise, spill).await?;
+    let store = add((Import::indexed_at_end(), ALONE), records, revisions, raise, spill).await?;
     Ok(Checkpoint { kv: store.view(), ..state.clone() })
 }
 

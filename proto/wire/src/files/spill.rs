@@ -2,7 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 use keel_core::mvcc::Chunk;
+use keel_core::node::EntryReplay;
 use std::io;
+
+/// The size of the chunks of a replay that are spilled together.
+const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Stores bytes and returns them as memory that need not be on the heap.
 pub trait Spill {
@@ -50,6 +54,43 @@ pub trait Spill {
             chunk.bytes = stored.split_to(chunk.bytes.len());
         }
         Ok(chunks)
+    }
+}
+
+/// Moves the versions that a replay writes from the heap into a spill.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SpilledReplay {
+    next_chunk: u64,
+    batch: Vec<Chunk>,
+    batch_bytes: usize,
+}
+
+impl SpilledReplay {
+    /// Begins with what the replay writes next.
+    #[must_use]
+    pub fn of(replay: &EntryReplay) -> SpilledReplay {
+        SpilledReplay { next_chunk: replay.sealed_chunks(), batch: Vec::new(), batch_bytes: 0 }
+    }
+
+    /// To be called after each entry, since a small one may write much.
+    ///
+    /// # Errors
+    ///
+    /// The spill's error.
+    pub fn catch_up(&mut self, replay: &mut EntryReplay, spill: &mut dyn Spill) -> io::Result<()> {
+        while let Some(chunk) = replay.first_chunk_from(self.next_chunk) {
+            self.next_chunk = chunk.number + 1;
+            self.batch_bytes += chunk.bytes.len();
+            self.batch.push(chunk);
+            if self.batch_bytes >= BATCH_BYTES {
+                let chunks = std::mem::take(&mut self.batch);
+                self.batch_bytes = 0;
+                chunks.iter().try_for_each(|chunk| spill.append_chunk(chunk))?;
+                spill.share_chunks(chunks)?.iter().for_each(|chunk| replay.adopt(chunk));
+            }
+        }
+        Ok(())
     }
 }
 
