@@ -57,6 +57,11 @@ pub(crate) fn memory_of_start(at: usize, boot: u64, knobs: &Knobs) -> usize {
     }
 }
 
+/// The budget of a running member, whose container may be resized every second.
+pub(crate) fn memory_at(at: usize, now: keel_core::Instant, knobs: &Knobs) -> usize {
+    memory_of_start(at, now.since(keel_core::Instant(0)).as_secs(), knobs)
+}
+
 /// The pauses of compactions, if there are any.
 pub(crate) fn compaction_pace(knobs: &Knobs) -> Option<CompactionPace> {
     let pause = knobs.compact_pause;

@@ -5,6 +5,7 @@ use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
 use crate::device::Fault;
 use crate::invariants::Violation;
+use crate::member::memory_at;
 use crate::mutants::{Mutation, is_active};
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
@@ -56,19 +57,24 @@ impl Walk {
         completed
     }
 
-    /// Tells the planner the free space, if that is due. Returns whether the node has got an input.
+    /// Tells the planner the free space, and the node its memory budget, if that is due. Returns whether the node
+    /// has got an input.
     fn review_space(&mut self, at: usize, life: &mut Process, clock: Instant) -> bool {
         if clock < life.planner.space_review_due() {
             return false;
         }
         let free = FreeSpace::shared(self.members[at].device.free_bytes());
         let store_bytes = life.node.view().kv.database_usage().in_use.cast_unsigned();
-        let inputs = life.planner.review_space(clock, free, store_bytes, RollbackClaim::default());
+        let mut inputs =
+            life.planner.review_space(clock, free, store_bytes, RollbackClaim::default());
         life.planner_has_input = true;
         if inputs.iter().any(|input| matches!(input, Input::DiskFull)) {
             self.reached_points.count_reached(CoveragePoint::DiskFull);
             self.log_event(&format!("{} finds its disk full", Walk::name(at)));
         }
+        life.unwritten.set_disk_full(life.planner.is_disk_full());
+        let bytes = memory_at(at, self.now, &self.scenario.knobs);
+        inputs.extend(life.unwritten.set_budget(bytes).then_some(Input::MemoryBudget { bytes }));
         let has_inputs = !inputs.is_empty();
         inputs.into_iter().for_each(|input| life.node.step(clock, input));
         has_inputs

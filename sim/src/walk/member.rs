@@ -86,7 +86,7 @@ pub(super) struct Process {
     pub(super) canceled: BTreeSet<Ticket>,
     pub(super) tokens: Tokens,
     pub(super) space: SpaceBudget,
-    unwritten: UnwrittenChanges,
+    pub(super) unwritten: UnwrittenChanges,
     /// Whether it has proposed its NOSPACE alarm in this turn.
     pub(super) has_raised_alarm: bool,
     pub(super) own_alarm: OwnAlarm,
