@@ -11,6 +11,7 @@
 
 mod caps;
 mod held_back;
+mod listings;
 mod memory;
 mod queue;
 mod stall;
@@ -30,6 +31,7 @@ use held_back::HeldBackClients;
 use keel_core::Instant;
 use keel_core::mvcc::KvView;
 use keel_host::Host;
+use listings::ListingTurns;
 use memory::{ConnectionMemory, MemoryBudget, Pool};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -48,6 +50,7 @@ pub struct Admission {
 struct MemberShares {
     memory: MemoryBudget,
     views: KeptViews,
+    listings: ListingTurns,
     held_back: HeldBackClients,
     connections: AtomicU64,
 }
@@ -76,6 +79,7 @@ impl Admission {
         let member = MemberShares {
             memory: MemoryBudget::default(),
             views: KeptViews::default(),
+            listings: ListingTurns::default(),
             held_back: HeldBackClients::new(metrics.clone()),
             connections: AtomicU64::new(1),
         };

@@ -2,6 +2,7 @@
 
 use super::ServiceContext;
 use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
+use super::pieces::{LargeResponse, Outlined};
 use crate::node::LeaderResponse;
 use http::StatusCode;
 use keel_core::auth::{Denial, Use};
@@ -76,53 +77,67 @@ impl pb::LeaseService for ServiceContext {
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         self.admit_known(&request).await?;
         let by = self.extract_caller(&request);
-        let request = request.into_inner();
-        let judged = self.handle.latest().auth.revision();
-        if request.keys {
-            self.admit_use(&by, Use::Keys(LeaseId(request.id))).await?;
+        let (large, request) = (LargeResponse::of(&request), request.into_inner());
+        if !request.keys {
+            return time_to_live(self, request).await.map(Response::new);
         }
-        let order = Order::TimeToLive { lease: LeaseId(request.id), keys: request.keys };
-        let life = match self.handle.admin(order).await {
-            Ok(Reply::TimeToLive(life)) => life,
-            Err(Refusal::NotLeader) => match forward_time_to_live(self, request).await? {
-                Some(response) => return Ok(Response::new(response)),
-                None => None,
-            },
-            Ok(other) => unreachable!("a time to live is not answered with {other:?}"),
-            Err(why) => return Err(refusal::status(why)),
-        };
-        if request.keys && self.handle.is_auth_enabled() {
-            let now = self.handle.latest().auth.revision();
-            if now != judged {
+        let lease = LeaseId(request.id);
+        let listing = async {
+            let judged = self.handle.latest().auth.revision();
+            self.admit_use(&by, Use::Keys(lease)).await?;
+            let response = time_to_live(self, request).await?;
+            if self.handle.is_auth_enabled() && self.handle.latest().auth.revision() != judged {
                 return Err(refusal::status(Denial::OldRevision.into()));
             }
-        }
-        let mut response = pb::LeaseTimeToLiveResponse {
-            header: self.header(),
-            id: request.id,
-            ttl: -1,
-            ..Default::default()
+            Ok(response)
         };
-        if let Some(life) = life {
-            response.ttl = life.remaining;
-            response.granted_ttl = life.granted;
-            response.keys = life.keys;
-        }
-        Ok(Response::new(response))
+        let listed =
+            by.account.list(lease, listing, |it| it.encoded_len() + size_of_val(&*it.keys));
+        Outlined::held(listed.await?).for_tonic(large, &by.account, &self.handle).map(Response::new)
     }
 
     async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.admit_use(&self.extract_caller(&request), Use::List).await?;
-        let leases = match self.handle.admin(Order::Leases).await.map_err(refusal::status)? {
-            Reply::Leases(leases) => leases,
-            other => unreachable!("a list of leases is not answered with {other:?}"),
+        let (by, large) = (self.extract_caller(&request), LargeResponse::of(&request));
+        let listing = async {
+            self.admit_use(&by, Use::List).await?;
+            let leases = match self.handle.admin(Order::Leases).await.map_err(refusal::status)? {
+                Reply::Leases(leases) => leases,
+                other => unreachable!("a list of leases is not answered with {other:?}"),
+            };
+            let leases = leases.into_iter().map(|lease| pb::LeaseStatus { id: lease.0 }).collect();
+            Ok::<_, Status>(pb::LeaseLeasesResponse { header: self.header(), leases })
         };
-        let leases = leases.into_iter().map(|lease| pb::LeaseStatus { id: lease.0 }).collect();
-        Ok(Response::new(pb::LeaseLeasesResponse { header: self.header(), leases }))
+        let listed = by.account.list(LeaseId::NONE, listing, Message::encoded_len);
+        Outlined::held(listed.await?).for_tonic(large, &by.account, &self.handle).map(Response::new)
     }
+}
+
+async fn time_to_live(
+    context: &ServiceContext,
+    request: pb::LeaseTimeToLiveRequest,
+) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    let order = Order::TimeToLive { lease: LeaseId(request.id), keys: request.keys };
+    let life = match context.handle.admin(order).await {
+        Ok(Reply::TimeToLive(life)) => life,
+        Err(Refusal::NotLeader) => match forward_time_to_live(context, request).await? {
+            Some(response) => return Ok(response),
+            None => None,
+        },
+        Ok(other) => unreachable!("a time to live is not answered with {other:?}"),
+        Err(why) => return Err(refusal::status(why)),
+    };
+    let (ttl, granted_ttl, keys) =
+        life.map_or((-1, 0, Vec::new()), |life| (life.remaining, life.granted, life.keys));
+    Ok(pb::LeaseTimeToLiveResponse {
+        header: context.header(),
+        id: request.id,
+        ttl,
+        granted_ttl,
+        keys,
+    })
 }
 
 /// Forwards a request for a lease's remaining time to the leader; `None` if there is no such lease.

@@ -343,8 +343,11 @@ impl Services {
         }
         let method = rpc.map(|at| (RPCS[at].service, RPCS[at].name));
         let is_spliced = matches!(method, Some((rpcs::WATCH, _) | (rpcs::ELECTION, "Observe")));
-        let large =
-            (is_spliced || matches!(method, Some((rpcs::KV, _)))).then(LargeResponse::default);
+        let has_lists = matches!(
+            method,
+            Some((rpcs::KV, _) | (rpcs::LEASE, "LeaseLeases" | "LeaseTimeToLive"))
+        );
+        let large = (is_spliced || has_lists).then(LargeResponse::default);
         if let Some(large) = &large {
             request.extensions_mut().insert(large.clone());
         }

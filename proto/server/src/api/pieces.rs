@@ -19,7 +19,7 @@ use keel_core::mvcc::{DetachedList, KvView, Outline, RecordList};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as OpResponse;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::{WireType, bytes as bytes_field, encode_key, encode_varint};
 use std::collections::VecDeque;
 use std::io::Write;
 use std::mem::take;
@@ -88,6 +88,8 @@ enum Part {
     Events(Box<EventFields>),
     /// An encoded key-value.
     Version(Box<VersionSource>),
+    /// The items of a repeated field with this number.
+    Keys(u32, IntoIter<Bytes>),
 }
 
 /// A message with its prefix, which is being sent.
@@ -120,7 +122,7 @@ enum WhenCompressed {
 type Messages = Pin<Box<dyn Stream<Item = Result<Pieces, Status>> + Send>>;
 
 /// Takes a large response past tonic, which would encode all of it at once. It is an extension of the
-/// request. A method of `KV` that fills it returns an empty message; for other streams see [`Splice`].
+/// request. A unary method that fills it returns an empty message; for other streams see [`Splice`].
 #[derive(Clone, Default)]
 pub(super) struct LargeResponse(Arc<Mutex<Option<Messages>>>);
 
@@ -128,6 +130,11 @@ impl<T> Outlined<T> {
     /// A response that has its records.
     pub(super) fn whole(message: T) -> Outlined<T> {
         Outlined { message, lists: Vec::new(), memory: None }
+    }
+
+    /// A response that has its list, and the memory for that.
+    pub(super) fn held((message, memory): (T, Grant)) -> Outlined<T> {
+        Outlined { message, lists: Vec::new(), memory: Some(memory) }
     }
 
     /// A response from the result of work in steps.
@@ -360,11 +367,7 @@ impl Pieces {
         let mut bytes = encoder.finish()?;
         bytes.shrink_to_fit();
         memory.set(bytes.len().min(needed));
-        let bytes = Bytes::from(bytes);
-        let pieces = (0..bytes.len()).step_by(PIECE_BYTES);
-        let pieces =
-            pieces.map(|at| Part::Piece(bytes.slice(at..bytes.len().min(at + PIECE_BYTES))));
-        let encoding = Encoding { parts: pieces.collect(), len: bytes.len() as u64 };
+        let encoding = Encoding::in_pieces(bytes.into());
         let memory = match self.compression {
             WhenCompressed::Replace => take(&mut self.memory),
             WhenCompressed::Charge | WhenCompressed::Skip => Some(memory),
@@ -390,6 +393,11 @@ impl Part {
 impl Encoding {
     fn of(fields: &impl Message) -> Encoding {
         Encoding::default().fields(fields.encode_to_vec())
+    }
+
+    fn in_pieces(bytes: Bytes) -> Encoding {
+        let pieces = bytes.chunks(PIECE_BYTES).map(|piece| Part::Piece(bytes.slice_ref(piece)));
+        Encoding { parts: pieces.collect(), len: bytes.len() as u64 }
     }
 
     fn fields(mut self, bytes: Vec<u8>) -> Encoding {
@@ -450,6 +458,12 @@ impl Encoding {
                     }
                     self.put_first(large);
                     break;
+                }
+                Some(Part::Keys(number, mut keys)) => {
+                    if let Some(key) = keys.next() {
+                        bytes_field::encode(number, &key, &mut out);
+                        self.parts.push_front(Part::Keys(number, keys));
+                    }
                 }
                 Some(Part::Events(mut events)) => {
                     let room = enough - out.len();
@@ -524,6 +538,24 @@ impl WithRecords for pb::DeleteRangeResponse {
     fn encoding(mut self, lists: &mut IntoIter<RecordList>) -> Encoding {
         let prevs = take(&mut self.prev_kvs);
         Encoding::of(&self).records(3, lists.next(), prevs)
+    }
+}
+
+impl WithRecords for pb::LeaseTimeToLiveResponse {
+    fn each_list(&mut self, _: &mut dyn FnMut(&mut Vec<Stored>)) {}
+
+    fn encoding(mut self, _: &mut IntoIter<RecordList>) -> Encoding {
+        let len = self.encoded_len() as u64;
+        let keys = Part::Keys(5, take(&mut self.keys).into_iter());
+        Encoding { parts: [Part::Fields(self.encode_to_vec()), keys].into(), len }
+    }
+}
+
+impl WithRecords for pb::LeaseLeasesResponse {
+    fn each_list(&mut self, _: &mut dyn FnMut(&mut Vec<Stored>)) {}
+
+    fn encoding(self, _: &mut IntoIter<RecordList>) -> Encoding {
+        Encoding::in_pieces(self.encode_to_vec().into())
     }
 }
 

@@ -116,8 +116,10 @@ impl JsonConverter {
         }
         let Some((number, front, len)) = next_field(&self.input) else { return Ok(false) };
         let field = message.kind.get_field(number).filter(|field| !field.is_map());
-        let is_large_value =
-            |it: &FieldDescriptor| len > PIECE_BYTES && it.kind() == Kind::Bytes && !it.is_list();
+        // The keys of a lease are large together.
+        let is_large_value = |it: &FieldDescriptor| {
+            it.kind() == Kind::Bytes && len > if it.is_list() { 0 } else { PIECE_BYTES }
+        };
         let value = field.clone().filter(is_large_value);
         let inner = field.and_then(|field| Some((field.kind().as_message()?.clone(), field)));
         let is_large = inner.is_some() && len > PIECE_BYTES || value.is_some();
