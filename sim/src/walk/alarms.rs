@@ -1,7 +1,6 @@
 //! What an operator does about alarms: delete, compact, disarm.
 
 use super::Walk;
-use super::bus::leader;
 use crate::any_request;
 use crate::invariants::Violation;
 use keel_core::NodeId;
@@ -21,8 +20,9 @@ impl Walk {
             let open = process.map_or(0, |life| life.pending_requests.open().count());
             open > self.clients.len() + OPEN_REQUESTS_MAX
         };
-        leader(self)
-            .filter(|at| self.is_awake(*at) && !has_backlog(*at))
+        self.members
+            .leader()
+            .filter(|at| self.members.is_awake(*at, &self.env) && !has_backlog(*at))
             .map_or(Ok(()), |at| self.make_room(at, disarms_no_space))
     }
 

@@ -1,14 +1,16 @@
 //! Members that archive the cluster in a store, and what they claim about it.
 
+use super::environment::Environment;
 use super::member::Process;
+use super::members::Members;
 use super::object_store::{ObjectStore, Response, STRANGER, StoreFaults, is_strangers};
 use super::repair::alarms;
-use super::serve::Requester;
-use super::{Walk, WalkEvent};
+use super::{WalkEvent, member_id, member_index, member_name};
 use crate::coverage::CoveragePoint;
 use crate::device::Device;
 use crate::invariants::Violation;
 use crate::invariants::archive::{self as invariant, violation};
+use crate::invariants::committed::CommittedHistory;
 use crate::member::CLUSTER;
 use crate::scenario::Knobs;
 use bytes::Bytes;
@@ -19,7 +21,7 @@ use keel_core::archive::{
 use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
-use keel_core::{Index, Input, Instant, NodeId, Order, Status, Ticket};
+use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
 use keel_wire::files::bbolt::{Contents, export};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,6 +36,9 @@ const RETENTION_INTERVALS: u32 = 20;
 const LINES_AT_GAP_MAX: u32 = 8;
 /// The most segments of the log that are kept for the archive.
 const SEGMENTS_MAX: u64 = 32;
+
+/// A request of an archiver to its node.
+type NodeQuestion = fn(Ticket) -> Input;
 
 /// The archive of the cluster.
 pub(super) struct SharedArchive {
@@ -51,6 +56,76 @@ impl SharedArchive {
             applied: BTreeMap::new(),
             fit: BTreeSet::new(),
         }
+    }
+
+    /// An archiver takes its next step.
+    pub(super) fn step(
+        &mut self,
+        at: usize,
+        boot: u64,
+        members: &mut Members,
+        env: &mut Environment,
+    ) -> Result<Option<NodeQuestion>, Violation> {
+        let (now, date, writes) = (env.now(), date(env), writes_archive(at, members));
+        let (wrong, applied) = (store_faults(env), members.newest_status(|it| it.applied));
+        let before = date - (env.knobs().archive * RETENTION_INTERVALS).as_millis() as u64;
+        if self.store.random.happens(env.knobs().stranger) {
+            self.store.let_stranger_write(date);
+        }
+        let kept = env.knobs().segment * SEGMENTS_MAX;
+        let member = &mut members[at];
+        let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
+            return Ok(None);
+        };
+        let Some(archiver) = &mut life.archiver else { return Ok(None) };
+        let pause = self.store.random.span(env.knobs().archive / 40);
+        let next = now.after(pause).max(member.suspended_until);
+        if member.suspended_until > now {
+            env.schedule_at(next, WalkEvent::Archive { member: at, boot });
+            return Ok(None);
+        }
+        archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
+        let task = archiver.planner.poll(now, date, writes);
+        let mut question: Option<NodeQuestion> = None;
+        match task {
+            None => {}
+            Some(ArchiveTask::ReadLog) => {
+                let view = life.node.view();
+                let mut log = DeviceLog(&member.device);
+                archiver.planner.read_log(now, &mut log, (view.index, view.term));
+            }
+            Some(ArchiveTask::Confirm) => {
+                self.applied.entry(date).or_insert(applied);
+                question = Some(match archiver.planner.confirms_through_log() {
+                    true => alarms,
+                    false => |ticket| Input::Read { ticket },
+                });
+            }
+            Some(ArchiveTask::TakeSnapshot) => {
+                question = Some(|ticket| Input::Admin { ticket, order: Order::Export });
+            }
+            Some(ArchiveTask::ReadPiece { bytes }) => {
+                let piece = archiver.snapshot.split_to(bytes.min(archiver.snapshot.len()));
+                archiver.planner.done(now, TaskResult::Piece(piece));
+            }
+            Some(task) => match self.request(task, wrong, (date, before))? {
+                Response::Result(result) => archiver.planner.done(now, result),
+                Response::Page(objects) => archiver.planner.listed_page(now, objects),
+                Response::Created(size) => archiver.planner.created(now, size),
+            },
+        }
+        archiver.check_age(now, date)?;
+        let (notes, events) = (archiver.planner.take_notes(), archiver.planner.take_events());
+        archiver.check_gaps(&notes)?;
+        life.planner.hold_log(archiver.planner.needed_after(), kept);
+        env.schedule_at(next, WalkEvent::Archive { member: at, boot });
+        for note in notes {
+            on_archive_note(at, note, env);
+        }
+        for event in events {
+            on_archive_event(at, event, env);
+        }
+        Ok(question)
     }
 
     /// Carries out a request, and checks what it claims and what it leaves. What is older than `before` may go.
@@ -107,6 +182,55 @@ impl SharedArchive {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether everything that was committed can be restored, and each member knows that it recently could;
+    /// the error says what is missing.
+    pub(super) fn check_archived(
+        &self,
+        lives: &[&Process],
+        env: &Environment,
+    ) -> Result<(), String> {
+        let applied = lives.iter().map(|life| life.node.status().applied).max().unwrap_or(Index(0));
+        let archivers = || lives.iter().filter_map(|life| life.archiver.as_ref());
+        if archivers().next().is_none() {
+            return Ok(());
+        }
+        let ages: Vec<_> = archivers().map(|it| it.planner.restorable_age(env.now())).collect();
+        if !ages.iter().all(|age| age.is_some_and(|age| age < env.knobs().archive * AGE_INTERVALS))
+        {
+            return Err(format!("the newest recovery point has the ages {ages:?}"));
+        }
+        // The tools leave the choice between a copy's line and another one to the operator.
+        let (all, copied) = (self.store.own(), &self.store.copied);
+        let line_of = |name: &str| invariant::place(name, CLUSTER).map(|(line, _)| line);
+        let mut unforked = all.clone();
+        unforked.retain(|name, _| copied.keys().all(|copy| line_of(copy) != line_of(name)));
+        match [all, unforked]
+            .iter()
+            .filter_map(|it| invariant::newest_restorable(it, CLUSTER))
+            .max()
+        {
+            Some(archived) if archived >= applied => Ok(()),
+            archived => {
+                Err(format!("the archive ends at {archived:?}, and {applied:?} is applied"))
+            }
+        }
+    }
+
+    /// Restores all that the archive holds. Returns the number of its checkpoints.
+    pub(super) fn restore(
+        &self,
+        committed: Index,
+        history: &mut CommittedHistory,
+    ) -> Result<usize, Violation> {
+        let objects = self.store.own();
+        invariant::check_forks(&objects, &self.store.copied, CLUSTER)?;
+        if !self.store.has_lost {
+            return invariant::check(&objects, CLUSTER, committed, history);
+        }
+        invariant::check_verdict(&objects, CLUSTER, true)?;
+        invariant::check_states(&objects, CLUSTER, committed, history)
     }
 }
 
@@ -205,232 +329,112 @@ impl LogSource for DeviceLog<'_> {
     }
 }
 
-impl Walk {
-    /// Whether members archive the cluster.
-    pub(super) fn is_archived(&self) -> bool {
-        !self.scenario.knobs.archive.is_zero()
-    }
+/// Whether members archive the cluster.
+pub(super) fn is_archived(env: &Environment) -> bool {
+    !env.knobs().archive.is_zero()
+}
 
-    /// The date that members write into their logs, in milliseconds since 1970.
-    pub(super) fn date(&self) -> u64 {
-        if self.is_archived() { BEGIN + self.now.0 / 1_000_000 } else { 0 }
-    }
+/// The date that members write into their logs, in milliseconds since 1970.
+pub(super) fn date(env: &Environment) -> u64 {
+    if is_archived(env) { BEGIN + env.now().0 / 1_000_000 } else { 0 }
+}
 
-    /// The most bytes of a member's log that wait for the archive, if it has one.
-    pub(super) fn log_held_for_archive(&self, at: usize) -> Option<u64> {
-        let has_archive = !self.scenario.knobs.archive.is_zero() && !self.members[at].old;
-        has_archive.then_some(self.scenario.knobs.segment * SEGMENTS_MAX)
-    }
+/// The most bytes of a member's log that wait for the archive, if it has one.
+pub(super) fn log_held_for_archive(at: usize, members: &Members, env: &Environment) -> Option<u64> {
+    let has_archive = !env.knobs().archive.is_zero() && !members[at].old;
+    has_archive.then_some(env.knobs().segment * SEGMENTS_MAX)
+}
 
-    /// Starts the archiver of a process that has just started.
-    pub(super) fn start_archiver(&mut self, at: usize) {
-        let (interval, now) = (self.scenario.knobs.archive, self.now);
-        let member = &mut self.members[at];
-        if interval.is_zero() || member.old {
-            return;
-        }
-        let Some(life) = &mut member.running_process else { return };
-        life.archiver = Some(Archiver::new(interval, Walk::id(at), now));
-        life.planner.hold_log(Index(0), self.scenario.knobs.segment * SEGMENTS_MAX);
-        let boot = member.boot;
-        self.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
+/// Starts the archiver of a process that has just started.
+pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environment) {
+    let (interval, now) = (env.knobs().archive, env.now());
+    let member = &mut members[at];
+    if interval.is_zero() || member.old {
+        return;
     }
+    let Some(life) = &mut member.running_process else { return };
+    life.archiver = Some(Archiver::new(interval, member_id(at), now));
+    life.planner.hold_log(Index(0), env.knobs().segment * SEGMENTS_MAX);
+    let boot = member.boot;
+    env.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
+}
 
-    /// Whether it is a member's turn to write the archive: the leader's, or that of the first one that
-    /// follows it if its release has no archives.
-    fn writes_archive(&self, at: usize) -> bool {
-        let leader_of = |at: usize| {
-            let process = self.members[at].running_process.as_ref()?;
-            process.archiver.as_ref()?;
-            Some(process.node.status().leader).filter(|leader| *leader != NodeId::NONE)
-        };
-        let Some(leader) = leader_of(at) else { return false };
-        match leader_of(Walk::member_index(leader)) {
-            Some(_) => leader == Walk::id(at),
-            None => (0..self.members.len()).find(|at| leader_of(*at) == Some(leader)) == Some(at),
-        }
+/// Whether it is a member's turn to write the archive: the leader's, or that of the first one that
+/// follows it if its release has no archives.
+fn writes_archive(at: usize, members: &Members) -> bool {
+    let leader_of = |at: usize| {
+        let process = members[at].running_process.as_ref()?;
+        process.archiver.as_ref()?;
+        Some(process.node.status().leader).filter(|leader| *leader != NodeId::NONE)
+    };
+    let Some(leader) = leader_of(at) else { return false };
+    match leader_of(member_index(leader)) {
+        Some(_) => leader == member_id(at),
+        None => (0..members.len()).find(|at| leader_of(*at) == Some(leader)) == Some(at),
     }
+}
 
-    /// An archiver takes its next step.
-    pub(super) fn archive(&mut self, at: usize, boot: u64) -> Result<(), Violation> {
-        let (now, date, writes) = (self.now, self.date(), self.writes_archive(at));
-        let (wrong, applied) = (self.store_faults(), self.newest_status(|it| it.applied));
-        let before = date - (self.scenario.knobs.archive * RETENTION_INTERVALS).as_millis() as u64;
-        if self.archive.store.random.happens(self.scenario.knobs.stranger) {
-            self.archive.store.let_stranger_write(date);
-        }
-        let kept = self.scenario.knobs.segment * SEGMENTS_MAX;
-        let member = &mut self.members[at];
-        let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
-            return Ok(());
-        };
-        let Some(archiver) = &mut life.archiver else { return Ok(()) };
-        let pause = self.archive.store.random.span(self.scenario.knobs.archive / 40);
-        let next = now.after(pause).max(member.suspended_until);
-        if member.suspended_until > now {
-            self.schedule_at(next, WalkEvent::Archive { member: at, boot });
-            return Ok(());
-        }
-        archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
-        let task = archiver.planner.poll(now, date, writes);
-        let mut question: Option<fn(Ticket) -> Input> = None;
-        match task {
-            None => {}
-            Some(ArchiveTask::ReadLog) => {
-                let view = life.node.view();
-                let mut log = DeviceLog(&member.device);
-                archiver.planner.read_log(now, &mut log, (view.index, view.term));
-            }
-            Some(ArchiveTask::Confirm) => {
-                self.archive.applied.entry(date).or_insert(applied);
-                question = Some(match archiver.planner.confirms_through_log() {
-                    true => alarms,
-                    false => |ticket| Input::Read { ticket },
-                });
-            }
-            Some(ArchiveTask::TakeSnapshot) => {
-                question = Some(|ticket| Input::Admin { ticket, order: Order::Export });
-            }
-            Some(ArchiveTask::ReadPiece { bytes }) => {
-                let piece = archiver.snapshot.split_to(bytes.min(archiver.snapshot.len()));
-                archiver.planner.done(now, TaskResult::Piece(piece));
-            }
-            Some(task) => match self.archive.request(task, wrong, (date, before))? {
-                Response::Result(result) => archiver.planner.done(now, result),
-                Response::Page(objects) => archiver.planner.listed_page(now, objects),
-                Response::Created(size) => archiver.planner.created(now, size),
-            },
-        }
-        archiver.check_age(now, date)?;
-        let (notes, events) = (archiver.planner.take_notes(), archiver.planner.take_events());
-        archiver.check_gaps(&notes)?;
-        life.planner.hold_log(archiver.planner.needed_after(), kept);
-        self.schedule_at(next, WalkEvent::Archive { member: at, boot });
-        for note in notes {
-            self.on_archive_note(at, note);
-        }
-        for event in events {
-            self.on_archive_event(at, event);
-        }
-        let Some(question) = question else { return Ok(()) };
-        let ticket = self.ticket();
-        self.submit_request(at, ticket, Requester::Archiver, question(ticket))
-    }
+fn store_faults(env: &Environment) -> StoreFaults {
+    let Knobs { store_faults, store_losses, store_refuses, stranger, .. } = *env.knobs();
+    let wrong = StoreFaults {
+        faults: store_faults,
+        losses: store_losses,
+        refuses: store_refuses,
+        copies: stranger > 0,
+    };
+    if env.is_quiet() { StoreFaults::default() } else { wrong }
+}
 
-    fn store_faults(&self) -> StoreFaults {
-        let Knobs { store_faults, store_losses, store_refuses, stranger, .. } = self.scenario.knobs;
-        let wrong = StoreFaults {
-            faults: store_faults,
-            losses: store_losses,
-            refuses: store_refuses,
-            copies: stranger > 0,
-        };
-        if self.quiet { StoreFaults::default() } else { wrong }
+fn on_archive_event(at: usize, event: ArchiveEvent, env: &mut Environment) {
+    let span = |entries: EntryGap| format!("the entries {} to {}", entries.first.0, entries.last.0);
+    match event {
+        ArchiveEvent::Filled { .. } => env.count_reached(CoveragePoint::ArchiveFilled),
+        ArchiveEvent::Unfilled { .. } => {}
+        _ => env.count_reached(CoveragePoint::ArchiveLost),
     }
+    let what = match event {
+        ArchiveEvent::CheckpointLost { index, .. } => {
+            format!("misses the checkpoint of entry {} in the archive", index.0)
+        }
+        ArchiveEvent::EntriesLost { entries, .. } => {
+            format!("misses {} in the archive", span(entries))
+        }
+        ArchiveEvent::Forked { entries, .. } => {
+            format!("finds {} of a copy in the archive", span(entries))
+        }
+        ArchiveEvent::Filled { entries, .. } => {
+            format!("adds {} to the archive", span(entries))
+        }
+        ArchiveEvent::Unfilled { entries, .. } => {
+            format!("cannot add {} to the archive", span(entries))
+        }
+    };
+    env.log_event(&format!("{} {what}", member_name(at)));
+}
 
-    /// The highest of an index among the members that run.
-    fn newest_status(&self, index: fn(Status) -> Index) -> Index {
-        let lives = self.members.iter().filter_map(|member| member.running_process.as_ref());
-        lives.map(|life| index(life.node.status())).max().unwrap_or_default()
+fn on_archive_note(at: usize, note: ArchiveNote, env: &mut Environment) {
+    let (point, what) = match note {
+        ArchiveNote::Begun { .. } => (None, String::from("begins a line of the archive")),
+        ArchiveNote::Continued { after, .. } => (
+            Some(CoveragePoint::ArchiveContinued),
+            format!("continues the archive after entry {}", after.0),
+        ),
+        ArchiveNote::LogGone { archived, first } if first <= archived.next() => {
+            (None, String::from("lacks the command by which it would know the archive"))
+        }
+        ArchiveNote::LogGone { archived, first } => (
+            Some(CoveragePoint::ArchiveLagged),
+            format!("lacks the entries {} to {} for the archive", archived.0 + 1, first.0 - 1),
+        ),
+        ArchiveNote::CheckpointArchived { .. } => return,
+        ArchiveNote::Removed { .. } => {
+            return env.count_reached(CoveragePoint::ArchiveShortened);
+        }
+    };
+    if let Some(point) = point {
+        env.count_reached(point);
     }
-
-    fn on_archive_event(&mut self, at: usize, event: ArchiveEvent) {
-        let span =
-            |entries: EntryGap| format!("the entries {} to {}", entries.first.0, entries.last.0);
-        match event {
-            ArchiveEvent::Filled { .. } => {
-                self.reached_points.count_reached(CoveragePoint::ArchiveFilled)
-            }
-            ArchiveEvent::Unfilled { .. } => {}
-            _ => self.reached_points.count_reached(CoveragePoint::ArchiveLost),
-        }
-        let what = match event {
-            ArchiveEvent::CheckpointLost { index, .. } => {
-                format!("misses the checkpoint of entry {} in the archive", index.0)
-            }
-            ArchiveEvent::EntriesLost { entries, .. } => {
-                format!("misses {} in the archive", span(entries))
-            }
-            ArchiveEvent::Forked { entries, .. } => {
-                format!("finds {} of a copy in the archive", span(entries))
-            }
-            ArchiveEvent::Filled { entries, .. } => {
-                format!("adds {} to the archive", span(entries))
-            }
-            ArchiveEvent::Unfilled { entries, .. } => {
-                format!("cannot add {} to the archive", span(entries))
-            }
-        };
-        self.log_event(&format!("{} {what}", Walk::name(at)));
-    }
-
-    fn on_archive_note(&mut self, at: usize, note: ArchiveNote) {
-        let (point, what) = match note {
-            ArchiveNote::Begun { .. } => (None, String::from("begins a line of the archive")),
-            ArchiveNote::Continued { after, .. } => (
-                Some(CoveragePoint::ArchiveContinued),
-                format!("continues the archive after entry {}", after.0),
-            ),
-            ArchiveNote::LogGone { archived, first } if first <= archived.next() => {
-                (None, String::from("lacks the command by which it would know the archive"))
-            }
-            ArchiveNote::LogGone { archived, first } => (
-                Some(CoveragePoint::ArchiveLagged),
-                format!("lacks the entries {} to {} for the archive", archived.0 + 1, first.0 - 1),
-            ),
-            ArchiveNote::CheckpointArchived { .. } => return,
-            ArchiveNote::Removed { .. } => {
-                return self.reached_points.count_reached(CoveragePoint::ArchiveShortened);
-            }
-        };
-        if let Some(point) = point {
-            self.reached_points.count_reached(point);
-        }
-        self.log_event(&format!("{} {what}", Walk::name(at)));
-    }
-
-    /// Whether everything that was committed can be restored, and each member knows that it recently could;
-    /// the error says what is missing.
-    pub(super) fn check_archived(&self, lives: &[&Process]) -> Result<(), String> {
-        let applied = lives.iter().map(|life| life.node.status().applied).max().unwrap_or(Index(0));
-        let archivers = || lives.iter().filter_map(|life| life.archiver.as_ref());
-        if archivers().next().is_none() {
-            return Ok(());
-        }
-        let ages: Vec<_> = archivers().map(|it| it.planner.restorable_age(self.now)).collect();
-        if !ages
-            .iter()
-            .all(|age| age.is_some_and(|age| age < self.scenario.knobs.archive * AGE_INTERVALS))
-        {
-            return Err(format!("the newest recovery point has the ages {ages:?}"));
-        }
-        // The tools leave the choice between a copy's line and another one to the operator.
-        let (all, copied) = (self.archive.store.own(), &self.archive.store.copied);
-        let line_of = |name: &str| invariant::place(name, CLUSTER).map(|(line, _)| line);
-        let mut unforked = all.clone();
-        unforked.retain(|name, _| copied.keys().all(|copy| line_of(copy) != line_of(name)));
-        match [all, unforked]
-            .iter()
-            .filter_map(|it| invariant::newest_restorable(it, CLUSTER))
-            .max()
-        {
-            Some(archived) if archived >= applied => Ok(()),
-            archived => {
-                Err(format!("the archive ends at {archived:?}, and {applied:?} is applied"))
-            }
-        }
-    }
-
-    /// Restores all that the archive holds. Returns the number of its checkpoints.
-    pub(super) fn restore_archive(&mut self) -> Result<usize, Violation> {
-        let (objects, committed) = (self.archive.store.own(), self.newest_status(|it| it.commit));
-        invariant::check_forks(&objects, &self.archive.store.copied, CLUSTER)?;
-        if !self.archive.store.has_lost {
-            return invariant::check(&objects, CLUSTER, committed, &mut self.committed_history);
-        }
-        invariant::check_verdict(&objects, CLUSTER, true)?;
-        invariant::check_states(&objects, CLUSTER, committed, &mut self.committed_history)
-    }
+    env.log_event(&format!("{} {what}", member_name(at)));
 }
 
 #[cfg(test)]
@@ -438,6 +442,7 @@ mod tests {
     use super::*;
     use crate::invariants::archive::check;
     use crate::scenario::Scenario;
+    use crate::walk::Walk;
 
     /// A cluster that was archived without faults.
     fn archived(seed: u64) -> Walk {
@@ -452,7 +457,8 @@ mod tests {
     fn what_is_missing_or_foreign_in_an_archive_is_seen() {
         let world = archived(1);
         let broken = |objects: &BTreeMap<String, Bytes>, history: &Walk| {
-            check(objects, CLUSTER, Index(1 << 40), &mut history.committed_history.clone()).is_err()
+            check(objects, CLUSTER, Index(1 << 40), &mut history.oracle.committed_history().clone())
+                .is_err()
         };
         let objects = &world.archive.store.objects;
         assert!(!broken(objects, &world));
@@ -465,6 +471,9 @@ mod tests {
             objects.remove(lost);
             assert!(broken(&objects, &world), "{lost} is gone");
         }
-        assert!(check(objects, CLUSTER, Index(3), &mut world.committed_history.clone()).is_err());
+        assert!(
+            check(objects, CLUSTER, Index(3), &mut world.oracle.committed_history().clone())
+                .is_err()
+        );
     }
 }

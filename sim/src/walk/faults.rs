@@ -1,28 +1,26 @@
 //! Carries out the plan's actions.
 
-use super::bus::leader;
+use super::bus::report_links;
 use super::roster::{MembershipChange, MembershipState};
 use super::serve::Requester;
-use super::{Walk, WalkEvent};
+use super::{Walk, WalkEvent, member_id};
 use crate::device::Device;
 use crate::faults::ResolvedAction;
 use crate::history::Call;
 use crate::invariants::Violation;
 use crate::scenario::{Action, Size, Target};
-use keel_core::{Input, Instant, Order, Ticket};
+use keel_core::{Input, Instant, Order};
 use std::time::Duration;
 
 impl Walk {
     pub(super) fn run_action(&mut self, number: usize) -> Result<(), Violation> {
-        let action = self.scenario.actions[number].1.clone();
-        let resolved = ResolvedAction::new(&action, |target| self.resolve_target(target));
-        self.log_event(&format!("-- {resolved}"));
-        if let Some(timeline) = &mut self.recorded_timeline {
-            timeline.actions.push((self.now, resolved.clone()));
-        }
-        self.monitor.on_action(self.now, &resolved);
+        let action = self.env.scenario().actions[number].1.clone();
+        let resolved = ResolvedAction::new(&action, |target| self.members.resolve_target(target));
+        self.env.on_action(&resolved);
         match action {
-            Action::Cut(these, those) => self.pairs(these, those, Walk::cut),
+            Action::Cut(these, those) => {
+                self.pairs(these, those, |world, a, b| world.bus.cut_both(a, b, &mut world.env))
+            }
             Action::CutOneWay(these, those) => {
                 self.pairs(these, those, |world, a, b| world.bus.cut(a, b));
             }
@@ -39,7 +37,7 @@ impl Walk {
             | Action::HangDisk(_)
             | Action::FixDisk(_)
             | Action::SlowDisk(..) => {}
-            Action::Release => self.release(),
+            Action::Release => self.bus.release(&mut self.env),
             Action::Heal => self.heal(),
             Action::BlockClients(these) => {
                 self.each(these, |world, at| world.members[at].hidden = true)
@@ -51,13 +49,13 @@ impl Walk {
                 world.members[at].device = Device::default();
             }),
             Action::Start(these) => {
-                for at in self.resolve_target(these) {
+                for at in self.members.resolve_target(these) {
                     self.start_again(at)?;
                 }
             }
             Action::Pause(these, long) => self.each(these, |world, at| {
                 world.members[at].suspended_until =
-                    world.now.after(long).min(world.end_of_faults());
+                    world.env.now().after(long).min(world.env.end_of_faults());
             }),
             Action::FailDisk(these) => {
                 self.each(these, |world, at| world.members[at].device.broken = true);
@@ -72,14 +70,14 @@ impl Walk {
                 self.each(these, |world, at| world.members[at].device.free())
             }
             Action::ThrottleCpu(these, runs, _) => self.each(these, |world, member| {
-                world.schedule_after(runs, WalkEvent::Throttle { member, since: world.now });
+                world
+                    .env
+                    .schedule_after(runs, WalkEvent::Throttle { member, since: world.env.now() });
             }),
             Action::MoveLeader(this) => return self.transfer(this),
-            Action::IsolateNextLeader(soon) => self.doom = Some(soon),
-            Action::KillNextLeader(soon) => self.strike = Some(soon),
-            Action::Set(knob, value) => {
-                self.scenario.knobs.set(&knob, &value).expect("a plan says what can be");
-            }
+            Action::IsolateNextLeader(soon) => self.ambush.isolate_next_leader(soon),
+            Action::KillNextLeader(soon) => self.ambush.kill_next_leader(soon),
+            Action::Set(knob, value) => self.env.set_knob(&knob, &value),
             Action::Compact => self.compact(),
             Action::Defragment(these) => return self.defragment(these),
             Action::Permit(rights) => return self.permit(rights),
@@ -92,8 +90,8 @@ impl Walk {
                 self.each(these, |world, at| world.bus.drag(at, times))
             }
             Action::ClockSpeed(these, rate) => {
-                for at in self.resolve_target(these) {
-                    self.members[at].clock.drift(self.now, rate);
+                for at in self.members.resolve_target(these) {
+                    self.members[at].clock.drift(self.env.now(), rate);
                     // A deadline may have passed on the faster clock.
                     self.step_member(at, None)?;
                 }
@@ -129,7 +127,7 @@ impl Walk {
             }
             Action::Corrupt(these) => self.each(these, Walk::rot),
             Action::CorruptNow(these) => self.each(these, |world, at| {
-                world.members[at].device.rot_somewhere(&mut world.disks);
+                world.disks.rot(&mut world.members[at].device);
             }),
             Action::CopyDisk(these) => self.each(these, |world, at| {
                 let member = &mut world.members[at];
@@ -157,70 +155,44 @@ impl Walk {
         Ok(())
     }
 
-    /// The members that a target currently means.
-    pub(super) fn resolve_target(&self, target: Target) -> Vec<usize> {
-        target.resolve(self.members.len(), leader(self), |at| {
-            self.members[at].running_process.is_some()
-        })
-    }
-
     fn each(&mut self, target: Target, act: impl Fn(&mut Walk, usize)) {
-        for at in self.resolve_target(target) {
+        for at in self.members.resolve_target(target) {
             act(self, at);
         }
     }
 
     fn pairs(&mut self, these: Target, those: Target, act: impl Fn(&mut Walk, usize, usize)) {
-        let those = self.resolve_target(those);
-        for a in self.resolve_target(these) {
+        let those = self.members.resolve_target(those);
+        for a in self.members.resolve_target(these) {
             for b in those.iter().copied().filter(|b| *b != a) {
                 act(self, a, b);
             }
         }
     }
 
-    /// Starts the actions that wait for an election.
-    pub(super) fn elected(&mut self, at: usize) {
-        self.monitor.on_election(self.now, at);
-        self.schedule_after(self.scenario.knobs.tick, WalkEvent::RenewAtDeposed);
-        match self.doom.take() {
-            // Not even the leader's first message is delivered.
-            Some(Duration::ZERO) => self.silence(at),
-            Some(soon) => self.schedule_after(soon, WalkEvent::Silence { member: at }),
-            None => {}
+    /// Ends all cuts, holds and delays.
+    pub(super) fn heal(&mut self) {
+        for member in self.members.iter_mut().filter(|member| !member.abandoned) {
+            member.hidden = false;
         }
-        if let Some(soon) = self.strike.take() {
-            self.schedule_after(soon, WalkEvent::Strike { member: at });
-        }
-    }
-
-    /// Events that wait for a suspended process are scheduled at once, so no suspension may be longer.
-    fn end_of_faults(&self) -> Instant {
-        Instant(0).after(self.scenario.knobs.run)
+        self.bus.heal(&mut self.env);
     }
 
     /// Suspends a process for the rest of its period, unless that limit of CPU time has ended.
     pub(super) fn throttle(&mut self, member: usize, since: Instant) {
-        let throttle = self.monitor.faults().member(member).throttle;
+        let throttle = self.env.faults().member(member).throttle;
         let Some(throttle) = throttle.filter(|it| it.since == since) else { return };
-        let runs_at = throttle.runs_at(self.now).min(self.end_of_faults());
+        let runs_at = throttle.runs_at(self.env.now()).min(self.env.end_of_faults());
         let until = &mut self.members[member].suspended_until;
         *until = runs_at.max(*until);
-        self.schedule_after(throttle.period, WalkEvent::Throttle { member, since });
-    }
-
-    pub(super) fn silence(&mut self, at: usize) {
-        self.log_event(&format!("{} is not heard any more", Walk::name(at)));
-        for other in 0..self.members.len() {
-            self.bus.cut(at, other);
-        }
+        self.env.schedule_after(throttle.period, WalkEvent::Throttle { member, since });
     }
 
     pub(super) fn end_process(&mut self, at: usize, power: bool) {
-        if self.stop(at, power) {
-            self.report_links(at, false);
+        if self.disks.stop(at, power, &mut self.members, &mut self.env) {
+            report_links(at, false, &self.members, &mut self.env);
             if !power {
-                self.report_process_end(at);
+                self.bus.report_process_end(at, &self.members, &mut self.env);
             }
         }
     }
@@ -238,7 +210,7 @@ impl Walk {
         self.members[at].device.broken = false;
         self.start(at)?;
         if self.members[at].running_process.is_some() {
-            self.report_links(at, true);
+            report_links(at, true, &self.members, &mut self.env);
         }
         Ok(())
     }
@@ -246,21 +218,21 @@ impl Walk {
     /// Flips a bit on a disk: only on one disk at a time, and only if the other members can restore
     /// the data. No cluster survives two damaged disks of three.
     fn rot(&mut self, at: usize) {
-        self.members[at].rot_due = !self.is_damaged() && self.voters() > 2;
+        self.members[at].rot_due = !self.members.is_damaged() && self.members.voters() > 2;
     }
 
     fn transfer(&mut self, to: Target) -> Result<(), Violation> {
-        let Some(to) = self.resolve_target(to).first().copied() else { return Ok(()) };
-        let Some(from) = leader(self) else { return Ok(()) };
-        let ticket = self.ticket();
-        let order = Order::MoveLeader { to: Walk::id(to) };
+        let Some(to) = self.members.resolve_target(to).first().copied() else { return Ok(()) };
+        let Some(from) = self.members.leader() else { return Ok(()) };
+        let ticket = self.env.ticket();
+        let order = Order::MoveLeader { to: member_id(to) };
         self.submit_request(from, ticket, Requester::Plan, Input::Admin { ticket, order })
     }
 
     fn defragment(&mut self, these: Target) -> Result<(), Violation> {
-        for at in self.resolve_target(these) {
-            if self.is_awake(at) {
-                let ticket = self.ticket();
+        for at in self.members.resolve_target(these) {
+            if self.members.is_awake(at, &self.env) {
+                let ticket = self.env.ticket();
                 self.submit_request(at, ticket, Requester::Plan, Input::Defragment { ticket })?;
             }
         }
@@ -268,16 +240,10 @@ impl Walk {
     }
 
     fn compact(&mut self) {
-        let Some(member) = leader(self) else { return };
-        let revision = self.committed_history.last_revision();
-        // `usize::MAX` stands for the plan itself, which is not a client.
-        let operation = self.history.begin(usize::MAX, Call::Compact { revision }, self.now);
+        let Some(member) = self.members.leader() else { return };
+        let revision = self.oracle.committed_history().last_revision();
+        let operation = self.clients.begin_unowned(Call::Compact { revision }, self.env.now());
         let request = WalkEvent::Request { client: usize::MAX, operation, member };
-        self.schedule_after(Duration::from_millis(1), request);
-    }
-
-    pub(super) fn ticket(&mut self) -> Ticket {
-        self.next_ticket += 1;
-        Ticket(self.next_ticket)
+        self.env.schedule_after(Duration::from_millis(1), request);
     }
 }

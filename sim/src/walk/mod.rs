@@ -1,36 +1,38 @@
 //! The walk: runs a scenario on the core level.
 //!
 //! ```text
-//!   queue ─► WalkEvent ─► member.rs  a member steps: inputs, outputs, disk
+//!   queue ─► WalkEvent ─► driver.rs  a member steps: inputs, outputs, disk
 //!                     ├─► bus.rs     a message arrives, or does not
 //!                     ├─► client.rs  requests, responses, timeouts; variety.rs: all other kinds
 //!                     └─► faults.rs  the scenario's next action; roster.rs: membership
 //! ```
+//!
+//! The fields of [`Walk`] are parts that keep their own state and do not know it. It does what needs several.
 //!
 //! First comes the phase with faults, for as long as the scenario says. Then all faults end, and in the
 //! quiescent phase the cluster must recover: all requests get responses, all members become equal,
 //! leases that are not renewed expire, and all watchers catch up.
 
 mod alarms;
+mod ambush;
 mod archive;
 mod bus;
 mod client;
 mod clock;
-mod decisions;
 mod disk;
+mod driver;
+mod environment;
 mod faults;
 mod member;
+mod members;
 mod object_store;
+mod oracle;
 mod queue;
 mod quiescence;
-mod quota_recovery;
 mod recorder;
-mod reference;
-mod renewals;
 mod repair;
 mod roster;
 mod serve;
-mod spill;
 mod start;
 mod timeline;
 mod users;
@@ -38,37 +40,28 @@ mod variety;
 mod watcher;
 mod ways;
 
-use crate::availability::Monitor;
-use crate::coverage::Coverage;
-use crate::history::History;
-use crate::invariants::committed::CommittedHistory;
-use crate::invariants::durability::Leaders;
-use crate::invariants::event_rate::Events;
-use crate::invariants::logs::Logs;
-use crate::invariants::once::ProposalLog;
-use crate::invariants::quorum::Quorum;
-use crate::invariants::reference::Reference;
-use crate::invariants::{Violation, bounds, equal, lease, linear, search, versions, watch};
+use crate::invariants::{Violation, bounds, equal};
+use crate::member::{id as member_id, name as member_name, number as member_index};
 use crate::random::Random;
 use crate::report::Report;
 use crate::scenario::Scenario;
-use crate::time_limit::TimeLimit;
-use crate::trace::Trace;
-use archive::SharedArchive;
+use ambush::Ambush;
+use archive::{SharedArchive, is_archived};
 use bus::Bus;
-use client::WalkClient;
+use client::Clients;
+use disk::Disks;
+use environment::Environment;
+use keel_core::Instant;
 use keel_core::disk::Lane;
-use keel_core::state::Checkpoint;
 use keel_core::watch::StreamId;
-use keel_core::{Instant, NodeId, Ticket};
-use member::Member;
-use queue::Queue;
+use members::Members;
+use oracle::Oracle;
 use recorder::FinishedRecordings;
-use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use watcher::WalkWatcher;
+use timeline::record_states;
+use watcher::Watchers;
+use ways::Sampler;
 
 pub use crate::compat::{Verdict, walk, walk_filmed, walk_recorded};
 pub(crate) use clock::Clock;
@@ -76,9 +69,6 @@ pub use recorder::ProcessRecording;
 pub(crate) use roster::{MembershipChange, MembershipState};
 pub(crate) use timeline::run_with_timeline;
 pub use timeline::{Delivery, MemberState, MessageContent, Role, SentMessage, Timeline};
-
-/// For seeds that are a multiple of this, the history is also checked with the slower search.
-const SAMPLE: u64 = 16;
 
 /// An event of the simulation.
 #[derive(Debug)]
@@ -141,166 +131,86 @@ pub(crate) fn run_recorded(scenario: &Scenario) -> (Report, Vec<ProcessRecording
 
 /// The state of the simulation.
 struct Walk {
-    scenario: Scenario,
-    now: Instant,
-    queue: Queue<WalkEvent>,
-    members: Vec<Member>,
+    env: Environment,
+    members: Members,
+    disks: Disks,
     bus: Bus,
     /// The archive of the cluster, if it has one.
     archive: SharedArchive,
-    clients: Vec<WalkClient>,
-    watchers: Vec<WalkWatcher>,
-    disks: Random,
-    /// The randomness of the drivers' turns, of the requests of any kind, and of the samples.
+    clients: Clients,
+    watchers: Watchers,
+    sampler: Sampler,
+    ambush: Ambush,
+    oracle: Oracle,
+    /// The randomness of the drivers' turns, and of the requests of any kind.
     turns: Random,
     variety: Random,
-    samples: Random,
-    first_sample: Option<Arc<Checkpoint>>,
-    reference: Reference,
-    /// The NOSPACE alarms that members have proposed by themselves.
-    own_alarms: BTreeSet<Ticket>,
-    newest_token: String,
-    history: History,
-    monitor: Monitor,
-    disarms: quota_recovery::DisarmCheck,
-    committed_history: CommittedHistory,
-    leaders: Leaders,
-    quorum: Quorum,
-    logs: Logs,
-    once: ProposalLog,
-    next_ticket: u64,
-    next_lease: i64,
     /// The finished recordings of processes, if inputs are recorded.
     finished: Option<FinishedRecordings>,
-    /// The timeline, if one is recorded.
-    recorded_timeline: Option<Timeline>,
-    /// Whether the quiescent phase has begun.
-    quiet: bool,
-    /// If set, the next elected leader is silenced after this time.
-    doom: Option<Duration>,
-    /// If set, the next elected leader is killed after this time.
-    strike: Option<Duration>,
-    event_log: Vec<String>,
-    trace: Trace,
-    events: Events,
-    reached_points: Coverage,
-    time_limit: TimeLimit,
 }
 
 impl Walk {
     fn new(scenario: Scenario) -> Walk {
         let knobs = &scenario.knobs;
         let seed = knobs.seed;
-        let members = (0..knobs.machines()).map(|at| Member::new(at, knobs)).collect();
-        let clients = (0..knobs.clients).map(|number| WalkClient::new(seed, number)).collect();
-        let watchers = (0..knobs.watchers).map(|number| WalkWatcher::new(seed, number)).collect();
         Walk {
-            now: Instant(0),
-            queue: Queue::new(),
-            members,
+            members: Members::new(knobs),
+            disks: Disks::new(seed),
             bus: Bus::new(knobs),
             archive: SharedArchive::new(seed),
-            clients,
-            watchers,
-            disks: Random::stream(seed, "disk"),
+            clients: Clients::new(knobs),
+            watchers: Watchers::new(knobs),
+            sampler: Sampler::new(seed),
+            ambush: Ambush::default(),
+            oracle: Oracle::default(),
             turns: Random::stream(seed, "turns"),
             variety: Random::stream(seed, "variety"),
-            samples: Random::stream(seed, "samples"),
-            first_sample: None,
-            reference: Reference::default(),
-            own_alarms: BTreeSet::new(),
-            newest_token: String::new(),
-            history: History::default(),
-            monitor: Monitor::new(&scenario),
-            disarms: Default::default(),
-            committed_history: CommittedHistory::default(),
-            leaders: Leaders::default(),
-            quorum: Quorum::default(),
-            logs: Logs::default(),
-            once: ProposalLog::default(),
-            next_ticket: 1,
-            next_lease: 1,
             finished: None,
-            recorded_timeline: None,
-            quiet: false,
-            doom: None,
-            strike: None,
-            event_log: Vec::new(),
-            trace: Trace::default(),
-            events: Events::default(),
-            reached_points: Coverage::default(),
-            time_limit: TimeLimit::new(),
-            scenario,
+            env: Environment::new(scenario),
         }
     }
 
     fn run(&mut self) -> Report {
         let violation = self.simulate().err();
-        self.report(violation)
+        self.env.report(violation)
     }
 
     fn simulate(&mut self) -> Result<(), Violation> {
-        // The entries that add the first members are committed from the start.
-        self.quorum.applied(keel_core::Index(self.scenario.knobs.members))?;
-        for member in 0..self.first_members() {
+        self.oracle.on_bootstrap(self.env.knobs().members)?;
+        for member in 0..self.env.first_members() {
             self.start_again(member)?;
         }
         for client in 0..self.clients.len() {
-            self.schedule_after(Duration::from_millis(10), WalkEvent::Act { client });
+            self.env.schedule_after(Duration::from_millis(10), WalkEvent::Act { client });
         }
         for watcher in 0..self.watchers.len() {
-            self.schedule_after(Duration::from_millis(10), WalkEvent::Watch { watcher });
+            self.env.schedule_after(Duration::from_millis(10), WalkEvent::Watch { watcher });
         }
-        if !self.scenario.knobs.variety.is_zero() {
-            self.schedule_after(Duration::from_millis(10), WalkEvent::AnyRequest);
+        if !self.env.knobs().variety.is_zero() {
+            self.env.schedule_after(Duration::from_millis(10), WalkEvent::AnyRequest);
         }
-        self.schedule_samples();
-        for number in 0..self.scenario.actions.len() {
-            let at = Instant(0).after(self.scenario.actions[number].0);
-            self.schedule_at(at, WalkEvent::Action { number });
+        self.sampler.schedule_samples(&mut self.env);
+        for number in 0..self.env.scenario().actions.len() {
+            let at = Instant(0).after(self.env.scenario().actions[number].0);
+            self.env.schedule_at(at, WalkEvent::Action { number });
         }
-        self.run_until(Instant(0).after(self.scenario.knobs.run))?;
-        self.monitor.check_final_health(|at| {
+        self.run_until(Instant(0).after(self.env.knobs().run))?;
+        self.env.monitor().check_final_health(|at| {
             Some(self.members[at].running_process.as_ref()?.node.health())
         })?;
         self.run_quiescent_phase()?;
         self.check_history()?;
-        self.monitor.check()?;
-        self.monitor.check_relay()
-    }
-
-    /// Builds the result of a run.
-    fn report(&mut self, broken: Option<Violation>) -> Report {
-        let ending = match &broken {
-            None => String::from("ok"),
-            Some(broken) => format!("broken {broken}"),
-        };
-        self.log_event(&ending);
-        Report {
-            violation: broken,
-            availability: self.monitor.availability(),
-            event_log: std::mem::take(&mut self.event_log),
-            trace: self.trace.0,
-            simulated_time: self.now.since(Instant(0)),
-            events: self.events.0,
-            reached_points: std::mem::take(&mut self.reached_points),
-        }
+        self.env.monitor().check()?;
+        self.env.monitor().check_relay()
     }
 
     /// Processes all events until `end`.
     fn run_until(&mut self, end: Instant) -> Result<(), Violation> {
-        self.record_states();
-        while let Some((at, happening)) = self.queue.pop_until(end) {
-            self.now = at;
-            self.events.happen(at)?;
-            if self.time_limit.is_over() {
-                return Err(Violation::new("livelock", "the run exceeds its time limit"));
-            }
-            self.mark(at.0);
+        record_states(&self.members, &mut self.env);
+        while let Some(happening) = self.env.next_event(end)? {
             self.handle_event(happening)?;
-            self.record_states();
+            record_states(&self.members, &mut self.env);
         }
-        self.now = end;
         Ok(())
     }
 
@@ -310,28 +220,32 @@ impl Walk {
             WalkEvent::Poll { member, boot } => self.end_turn(member, boot),
             WalkEvent::Sample { is_first } => self.take_sample(is_first),
             WalkEvent::RenewAtDeposed => {
-                self.renew_at_deposed_leaders();
+                self.clients.renew_at_deposed_leaders(&self.members, &mut self.env);
                 Ok(())
             }
             WalkEvent::AnyRequest => self.send_any_request(),
-            WalkEvent::Disk { member, boot, lane } => self.disk_done(member, boot, lane),
+            WalkEvent::Disk { member, boot, lane } => {
+                let goes_on =
+                    self.disks.disk_done(member, boot, lane, &mut self.members, &mut self.env);
+                if goes_on { self.step_member(member, None) } else { Ok(()) }
+            }
             WalkEvent::Spilled { member, boot, copy } => self.end_spill(member, boot, copy),
             WalkEvent::Arrive { to, what } => self.on_arrival(to, what),
             WalkEvent::Postponed { to, what } => self.deliver_or_postpone(to, what),
             WalkEvent::Act { client } => {
-                self.start_operation(client);
+                self.clients.start_operation(client, &self.members, &mut self.env);
                 Ok(())
             }
             WalkEvent::Request { client, operation, member } => {
-                self.film_request(operation, member);
+                self.env.film_request(operation, member);
                 self.request(client, operation, member)
             }
             WalkEvent::Answer { client, operation, outcome, code } => {
-                self.on_client_response(client, operation, outcome, code);
+                self.clients.on_client_response(client, operation, outcome, code, &mut self.env);
                 Ok(())
             }
             WalkEvent::CheckDeadline { client } => {
-                self.check_deadline(client);
+                self.clients.check_deadline(client, &mut self.env);
                 Ok(())
             }
             WalkEvent::Throttle { member, since } => {
@@ -339,17 +253,17 @@ impl Walk {
                 Ok(())
             }
             WalkEvent::Repair { member } => self.repair(member),
-            WalkEvent::Archive { member, boot } => self.archive(member, boot),
+            WalkEvent::Archive { member, boot } => self.step_archiver(member, boot),
             WalkEvent::Watch { watcher } => self.check_stream(watcher),
             WalkEvent::Silence { member } => {
-                if !self.quiet {
-                    self.silence(member);
+                if !self.env.is_quiet() {
+                    self.bus.silence(member, &self.members, &mut self.env);
                 }
                 Ok(())
             }
             WalkEvent::Strike { member } => {
-                if !self.quiet {
-                    self.log_event(&format!("{} is struck", Walk::name(member)));
+                if !self.env.is_quiet() {
+                    self.env.log_event(&format!("{} is struck", member_name(member)));
                     self.end_process(member, false);
                 }
                 Ok(())
@@ -363,68 +277,27 @@ impl Walk {
 
     /// Checks the invariants that need the whole history.
     fn check_history(&mut self) -> Result<(), Violation> {
-        for place in linear::check(&self.history, &self.committed_history)? {
-            self.reached_points.count_reached(place);
-        }
-        if self.scenario.knobs.seed.is_multiple_of(SAMPLE) {
-            search::check(&self.history)?;
-        }
-        versions::check(self.committed_history.records())?;
-        lease::check(&self.history, &self.committed_history, self.scenario.knobs.skew)?;
-        for watcher in &self.watchers {
-            for seen in watcher.model.all() {
-                watch::check(seen, &self.committed_history, &self.history)?;
-            }
-        }
-        equal::check(&self.committed_history, &self.stores())?;
-        for at in self.final_members() {
+        let (history, committed) = (self.clients.history(), self.oracle.committed_history());
+        self.oracle.check_operations(history, &mut self.env)?;
+        self.watchers.check(committed, history)?;
+        equal::check(committed, &self.members.stores())?;
+        for at in self.members.final_members() {
             let life =
                 self.members[at].running_process.as_ref().expect("all members run at the end");
-            bounds::check_log(&Walk::name(at), life.node.log_entries(), &self.scenario.knobs)?;
+            bounds::check_log(&member_name(at), life.node.log_entries(), self.env.knobs())?;
         }
-        if self.is_archived() {
-            let restored = self.restore_archive()?;
-            self.log_event(&format!("{restored} checkpoints of the archive were restored"));
+        if is_archived(&self.env) {
+            let committed = self.members.newest_status(|it| it.commit);
+            let restored = self.oracle.check_archive(&self.archive, committed)?;
+            self.env.log_event(&format!("{restored} checkpoints of the archive were restored"));
         }
         let line = format!(
             "{} operations, {} of them answered, revision {}",
-            self.history.0.len(),
-            self.history.successes(),
-            self.committed_history.last_revision()
+            self.clients.history().0.len(),
+            self.clients.history().successes(),
+            self.oracle.committed_history().last_revision()
         );
-        self.log_event(&line);
+        self.env.log_event(&line);
         Ok(())
-    }
-
-    fn schedule_at(&mut self, at: Instant, happening: WalkEvent) {
-        self.queue.push(at.max(self.now), happening);
-    }
-
-    fn schedule_after(&mut self, after: Duration, happening: WalkEvent) {
-        self.schedule_at(self.now.after(after), happening);
-    }
-
-    /// Adds a number to the trace.
-    fn mark(&mut self, fact: u64) {
-        self.trace.add_number(fact);
-    }
-
-    /// Adds a line to the log of events.
-    fn log_event(&mut self, line: &str) {
-        let millis = self.now.0 / 1_000_000;
-        self.event_log.push(format!("{}.{:03} {line}", millis / 1000, millis % 1000));
-        self.trace.text(line);
-    }
-
-    fn name(member: usize) -> String {
-        crate::member::name(member)
-    }
-
-    fn id(member: usize) -> NodeId {
-        crate::member::id(member)
-    }
-
-    fn member_index(id: NodeId) -> usize {
-        crate::member::number(id)
     }
 }

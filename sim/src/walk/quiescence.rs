@@ -1,11 +1,11 @@
 //! The quiescent phase: there are no more faults, and the cluster must recover.
 
-use super::Walk;
-use super::client::QUIET_SUCCESSES;
+use super::ambush::Ambush;
+use super::oracle::disarm_time;
+use super::{Walk, member_index, member_name};
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::scenario::Knobs;
-use keel_core::mvcc::KvView;
 use keel_core::{Input, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,39 +20,37 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 impl Walk {
     /// Ends every fault, and waits until the cluster has recovered.
     pub(super) fn run_quiescent_phase(&mut self) -> Result<(), Violation> {
-        self.quiet = true;
-        (self.doom, self.strike) = (None, None);
-        self.log_event("-- quiet");
-        self.monitor.end_faults();
+        self.env.begin_quiescence();
+        self.ambush = Ambush::default();
         self.heal();
-        self.scenario.knobs.compact_pause = Duration::ZERO;
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             member.power_loss_in = None;
             if member.abandoned {
-                self.reached_points.count_reached(CoveragePoint::Abandoned);
+                self.env.count_reached(CoveragePoint::Abandoned);
                 continue;
             }
-            member.suspended_until = self.now;
+            member.suspended_until = self.env.now();
             member.device.clear_faults();
             self.start_again(at)?;
             // A client may wait for the end of a compaction.
             let pace = Input::CompactionPace { versions: u64::MAX, pause: Duration::ZERO };
             self.step_member(at, Some(pace))?;
         }
-        let Knobs { tick, lease_ttl, .. } = self.scenario.knobs;
+        let Knobs { tick, lease_ttl, .. } = *self.env.knobs();
         // Some operators make room, and then wait for the alarm to end by itself.
-        let is_patient = self.scenario.knobs.seed.is_multiple_of(4);
-        let disarms_from = self.now.after(self.disarm_time() * if is_patient { 2 } else { 0 });
+        let is_patient = self.env.knobs().seed.is_multiple_of(4);
+        let disarms_from =
+            self.env.now().after(disarm_time(&self.env) * if is_patient { 2 } else { 0 });
         let end = disarms_from
-            .after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.scenario.own_delays());
+            .after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.env.scenario().own_delays());
         loop {
-            let look = self.now.after(CHECK_INTERVAL.max(tick));
+            let look = self.env.now().after(CHECK_INTERVAL.max(tick));
             self.run_until(look)?;
             let Err(missing) = self.check_recovered() else { return Ok(()) };
-            self.check_alarm_ends()?;
-            self.attend_to_alarms(self.now >= disarms_from)?;
-            if self.now > end {
+            self.oracle.check_alarm_ends(&self.members, &self.env)?;
+            self.attend_to_alarms(self.env.now() >= disarms_from)?;
+            if self.env.now() > end {
                 return Err(Violation::new("liveness", missing));
             }
         }
@@ -60,12 +58,12 @@ impl Walk {
 
     /// Whether the cluster has recovered; the error says what is missing.
     fn check_recovered(&self) -> Result<(), String> {
-        let counted = self.final_members();
+        let counted = self.members.final_members();
         if let Some(at) = counted.iter().find(|at| self.members[**at].running_process.is_none()) {
             let member = &self.members[*at];
             return Err(match &member.repair {
-                Some(repair) => format!("{} does not come back: {repair}", Walk::name(*at)),
-                None => format!("{} does not run", Walk::name(*at)),
+                Some(repair) => format!("{} does not come back: {repair}", member_name(*at)),
+                None => format!("{} does not run", member_name(*at)),
             });
         }
         let lives: Vec<_> =
@@ -78,14 +76,7 @@ impl Walk {
         if leaders.len() != 1 || leaders.contains(&NodeId::NONE) {
             return Err(format!("members follow {leaders:?}"));
         }
-        for (at, client) in self.clients.iter().enumerate() {
-            if client.successes < QUIET_SUCCESSES {
-                return Err(format!(
-                    "client {at} is not served: it waits for {:?}",
-                    client.pending_operation
-                ));
-            }
-        }
+        self.clients.check_served()?;
         let applied: BTreeSet<_> = stands.iter().map(|status| status.applied).collect();
         if applied.len() != 1 {
             return Err(format!("members have applied up to {applied:?}"));
@@ -96,29 +87,14 @@ impl Walk {
         if let Some((member, kind)) = lives[0].node.view().alarms.first() {
             return Err(format!(
                 "the alarm {kind:?} of {} stays",
-                Walk::name(Walk::member_index(*member))
+                member_name(member_index(*member))
             ));
         }
-        if let Some(key) = self.committed_history.leased() {
+        if let Some(key) = self.oracle.committed_history().leased() {
             return Err(format!("{key:?} outlives its lease"));
         }
-        for (number, watcher) in self.watchers.iter().enumerate() {
-            if let Some(due) = watcher.model.current_watch.missing_revision(&self.committed_history)
-            {
-                return Err(format!("watcher {number} has not received revision {due}"));
-            }
-        }
+        self.watchers.check_caught_up(self.oracle.committed_history())?;
         let lives: Vec<_> = lives.into_iter().map(|life| &**life).collect();
-        self.check_archived(&lives)
-    }
-
-    /// The final stores of all members.
-    pub(super) fn stores(&self) -> Vec<(String, KvView)> {
-        let store = |at: usize| {
-            let life =
-                self.members[at].running_process.as_ref().expect("all members run at the end");
-            (Walk::name(at), life.node.view().kv)
-        };
-        self.final_members().into_iter().map(store).collect()
+        self.archive.check_archived(&lives, &self.env)
     }
 }

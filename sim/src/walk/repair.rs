@@ -4,8 +4,9 @@
 //! member starts.
 
 use super::bus::restored;
+use super::disk::options;
 use super::serve::{Requester, proposal};
-use super::{Walk, WalkEvent};
+use super::{Walk, WalkEvent, member_id, member_index, member_name};
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use crate::invariants::durability::Promises;
@@ -40,11 +41,11 @@ impl fmt::Display for RepairProgress {
         match (&self.state, self.fresh_entry) {
             (None, None) => write!(f, "no fresh entry was committed"),
             (None, Some((source, ..))) => {
-                write!(f, "{} gave no state that is new enough", Walk::name(source))
+                write!(f, "{} gave no state that is new enough", member_name(source))
             }
             (Some(_), _) => {
                 let named: Vec<String> =
-                    self.voter_terms.keys().map(|id| Walk::name(Walk::member_index(*id))).collect();
+                    self.voter_terms.keys().map(|id| member_name(member_index(*id))).collect();
                 write!(f, "only {} named their terms", named.join(", "))
             }
         }
@@ -67,12 +68,12 @@ impl Walk {
             (None, _) => None,
             (Some(state), _) => {
                 let voters: Vec<NodeId> = state.cluster.voters().map(|(id, _)| id).collect();
-                let me = Walk::id(at);
+                let me = member_id(at);
                 let silent = |id: &&NodeId| **id != me && !repair.voter_terms.contains_key(id);
                 match voters.iter().find(silent) {
                     None => return self.finish_repair(at, state, repair.voter_terms.values()),
                     Some(id) => {
-                        let other = Walk::member_index(*id);
+                        let other = member_index(*id);
                         if self.can_ask(at, other)
                             && let Some(life) = &self.members[other].running_process
                         {
@@ -84,9 +85,9 @@ impl Walk {
             }
         };
         self.members[at].repair = Some(repair);
-        self.schedule_after(PAUSE, WalkEvent::Repair { member: at });
+        self.env.schedule_after(PAUSE, WalkEvent::Repair { member: at });
         if let Some((source, question)) = question {
-            let ticket = self.ticket();
+            let ticket = self.env.ticket();
             self.submit_request(source, ticket, Requester::Repair(at), question(ticket))?;
         }
         Ok(())
@@ -115,15 +116,15 @@ impl Walk {
     /// A member to ask. It must belong to the cluster: one that runs but was never added knows
     /// nothing.
     fn source(&mut self, at: usize) -> Option<usize> {
-        let cluster = self.newest()?;
-        let members = cluster.members.keys().map(|id| Walk::member_index(*id));
+        let cluster = self.members.newest()?;
+        let members = cluster.members.keys().map(|id| member_index(*id));
         let others: Vec<usize> = members.filter(|other| self.can_ask(at, *other)).collect();
-        (!others.is_empty()).then(|| *self.disks.pick(&others))
+        self.disks.choose_source(&others)
     }
 
     /// Whether the other member runs, and both can reach each other.
     fn can_ask(&self, at: usize, other: usize) -> bool {
-        self.is_awake(other) && other != at && self.bus.can_reach(at, other)
+        self.members.is_awake(other, &self.env) && other != at && self.bus.can_reach(at, other)
     }
 
     /// Writes the files from which the member can start as usual.
@@ -135,7 +136,7 @@ impl Walk {
     ) -> Result<(), Violation> {
         let mut named = Named::default();
         terms.for_each(|term| named.hear(*term));
-        let me = Walk::id(at);
+        let me = member_id(at);
         let Ok((write, checkpoint)) = repaired(me, restored(state), &named) else {
             self.leave(at);
             return Ok(());
@@ -145,7 +146,7 @@ impl Walk {
         member.rotten = false;
         // Promises of the lost log are void; the conditions of the repair make that safe.
         member.promises = Promises::default();
-        let mut planner = Planner::create(self.options(at));
+        let mut planner = Planner::create(options(at, &self.members, &self.env));
         planner.persist(Mark(1), write);
         planner.store(Mark(1), checkpoint);
         let member = &mut self.members[at];
@@ -159,7 +160,7 @@ impl Walk {
                             // The disk is still full: start again later.
                             member.device = member.device.emptied();
                             member.repair = Some(RepairProgress::default());
-                            self.schedule_after(PAUSE, WalkEvent::Repair { member: at });
+                            self.env.schedule_after(PAUSE, WalkEvent::Repair { member: at });
                             return Ok(());
                         }
                     }
@@ -167,8 +168,8 @@ impl Walk {
                 }
             }
         }
-        self.reached_points.count_reached(CoveragePoint::CameBack);
-        self.log_event(&format!("{} comes back", Walk::name(at)));
+        self.env.count_reached(CoveragePoint::CameBack);
+        self.env.log_event(&format!("{} comes back", member_name(at)));
         self.start_again(at)
     }
 }

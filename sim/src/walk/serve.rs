@@ -3,6 +3,7 @@
 
 use super::member::Process;
 use super::roster::MembershipChange;
+use super::users::read_by_client;
 use super::{Walk, WalkEvent};
 use crate::client_model::is_transient;
 use crate::history::{Call, Outcome};
@@ -15,7 +16,8 @@ use keel_core::entry::EntryKind;
 use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::mvcc::{self, record};
 use keel_core::node::cost;
-use keel_core::{Index, Input, Instant, Payload, Proposal, RawEntry, Term, Ticket};
+use keel_core::watch::{HubInput, StreamId};
+use keel_core::{Index, Input, Instant, Order, Payload, Proposal, RawEntry, Term, Ticket};
 use keel_wire::messages::convert::{decode_entry, propose};
 use keel_wire::messages::refusal::status;
 use keel_wire::messages::wire::etcdserverpb as pb;
@@ -64,16 +66,16 @@ impl Walk {
         if member.running_process.is_none() || member.hidden {
             return Ok(());
         }
-        if member.suspended_until > self.now {
+        if member.suspended_until > self.env.now() {
             let still = member.suspended_until;
-            self.schedule_at(still, WalkEvent::Request { client, operation, member: at });
+            self.env.schedule_at(still, WalkEvent::Request { client, operation, member: at });
             return Ok(());
         }
-        let ticket = self.ticket();
-        let call = self.history.0[operation].call.clone();
+        let ticket = self.env.ticket();
+        let call = self.clients.history().0[operation].call.clone();
         if let Call::SerializableGet { key } = &call {
             let view = self.members[at].running_process.as_ref().expect("it lives").node.view();
-            let reply = self.read_by_client(view, key);
+            let reply = read_by_client(view, key, &self.env);
             self.answer(client, operation, reply);
             return Ok(());
         }
@@ -82,7 +84,7 @@ impl Walk {
             Call::Renew { lease } if operation.is_multiple_of(3) => {
                 Input::RenewAll { ticket, leases: vec![lease] }
             }
-            _ => input(ticket, &call, self.caller(at)),
+            _ => input(ticket, &call, self.members.caller(at, &self.env)),
         };
         self.submit_request(at, ticket, Requester::Client(client, operation), input)
     }
@@ -99,7 +101,7 @@ impl Walk {
             Input::Propose { proposal } => Some(Arc::clone(&proposal.command)),
             _ => None,
         };
-        let asked = PendingRequest { requester: whose, command, since: self.now };
+        let asked = PendingRequest { requester: whose, command, since: self.env.now() };
         let life =
             self.members[at].running_process.as_mut().expect("requests only reach running members");
         life.pending_requests.add_request(ticket, asked);
@@ -120,8 +122,8 @@ impl Walk {
         if self.members[at].running_process.is_none() {
             return Ok(None);
         }
-        let ticket = self.ticket();
-        let Some(proposal) = proposal(ticket, request, self.identity(at, user)) else {
+        let ticket = self.env.ticket();
+        let Some(proposal) = proposal(ticket, request, self.members.identity(at, user)) else {
             return Ok(None);
         };
         self.submit_request(at, ticket, Requester::Plan, Input::Propose { proposal })?;
@@ -159,9 +161,11 @@ impl Walk {
         };
         match (asked.requester, reply) {
             (Requester::Client(client, operation), reply) => {
-                let call = self.history.0[operation].call.clone();
+                let call = self.clients.history().0[operation].call.clone();
                 let reply = match (reply, &call) {
-                    (Ok(Reply::Point(view)), Call::Get { key }) => self.read_by_client(view, key),
+                    (Ok(Reply::Point(view)), Call::Get { key }) => {
+                        read_by_client(view, key, &self.env)
+                    }
                     (reply, _) => reply,
                 };
                 self.answer(client, operation, reply);
@@ -171,11 +175,13 @@ impl Walk {
             }
             (Requester::Archiver, reply) => {
                 if let Some(archiver) = &mut life.archiver {
-                    archiver.on_reply(self.now, reply, life.node.status().applied);
+                    archiver.on_reply(self.env.now(), reply, life.node.status().applied);
                 }
             }
             (Requester::Change(wish), Ok(_)) => self.changed(wish),
-            (Requester::Sample, Ok(Reply::Export(state))) => self.on_sample(state)?,
+            (Requester::Sample, Ok(Reply::Export(state))) => {
+                self.sampler.on_sample(state, &self.oracle, &mut self.env)?
+            }
             (Requester::AnyRead, Ok(Reply::Point(view))) => self.read_anything(at, &view)?,
             (Requester::Repair(_) | Requester::Change(_), Err(_))
             | (Requester::Plan | Requester::AnyRead | Requester::Sample, _) => {}
@@ -185,9 +191,59 @@ impl Walk {
 
     fn answer(&mut self, client: usize, operation: usize, reply: Result<Reply, Refusal>) {
         let code = reply.as_ref().map_or_else(|refusal| status(*refusal).code(), |_| Code::Ok);
-        let outcome = outcome(&self.history.0[operation].call, reply);
-        let takes = self.client_delay(client);
-        self.schedule_after(takes, WalkEvent::Answer { client, operation, outcome, code });
+        let outcome = outcome(&self.clients.history().0[operation].call, reply);
+        let takes = self.clients.client_delay(client, &self.env);
+        self.env.schedule_after(takes, WalkEvent::Answer { client, operation, outcome, code });
+    }
+
+    /// Opens a new stream at any running member if a watcher's stream is broken.
+    pub(super) fn check_stream(&mut self, number: usize) -> Result<(), Violation> {
+        let serving = self.members.serving(&self.env);
+        let input = self.watchers.look(number, &serving, &self.members, &mut self.env);
+        let keeps_stream = self.watchers.has_stream(number);
+        if let Some((at, input)) = input {
+            self.step_hub(at, input)?;
+        }
+        if keeps_stream || serving.is_empty() {
+            return Ok(());
+        }
+        match self.watchers.open_stream(number, &serving, &self.members, &mut self.env) {
+            // In one turn: after it the member may be busy, and take no input.
+            Some(new) => self.with_hub(new.member(), |hub, clock| new.create(hub, clock)),
+            None => Ok(()),
+        }
+    }
+
+    /// A watcher has read a response, so its stream may send as many bytes again.
+    pub(super) fn on_response_read(
+        &mut self,
+        watcher: usize,
+        stream: StreamId,
+        bytes: usize,
+    ) -> Result<(), Violation> {
+        let Some(at) = self.watchers.member_of(watcher, stream, &self.members) else {
+            return Ok(());
+        };
+        let still = self.members[at].suspended_until;
+        if still > self.env.now() {
+            // The connection buffers it until the process continues.
+            self.env.schedule_at(still, WalkEvent::ResponseRead { watcher, stream, bytes });
+            return Ok(());
+        }
+        self.step_hub(at, HubInput::Credit { stream, bytes })
+    }
+
+    /// Asks any member for its state.
+    pub(super) fn take_sample(&mut self, is_first: bool) -> Result<(), Violation> {
+        let awake = self.members.awake_members(&self.env);
+        let Some(at) = self.sampler.choose(is_first, &awake) else { return Ok(()) };
+        let ticket = self.env.ticket();
+        self.submit_request(
+            at,
+            ticket,
+            Requester::Sample,
+            Input::Admin { ticket, order: Order::Export },
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! Authentication: all clients are one user, whose role an administrator changes.
 
 use super::Walk;
-use super::bus::leader;
+use super::environment::Environment;
 use crate::invariants::Violation;
 use crate::scenario::Rights;
 use keel_core::auth::{Identity, ROOT};
@@ -13,30 +13,6 @@ use keel_wire::messages::wire::etcdserverpb as pb;
 pub(super) const CLIENT: &str = "client";
 
 impl Walk {
-    /// The identity of client requests at a member; `None` while authentication is disabled.
-    pub(super) fn caller(&self, at: usize) -> Option<Identity> {
-        self.identity(at, self.client())
-    }
-
-    /// The clients' user. In the quiescent phase it is root, which may do everything.
-    fn client(&self) -> &'static str {
-        if self.quiet { ROOT } else { CLIENT }
-    }
-
-    /// The user of the token that was issued last, if it is valid at this member.
-    pub(super) fn user_of_newest_token(&mut self, at: usize) -> Option<String> {
-        let member = &mut self.members[at];
-        let now = member.clock.reading_at(self.now);
-        member.running_process.as_mut()?.tokens.holder(now, &self.newest_token).map(String::from)
-    }
-
-    /// A user's identity at a member; `None` while authentication is disabled.
-    pub(super) fn identity(&self, at: usize, user: &str) -> Option<Identity> {
-        let auth = self.members[at].running_process.as_ref()?.node.view().auth;
-        let identity = Identity { user: user.to_owned(), revision: auth.revision() };
-        auth.is_enabled().then_some(identity)
-    }
-
     /// Sets the clients' permissions, and enables authentication.
     pub(super) fn permit(&mut self, rights: Rights) -> Result<(), Violation> {
         let perm_type = match rights {
@@ -70,16 +46,21 @@ impl Walk {
         ];
         for operation in requests {
             // The leader may fail after any of these requests.
-            let Some(at) = leader(self) else { return Ok(()) };
+            let Some(at) = self.members.leader() else { return Ok(()) };
             self.propose_as(at, ROOT, operation)?;
         }
         Ok(())
     }
+}
 
-    /// Checks a client's permission for a key, and returns the view to read it from.
-    pub(super) fn read_by_client(&self, view: View, key: &str) -> Result<Reply, Refusal> {
-        let identity = Identity { user: self.client().to_owned(), revision: view.auth.revision() };
-        view.auth.permit_range(Some(&identity), &Keys::One(key.to_owned().into()))?;
-        Ok(Reply::Point(view))
-    }
+/// The clients' user. In the quiescent phase it is root, which may do everything.
+pub(super) fn client_user(env: &Environment) -> &'static str {
+    if env.is_quiet() { ROOT } else { CLIENT }
+}
+
+/// Checks a client's permission for a key, and returns the view to read it from.
+pub(super) fn read_by_client(view: View, key: &str, env: &Environment) -> Result<Reply, Refusal> {
+    let identity = Identity { user: client_user(env).to_owned(), revision: view.auth.revision() };
+    view.auth.permit_range(Some(&identity), &Keys::One(key.to_owned().into()))?;
+    Ok(Reply::Point(view))
 }

@@ -2,7 +2,7 @@
 //! its writes do is compared with the reference, and so is what it reads.
 
 use super::serve::Requester;
-use super::{Walk, WalkEvent};
+use super::{Walk, WalkEvent, member_id, member_name};
 use crate::any_request::AnyRequest;
 use crate::invariants::Violation;
 use crate::member::url;
@@ -22,12 +22,12 @@ const STRANGER: NodeId = NodeId(u64::MAX);
 impl Walk {
     /// Sends the next request.
     pub(super) fn send_any_request(&mut self) -> Result<(), Violation> {
-        if self.quiet {
+        if self.env.is_quiet() {
             return Ok(());
         }
-        let pause = self.variety.span(self.scenario.knobs.variety);
-        self.schedule_after(pause, WalkEvent::AnyRequest);
-        let awake = self.awake_members();
+        let pause = self.variety.span(self.env.knobs().variety);
+        self.env.schedule_after(pause, WalkEvent::AnyRequest);
+        let awake = self.members.awake_members(&self.env);
         if awake.is_empty() {
             return Ok(());
         }
@@ -39,7 +39,7 @@ impl Walk {
                 self.propose_as(at, ROOT, request).map(drop)
             }
             70..80 => {
-                let ticket = self.ticket();
+                let ticket = self.env.ticket();
                 self.submit_request(at, ticket, Requester::AnyRead, Input::Read { ticket })
             }
             80..90 => self.send_order(at),
@@ -51,19 +51,21 @@ impl Walk {
     }
 
     fn any(&mut self) -> AnyRequest<'_> {
-        let (revision, large) = (self.committed_history.last_revision(), self.scenario.knobs.large);
+        let (revision, large) =
+            (self.oracle.committed_history().last_revision(), self.env.knobs().large);
         AnyRequest { random: &mut self.variety, revision, large }
     }
 
     /// Sends a write with the newest token or as root, and sometimes cancels it.
     fn send_write(&mut self, at: usize) -> Result<(), Violation> {
-        let (bulk, size) = (self.scenario.knobs.bulk, self.scenario.knobs.bulk_size);
+        let (bulk, size) = (self.env.knobs().bulk, self.env.knobs().bulk_size);
         let is_bulk = bulk > 0 && self.variety.happens(bulk);
         let write = if is_bulk { self.any().bulk_write(size) } else { self.any().write() };
         if write.txn.clone().is_some_and(|txn| request::txn(txn, TXN_OPS_MAX).is_err()) {
             return Ok(());
         }
-        let user = self.user_of_newest_token(at).filter(|_| self.variety.happens(500));
+        let user =
+            self.members.user_of_newest_token(at, &self.env).filter(|_| self.variety.happens(500));
         let ticket = self.propose_as(at, user.as_deref().unwrap_or(ROOT), write)?;
         match ticket.filter(|_| self.variety.happens(50)) {
             Some(ticket) => self.cancel_request(at, ticket),
@@ -75,11 +77,11 @@ impl Walk {
     pub(super) fn read_anything(&mut self, at: usize, view: &View) -> Result<(), Violation> {
         let range = request::range(self.any().range()).expect("it has a key");
         let txn = request::txn_unchecked(self.any().read_only_txn()).expect("it has keys");
-        self.reference.check_reads(&Walk::name(at), view, &range, &txn)
+        self.oracle.reference().check_reads(&member_name(at), view, &range, &txn)
     }
 
     fn send_order(&mut self, at: usize) -> Result<(), Violation> {
-        let (ticket, lease) = (self.ticket(), LeaseId(self.any().lease()));
+        let (ticket, lease) = (self.env.ticket(), LeaseId(self.any().lease()));
         let order = match self.variety.below(20) {
             0..3 => Order::TimeToLive { lease, keys: true },
             3 => Order::Leases,
@@ -87,8 +89,8 @@ impl Walk {
             5 => Order::HandOver,
             6 => Order::Room { bytes: 1 },
             7..12 => {
-                let user = self.user_of_newest_token(at);
-                let by = user.and_then(|user| self.identity(at, &user));
+                let user = self.members.user_of_newest_token(at, &self.env);
+                let by = user.and_then(|user| self.members.identity(at, &user));
                 let what = *self.variety.pick(&[Use::Renew(lease), Use::Keys(lease), Use::List]);
                 Order::Permit { by, what }
             }
@@ -108,22 +110,22 @@ impl Walk {
     fn send_member_change(&mut self, at: usize) -> Result<(), Violation> {
         // The initial members are members or removed ones for ever.
         let any =
-            usize::try_from(self.variety.below(self.scenario.knobs.members)).expect("it is small");
-        let (id, first) = (Walk::id(any), url(0, 2380));
+            usize::try_from(self.variety.below(self.env.knobs().members)).expect("it is small");
+        let (id, first) = (member_id(any), url(0, 2380));
         let with =
             |id, peer_urls| members::member_json(id, &Member { peer_urls, ..Member::default() });
         let (step, context) = match self.variety.below(6) {
             0 => (ChangeStep::AddVoter(id), with(id, vec![url(any, 2381)])),
             1 => (ChangeStep::AddVoter(id), members::promotion(id)),
             // Without spare members none is removed, so the URL stays in use.
-            2 if self.scenario.knobs.spare == 0 => {
+            2 if self.env.knobs().spare == 0 => {
                 (ChangeStep::AddVoter(STRANGER), with(STRANGER, vec![first]))
             }
             3 => (ChangeStep::Update(id), with(id, vec![url(any, 2380), url(0, 2381)])),
             4 => (ChangeStep::Update(STRANGER), with(STRANGER, vec![first])),
             _ => (ChangeStep::Remove(STRANGER), String::new()),
         };
-        let ticket = self.ticket();
+        let ticket = self.env.ticket();
         let (bytes, change) = change(ticket, step, &context);
         self.submit_request(
             at,
@@ -136,12 +138,12 @@ impl Walk {
     /// Raises an alarm for all members, or for some.
     fn send_alarm(&mut self, at: usize) -> Result<(), Violation> {
         let kind = *self.variety.pick(&[pb::AlarmType::Nospace, pb::AlarmType::Corrupt]);
-        for member in 0..self.first_members() {
+        for member in 0..self.env.first_members() {
             if self.variety.happens(600) {
                 self.propose_alarm(
                     at,
                     pb::alarm_request::AlarmAction::Activate,
-                    Walk::id(member),
+                    member_id(member),
                     kind,
                 )?;
             }

@@ -1,12 +1,16 @@
 //! Clients that watch. If the stream breaks with its member, they continue at another one.
 
+use super::WalkEvent;
+use super::environment::Environment;
 use super::member::Process;
+use super::members::Members;
 use super::users::CLIENT;
-use super::{Walk, WalkEvent};
 use crate::coverage::CoveragePoint;
-use crate::invariants::committed::Change;
+use crate::history::History;
+use crate::invariants::committed::{Change, CommittedHistory};
 use crate::invariants::watch::ObservedChange;
-use crate::invariants::{Violation, permits};
+use crate::invariants::{Violation, permits, watch};
+use crate::scenario::Knobs;
 use crate::watch_model::WatchModel;
 use keel_core::auth::ROOT;
 use keel_core::mvcc::record;
@@ -25,9 +29,34 @@ const CREDIT: usize = 4 << 10;
 /// The lower bits of a stream's id, which contain the watcher's number.
 const WHOSE: u64 = 0xffff;
 
+pub(super) struct Watchers {
+    all: Vec<WalkWatcher>,
+}
+
+/// A watch on a new stream, for the hub of a member.
+pub(super) struct NewWatch {
+    member: usize,
+    stream: StreamId,
+    watch: Watch,
+    permit: WatchPermit,
+}
+
+impl NewWatch {
+    pub(super) fn member(&self) -> usize {
+        self.member
+    }
+
+    pub(super) fn create(self, hub: &mut Hub, clock: Instant) {
+        let NewWatch { stream, watch, permit, .. } = self;
+        hub.step(clock, HubInput::Open { stream });
+        hub.step(clock, HubInput::Credit { stream, bytes: CREDIT });
+        hub.create_permitted(clock, stream, watch, permit);
+    }
+}
+
 /// A watcher.
-pub(super) struct WalkWatcher {
-    pub(super) model: WatchModel,
+struct WalkWatcher {
+    model: WatchModel,
     /// Its current stream.
     current_stream: Option<StreamState>,
     /// The number of streams it has opened.
@@ -48,55 +77,72 @@ struct StreamState {
 }
 
 impl WalkWatcher {
-    pub(super) fn new(seed: u64, number: u64) -> WalkWatcher {
+    fn new(seed: u64, number: u64) -> WalkWatcher {
         WalkWatcher { model: WatchModel::new(seed, number), current_stream: None, opened: 0 }
     }
 }
 
-impl Walk {
-    /// Opens a new stream at any running member if a watcher's stream is broken.
-    pub(super) fn check_stream(&mut self, number: usize) -> Result<(), Violation> {
-        self.schedule_after(LOOK, WalkEvent::Watch { watcher: number });
-        let serving = self.serving();
-        let lives = self.stream_of(number).filter(|at| serving.contains(&at.member));
-        let watcher = &mut self.watchers[number];
+impl Watchers {
+    pub(super) fn new(knobs: &Knobs) -> Watchers {
+        Watchers {
+            all: (0..knobs.watchers).map(|number| WalkWatcher::new(knobs.seed, number)).collect(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// A watcher looks at its stream, and gives up a broken one. Returns a member and an input for its hub.
+    pub(super) fn look(
+        &mut self,
+        number: usize,
+        serving: &[usize],
+        members: &Members,
+        env: &mut Environment,
+    ) -> Option<(usize, HubInput)> {
+        env.schedule_after(LOOK, WalkEvent::Watch { watcher: number });
+        let lives = self.stream_of(number, members).filter(|at| serving.contains(&at.member));
+        let watcher = &mut self.all[number];
         // Sometimes the watcher leaves by itself: a client's connection may break at any time.
         if let Some(at) = lives
             && !watcher.model.random.happens(20)
         {
-            return match watcher.model.random.happens(100) {
-                true => self.step_hub(at.member, HubInput::Progress { stream: at.stream }),
-                false => Ok(()),
-            };
+            let asks = watcher.model.random.happens(100);
+            return asks.then_some((at.member, HubInput::Progress { stream: at.stream }));
         }
         watcher.model.current_watch.on_stream_broken();
         watcher.current_stream = None;
-        if !self.quiet && number > 0 && watcher.model.random.happens(100) {
+        if !env.is_quiet() && number > 0 && watcher.model.random.happens(100) {
             watcher.model.start_new_watch();
         }
-        if let Some(at) = lives {
-            self.step_hub(at.member, HubInput::Close { stream: at.stream })?;
-        }
-        match serving.is_empty() {
-            true => Ok(()),
-            false => self.open_stream(number, &serving),
-        }
+        lives.map(|at| (at.member, HubInput::Close { stream: at.stream }))
+    }
+
+    pub(super) fn has_stream(&self, number: usize) -> bool {
+        self.all[number].current_stream.is_some()
     }
 
     /// Opens a watcher's next stream at one of these members, if it can be reached.
-    fn open_stream(&mut self, number: usize, serving: &[usize]) -> Result<(), Violation> {
-        let watcher = &mut self.watchers[number];
+    pub(super) fn open_stream(
+        &mut self,
+        number: usize,
+        serving: &[usize],
+        members: &Members,
+        env: &mut Environment,
+    ) -> Option<NewWatch> {
+        let watcher = &mut self.all[number];
         let at = *watcher.model.random.pick(serving);
-        let member = &self.members[at];
-        let Some(life) = &member.running_process else { return Ok(()) };
-        if member.hidden || member.suspended_until > self.now {
-            return Ok(());
+        let member = &members[at];
+        let life = member.running_process.as_ref()?;
+        if member.hidden || member.suspended_until > env.now() {
+            return None;
         }
         if watcher.model.current_watch.received_up_to > 1 {
-            self.reached_points.count_reached(CoveragePoint::WatchMoved);
+            env.count_reached(CoveragePoint::WatchMoved);
         }
         if watcher.model.current_watch.next() > life.node.view().kv.revision() + 1 {
-            self.reached_points.count_reached(CoveragePoint::WatchFuture);
+            env.count_reached(CoveragePoint::WatchFuture);
         }
         watcher.opened += 1;
         let stream = StreamId(watcher.opened * (WHOSE + 1) + number as u64);
@@ -123,72 +169,41 @@ impl Walk {
             prev_kv: wish.prev_kv,
             fragment: wish.fragment,
         };
-        // In one turn: after it the member may be busy, and take no input.
-        self.with_hub(at, |hub, clock| {
-            hub.step(clock, HubInput::Open { stream });
-            hub.step(clock, HubInput::Credit { stream, bytes: CREDIT });
-            hub.create_permitted(clock, stream, watch, permit);
-        })
+        Some(NewWatch { member: at, stream, watch, permit })
+    }
+
+    /// The member of a stream, if the watcher still has that.
+    pub(super) fn member_of(
+        &self,
+        watcher: usize,
+        stream: StreamId,
+        members: &Members,
+    ) -> Option<usize> {
+        self.stream_of(watcher, members).filter(|at| at.stream == stream).map(|at| at.member)
     }
 
     /// A watcher's stream, if the process it was opened at still runs.
-    fn stream_of(&self, watcher: usize) -> Option<StreamState> {
+    fn stream_of(&self, watcher: usize, members: &Members) -> Option<StreamState> {
         let lives = |at: &StreamState| {
-            let member = &self.members[at.member];
+            let member = &members[at.member];
             member.running_process.is_some() && member.boot == at.boot
         };
-        self.watchers[watcher].current_stream.filter(lives)
-    }
-
-    /// Steps a member's hub with an input, and carries out everything that follows. Does nothing
-    /// while the process is suspended.
-    fn step_hub(&mut self, at: usize, input: HubInput) -> Result<(), Violation> {
-        self.with_hub(at, |hub, clock| hub.step(clock, input))
-    }
-
-    fn with_hub(
-        &mut self,
-        at: usize,
-        step: impl FnOnce(&mut Hub, Instant),
-    ) -> Result<(), Violation> {
-        if self.members[at].suspended_until > self.now {
-            return Ok(());
-        }
-        let clock = self.members[at].clock.reading_at(self.now);
-        let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
-        step(&mut life.hub, clock);
-        let delivered = self.deliver(at, &mut life);
-        self.members[at].running_process = Some(life);
-        delivered?;
-        self.step_member(at, None)
-    }
-
-    /// A watcher has read a response, so its stream may send as many bytes again.
-    pub(super) fn on_response_read(
-        &mut self,
-        watcher: usize,
-        stream: StreamId,
-        bytes: usize,
-    ) -> Result<(), Violation> {
-        let Some(at) = self.stream_of(watcher).filter(|at| at.stream == stream) else {
-            return Ok(());
-        };
-        let still = self.members[at.member].suspended_until;
-        if still > self.now {
-            // The connection buffers it until the process continues.
-            self.schedule_at(still, WalkEvent::ResponseRead { watcher, stream, bytes });
-            return Ok(());
-        }
-        self.step_hub(at.member, HubInput::Credit { stream, bytes })
+        self.all[watcher].current_stream.filter(lives)
     }
 
     /// Delivers the responses of a member's hub to the watchers.
-    pub(super) fn deliver(&mut self, at: usize, life: &mut Process) -> Result<(), Violation> {
-        let clock = self.members[at].clock.reading_at(self.now);
+    pub(super) fn deliver(
+        &mut self,
+        at: usize,
+        life: &mut Process,
+        members: &Members,
+        env: &mut Environment,
+    ) -> Result<(), Violation> {
+        let clock = members[at].clock.reading_at(env.now());
         let mut loaded = VecDeque::new();
         while let Some(delivery) = next_delivery(&mut life.hub, &mut loaded) {
             let number = usize::try_from(delivery.stream.0 & WHOSE).expect("watchers are few");
-            let watcher = &mut self.watchers[number];
+            let watcher = &mut self.all[number];
             // The watcher has another stream, so it does not read this one.
             let Some(open) = watcher.current_stream.filter(|at| at.stream == delivery.stream)
             else {
@@ -208,21 +223,21 @@ impl Walk {
                         .iter()
                         .any(|observed| last(observed) && observed.change.value.is_none())
                     {
-                        self.reached_points.count_reached(CoveragePoint::DeletedAtCompaction);
+                        env.count_reached(CoveragePoint::DeletedAtCompaction);
                     }
                     if fragment {
-                        self.reached_points.count_reached(CoveragePoint::WatchPieces);
+                        env.count_reached(CoveragePoint::WatchPieces);
                     }
                     watcher.model.current_watch.on_events(changes, fragment)?;
                 }
                 WatchResponse::Progress => {
-                    self.reached_points.count_reached(CoveragePoint::WatchProgress);
+                    env.count_reached(CoveragePoint::WatchProgress);
                     watcher.model.current_watch.on_progress(delivery.revision)?;
                 }
                 WatchResponse::Canceled { compacted, .. } if compacted > 0 => {
                     // The compacted events are gone: the watcher starts again at the compacted
                     // revision.
-                    self.reached_points.count_reached(CoveragePoint::WatchCompacted);
+                    env.count_reached(CoveragePoint::WatchCompacted);
                     watcher.model.current_watch.on_compacted(compacted);
                     watcher.current_stream = None;
                     life.hub.step(clock, HubInput::Close { stream: delivery.stream });
@@ -235,14 +250,34 @@ impl Walk {
                 WatchResponse::Created => {}
             }
             let (stream, bytes) = (delivery.stream, delivery.cost);
-            if self.quiet || self.scenario.knobs.linger.is_zero() {
+            if env.is_quiet() || env.knobs().linger.is_zero() {
                 life.hub.step(clock, HubInput::Credit { stream, bytes });
                 continue;
             }
-            let takes = self.watchers[number].model.random.span(self.scenario.knobs.linger);
-            self.schedule_after(takes, WalkEvent::ResponseRead { watcher: number, stream, bytes });
+            let takes = self.all[number].model.random.span(env.knobs().linger);
+            env.schedule_after(takes, WalkEvent::ResponseRead { watcher: number, stream, bytes });
         }
         Ok(())
+    }
+
+    /// Whether each watcher has all its events; the error says which has not.
+    pub(super) fn check_caught_up(&self, committed: &CommittedHistory) -> Result<(), String> {
+        for (number, watcher) in self.all.iter().enumerate() {
+            if let Some(due) = watcher.model.current_watch.missing_revision(committed) {
+                return Err(format!("watcher {number} has not received revision {due}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks all that they have seen.
+    pub(super) fn check(
+        &self,
+        committed: &CommittedHistory,
+        history: &History,
+    ) -> Result<(), Violation> {
+        let mut watches = self.all.iter().flat_map(|watcher| watcher.model.all());
+        watches.try_for_each(|seen| watch::check(seen, committed, history))
     }
 }
 

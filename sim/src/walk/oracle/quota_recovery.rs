@@ -1,7 +1,10 @@
 //! The invariant `disarm`: NOSPACE ends by itself when there is room again, unless an operator has raised it.
 
-use super::Walk;
+use super::Oracle;
 use crate::invariants::Violation;
+use crate::walk::environment::Environment;
+use crate::walk::members::Members;
+use crate::walk::{member_index, member_name};
 use keel_core::command::{AlarmAction, AlarmKind, Command};
 use keel_core::members::minor;
 use keel_core::{Instant, NodeId, Note, Proposal};
@@ -9,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[derive(Default)]
-pub(super) struct DisarmCheck {
+pub(in crate::walk) struct DisarmCheck {
     /// The members that have ever raised their alarm themselves.
     raisers: BTreeSet<NodeId>,
     /// Since when the leader should have been about to disarm.
@@ -18,14 +21,14 @@ pub(super) struct DisarmCheck {
 
 /// What a process has seen of its own alarm since that was last disarmed.
 #[derive(Default)]
-pub(super) struct OwnAlarm {
+pub(in crate::walk) struct OwnAlarm {
     raised: u32,
     raised_by_itself: u32,
     was_just_raised: bool,
 }
 
 impl OwnAlarm {
-    pub(super) fn on_note(&mut self, me: NodeId, note: &Note) {
+    pub(in crate::walk) fn on_note(&mut self, me: NodeId, note: &Note) {
         let was_just_raised = std::mem::take(&mut self.was_just_raised);
         match *note {
             Note::AlarmRaised { member, kind: AlarmKind::NoSpace } if member == me => {
@@ -49,15 +52,20 @@ fn alarm(member: NodeId) -> Command {
     Command::Alarm { action: AlarmAction::Activate, member, kind: Some(AlarmKind::NoSpace) }
 }
 
-impl Walk {
+impl Oracle {
     /// Checks a committed proposal. A node draws the tickets of its own at random.
-    pub(super) fn check_disarm(&mut self, proposal: &Proposal) -> Result<(), Violation> {
+    pub(in crate::walk) fn check_disarm(
+        &mut self,
+        proposal: &Proposal,
+        members: &Members,
+        env: &Environment,
+    ) -> Result<(), Violation> {
         let Command::Alarm { action, member, kind: Some(AlarmKind::NoSpace) } = *proposal.command
         else {
             return Ok(());
         };
-        let at = Walk::member_index(member);
-        if proposal.ticket.0 <= self.next_ticket || self.members[at].removal_requested {
+        let at = member_index(member);
+        if env.has_issued(proposal.ticket) || members[at].removal_requested {
             return Ok(());
         }
         if action == AlarmAction::Activate {
@@ -67,21 +75,21 @@ impl Walk {
             true => Ok(()),
             false => Err(Violation::new(
                 "disarm",
-                format!("an operator's alarm of {} is disarmed", Walk::name(at)),
+                format!("an operator's alarm of {} is disarmed", member_name(at)),
             )),
         }
     }
 
-    /// How long the leader may take to disarm.
-    pub(super) fn disarm_time(&self) -> Duration {
-        Duration::from_secs(7) + self.scenario.knobs.election_timeout() * 4
-    }
-
     /// Checks in the quiescent phase that NOSPACE does not outlast its cause.
-    pub(super) fn check_alarm_ends(&mut self) -> Result<(), Violation> {
-        let since = self.is_disarm_due().then(|| self.disarms.due_since.unwrap_or(self.now));
+    pub(in crate::walk) fn check_alarm_ends(
+        &mut self,
+        members: &Members,
+        env: &Environment,
+    ) -> Result<(), Violation> {
+        let since =
+            is_disarm_due(members, env).then(|| self.disarms.due_since.unwrap_or(env.now()));
         self.disarms.due_since = since;
-        match since.is_some_and(|since| self.now.since(since) > self.disarm_time()) {
+        match since.is_some_and(|since| env.now().since(since) > disarm_time(env)) {
             true => Err(Violation::new(
                 "disarm",
                 String::from("NOSPACE stays although every member has room"),
@@ -89,27 +97,32 @@ impl Walk {
             false => Ok(()),
         }
     }
+}
 
-    fn is_disarm_due(&self) -> bool {
-        let process = |at: usize| self.members[at].running_process.as_ref();
-        let Some(leader) = super::bus::leader(self).and_then(process) else { return false };
-        let view = leader.node.view();
-        let agrees = |id: &NodeId| {
-            let at = Walk::member_index(*id);
-            process(at).is_some_and(|life| {
-                let OwnAlarm { raised, raised_by_itself, .. } = life.own_alarm;
-                let needed = life.node.view().kv.database_usage().in_use + life.space.largest_cost;
-                self.members[at].is_monitored
-                    && !self.members[at].abandoned
-                    && life.node.status().leader == leader.node.status().id
-                    && (life.space.quota <= 0 || needed < life.space.quota / 10 * 9)
-                    && (raised > 0 && raised == raised_by_itself
-                        || !view.alarms.contains(&(*id, AlarmKind::NoSpace)))
-            })
-        };
-        view.alarms.iter().any(|(_, kind)| *kind == AlarmKind::NoSpace)
-            && self.scenario.knobs.queue == 0
-            && minor(&view.cluster.version) > Some((3, 5))
-            && view.cluster.members.keys().all(agrees)
-    }
+/// How long the leader may take to disarm.
+pub(in crate::walk) fn disarm_time(env: &Environment) -> Duration {
+    Duration::from_secs(7) + env.knobs().election_timeout() * 4
+}
+
+fn is_disarm_due(members: &Members, env: &Environment) -> bool {
+    let process = |at: usize| members[at].running_process.as_ref();
+    let Some(leader) = members.leader().and_then(process) else { return false };
+    let view = leader.node.view();
+    let agrees = |id: &NodeId| {
+        let at = member_index(*id);
+        process(at).is_some_and(|life| {
+            let OwnAlarm { raised, raised_by_itself, .. } = life.own_alarm;
+            let needed = life.node.view().kv.database_usage().in_use + life.space.largest_cost;
+            members[at].is_monitored
+                && !members[at].abandoned
+                && life.node.status().leader == leader.node.status().id
+                && (life.space.quota <= 0 || needed < life.space.quota / 10 * 9)
+                && (raised > 0 && raised == raised_by_itself
+                    || !view.alarms.contains(&(*id, AlarmKind::NoSpace)))
+        })
+    };
+    view.alarms.iter().any(|(_, kind)| *kind == AlarmKind::NoSpace)
+        && env.knobs().queue == 0
+        && minor(&view.cluster.version) > Some((3, 5))
+        && view.cluster.members.keys().all(agrees)
 }

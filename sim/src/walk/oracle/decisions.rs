@@ -1,0 +1,108 @@
+//! Checks that members have a cause for what they decide by themselves: to redirect clients, to hand over, and
+//! to let a lease expire.
+
+use super::Oracle;
+use crate::invariants::Violation;
+use crate::scenario::Action;
+use crate::walk::client::Clients;
+use crate::walk::environment::Environment;
+use crate::walk::member::Process;
+use crate::walk::member_name;
+use crate::walk::members::Members;
+use keel_core::limits::LEASE_EXPIRY_INTERVAL;
+use keel_core::{Instant, LeaseId, Note};
+use std::time::Duration;
+
+/// Follows the steps of a process, to tell when it was suspended.
+#[derive(Default)]
+pub(in crate::walk) struct StepTimes {
+    /// The last step, and the member's clock then.
+    last: (Instant, Instant),
+    /// The last gap of an election timeout or more.
+    suspension: (Instant, Instant),
+}
+
+impl StepTimes {
+    pub(in crate::walk) fn on_step(&mut self, now: Instant, clock: Instant, election: Duration) {
+        let (before, clock_before) = std::mem::replace(&mut self.last, (now, clock));
+        if clock.since(clock_before) >= election {
+            self.suspension = (before, now);
+        }
+    }
+}
+
+impl Oracle {
+    pub(in crate::walk) fn check_decision(
+        &self,
+        at: usize,
+        life: &Process,
+        note: &Note,
+        clients: &Clients,
+        members: &Members,
+        env: &Environment,
+    ) -> Result<(), Violation> {
+        let (invariant, what) = match *note {
+            Note::DiskStalls { .. } | Note::ReplicationSlow { .. }
+                if !env.is_quiet() && env.monitor().are_members_alike() =>
+            {
+                ("handover", "hands over to a member that is no better")
+            }
+            Note::LeaseExpired { lease }
+                if members[at].is_monitored && has_run_out_in_pause(life, lease, clients, env) =>
+            {
+                ("lease", "lets a lease expire that nobody could renew")
+            }
+            Note::LeaseExpired { lease } if self.has_outlived_handover(lease, clients, env) => {
+                ("lease", "has renewed a lease by taking over")
+            }
+            _ => return Ok(()),
+        };
+        Err(Violation::new(invariant, format!("{} {what}", member_name(at))))
+    }
+
+    /// If a handover is all that has happened, it has added no more than an election timeout.
+    fn has_outlived_handover(&self, lease: LeaseId, clients: &Clients, env: &Environment) -> bool {
+        let knobs = env.knobs();
+        let is_alone = matches!(env.scenario().actions[..], [(_, Action::MoveLeader(_))]);
+        if !is_alone
+            || knobs.skew > 0
+            || self.leaders.count() > 2
+            || !env.monitor().are_members_alike()
+        {
+            return false;
+        }
+        let allowance = knobs.election_timeout() * 2 + LEASE_EXPIRY_INTERVAL;
+        clients.renewals(lease).all(|(operation, ttl)| {
+            let ended = operation.end.as_ref().map_or(env.now(), |(at, _)| *at);
+            ended.after(ttl.map_or(Duration::ZERO, |ttl| ttl + allowance)) < env.now()
+        })
+    }
+}
+
+pub(in crate::walk) fn check_redirection(
+    at: usize,
+    life: &Process,
+    env: &Environment,
+) -> Result<(), Violation> {
+    let health = life.node.health();
+    if health.redirects && !env.is_quiet() && env.monitor().are_members_alike() {
+        let what =
+            format!("{} redirects to members that are no better: {health:?}", member_name(at));
+        return Err(Violation::new("health", what));
+    }
+    Ok(())
+}
+
+fn has_run_out_in_pause(
+    life: &Process,
+    lease: LeaseId,
+    clients: &Clients,
+    env: &Environment,
+) -> bool {
+    let (from, until) = life.steps.suspension;
+    // No clock runs twice as fast.
+    until == env.now()
+        && clients
+            .renewals(lease)
+            .any(|(it, ttl)| ttl.is_some_and(|ttl| it.begun.after(ttl / 2) > from))
+}
