@@ -15,8 +15,7 @@ use std::time::Duration;
 /// Bytes of a background write that are sent to the device at once.
 pub(super) const PIECE_BYTES: usize = keel_core::limits::PIECE_BYTES as usize;
 
-/// The same beside large commits, which such a piece delays little. Each piece waits for the device and
-/// then for a core, so with smaller ones the state files would fall behind the log.
+/// The same beside large commits, which such a piece delays little.
 const LARGE_PIECE_BYTES: usize = 2 * PIECE_BYTES;
 
 /// The same once so many bytes were written without a commit in between, as by a member that joins.
@@ -135,13 +134,14 @@ impl<'a> Pace<'a> {
         if len == 0 {
             return Ok(());
         }
-        if self.piece_bytes == IDLE_PIECE_BYTES {
-            // Two pieces stay in flight: the device works while the next one is made.
+        if self.piece_bytes > PIECE_BYTES {
+            // One piece per round trip to a cloud volume would be slower than a log of large commits.
+            // So two stay in flight while the next one is made.
             write_back(self.handle, self.flushed, len, Writeback::Start)?;
-            let older = self.flushed.saturating_sub(IDLE_PIECE_BYTES as u64);
+            let older = self.flushed.saturating_sub(self.piece_bytes as u64);
             write_back(self.handle, 0, older, Writeback::Wait)?;
         } else {
-            // A commit's sync never waits behind more than one piece.
+            // A small commit's sync never waits behind more than one piece.
             write_back(self.handle, self.flushed, len, Writeback::StartAndWait)?;
         }
         self.flushed = self.offset;
