@@ -4,6 +4,7 @@ use crate::etcd_files::EtcdFiles;
 use crate::quarantine::Quarantine;
 use crate::{BoxedTask, Failure, REPAIR_ADVICE};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
 use keel_core::mvcc::ReadAhead;
@@ -358,12 +359,28 @@ impl Disk for Box<dyn PolledDisk> {
     }
 }
 
+/// Any [`Disk`], borrowed as `dyn AnyDisk`: a member's start is compiled once for all of them.
+#[doc(hidden)]
+pub trait AnyDisk: Disk {
+    /// [`Disk::done`], in a box.
+    fn done_boxed(&mut self) -> LocalBoxFuture<'_, Completion>;
+}
+
+impl<D: Disk> AnyDisk for D {
+    fn done_boxed(&mut self) -> LocalBoxFuture<'_, Completion> {
+        Box::pin(self.done())
+    }
+}
+
 /// Executes plans until both lanes are idle.
 ///
 /// # Errors
 ///
 /// The first failure.
-pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(), DiskFailure> {
+pub async fn carry_out<D: AnyDisk + ?Sized>(
+    disk: &mut D,
+    planner: &mut Planner,
+) -> Result<(), DiskFailure> {
     let mut plans = 0;
     loop {
         for lane in [Lane::Log, Lane::Bulk] {
@@ -375,11 +392,11 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
         if plans == 0 {
             return check_complete(planner);
         }
-        let end = disk.done().await;
+        let end = disk.done_boxed().await;
         plans -= 1;
         if end.result.is_err() && plans > 0 {
             // The caller may remove the files, so the other lane must be idle.
-            disk.done().await;
+            disk.done_boxed().await;
         }
         end.result?;
         planner.done(end.plan);
@@ -395,7 +412,7 @@ pub fn check_complete(planner: &Planner) -> Result<(), DiskFailure> {
 
 /// Writes a member's first state and log, with the planner of an empty disk.
 #[doc(hidden)]
-pub async fn install<D: Disk>(
+pub async fn install<D: AnyDisk + ?Sized>(
     disk: &mut D,
     mut planner: Planner,
     write: Write,

@@ -5,6 +5,7 @@
 // What only the server calls is unused elsewhere.
 #![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
+mod any_host;
 pub mod connect;
 pub mod disk;
 pub mod etcd_files;
@@ -22,6 +23,8 @@ pub mod signals;
 mod stop;
 mod yielding;
 
+#[doc(hidden)]
+pub use any_host::{AnyHost, AnyStream};
 pub use failure::{Failure, FailureKind, REPAIR_ADVICE, UNAVAILABLE};
 pub use host::{BoxedTask, Host, Spawner, TaskGuard};
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use super::links::GrpcConnection;
 use crate::telemetry::spans::{Spans, Tracing};
 use http::Uri;
 use http::uri::PathAndQuery;
-use keel_host::{Host, Logger, Stop, Time};
+use keel_host::{AnyHost, Host, Logger, Stop, Time};
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
@@ -36,11 +36,7 @@ pub(super) struct Collector {
 
 impl Collector {
     /// Starts the task and returns the source of spans for all later calls.
-    pub(super) fn begin<H: Host>(
-        host: &H,
-        logger: &Logger,
-        tracing: Tracing,
-    ) -> (Spans, Collector) {
+    pub(super) fn begin(host: &AnyHost, logger: &Logger, tracing: Tracing) -> (Spans, Collector) {
         let (spans, ended) = Spans::new(&tracing);
         let (finish, (end, done)) = (Stop::new(), oneshot::channel());
         let fields = [
@@ -74,9 +70,9 @@ impl Collector {
     }
 }
 
-struct Sender<H> {
+struct Sender {
     resource: ResourceAttributesWithSchema,
-    host: H,
+    host: AnyHost,
     logger: Logger,
     url: String,
     grpc: Option<GrpcConnection>,
@@ -84,7 +80,7 @@ struct Sender<H> {
     failed: bool,
 }
 
-impl<H: Host> Sender<H> {
+impl Sender {
     /// Sends all spans, until it is told to finish and none is left.
     async fn work(mut self, mut spans: mpsc::Receiver<SpanData>, finish: &Stop) {
         let mut last = false;

@@ -1,7 +1,9 @@
 //! Compares the hashes of members at the start, and periodically while this member leads.
 //! `peer/corruption.rs` decides what follows from them.
 
+use super::autopilot::Pilot;
 use super::config::Config;
+use super::config::CorruptionChecks;
 use super::failure::{Failure, REPAIR_ADVICE};
 use crate::Services;
 use crate::peer::corruption::{self, CompactionCheck, CorruptionChecker, HashOrigin, HashResponse};
@@ -13,7 +15,7 @@ use keel_core::node::still_for_check;
 use keel_core::{Boot, NodeId};
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::logger::Logger;
-use keel_host::{Host, Time};
+use keel_host::{AnyHost, Host, Time};
 use std::io;
 use std::time::Duration;
 
@@ -26,16 +28,33 @@ const REPAIR: &str = "restart that member with --self-repair to fetch its state 
                       then clear the alarm with `etcdctl alarm disarm`";
 
 /// Requests hashes from the other members.
-pub(super) struct Corruption<H> {
+#[derive(Clone)]
+pub(super) struct Corruption {
     /// The runtime, for connections and timeouts.
-    pub(super) host: H,
+    pub(super) host: AnyHost,
     /// This member, for the requests' headers.
     pub(super) me: PeerIdentity,
     /// The log.
     pub(super) logger: Logger,
 }
 
-impl<H: Host> Corruption<H> {
+impl Corruption {
+    /// Starts the checks of a running member.
+    pub(super) fn spawn_all(self, config: &Config, services: &Services, pilot: Option<&Pilot>) {
+        self.host.spawn(self.clone().check_divergence(services.clone()));
+        let CorruptionChecks { every, compactions, .. } = config.checks;
+        if !every.is_zero() {
+            self.host.spawn(self.clone().check_periodically(services.clone(), every));
+        }
+        if !compactions.is_zero() {
+            self.host.spawn(self.clone().check_compactions(services.clone(), compactions));
+        }
+        if let Some(pilot) = pilot {
+            let alarm = self.report_lost_writes(services.clone());
+            pilot.report_diverged(services.view().cluster.id, alarm);
+        }
+    }
+
     /// Compares this member with the others before it serves (etcd's feature gate
     /// `InitialCorruptCheck`): one whose data differ must not serve. Members that do not respond,
     /// or have not reached the same revision, are ignored.
@@ -81,7 +100,7 @@ impl<H: Host> Corruption<H> {
     }
 
     /// Compares periodically while this member leads (`--corrupt-check-time`); never ends.
-    pub(super) async fn check_periodically(self, services: Services, every: Duration) {
+    async fn check_periodically(self, services: Services, every: Duration) {
         let checker = CorruptionChecker::new(&services);
         loop {
             self.host.time().sleep(every).await;
@@ -96,7 +115,7 @@ impl<H: Host> Corruption<H> {
 
     /// Compares the hashes that compactions have left while this member leads (etcd's feature gate
     /// `CompactHashCheck`); never ends.
-    pub(super) async fn check_compactions(self, services: Services, every: Duration) {
+    async fn check_compactions(self, services: Services, every: Duration) {
         let checker = CorruptionChecker::new(&services);
         // The newest compaction on which all members agreed.
         let mut agreed = 0;

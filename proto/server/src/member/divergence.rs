@@ -29,7 +29,7 @@ struct PeerState {
     members: Vec<NodeId>,
 }
 
-impl<H: Host> Corruption<H> {
+impl Corruption {
     /// Raises the CORRUPT alarm for this member if a majority of the voters has writes that it lacks.
     /// Other differences are logged, since they do not tell which member is right.
     pub(super) async fn check_divergence(self, services: Services) {

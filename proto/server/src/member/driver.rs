@@ -143,7 +143,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
     /// Lets the autopilot decide about the files, after the driver has ended with this result.
     pub(super) fn pass_files_to(
         &mut self,
-        autopilot: PilotEnd<H>,
+        autopilot: PilotEnd,
         result: Result<(), Failure>,
     ) -> Result<(), Failure>
     where

@@ -56,7 +56,7 @@ impl Engine {
     #[expect(clippy::too_many_arguments, reason = "each is a part of the server")]
     pub(super) async fn make<H: ServerRuntime, D: Disk>(
         config: &Config,
-        (host, pilot): (PeerHost<H>, Option<&mut Pilot<H>>),
+        (host, pilot): (PeerHost<H>, Option<&mut Pilot>),
         mut disk: D,
         seed: u64,
         logger: &Logger,
@@ -68,7 +68,8 @@ impl Engine {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
-        let load = boot::load(config, &host, pilot, &host.runtime, &mut disk, logger);
+        let any_host = host.erased();
+        let load = boot::load(config, &any_host, pilot, &host.runtime, &mut disk, logger);
         let (state, way_back) = Box::pin(load).await?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
             state;
@@ -113,7 +114,7 @@ impl Engine {
             metrics.extensive();
         }
         let tracing = config.tracing.clone();
-        let tracing = tracing.map(|tracing| Collector::begin(&host, logger, tracing));
+        let tracing = tracing.map(|tracing| Collector::begin(&any_host.runtime, logger, tracing));
         let (spans, collector) = tracing.unzip();
         let info = Arc::new(MemberInfo {
             cluster_id: mine.cluster_id,

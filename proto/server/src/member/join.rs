@@ -7,7 +7,7 @@ use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
 use keel_core::startup::same_urls;
 use keel_host::logger::Logger;
-use keel_host::{Host, Time, advertised_as_listed, check_same_urls};
+use keel_host::{AnyHost, Host, Time, advertised_as_listed, check_same_urls};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const TRIES: u32 = 10;
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Queries the other initial members in turn until one responds.
-async fn fetch_members<H: Host>(host: &H, config: &Config, patience: Duration) -> Option<Cluster> {
+async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> Option<Cluster> {
     let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
     let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
@@ -32,7 +32,7 @@ async fn fetch_members<H: Host>(host: &H, config: &Config, patience: Duration) -
 }
 
 /// Checks that this member advertises the peer URLs that `--initial-cluster` has for it.
-pub(crate) async fn check_advertised<H: Host>(host: &H, config: &Config) -> Result<(), Failure> {
+pub(crate) async fn check_advertised(host: &AnyHost, config: &Config) -> Result<(), Failure> {
     let Some(listed) = config.cluster.members.get(&config.node.id) else { return Ok(()) };
     advertised_as_listed(host, &config.node.name, &config.advertise_peer_urls, &listed.peer_urls)
         .await
@@ -42,8 +42,8 @@ pub(crate) async fn check_advertised<H: Host>(host: &H, config: &Config) -> Resu
 ///
 /// If members of another cluster are there, this one waits for them to be replaced, as when a cluster
 /// is restored on its own hosts. Otherwise the log says what to mend.
-pub(crate) async fn entry_in_new<H: Host>(
-    host: &H,
+pub(crate) async fn entry_in_new(
+    host: &AnyHost,
     config: &Config,
     logger: &Logger,
 ) -> Option<Member> {
@@ -68,8 +68,8 @@ pub(crate) async fn entry_in_new<H: Host>(
 
 /// Returns this member's id and the members of an existing cluster. This member was added to it
 /// before, so it is found by its peer URLs.
-pub(crate) async fn existing<H: Host>(
-    host: &H,
+pub(crate) async fn existing(
+    host: &AnyHost,
     config: &Config,
 ) -> Result<(NodeId, Cluster), Failure> {
     for tried in 1.. {
@@ -87,8 +87,8 @@ pub(crate) async fn existing<H: Host>(
 }
 
 /// Matches this member, and all others in `--initial-cluster`, with the members in a response.
-async fn match_members<H: Host>(
-    host: &H,
+async fn match_members(
+    host: &AnyHost,
     config: &Config,
     remote: Cluster,
 ) -> Result<(NodeId, Cluster), Failure> {
@@ -124,8 +124,8 @@ async fn match_members<H: Host>(
 
 /// The member in `--initial-cluster` that has the peer URLs of one of the cluster, compared as text
 /// first and then by resolved addresses.
-async fn find_configured_member<'a, H: Host>(
-    host: &H,
+async fn find_configured_member<'a>(
+    host: &AnyHost,
     config: &'a Config,
     remote: &Member,
 ) -> Option<&'a Member> {

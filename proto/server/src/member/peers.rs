@@ -92,23 +92,12 @@ impl PeerServices {
         self,
         peer_host: &PeerHost<R>,
         config: &Config,
-        (services, autopilot): (&Services, Option<Rc<Exchange<R>>>),
+        (services, autopilot): (&Services, Option<Rc<Exchange>>),
         logger: &Logger,
         stop: &Stop,
     ) -> Result<Vec<PeerConnections<R>>, Failure> {
-        let (host, handle) = (&peer_host.runtime, self.handle.clone());
-        let answers = self.answer(peer_host, config, services);
-        let service = BoxedService::new(move |request| {
-            let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
-            let answers = answers.clone();
-            async move {
-                let mut response = answers.answer(request).await;
-                if let Some(log) = log {
-                    write_log_state(log, response.headers_mut());
-                }
-                response
-            }
-        });
+        let host = &peer_host.runtime;
+        let service = self.answer(&peer_host.erased(), config, services);
         let service = match autopilot {
             Some(exchange) => exchange.before(service),
             None => service,
@@ -132,8 +121,8 @@ impl PeerServices {
         Ok(others)
     }
 
-    /// Starts the task that forwards requests to the leader. Returns the server for peers.
-    fn answer<H: Host>(self, host: &H, config: &Config, services: &Services) -> peer::PeerServer {
+    /// Starts the task that forwards requests to the leader. Returns the service for peers.
+    fn answer(self, host: &PeerHost, config: &Config, services: &Services) -> BoxedService {
         let PeerServices {
             me,
             handle,
@@ -143,10 +132,22 @@ impl PeerServices {
             version,
         } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
-        host.spawn(serve_leader_calls(host.clone(), me.clone(), handle, asks, patience));
+        host.spawn(serve_leader_calls(host.clone(), me.clone(), handle.clone(), asks, patience));
         let time = host.time().clone();
         let date = Box::new(move || format_timestamp(time.unix()));
-        peer::PeerServer::new(me, services, introduced, inputs, date).reporting(version)
+        let answers =
+            peer::PeerServer::new(me, services, introduced, inputs, date).reporting(version);
+        BoxedService::new(move |request| {
+            let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
+            let answers = answers.clone();
+            async move {
+                let mut response = answers.answer(request).await;
+                if let Some(log) = log {
+                    write_log_state(log, response.headers_mut());
+                }
+                response
+            }
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use keel_core::mvcc::ReadAhead;
 use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::{Boot, Index, NodeId, Planner};
-use keel_host::disk::{Disk, DiskFailure, damaged, damaged_at};
+use keel_host::disk::{AnyDisk, Disk, DiskFailure, damaged, damaged_at};
 use keel_wire::messages::bootstrap;
 use keel_wire::messages::convert::decode_entry;
 use std::io;
@@ -28,8 +28,8 @@ pub async fn recover<D: Disk>(
 }
 
 /// The same for a member, whose archive may lack any entry of the log.
-pub(super) async fn recover_member<D: Disk>(
-    disk: &mut D,
+pub(super) async fn recover_member(
+    disk: &mut dyn AnyDisk,
     options: FileOptions,
     config: &Config,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -40,7 +40,7 @@ pub(super) async fn recover_member<D: Disk>(
 
 /// The part of that which writes nothing.
 pub(super) fn read_member(
-    disk: &mut impl Disk,
+    disk: &mut dyn AnyDisk,
     options: FileOptions,
     config: &Config,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -52,14 +52,14 @@ pub(super) fn read_member(
 }
 
 /// What is intact in damaged files.
-pub(super) fn salvage_member(disk: &mut impl Disk) -> Result<Recovered, Failure> {
+pub(super) fn salvage_member(disk: &mut dyn AnyDisk) -> Result<Recovered, Failure> {
     let files = disk.list()?.into_iter();
     let readable = files.filter_map(|(file, len)| Some((file, disk.read(file, 0..len).ok()?)));
     Ok(salvage(&readable.collect()).recovered)
 }
 
 fn read_files(
-    disk: &mut impl Disk,
+    disk: &mut dyn AnyDisk,
     mut options: FileOptions,
     dir: &Path,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -82,10 +82,13 @@ fn read_files(
 }
 
 /// Executes the plans of the log's lane, before the driver runs.
-pub(super) async fn write_log<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(), Failure> {
+pub(super) async fn write_log(
+    disk: &mut dyn AnyDisk,
+    planner: &mut Planner,
+) -> Result<(), Failure> {
     while let Some(plan) = planner.poll(Lane::Log) {
         disk.submit(plan);
-        let end = disk.done().await;
+        let end = disk.done_boxed().await;
         end.result?;
         planner.done(end.plan);
     }
@@ -93,7 +96,7 @@ pub(super) async fn write_log<D: Disk>(disk: &mut D, planner: &mut Planner) -> R
 }
 
 /// The error for a damaged file, which may lie outside the data directory.
-fn refusal(disk: &impl Disk, dir: &Path, damage: &Damage) -> Failure {
+fn refusal(disk: &dyn AnyDisk, dir: &Path, damage: &Damage) -> Failure {
     match disk.path_of(damage.file) {
         Some(path) => damaged_at(&path, damage),
         None => damaged(dir, damage),

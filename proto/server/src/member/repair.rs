@@ -13,7 +13,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::startup::{ListReport, LogState};
 use keel_core::{Index, NodeId, Term};
-use keel_host::disk::Disk;
+use keel_host::disk::AnyDisk;
 use keel_host::{Host, Time, http1};
 use keel_wire::files::Spill;
 use keel_wire::files::restore::snapshot;
@@ -29,9 +29,9 @@ const REPAIR_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_MAX: usize = 1024 * 1024;
 
 /// The state that a peer has applied. That is enough for a member that has never run.
-pub(super) async fn copy<H: Host, D: Disk>(
+pub(super) async fn copy<H: Host>(
     host: &H,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     config: &Config,
     (cluster, member): (u64, NodeId),
     peer: NodeId,
@@ -45,9 +45,9 @@ pub(super) async fn copy<H: Host, D: Disk>(
 }
 
 /// One attempt to get a state after a newly committed entry, and then every other voter's term.
-pub(super) async fn fetch<H: Host, D: Disk>(
+pub(super) async fn fetch<H: Host>(
     host: &H,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     config: &Config,
     me: NodeId,
     remote: &Cluster,
@@ -76,9 +76,9 @@ pub(super) async fn fetch<H: Host, D: Disk>(
 }
 
 /// The state of the first voter that gives it. The error is that of the first one.
-async fn fetch_from_any<H: Host, D: Disk>(
+async fn fetch_from_any<H: Host>(
     (to_peers, to_clients): (&H, &H),
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     me: &PeerIdentity,
     remote: &Cluster,
 ) -> Result<Restored, String> {
@@ -121,9 +121,9 @@ async fn fetch_term<H: Host>(host: &H, member: &Member) -> Option<Term> {
 
 /// A member's state, which includes everything that any majority had committed before the call. It is asked
 /// as a client: so it may be an etcd or an earlier release.
-async fn fetch_snapshot<H: Host, D: Disk>(
+async fn fetch_snapshot<H: Host>(
     host: &H,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     cluster: u64,
     id: NodeId,
     url: &str,

@@ -9,7 +9,6 @@ use super::archive::ArchiveEnd;
 use super::autopilot::{PeerHost, Pilot, PilotEnd};
 use super::balancer::shares;
 use super::collector::Collector;
-use super::config::CorruptionChecks;
 use super::driver::Driver;
 use super::engine::Engine;
 use super::runtime::ServerRuntime;
@@ -20,7 +19,7 @@ use crate::admission::Admission;
 use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
 use keel_host::disk::Disk;
-use keel_host::{Failure, Logger, Stop};
+use keel_host::{AnyHost, Failure, Logger, Stop};
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -64,7 +63,7 @@ pub struct RunningServer<R, D> {
     collector: Option<Collector>,
     archive: Option<ArchiveEnd>,
     audit: AuditLog,
-    autopilot: Option<PilotEnd<R>>,
+    autopilot: Option<PilotEnd>,
     host: R,
 }
 
@@ -99,7 +98,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let (hubs, calls): (Vec<_>, Vec<_>) =
         HubHandle::for_shards(config.shards, seed).into_iter().unzip();
     let peer_host = PeerHost::new(host.clone());
-    let mut pilot = Pilot::new(config, &peer_host, seed, &logger);
+    let mut pilot = Pilot::new(config, &peer_host.erased(), seed, &logger);
     let engine = Engine::make(
         config,
         (peer_host.clone(), pilot.as_mut()),
@@ -125,18 +124,12 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
     };
     let first = services(hubs[0].clone());
-    let checks = || Corruption { host: host.clone(), me: peers.me.clone(), logger: logger.clone() };
-    host.spawn(checks().check_divergence(first.clone()));
-    let CorruptionChecks { every, compactions, .. } = config.checks;
-    if !every.is_zero() {
-        host.spawn(checks().check_periodically(first.clone(), every));
-    }
-    if !compactions.is_zero() {
-        host.spawn(checks().check_compactions(first.clone(), compactions));
-    }
-    if let Some(pilot) = &pilot {
-        pilot.report_diverged(first.view().cluster.id, checks().report_lost_writes(first.clone()));
-    }
+    let checks = Corruption {
+        host: AnyHost::of(host.clone()),
+        me: peers.me.clone(),
+        logger: logger.clone(),
+    };
+    checks.spawn_all(config, &first, pilot.as_ref());
     let exchange = pilot.as_ref().map(Pilot::exchange);
     let gate = pilot.as_ref().map(|pilot| pilot.admit_clients(&first, stop.clone()));
     let (sender, results) = mpsc::unbounded_channel();
@@ -144,10 +137,11 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let peer_stop = if pilot.is_some() { Stop::new() } else { stop.clone() };
     let autopilot = pilot.map(|pilot| {
         let (peer_stop, sender) = (peer_stop.clone(), sender.clone());
-        pilot.spawn(handle.clone(), stop.clone(), move || {
+        let release = move || {
             peer_stop.trigger();
             sender.report(Ok(()));
-        })
+        };
+        pilot.spawn(handle.clone(), stop.clone(), Box::new(release))
     });
     let peers = peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
     let mut peers = peers.into_iter();

@@ -1,7 +1,7 @@
 //! Reaches peers at the addresses from which they have called, since DNS may have an old one for long.
 
 use keel_host::tls::Connector;
-use keel_host::{BoxedTask, Host, Time};
+use keel_host::{AnyHost, BoxedTask, Host, Time};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -15,15 +15,23 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A host for connections to peers. TLS still checks their names. Clones share the addresses, of which there are
 /// none without the autopilot.
 #[derive(Clone, Debug)]
-pub(in crate::member) struct PeerHost<H> {
+pub(in crate::member) struct PeerHost<H = AnyHost> {
     pub(in crate::member) runtime: H,
     /// By `host:port`.
     addresses: Rc<RefCell<BTreeMap<String, SocketAddr>>>,
 }
 
-impl<H> PeerHost<H> {
+impl<H: Host> PeerHost<H> {
     pub(in crate::member) fn new(runtime: H) -> PeerHost<H> {
         PeerHost { runtime, addresses: Rc::default() }
+    }
+
+    /// A clone that hides the runtime's type.
+    pub(in crate::member) fn erased(&self) -> PeerHost {
+        PeerHost {
+            runtime: AnyHost::of(self.runtime.clone()),
+            addresses: Rc::clone(&self.addresses),
+        }
     }
 
     pub(super) fn address(&self, place: &str) -> Option<SocketAddr> {

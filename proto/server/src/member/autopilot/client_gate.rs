@@ -50,7 +50,7 @@ impl ClientGate {
     }
 }
 
-impl<H: Host> Pilot<H> {
+impl Pilot {
     /// Opens the gate: at once, or in the background when authentication is on.
     pub(in crate::member) fn admit_clients(&self, services: &Services, stop: Stop) -> ClientGate {
         let (exchange, opened) = (self.exchange(), self.gate.opened.clone());

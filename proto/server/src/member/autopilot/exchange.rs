@@ -33,8 +33,8 @@ const CALLER_TIMEOUTS: u32 = 5;
 const ARGUMENT_MAX: usize = 64;
 
 /// What a member's autopilot shares with its peer ports.
-pub(in crate::member) struct Exchange<H> {
-    pub(super) host: PeerHost<H>,
+pub(in crate::member) struct Exchange {
+    pub(super) host: PeerHost,
     /// This member's peer URL.
     pub(super) url: String,
     pub(super) deployment: Deployment,
@@ -74,9 +74,9 @@ struct CallingPeer {
     is_stranger: bool,
 }
 
-impl<H: Host> Exchange<H> {
+impl Exchange {
     pub(super) fn new(
-        host: PeerHost<H>,
+        host: PeerHost,
         url: &str,
         config: &AutopilotConfig,
         timeout: Duration,

@@ -38,11 +38,11 @@ use std::time::Duration;
 use survey::Surveyor;
 
 /// A member's autopilot.
-pub(super) struct Pilot<H> {
-    host: PeerHost<H>,
+pub(super) struct Pilot {
+    host: PeerHost,
     settings: AutopilotConfig,
-    exchange: Rc<Exchange<H>>,
-    surveyor: Surveyor<H>,
+    exchange: Rc<Exchange>,
+    surveyor: Surveyor,
     autopilot: Autopilot,
     recovery: RecoveryWatch,
     gate: ClientGate,
@@ -57,11 +57,11 @@ pub(super) struct Pilot<H> {
     logger: Logger,
 }
 
-impl<H: Host> Pilot<H> {
+impl Pilot {
     /// The autopilot of a member, if it has one.
     pub(super) fn new(
         config: &Config,
-        host: &PeerHost<H>,
+        host: &PeerHost,
         seed: u64,
         logger: &Logger,
     ) -> Option<Self> {
@@ -89,7 +89,7 @@ impl<H: Host> Pilot<H> {
     }
 
     /// What answers the autopilot's requests at the peer ports.
-    pub(super) fn exchange(&self) -> Rc<Exchange<H>> {
+    pub(super) fn exchange(&self) -> Rc<Exchange> {
         Rc::clone(&self.exchange)
     }
 

@@ -14,29 +14,29 @@ use keel_core::raft::ChangeStep;
 use keel_core::rng::Rng;
 use keel_core::startup::{StartStage, Vacancy};
 use keel_core::{Index, NodeId, Order, Refusal, Term, View};
-use keel_host::disk::Disk;
+use keel_host::disk::AnyDisk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
 use std::rc::Rc;
 
 /// What is left to do for the autopilot when its member has stopped.
-pub(in crate::member) struct PilotEnd<H> {
-    exchange: Rc<Exchange<H>>,
+pub(in crate::member) struct PilotEnd {
+    exchange: Rc<Exchange>,
     cluster: u64,
     restart: Stop,
     next_id: NodeId,
     logger: Logger,
 }
 
-impl<H: Host> Pilot<H> {
+impl Pilot {
     /// Runs beside the driver until `stop` is set, which it may do itself. It calls `release` when the member's
     /// peers need it no longer: the driver and the peer ports last until then.
     pub(in crate::member) fn spawn(
         mut self,
         handle: Handle,
         stop: Stop,
-        release: impl FnOnce() + 'static,
-    ) -> PilotEnd<H> {
+        release: Box<dyn FnOnce()>,
+    ) -> PilotEnd {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
         self.check_restored(&handle.latest().cluster);
         // A request that came too late for the start must not take effect with a later recovery.
@@ -191,11 +191,11 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
     handle.reconfigure(make).await.map(drop)
 }
 
-impl<H: Host> PilotEnd<H> {
+impl PilotEnd {
     /// Gives up files that are proven to be of no use, and asks the process for another start.
     pub(in crate::member) fn retire(
         self,
-        disk: &mut impl Disk,
+        disk: &mut dyn AnyDisk,
         reason: QuarantineReason,
         last: (Term, Index),
     ) -> Result<(), Failure> {
@@ -216,7 +216,7 @@ impl<H: Host> PilotEnd<H> {
     /// Tells the next start of a recovery: another member's, or one that an operator wants of this one.
     pub(in crate::member) fn finish(
         self,
-        disk: &mut impl Disk,
+        disk: &mut dyn AnyDisk,
         last: (Term, Index),
     ) -> Result<(), Failure> {
         if self.exchange.is_replaced.get() {

@@ -11,7 +11,7 @@ use keel_host::{Host, Time};
 const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
     that, stop all members and start them on empty data directories; to keep it, remove the flag";
 
-impl<H: Host> Pilot<H> {
+impl Pilot {
     pub(in crate::member) fn announce(&self, stage: MemberStage) {
         self.exchange.report_from(ReportSource::Starting(stage));
     }

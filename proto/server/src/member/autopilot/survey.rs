@@ -1,6 +1,7 @@
 //! Asks the other members for their reports, all at once.
 
 use super::Exchange;
+use super::PeerHost;
 use super::report::{REPORT_PATH, ReportJson};
 use crate::member::peer_reports::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
@@ -20,8 +21,8 @@ use std::rc::Rc;
 use tonic::body::Body;
 
 /// Makes a member's surveys.
-pub(super) struct Surveyor<H> {
-    exchange: Rc<Exchange<H>>,
+pub(super) struct Surveyor {
+    exchange: Rc<Exchange>,
     /// By peer URL, as are the activities and sicknesses.
     connections: BTreeMap<String, Connection>,
     activities: BTreeMap<String, String>,
@@ -46,14 +47,14 @@ pub(super) struct SurveyAnswer {
 }
 
 impl SurveyAnswer {
-    pub(super) fn is_from_stranger<H: Host>(&self, exchange: &Exchange<H>, url: &String) -> bool {
+    pub(super) fn is_from_stranger(&self, exchange: &Exchange, url: &String) -> bool {
         let own = (&exchange.url, &exchange.report());
         exchange.deployment.is_stranger(own, (url, &self.report), self.deployment.as_ref())
     }
 }
 
-impl<H: Host> Surveyor<H> {
-    pub(super) fn new(exchange: Rc<Exchange<H>>) -> Surveyor<H> {
+impl Surveyor {
+    pub(super) fn new(exchange: Rc<Exchange>) -> Surveyor {
         let (connections, activities, sicknesses, settings, strangers, copies) = Default::default();
         Surveyor {
             exchange,
@@ -136,8 +137,8 @@ impl<H: Host> Surveyor<H> {
     }
 }
 
-async fn ask_peer<H: Host>(
-    exchange: &Exchange<H>,
+async fn ask_peer(
+    exchange: &Exchange,
     mut connection: Option<Connection>,
     url: String,
 ) -> Option<(String, Option<Connection>, io::Result<SurveyAnswer>)> {
@@ -153,8 +154,8 @@ async fn ask_peer<H: Host>(
 }
 
 /// The answer of the member at a URL. The connection is kept for the next time.
-pub(super) async fn ask<H: Host>(
-    host: &H,
+pub(super) async fn ask(
+    host: &PeerHost,
     url: &str,
     headers: HeaderMap,
     kept: &mut Option<Connection>,

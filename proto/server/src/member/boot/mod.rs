@@ -11,6 +11,7 @@ use super::failure::{AttemptError, Failure};
 use super::peers::{EarlyPorts, NoPorts};
 use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
 use super::{join, peer_reports, repair};
+use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
     CopyLabel, MemberStage, QuarantineReason, empty_state, founded, revision_bump, successor,
 };
@@ -24,8 +25,8 @@ use keel_core::startup::{
 };
 use keel_core::state::Checkpoint;
 use keel_core::{Instant, NodeId, Planner, Term, Write};
-use keel_host::disk::{Disk, install};
-use keel_host::{Host, Logger, Time};
+use keel_host::disk::{AnyDisk, Disk, install};
+use keel_host::{AnyHost, Host, Logger, Time};
 use keel_wire::files::restore::raised;
 use keel_wire::messages::convert::after_whole_log;
 use read::ReadMember;
@@ -47,19 +48,20 @@ pub async fn load_initial_state<H: Host, D: Disk>(
     disk: &mut D,
     logger: &Logger,
 ) -> Result<InitialState, Failure> {
-    match load(config, &PeerHost::new(host.clone()), None, &NoPorts, disk, logger).await? {
+    let host = PeerHost::new(AnyHost::of(host.clone()));
+    match load(config, &host, None, &NoPorts, disk, logger).await? {
         (state, None) => Ok(state),
         (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
     }
 }
 
 /// Runs the machine to its end.
-pub(super) async fn load<H: Host, D: Disk>(
+pub(super) async fn load(
     config: &Config,
-    host: &PeerHost<H>,
-    pilot: Option<&mut Pilot<H>>,
+    host: &PeerHost,
+    pilot: Option<&mut Pilot>,
     ports: &impl EarlyPorts,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     logger: &Logger,
 ) -> Result<(InitialState, Option<WayBack>), Failure> {
     let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
@@ -72,7 +74,7 @@ pub(super) async fn load<H: Host, D: Disk>(
             Some(exchange) => exchange.before(service),
             None => service,
         });
-        let steps = Box::pin(starter.drive(&mut machine, announced));
+        let steps = starter.drive_boxed(&mut machine, announced);
         let flow = match service {
             Some(service) => ports.while_serving(config, logger, service, steps).await?,
             None => steps.await,
@@ -108,7 +110,7 @@ fn flags(config: &Config, has_autopilot: bool) -> StartFlags {
 }
 
 /// Replaces the stage record, durably.
-pub(super) fn record(disk: &mut impl Disk, stage: StartStage) -> Result<(), Failure> {
+pub(super) fn record(disk: &mut dyn AnyDisk, stage: StartStage) -> Result<(), Failure> {
     if stage == StartStage::Settled && disk.is_unsettled() {
         disk.settled()?;
     }
@@ -119,11 +121,11 @@ pub(super) fn record(disk: &mut impl Disk, stage: StartStage) -> Result<(), Fail
     Ok(())
 }
 
-struct Starter<'a, H, D> {
+struct Starter<'a> {
     config: &'a Config,
-    host: &'a PeerHost<H>,
-    pilot: Option<&'a mut Pilot<H>>,
-    disk: &'a mut D,
+    host: &'a PeerHost,
+    pilot: Option<&'a mut Pilot>,
+    disk: &'a mut dyn AnyDisk,
     logger: &'a Logger,
     kept: Kept,
 }
@@ -144,7 +146,16 @@ struct Kept {
     logged_wait: String,
 }
 
-impl<H: Host, D: Disk> Starter<'_, H, D> {
+impl Starter<'_> {
+    /// In a box, so that it is compiled here, and not in each runtime.
+    fn drive_boxed<'a>(
+        &'a mut self,
+        machine: &'a mut StartMachine,
+        announced: Option<LogState>,
+    ) -> LocalBoxFuture<'a, Result<ControlFlow<Term, Option<LogState>>, Failure>> {
+        Box::pin(self.drive(machine, announced))
+    }
+
     /// Executes actions until the member runs, or its peer ports must say something else.
     async fn drive(
         &mut self,
@@ -448,7 +459,7 @@ fn damage(failure: Failure) -> Result<StartEvent, Failure> {
     if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
 }
 
-async fn bumped(disk: &mut impl Disk, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
+async fn bumped(disk: &mut dyn AnyDisk, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
     let bump = async { raised(state, by, &mut *disk.spill()?).await };
     bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
 }

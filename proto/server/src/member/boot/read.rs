@@ -10,8 +10,8 @@ use keel_core::node::Restored;
 use keel_core::planner::Recovered;
 use keel_core::startup::FoundMember;
 use keel_core::{Boot, HardState, NodeId, Planner, Term};
-use keel_host::disk::Disk;
-use keel_host::{Failure, Host, Logger, REPAIR_ADVICE};
+use keel_host::disk::AnyDisk;
+use keel_host::{AnyHost, Failure, Logger, REPAIR_ADVICE};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::messages::convert::{force_new_cluster, is_removed};
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ impl ReadMember {
     pub(super) fn new(
         (planner, recovered, mut way_back): (Planner, Recovered, FoundWayBack),
         owner: (u64, NodeId),
-        disk: &impl Disk,
+        disk: &dyn AnyDisk,
         config: &Config,
         logger: &Logger,
     ) -> Result<ReadMember, Failure> {
@@ -71,7 +71,7 @@ impl ReadMember {
     /// The initial corruption check, if it is on and the member keeps its peers.
     pub(super) async fn compare_with_peers(
         &self,
-        host: &impl Host,
+        host: &AnyHost,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ impl ReadMember {
         config: &Config,
         introduced: Option<(NodeId, Cluster)>,
         voted_until: Term,
-        disk: &impl Disk,
+        disk: &dyn AnyDisk,
         logger: &Logger,
     ) -> Result<(InitialState, Option<WayBack>), Failure> {
         let ReadMember { owner: (cluster_id, id), mut boot, planner, way_back } = self;

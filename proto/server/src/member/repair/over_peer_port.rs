@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use keel_core::NodeId;
 use keel_core::node::Restored;
 use keel_core::state::ReceivedChunk;
-use keel_host::disk::Disk;
+use keel_host::disk::AnyDisk;
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use std::error::Error;
@@ -27,9 +27,9 @@ pub(super) struct FetchError {
 }
 
 /// The state at a path of a peer; `None` from an etcd or an earlier release.
-pub(super) async fn fetch<H: Host, D: Disk>(
+pub(super) async fn fetch<H: Host>(
     host: &H,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     me: &PeerIdentity,
     peer: NodeId,
     (url, path): (&str, &str),
@@ -49,9 +49,9 @@ pub(super) async fn fetch<H: Host, D: Disk>(
     state.map(Some).map_err(|error| FetchError { text: error.to_string(), has_answered: true })
 }
 
-async fn receive<D: Disk>(
+async fn receive(
     time: &impl Time,
-    disk: &mut D,
+    disk: &mut dyn AnyDisk,
     response: Response<Incoming>,
 ) -> Result<Restored, Box<dyn Error>> {
     const SILENT: &str = "it stopped sending";

@@ -8,7 +8,7 @@ use keel_core::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
 use keel_core::planner::FileOptions;
 use keel_core::way_back::EtcdFile;
 use keel_core::{HardState, Index, Planner, Write};
-use keel_host::disk::{Disk, install};
+use keel_host::disk::{AnyDisk, install};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::EtcdCopy;
 use keel_host::{Failure, Logger};
@@ -31,9 +31,9 @@ pub(in crate::member) struct PendingImport {
 }
 
 impl PendingImport {
-    pub(in crate::member) async fn run<D: Disk>(
+    pub(in crate::member) async fn run(
         self,
-        disk: &mut D,
+        disk: &mut dyn AnyDisk,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {
@@ -62,7 +62,7 @@ impl PendingImport {
         Ok(Marker { version, imported }.write(files)?)
     }
 
-    fn check_room(&self, disk: &mut impl Disk, dir: &str) -> Result<(), Failure> {
+    fn check_room(&self, disk: &mut dyn AnyDisk, dir: &str) -> Result<(), Failure> {
         let database = self.etcds.database.as_ref();
         // Damage is for the import to name.
         let backend = database.and_then(|it| Backend::open(&it.bytes).ok());
@@ -91,9 +91,9 @@ impl PendingImport {
         })
     }
 
-    async fn write<D: Disk>(
+    async fn write(
         &self,
-        disk: &mut D,
+        disk: &mut dyn AnyDisk,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {

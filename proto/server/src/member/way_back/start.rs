@@ -15,7 +15,7 @@ use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered};
 use keel_core::way_back::{EtcdFile, EtcdFilesEnd};
 use keel_core::{Mark, Planner, Write};
-use keel_host::disk::Disk;
+use keel_host::disk::AnyDisk;
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::{EtcdCopy, EtcdDatabase, LogRest, Reconciled};
 use keel_host::{Failure, Logger};
@@ -24,7 +24,7 @@ use keel_wire::files::wal::WalTail;
 use std::sync::Arc;
 
 /// Whether a disk has a member in etcd's files.
-pub(in crate::member) fn has_etcd_files(disk: &impl Disk) -> Result<bool, Failure> {
+pub(in crate::member) fn has_etcd_files(disk: &dyn AnyDisk) -> Result<bool, Failure> {
     let Some(files) = disk.etcd_files() else { return Ok(false) };
     let listed = files.list()?;
     Ok(listed.contains(&EtcdFile::Database) || listed.contains(&EtcdFile::Marker))
@@ -49,8 +49,8 @@ pub(in crate::member) enum Reading {
 }
 
 /// Recovers the member's own files, after they have caught up with etcd's if those count.
-pub(in crate::member) async fn recover<D: Disk>(
-    disk: &mut D,
+pub(in crate::member) async fn recover(
+    disk: &mut dyn AnyDisk,
     options: FileOptions,
     config: &Config,
     logger: &Logger,
@@ -80,7 +80,7 @@ struct EtcdStart<'a> {
 }
 
 impl EtcdStart<'_> {
-    async fn run<D: Disk>(self, disk: &mut D, options: FileOptions) -> Result<Reading, Failure> {
+    async fn run(self, disk: &mut dyn AnyDisk, options: FileOptions) -> Result<Reading, Failure> {
         let mut etcds = self.read()?;
         let own = recovery::read_member(disk, options.clone(), self.config);
         let rest = match etcds.reconcile(own.as_ref().map(|(_, own)| own))? {
