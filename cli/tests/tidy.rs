@@ -300,8 +300,7 @@ fn nothing_that_is_planted_ships() {
 }
 
 /// The modules of the server, each of which uses only those before it.
-const MODULES: [&str; 9] =
-    ["rpcs", "deadline", "telemetry", "admission", "node", "identity", "api", "peer", "member"];
+const MODULES: [&str; 6] = ["telemetry", "node", "identity", "api", "peer", "member"];
 
 #[test]
 fn the_modules_of_the_server_import_one_way() {

@@ -18,15 +18,14 @@
 //! Nothing here opens a socket or a file, reads the clock or starts a thread: a runtime provides that as a
 //! [`ServerRuntime`] and a [`keel_host::disk::Disk`], and calls [`start`].
 
-mod admission;
 pub mod api;
-mod deadline;
 pub mod identity;
 mod member;
 pub mod node;
 pub mod peer;
-mod rpcs;
 pub mod telemetry;
+
+use keel_transport::{admission, deadline, rpcs};
 
 pub use api::{MemberInfo, Services};
 #[allow(deprecated, reason = "programs that use it are told")]

@@ -7,16 +7,11 @@ use http::header::{
     ORIGIN,
 };
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use keel_transport::OverTls;
 use tonic::body::Body;
 
 /// The wildcard that allows everything.
 const ALL: &str = "*";
-
-/// Marks a request that came over TLS. It needs no check of the host: a foreign web page cannot
-/// send one under a DNS name that it points here, since the server's certificate does not have that
-/// name.
-#[derive(Clone, Copy, Debug)]
-pub struct OverTls;
 
 /// etcd's `--host-whitelist` and `--cors`.
 #[derive(Clone, Debug, PartialEq, Eq)]

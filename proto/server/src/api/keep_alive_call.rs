@@ -6,12 +6,12 @@
 use super::Services;
 use super::identity::CallerIdentity;
 use super::keep_alives::KeepAlives;
-use super::unary::{PREFIX, plain_rpc, write_prefix};
 use crate::rpcs::RPCS;
 use crate::telemetry::audit::ClientInfo;
 use crate::telemetry::metrics::StreamingCall;
 use bytes::{Buf, BytesMut};
 use http::Request;
+use keel_transport::frequent::{KeepAliveCall, KeepAliveMethod, KeepAliveResponse, PREFIX};
 use keel_wire::messages::wire::etcdserverpb as pb;
 use prost::Message;
 use std::pin::Pin;
@@ -24,28 +24,11 @@ use tonic::{Code, Status};
 /// The room for requests that an idle stream does not keep, in bytes.
 const IDLE_BYTES: usize = 1024;
 
-/// The method, as its position in the table of RPCs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeepAliveMethod(usize);
-
-impl KeepAliveMethod {
-    /// The method, if a request calls it.
-    pub(crate) fn of<B>(request: &Request<B>) -> Option<KeepAliveMethod> {
-        let is_it = |rpc: &usize| {
-            (RPCS[*rpc].service, RPCS[*rpc].name) == ("etcdserverpb.Lease", "LeaseKeepAlive")
-        };
-        plain_rpc(request).filter(is_it).map(KeepAliveMethod)
-    }
-}
-
 /// A call in progress.
-pub(crate) struct KeepAliveCall {
+struct OpenKeepAlives {
     renewals: KeepAlives<ReceivedRequests>,
     call: StreamingCall,
 }
-
-/// A response of the stream.
-pub(crate) struct KeepAliveResponse(pb::LeaseKeepAliveResponse);
 
 impl Services {
     /// Begins a call, whose requests follow.
@@ -54,7 +37,7 @@ impl Services {
         KeepAliveMethod(rpc): KeepAliveMethod,
         request: &Request<B>,
         client: &Arc<ClientInfo>,
-    ) -> Result<KeepAliveCall, Status> {
+    ) -> Result<Box<dyn KeepAliveCall>, Status> {
         let context = &self.context;
         let begun = self.begin(Some(rpc), request, client);
         context
@@ -67,18 +50,16 @@ impl Services {
         let stream_end = context.open_streams.register_keep_alives(&metadata);
         let requests = ReceivedRequests::new(self.framed_max() - PREFIX);
         let renewals = KeepAlives::new(context, by, stream_end, requests);
-        Ok(KeepAliveCall { renewals, call: begun.done.streaming() })
+        Ok(Box::new(OpenKeepAlives { renewals, call: begun.done.streaming() }))
     }
 }
 
-impl KeepAliveCall {
-    /// Takes the next bytes of the client. The call has to be polled afterwards.
-    pub(crate) fn receive(&mut self, data: &[u8], ends: bool) {
+impl KeepAliveCall for OpenKeepAlives {
+    fn receive(&mut self, data: &[u8], ends: bool) {
         self.renewals.requests.receive(data, ends);
     }
 
-    /// The next response, or the status with which the call ends.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<KeepAliveResponse, Status>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<KeepAliveResponse, Status>> {
         let status = match ready!(Pin::new(&mut self.renewals).poll_next(cx)) {
             Some(Ok(response)) => {
                 self.call.count_sent(1);
@@ -91,27 +72,12 @@ impl KeepAliveCall {
         Poll::Ready(Err(status))
     }
 
-    /// How many more bytes the client may send since the last call.
-    pub(crate) fn take_read(&mut self) -> u32 {
+    fn take_read(&mut self) -> u32 {
         self.renewals.requests.take_read()
     }
 
-    /// The bytes of its requests that wait.
-    pub(crate) fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         self.renewals.requests.data.len()
-    }
-}
-
-impl KeepAliveResponse {
-    /// The length of the message with its prefix.
-    pub(crate) fn framed_len(&self) -> usize {
-        PREFIX + self.0.encoded_len()
-    }
-
-    /// Appends the message with its prefix, which have this length together.
-    pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
-        write_prefix(framed_len, out);
-        self.0.encode_raw(out);
     }
 }
 

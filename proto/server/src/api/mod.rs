@@ -27,7 +27,6 @@ mod paths;
 mod pieces;
 mod range_stream;
 mod redirect;
-mod request_size;
 mod slow_requests;
 mod span_attributes;
 mod splice;
@@ -36,15 +35,13 @@ mod unary;
 mod version_source;
 mod watch;
 
-pub use access::{Access, OverTls};
+pub use access::Access;
 pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
-pub(crate) use keep_alive_call::{KeepAliveCall, KeepAliveMethod};
+pub use keel_transport::OverTls;
 pub(crate) use pages::StartupPages;
 pub use paths::redirect;
 pub(crate) use redirect::ConnectionRedirects;
-pub(crate) use request_size::{SMALL_EXECUTION_BYTES, execution_bytes};
-pub(crate) use unary::{KvCall, KvMethod, KvOutput};
 
 use crate::admission::Admission;
 use crate::identity::Authentication;
@@ -65,6 +62,7 @@ use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use keel_core::{Instant, NodeId, Refusal, Term, View};
 use keel_host::{Host, Logger};
+use keel_transport::frequent::ENCODING;
 use keel_wire::messages::grpc_call::{GrpcCall, GrpcResponse, is_grpc};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{etcdserverpb as pb, tree};
@@ -86,8 +84,7 @@ const GRPC_OVERHEAD: usize = 512 * 1024;
 /// Bytes of an unwanted body that are read before the response, as many as in Go's server.
 const UNREAD_MAX: u64 = 256 * 1024;
 
-/// How a call's messages are compressed, and how those of its response may be.
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+/// How the messages of a call's response may be compressed.
 const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
 /// What the services know about the member, apart from its state.

@@ -312,7 +312,7 @@ impl ServiceContext {
     /// The text of `/metrics`.
     pub(crate) fn exposition(&self) -> String {
         let (view, status) = (self.handle.latest(), self.handle.status());
-        self.admission.show_in(&self.metrics);
+        self.metrics.show_admission(&self.admission);
         let autopilot =
             self.autopilot.as_ref().map(AutopilotStatus::exposition).unwrap_or_default();
         self.metrics.exposition(&view, &status, self.info.quota_bytes)

@@ -4,7 +4,6 @@
 use super::ENCODING;
 use super::event_source::EventFields;
 use super::splice::Splice;
-use super::unary::PREFIX;
 use super::version_source::VersionSource;
 use crate::admission::{Account, Charge, Grant, KeptView};
 use crate::node::handle::Handle;
@@ -16,6 +15,7 @@ use http::{HeaderMap, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
 use keel_core::mvcc::{DetachedList, KvView, Outline, RecordList};
+use keel_transport::frequent::PREFIX;
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as OpResponse;
 use prost::Message;
@@ -588,7 +588,6 @@ impl WithRecords for pb::TxnResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Metrics;
     use crate::admission::Admission;
     use keel_core::rng::Rng;
     use keel_host::fixed::now;
@@ -632,7 +631,7 @@ mod tests {
         let mut random = Rng::new(1);
         let value: Bytes = (0..50_000).flat_map(|_| random.next_u64().to_le_bytes()).collect();
         for (budget, is_compressed) in [(1 << 18, false), (1 << 20, false), (1 << 23, true)] {
-            let account = Admission::new(budget, &Metrics::new()).open("client:1");
+            let account = Admission::new(budget, None).open("client:1");
             let prev_kvs = vec![Stored(value.clone())];
             let deleted =
                 Outlined::whole(pb::DeleteRangeResponse { prev_kvs, ..Default::default() });

@@ -9,116 +9,13 @@ use super::identity::CallerIdentity;
 use super::pieces::{Outlined, WithRecords};
 use super::{GRPC_OVERHEAD, Services};
 use crate::admission::Account;
-use crate::rpcs::{self, RPCS};
+use crate::rpcs::RPCS;
 use crate::telemetry::audit::ClientInfo;
-use bytes::{BufMut, Bytes};
-use http::{Method, Request, header};
-use keel_wire::messages::wire::etcdserverpb as pb;
-use prost::{DecodeError, Message};
-use std::pin::Pin;
+use bytes::Bytes;
+use http::Request;
+use keel_transport::frequent::{KvCall, KvMethod, KvOutput, KvRequest, KvResponse, PREFIX};
 use std::sync::Arc;
-use tonic::body::Body;
 use tonic::{Code, Status};
-
-/// A message's length and whether it is compressed precede it.
-pub(super) const PREFIX: usize = 5;
-
-/// Such a method.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KvMethod {
-    /// Its position in the table of RPCs.
-    rpc: usize,
-    decode: fn(Bytes) -> Result<KvRequest, DecodeError>,
-}
-
-/// Its request.
-#[derive(Debug)]
-enum KvRequest {
-    Range(pb::RangeRequest),
-    Put(pb::PutRequest),
-    Txn(pb::TxnRequest),
-    DeleteRange(pb::DeleteRangeRequest),
-}
-
-/// Its response.
-#[derive(Debug)]
-pub(crate) enum KvResponse {
-    Range(pb::RangeResponse),
-    Put(pb::PutResponse),
-    Txn(pb::TxnResponse),
-    DeleteRange(pb::DeleteRangeResponse),
-}
-
-/// What is sent for it.
-#[derive(Debug)]
-pub(crate) enum KvOutput {
-    /// A message, and its length with the prefix.
-    Small(KvResponse, usize),
-    /// A message in pieces, and the trailers.
-    Large(Body),
-}
-
-/// A call in progress.
-pub(crate) type KvCall = Pin<Box<dyn Future<Output = Result<KvOutput, Status>>>>;
-
-impl KvMethod {
-    /// The method that a request calls, if it is one of these.
-    pub(crate) fn of<B>(request: &Request<B>) -> Option<KvMethod> {
-        let rpc = plain_rpc(request)?;
-        let decode: fn(Bytes) -> Result<KvRequest, DecodeError> =
-            match (RPCS[rpc].service, RPCS[rpc].name) {
-                ("etcdserverpb.KV", "Range") => |message| decode(message, KvRequest::Range),
-                ("etcdserverpb.KV", "Put") => |message| decode(message, KvRequest::Put),
-                ("etcdserverpb.KV", "Txn") => |message| decode(message, KvRequest::Txn),
-                ("etcdserverpb.KV", "DeleteRange") => {
-                    |message| decode(message, KvRequest::DeleteRange)
-                }
-                _ => return None,
-            };
-        Some(KvMethod { rpc, decode })
-    }
-}
-
-/// The position of a request's method in the table of RPCs, if it is a gRPC call without compression.
-pub(super) fn plain_rpc<B>(request: &Request<B>) -> Option<usize> {
-    let headers = request.headers();
-    let kind = headers.get(header::CONTENT_TYPE)?;
-    let is_plain = request.method() == Method::POST
-        && kind.as_bytes().starts_with(b"application/grpc")
-        && !headers.contains_key(super::ENCODING);
-    rpcs::find_by_path(request.uri().path()).filter(|_| is_plain)
-}
-
-fn decode<M: Message + Default>(
-    message: Bytes,
-    request: fn(M) -> KvRequest,
-) -> Result<KvRequest, DecodeError> {
-    M::decode(message).map(request)
-}
-
-impl KvRequest {
-    fn needs_quorum(&self) -> bool {
-        let is_local = |op: &pb::RequestOp| matches!(&op.request, Some(pb::request_op::Request::RequestRange(range)) if range.serializable);
-        match self {
-            KvRequest::Range(range) => !range.serializable,
-            KvRequest::Txn(txn) => !txn.success.iter().chain(&txn.failure).all(is_local),
-            KvRequest::Put(_) | KvRequest::DeleteRange(_) => true,
-        }
-    }
-}
-
-impl KvResponse {
-    /// Appends the message with its prefix, which have this length together.
-    pub(crate) fn write(&self, framed_len: usize, out: &mut Vec<u8>) {
-        write_prefix(framed_len, out);
-        match self {
-            KvResponse::Range(response) => response.encode_raw(out),
-            KvResponse::Put(response) => response.encode_raw(out),
-            KvResponse::Txn(response) => response.encode_raw(out),
-            KvResponse::DeleteRange(response) => response.encode_raw(out),
-        }
-    }
-}
 
 impl Services {
     /// The largest request of these methods, with its prefix.
@@ -193,12 +90,6 @@ fn output<T: WithRecords>(
             KvOutput::Large(answer.into_pieces(account, &context.handle.latest().kv)?.into_body())
         }
     })
-}
-
-/// Appends the prefix of an uncompressed message; both have this length together.
-pub(super) fn write_prefix(framed_len: usize, out: &mut Vec<u8>) {
-    out.put_u8(0);
-    out.put_u32((framed_len - PREFIX) as u32);
 }
 
 /// An uncompressed message within the limit, if the body is that alone.

@@ -6,7 +6,7 @@ use super::balancer::{
     new_shard_connections,
 };
 use super::http_server::Answer;
-use super::listener::Transport;
+use super::listener::transport;
 use super::runtime::{Listener, LoopBudget, ServerRuntime, Socket};
 use super::startup::AdoptedPort;
 use super::write_batch::batch_writes;
@@ -44,7 +44,7 @@ pub(super) async fn serve<R, A>(
     let limit = share.limit.clone();
     let cutter = ConnectionCutter(Stop::new());
     let (timer, sends_dates) = (server.host.http_timer(), server.host.sends_dates());
-    let transport = Transport::new(&server.limits, server.tls.is_some(), timer, sends_dates);
+    let transport = transport(&server.limits, server.tls.is_some(), timer, sends_dates);
     let begin = |AssignedConnection { socket, peer, slot }: AssignedConnection<Socket<R>>| {
         let stream = match R::Listener::serve(socket) {
             Ok(stream) => stream,

@@ -1,9 +1,9 @@
 //! The budget of memory for a server that is no member, such as the gRPC proxy.
 
+use crate::Answer;
 use crate::admission::{Account, Admission, Charge, Grant, Stage};
 use crate::api::RequestBody;
 use crate::telemetry::audit::ClientInfo;
-use crate::{Answer, Metrics};
 use http::{Extensions, Request, Response};
 use keel_core::Instant;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl ClientBudget {
     /// A budget of so many bytes.
     #[must_use]
     pub fn new(bytes: usize) -> ClientBudget {
-        ClientBudget(Admission::new(bytes, &Metrics::new()))
+        ClientBudget(Admission::new(bytes, None))
     }
 
     /// Makes the connections of a service count: their requests, and the responses that they have not read.

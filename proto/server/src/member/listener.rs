@@ -2,24 +2,19 @@
 
 use super::config::{Limits, Listen, ListenAddress};
 use super::http_server::Answer;
-use super::http2::InputBuffer;
 use crate::Services;
 use crate::admission::Admission;
 use crate::api::RequestBody;
 use crate::telemetry::audit::ClientInfo;
 use http::{Request, Response, StatusCode};
-use hyper::server::conn::http1;
 use keel_host::tls::Endpoint;
 use keel_host::{Failure, FailureKind};
+use keel_transport::connection::Transport;
 use keel_wire::messages::autopilot::STATUS_PATH;
 use keel_wire::messages::grpc_call::is_grpc;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::body::Body;
-
-/// How long a client may take to send the head of an HTTP/1.1 request, as in etcd.
-pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// File descriptors that are not for clients, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
@@ -134,36 +129,14 @@ fn streams(limits: &Limits, secure: bool) -> Option<u32> {
     }
 }
 
-/// How the connections of a listener are served.
-#[derive(Clone)]
-pub(super) struct Transport {
-    pub(super) http1: http1::Builder,
-    /// The most streams of an HTTP/2 connection that clients are told.
-    pub(super) streams_max: Option<u32>,
-    /// After how long a silence HTTP/2 clients get a ping, and how long they may take to answer.
-    pub(super) keep_alive: Option<(Duration, Duration)>,
-    /// Whether responses have the date of the machine's clock.
-    pub(super) sends_dates: bool,
-    pub(super) input: InputBuffer,
-}
-
-impl Transport {
-    /// The transport of a listener whose connections are `secure` or not.
-    pub(super) fn new<T>(limits: &Limits, secure: bool, timer: T, sends_dates: bool) -> Transport
-    where
-        T: hyper::rt::Timer + Send + Sync + 'static,
-    {
-        let mut http1 = http1::Builder::new();
-        http1.timer(timer).header_read_timeout(HEAD_TIMEOUT).auto_date_header(sends_dates);
-        let Limits { keepalive_interval: interval, keepalive_timeout: timeout, .. } = *limits;
-        Transport {
-            http1,
-            streams_max: streams(limits, secure),
-            keep_alive: (!interval.is_zero() && !timeout.is_zero()).then_some((interval, timeout)),
-            sends_dates,
-            input: InputBuffer::new(),
-        }
-    }
+/// The transport of a listener whose connections are `secure` or not.
+pub(super) fn transport<T>(limits: &Limits, secure: bool, timer: T, sends_dates: bool) -> Transport
+where
+    T: hyper::rt::Timer + Send + Sync + 'static,
+{
+    let Limits { keepalive_interval: interval, keepalive_timeout: timeout, .. } = *limits;
+    let keep_alive = (!interval.is_zero() && !timeout.is_zero()).then_some((interval, timeout));
+    Transport::new(streams(limits, secure), keep_alive, timer, sends_dates)
 }
 
 /// How many connections all listeners may hold, in a process with this limit of file descriptors.

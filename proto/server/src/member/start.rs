@@ -112,7 +112,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     );
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
-    let admission = Admission::new(config.limits.memory_bytes, &metrics);
+    let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
     if host.memory_budget(config.limits.memory_bytes).is_some() {
         let (first, users) = (config.limits.memory_bytes, (admission.clone(), handle.clone()));
         host.spawn(memory_limit::follow(host.clone(), first, users, logger.clone(), stop.clone()));

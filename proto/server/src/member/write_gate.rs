@@ -113,7 +113,6 @@ impl WriteGate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Metrics;
     use crate::admission::Admission;
     use keel_core::command::Put;
     use keel_core::limits::PROPOSED_BYTES;
@@ -126,7 +125,7 @@ mod tests {
 
     /// A gate with writes of these sizes, each of a connection of its own and with its number as ticket.
     fn waiting(sizes: &[usize]) -> (WriteGate, Vec<oneshot::Receiver<Result<Reply, Refusal>>>) {
-        let (admission, mut gate) = (Admission::new(MB, &Metrics::new()), WriteGate::default());
+        let (admission, mut gate) = (Admission::new(MB, None), WriteGate::default());
         let write = |(size, nth): (&usize, u64)| {
             let (command, bytes) = (Arc::new(Command::Put(Put::default())), vec![0; *size].into());
             let proposal = Proposal { bytes, ticket: Ticket(nth), command, by: None };

@@ -2,10 +2,10 @@
 
 use super::conversion::{body_error, too_large};
 use crate::admission::{Account, Grant, Stage, StallTimer};
-use crate::api::request_size::{OP_BYTES, SMALL_EXECUTION_BYTES};
 use bytes::Bytes;
 use http_body::Body;
 use keel_host::AnyTime;
+use keel_transport::request_size::{OP_BYTES, SMALL_EXECUTION_BYTES};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;

@@ -17,6 +17,7 @@ use http::{
 };
 use http_body::{Body as HttpBody, Frame};
 use keel_host::{Stop, yield_now};
+use keel_transport::service::Upgrade;
 use sha1::{Digest, Sha1};
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -142,9 +143,8 @@ fn call_headers(asked: &HeaderMap) -> HeaderMap {
     headers
 }
 
-impl WebSocketCall {
-    /// Serves the call until one side ends it, or until the server stops.
-    pub(crate) async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin, stop: &Stop) {
+impl Upgrade for WebSocketCall {
+    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin, stop: &Stop) {
         let most = Some(request_limit(&self.services));
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER)

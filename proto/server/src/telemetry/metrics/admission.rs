@@ -1,5 +1,6 @@
 //! Metrics of the clients' memory and of those who are held back, which etcd does not have.
 
+use crate::admission::{Admission, HeldBack, Outcome};
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 #[derive(Debug)]
@@ -69,9 +70,9 @@ impl AdmissionMetrics {
 }
 
 impl super::Metrics {
-    /// Counts a call that had to wait, or was refused.
-    pub(crate) fn held_back(&self, resource: &str, outcome: &str) {
-        self.0.admission.total.with_label_values(&[resource, outcome]).inc();
+    /// Counts the calls that had to wait, or were refused.
+    pub(crate) fn held_back(&self) -> IntCounterVec {
+        self.0.admission.total.clone()
     }
 
     /// Counts redirected calls or streams.
@@ -79,23 +80,38 @@ impl super::Metrics {
         self.0.admission.redirected.with_label_values(&[kind]).inc_by(count as u64);
     }
 
-    /// Sets the gauges of the clients' memory before a scrape.
-    pub(crate) fn show_client_memory(&self, used: usize, limit: usize) {
-        self.0.admission.memory.set(i64::try_from(used).unwrap_or(i64::MAX));
-        self.0.admission.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-    }
-
-    /// The same for their lasting state.
-    pub(crate) fn show_client_state(&self, bytes: usize) {
-        self.0.admission.state.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-    }
-
-    /// Replaces the counts by resource, outcome, address and user before a scrape.
-    pub(crate) fn show_held_back<'a>(&self, counts: impl Iterator<Item = ([&'a str; 4], u64)>) {
-        let clients = &self.0.admission.clients;
-        clients.reset();
-        for (labels, count) in counts {
-            clients.with_label_values(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
+    /// Sets the gauges before a scrape.
+    pub(crate) fn show_admission(&self, admission: &Admission) {
+        let AdmissionMetrics { memory, limit, state, clients, .. } = &self.0.admission;
+        let (used, budget) = admission.memory();
+        for (gauge, bytes) in [(memory, used), (limit, budget), (state, admission.lasting_bytes())]
+        {
+            gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
+        clients.reset();
+        for HeldBack { host, user, resource, waited, refused, .. } in admission.held_back() {
+            for (outcome, count) in [(Outcome::Waited, waited), (Outcome::Refused, refused)] {
+                let labels = [resource.name(), outcome.name(), &host, &user];
+                clients.with_label_values(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Metrics;
+    use crate::admission::{Outcome, Resource};
+
+    #[test]
+    fn counters_are_exported_before_their_first_event() {
+        let text = Metrics::new().exposition_without_state();
+        for resource in [Resource::Memory, Resource::Time, Resource::Log].map(Resource::name) {
+            for outcome in [Outcome::Waited, Outcome::Refused].map(Outcome::name) {
+                let labels = format!("outcome={outcome:?},resource={resource:?}");
+                assert!(text.contains(&format!("keel_held_back_total{{{labels}}} 0")), "{labels}");
+            }
+        }
+        assert!(text.contains(r#"keel_redirected_total{kind="call"} 0"#));
     }
 }

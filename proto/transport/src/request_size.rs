@@ -1,15 +1,15 @@
 //! What a request takes once it is decoded, measured before that: it waits for memory in its smallest form.
 
-use super::unary::PREFIX;
+use crate::frequent::PREFIX;
 use flate2::read::GzDecoder;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::io::Read;
 
 /// A request whose execution takes no more than this never waits for memory.
-pub(crate) const SMALL_EXECUTION_BYTES: usize = 16 * 1024;
+pub const SMALL_EXECUTION_BYTES: usize = 16 * 1024;
 
 /// The memory of one operation or compare of a transaction, with its part of the response.
-pub(super) const OP_BYTES: usize = 1024;
+pub const OP_BYTES: usize = 1024;
 
 /// The decoder refuses transactions that are nested deeper.
 const DEPTH_MAX: usize = 50;

@@ -24,7 +24,7 @@ const DIGITS: usize = 8;
 
 /// Handles a request within the timeout in its headers. A JSON call only gets the clock with it:
 /// the timeout is applied where it becomes a gRPC call, so that the client gets the error as JSON.
-pub(crate) async fn respond_within_timeout<T: Time, B, A, F>(
+pub async fn respond_within_timeout<T: Time, B, A, F>(
     time: T,
     mut request: Request<B>,
     answer: A,
@@ -47,7 +47,7 @@ where
 }
 
 /// The timeout in a call's headers.
-pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Malformed> {
+pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Malformed> {
     let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
     value.to_str().ok().and_then(|text| parse(text, DIGITS)).map(Some).ok_or(Malformed)
 }
@@ -59,7 +59,7 @@ pub(crate) fn exceeded() -> Status {
 
 /// A timeout that is none.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Malformed;
+pub struct Malformed;
 
 /// Runs a call with one response within a timeout.
 pub(crate) fn call_within<T: Time, R: 'static>(
@@ -73,7 +73,7 @@ pub(crate) fn call_within<T: Time, R: 'static>(
 }
 
 /// Runs a part of a call within what is left of its timeout, and deducts the time that it took.
-pub(crate) async fn spend<R>(
+pub async fn spend<R>(
     time: &AnyTime,
     left: &mut Duration,
     part: impl Future<Output = Result<R, Status>>,
@@ -89,7 +89,7 @@ pub(crate) async fn spend<R>(
 }
 
 /// The timeout of a JSON call, which may have any number of digits; zero is no timeout.
-pub(crate) fn json_call_timeout(head: &Parts) -> Result<Option<(AnyTime, Duration)>, Status> {
+pub fn json_call_timeout(head: &Parts) -> Result<Option<(AnyTime, Duration)>, Status> {
     let time = head.extensions.get::<AnyTime>();
     let Some((time, value)) = time.zip(head.headers.get(TIMEOUT)) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
@@ -99,7 +99,7 @@ pub(crate) fn json_call_timeout(head: &Parts) -> Result<Option<(AnyTime, Duratio
 }
 
 /// Runs a call within a timeout, which covers its response's headers and then its stream.
-pub(crate) async fn within<T: Time>(
+pub async fn within<T: Time>(
     time: T,
     span: Duration,
     call: impl Future<Output = Response<Body>>,

@@ -5,7 +5,7 @@
 //! | memory in transit | large requests and sorted lists; stalled ones are ended | `memory`, `stall` |
 //! | memory for lasting state | nobody: the newcomer is refused | `caps` |
 //! | a shard's time | large reads, whose steps take turns between everything else | `turns` |
-//! | the log | writes beyond what the node allows in flight | `member/write_gate.rs` |
+//! | the log | writes beyond what the node allows in flight | `proto/server/src/member/write_gate.rs` |
 //!
 //! Those who wait are served by `queue`: fairly by user and connection, and by cost.
 
@@ -19,20 +19,20 @@ mod turns;
 mod views;
 mod waiters;
 
-pub(crate) use caps::Overloaded;
-pub(crate) use held_back::{HeldBack, Outcome, Resource};
-pub(crate) use memory::{Charge, Grant, Stage};
-pub(crate) use queue::{FairQueue, Flow, Place};
-pub(crate) use stall::StallTimer;
-pub(crate) use views::KeptView;
+pub use caps::Overloaded;
+pub use held_back::{HeldBack, Outcome, Resource};
+pub use memory::{Charge, Grant, Stage};
+pub use queue::{FairQueue, Flow, Place};
+pub use stall::StallTimer;
+pub use views::KeptView;
 
-use crate::telemetry::metrics::Metrics;
 use held_back::HeldBackClients;
 use keel_core::Instant;
 use keel_core::mvcc::KvView;
 use keel_host::Host;
 use listings::ListingTurns;
 use memory::{ConnectionMemory, MemoryBudget, Pool};
+use prometheus::IntCounterVec;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use turns::Turns;
@@ -57,7 +57,7 @@ struct MemberShares {
 
 /// What one connection holds and waits for; clones share it. The default one has no limits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Account(Option<Arc<AccountState>>);
+pub struct Account(Option<Arc<AccountState>>);
 
 #[derive(Debug)]
 struct AccountState {
@@ -74,13 +74,13 @@ struct AccountState {
 }
 
 impl Admission {
-    /// For a member whose clients may make it hold so many bytes.
-    pub(crate) fn new(memory_bytes: usize, metrics: &Metrics) -> Admission {
+    /// For a member whose clients may make it hold so many bytes. `held_back` counts by resource and outcome.
+    pub fn new(memory_bytes: usize, held_back: Option<IntCounterVec>) -> Admission {
         let member = MemberShares {
             memory: MemoryBudget::default(),
             views: KeptViews::default(),
             listings: ListingTurns::default(),
-            held_back: HeldBackClients::new(metrics.clone()),
+            held_back: HeldBackClients::new(held_back),
             connections: AtomicU64::new(1),
         };
         member.memory.resize(memory_bytes);
@@ -88,12 +88,12 @@ impl Admission {
     }
 
     /// The same for one shard, on whose thread this is called.
-    pub(crate) fn on_shard(&self, host: &impl Host) -> Admission {
+    pub fn on_shard(&self, host: &impl Host) -> Admission {
         Admission { member: self.member.clone(), turns: Some(Turns::run_by(host)) }
     }
 
     /// The account of a new connection from an address.
-    pub(crate) fn open(&self, address: &str) -> Account {
+    pub fn open(&self, address: &str) -> Account {
         Account(self.member.as_ref().map(|member| {
             Arc::new(AccountState {
                 member: Arc::clone(member),
@@ -108,14 +108,14 @@ impl Admission {
     }
 
     /// Changes the budget. What is held stays.
-    pub(crate) fn resize(&self, memory_bytes: usize) {
+    pub fn resize(&self, memory_bytes: usize) {
         if let Some(member) = &self.member {
             member.memory.resize(memory_bytes);
         }
     }
 
     /// Hands out room that lasting state has left, and forgets old waits. To be called about once a second.
-    pub(crate) fn tick(&self, now: Instant) {
+    pub fn tick(&self, now: Instant) {
         if let Some(member) = &self.member {
             member.memory.serve_waiters();
             member.held_back.tick(now);
@@ -123,31 +123,26 @@ impl Admission {
     }
 
     /// The bytes in transit, and the budget.
-    pub(crate) fn memory(&self) -> (usize, usize) {
+    pub fn memory(&self) -> (usize, usize) {
         self.member
             .as_ref()
             .map_or((0, 0), |it| (it.memory.used.of(Pool::Transit), it.memory.bytes()))
     }
 
-    /// Sets the gauges before a scrape.
-    pub(crate) fn show_in(&self, metrics: &Metrics) {
-        let (used, limit) = self.memory();
-        metrics.show_client_memory(used, limit);
-        if let Some(member) = &self.member {
-            metrics.show_client_state(member.memory.used.lasting());
-            member.held_back.show_in(metrics);
-        }
+    /// The bytes of lasting state.
+    pub fn lasting_bytes(&self) -> usize {
+        self.member.as_ref().map_or(0, |member| member.memory.used.lasting())
     }
 
     /// The clients that were held back lately.
-    pub(crate) fn held_back(&self) -> Vec<HeldBack> {
+    pub fn held_back(&self) -> Vec<HeldBack> {
         self.member.as_ref().map(|member| member.held_back.list()).unwrap_or_default()
     }
 }
 
 impl Account {
     /// Notes whose calls the connection carries.
-    pub(crate) fn set_user(&self, name: &str) {
+    pub fn set_user(&self, name: &str) {
         let Some(account) = &self.0 else { return };
         let mut user = lock(&account.user);
         if **user != *name {
@@ -156,7 +151,7 @@ impl Account {
     }
 
     /// Keeps a view for as long as the client needs to read a response from it.
-    pub(crate) fn keep(&self, view: KvView) -> KeptView {
+    pub fn keep(&self, view: KvView) -> KeptView {
         match &self.0 {
             Some(account) => account.member.views.keep(view),
             None => KeptView::alone(view),
@@ -164,7 +159,7 @@ impl Account {
     }
 
     /// Its name in a queue.
-    pub(crate) fn flow(&self) -> Flow {
+    pub fn flow(&self) -> Flow {
         let flow = |account: &Arc<AccountState>| Flow {
             connection: account.number,
             user: Arc::clone(&lock(&account.user)),
@@ -173,7 +168,7 @@ impl Account {
     }
 
     /// Counts a call that had to wait, or was refused.
-    pub(crate) fn count_held_back(&self, resource: Resource, outcome: Outcome) {
+    pub fn count_held_back(&self, resource: Resource, outcome: Outcome) {
         if let Some(account) = &self.0 {
             let client = (Arc::clone(&account.host), self.flow().user);
             account.member.held_back.count(client, resource, outcome);

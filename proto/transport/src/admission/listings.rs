@@ -15,7 +15,7 @@ pub(super) struct ListingTurns([Mutex<()>; TURNS]);
 
 impl Account {
     /// Lists the keys of a lease, or with [`LeaseId::NONE`] the leases, and waits for the memory that this takes.
-    pub(crate) async fn list<T, E>(
+    pub async fn list<T, E>(
         &self,
         lease: LeaseId,
         listing: impl Future<Output = Result<T, E>>,
@@ -35,7 +35,6 @@ impl Account {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Metrics;
     use crate::admission::Admission;
     use futures_util::stream::FuturesUnordered;
     use futures_util::{FutureExt, StreamExt};
@@ -45,7 +44,7 @@ mod tests {
 
     #[test]
     fn one_copy_is_made_while_another_is_unread_and_other_leases_pass() {
-        let (admission, made) = (Admission::new(BUDGET, &Metrics::new()), Cell::new(0));
+        let (admission, made) = (Admission::new(BUDGET, None), Cell::new(0));
         let (greedy, modest) = (admission.open("a:1"), admission.open("b:1"));
         let make = async || Ok::<_, ()>(made.replace(made.get() + 1));
         let mut calls: FuturesUnordered<_> =

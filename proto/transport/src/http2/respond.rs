@@ -1,7 +1,7 @@
 //! Sends the responses of calls.
 
 use super::head::CallHead;
-use crate::api::{KeepAliveCall, KvOutput};
+use crate::frequent::{KeepAliveCall, KvOutput};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use keel_host::http_date;
@@ -59,7 +59,7 @@ pub(super) fn begin_messages(connection: &mut Http2Connection<CallHead>, key: St
 pub(super) fn respond_keep_alives(
     connection: &mut Http2Connection<CallHead>,
     key: StreamKey,
-    call: &mut KeepAliveCall,
+    call: &mut dyn KeepAliveCall,
     cx: &mut Context<'_>,
 ) -> bool {
     while connection.has_sent_all(key) {

@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 /// Who waits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Flow {
+pub struct Flow {
     pub(super) connection: u64,
     pub(super) user: Arc<str>,
 }
 
 /// An item's place: its virtual time, and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place(u128, u64);
+pub struct Place(u128, u64);
 
 /// The items that wait.
 #[derive(Debug)]
-pub(crate) struct FairQueue<T> {
+pub struct FairQueue<T> {
     items: BTreeMap<Place, (Demand, T)>,
     connections: BTreeMap<u64, WaitingConnection>,
     /// The number of waiting connections of each user.
@@ -54,7 +54,7 @@ impl<T> Default for FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
@@ -63,7 +63,7 @@ impl<T> FairQueue<T> {
         self.connections.keys().any(|connection| *connection != flow.connection)
     }
 
-    pub(crate) fn push(&mut self, flow: Flow, cost: usize, item: T) -> Place {
+    pub fn push(&mut self, flow: Flow, cost: usize, item: T) -> Place {
         let connection = self.connections.entry(flow.connection).or_insert_with(|| {
             *self.users.entry(Arc::clone(&flow.user)).or_default() += 1;
             WaitingConnection { user: flow.user, items: 0, end: 0 }
@@ -80,12 +80,12 @@ impl<T> FairQueue<T> {
     }
 
     /// The items in the order in which they are due.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Place, &T)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Place, &T)> {
         self.items.iter().map(|(place, (_, item))| (*place, item))
     }
 
     /// Takes an item to serve it.
-    pub(crate) fn serve(&mut self, place: Place) -> Option<T> {
+    pub fn serve(&mut self, place: Place) -> Option<T> {
         // If the time jumped to the item's end, a newcomer would wait for one item of every other connection.
         let (Demand { cost, start, .. }, _) = self.items.get(&place)?;
         let served = self.now + cost.div_ceil(self.users.len()) as u128;
@@ -94,7 +94,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Takes an item that is not served.
-    pub(crate) fn remove(&mut self, place: Place) -> Option<T> {
+    pub fn remove(&mut self, place: Place) -> Option<T> {
         let (Demand { connection, .. }, item) = self.items.remove(&place)?;
         let Entry::Occupied(mut connection) = self.connections.entry(connection) else {
             unreachable!("it had an item")

@@ -40,7 +40,7 @@ const STAGES: usize = Stage::Backup as usize + 1;
 
 /// What a call waits for, in the order in which it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The next part of its request.
     Upload,
     /// The decoded request, and its entry.
@@ -58,7 +58,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// Where a request of so many bytes waits for the memory that it needs to execute.
-    pub(crate) fn to_execute(sent: usize, needed: usize) -> Stage {
+    pub fn to_execute(sent: usize, needed: usize) -> Stage {
         if needed > 2 * sent { Stage::Expansion } else { Stage::Execution }
     }
 
@@ -128,7 +128,7 @@ pub(super) struct ConnectionMemory {
 
 /// Bytes that count for a connection until this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Charge {
+pub struct Charge {
     account: Account,
     bytes: usize,
     pub(super) pool: Pool,
@@ -136,7 +136,7 @@ pub(crate) struct Charge {
 
 /// The bytes that a call has got at one stage.
 #[derive(Debug)]
-pub(crate) struct Grant {
+pub struct Grant {
     charge: Charge,
     stage: Stage,
     has_overdraft: bool,
@@ -196,7 +196,7 @@ impl Account {
     }
 
     /// Counts bytes in transit that are there already.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+    pub fn charge(&self, bytes: usize) -> Charge {
         self.charge_to(Pool::Transit, bytes)
     }
 
@@ -207,7 +207,7 @@ impl Account {
     }
 
     /// Enters a stage without any bytes. A call has one grant of each stage.
-    pub(crate) fn enter(&self, stage: Stage) -> Grant {
+    pub fn enter(&self, stage: Stage) -> Grant {
         self.grant(stage, 0)
     }
 
@@ -218,23 +218,19 @@ impl Account {
     }
 
     /// Waits for all that a call needs at a stage.
-    pub(crate) fn reserve(
-        &self,
-        stage: Stage,
-        bytes: usize,
-    ) -> impl Future<Output = Grant> + use<> {
+    pub fn reserve(&self, stage: Stage, bytes: usize) -> impl Future<Output = Grant> + use<> {
         self.enter(stage).more(bytes)
     }
 
     /// Waits until there is room for a view that cannot be [shared](Account::keep). On average it keeps half of a
     /// checkpoint's changes in the heap.
-    pub(crate) async fn reserve_view(&self, store_bytes: usize) -> Grant {
+    pub async fn reserve_view(&self, store_bytes: usize) -> Grant {
         let changes = Resources::new(self.budget().unwrap_or(0), false).checkpoint_bytes();
         self.reserve(Stage::Backup, store_bytes.min(changes / 2)).await
     }
 
     /// The bytes in transit that the connection holds.
-    pub(crate) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.0.as_ref().map_or(0, |account| account.memory.held.of(Pool::Transit))
     }
 
@@ -246,12 +242,12 @@ impl Account {
     }
 
     /// Whether there is room for bytes that only save time. They leave the second half of the budget to others.
-    pub(crate) fn has_room_to_keep(&self, bytes: usize) -> bool {
+    pub fn has_room_to_keep(&self, bytes: usize) -> bool {
         self.has_room(4, bytes)
     }
 
     /// Whether the connection should be given nothing more to read until it has read some.
-    pub(crate) fn is_near_limit(&self) -> bool {
+    pub fn is_near_limit(&self) -> bool {
         !self.has_room(5, 0)
     }
 
@@ -266,16 +262,16 @@ impl Account {
 }
 
 impl Charge {
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(crate) fn account(&self) -> &Account {
+    pub fn account(&self) -> &Account {
         &self.account
     }
 
     /// Changes the number of bytes, whether there is room or not.
-    pub(crate) fn set(&mut self, bytes: usize) {
+    pub fn set(&mut self, bytes: usize) {
         let more = bytes.wrapping_sub(replace(&mut self.bytes, bytes));
         let Some(account) = self.account.0.as_ref().filter(|_| more != 0) else { return };
         let before = account.memory.held.0[self.pool as usize].fetch_add(more, Relaxed);
@@ -298,7 +294,7 @@ impl Drop for Charge {
 }
 
 impl Grant {
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.charge.bytes
     }
 
@@ -337,7 +333,7 @@ impl Grant {
     }
 
     /// Changes the number of bytes, and waits if that is more.
-    pub(crate) async fn resize(&mut self, bytes: usize) {
+    pub async fn resize(&mut self, bytes: usize) {
         match bytes.saturating_sub(self.bytes()) {
             0 => self.set(bytes),
             more => self.merge(self.more(more).await),
@@ -345,7 +341,7 @@ impl Grant {
     }
 
     /// Changes the number of bytes, whether there is room or not.
-    pub(crate) fn set(&mut self, bytes: usize) {
+    pub fn set(&mut self, bytes: usize) {
         let before = self.bytes();
         self.charge.set(bytes);
         let Some(account) = &self.charge.account.0 else { return };

@@ -3,7 +3,7 @@
 
 /// How many messages each side sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// One request, one response.
     Unary,
     /// One request, a stream of responses.
@@ -14,7 +14,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Its name in the label `grpc_type`.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Kind::Unary => "unary",
             Kind::ServerStream => "server_stream",
@@ -25,31 +25,31 @@ impl Kind {
 
 /// One method.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rpc {
-    pub(crate) service: &'static str,
-    pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+pub struct Rpc {
+    pub service: &'static str,
+    pub name: &'static str,
+    pub kind: Kind,
     /// Its paths below `/v3/`, of which some are older.
-    pub(crate) routes: &'static [&'static str],
+    pub routes: &'static [&'static str],
     /// Whether a learner serves it; of ranges only the serializable ones.
-    pub(crate) by_learners: bool,
+    pub by_learners: bool,
     /// Whether it can change keys, leases, users, members or alarms, or who leads.
-    pub(crate) writes: bool,
+    pub writes: bool,
 }
 
 /// The position of a method in the table.
-pub(crate) fn find(service: &str, name: &str) -> Option<usize> {
+pub fn find(service: &str, name: &str) -> Option<usize> {
     RPCS.binary_search_by(|rpc| (rpc.service, rpc.name).cmp(&(service, name))).ok()
 }
 
 /// The position of the method that a gRPC request's path names.
-pub(crate) fn find_by_path(path: &str) -> Option<usize> {
+pub fn find_by_path(path: &str) -> Option<usize> {
     let (service, name) = path.strip_prefix('/')?.split_once('/')?;
     find(service, name)
 }
 
 /// The method that a path below `/v3/` reaches.
-pub(crate) fn find_by_route(path: &str) -> Option<&'static Rpc> {
+pub fn find_by_route(path: &str) -> Option<&'static Rpc> {
     RPCS.iter().find(|rpc| rpc.routes.contains(&path))
 }
 
@@ -79,19 +79,19 @@ impl Rpc {
     }
 }
 
-pub(crate) const AUTH: &str = "etcdserverpb.Auth";
-pub(crate) const CLUSTER: &str = "etcdserverpb.Cluster";
-pub(crate) const KV: &str = "etcdserverpb.KV";
-pub(crate) const LEASE: &str = "etcdserverpb.Lease";
-pub(crate) const MAINTENANCE: &str = "etcdserverpb.Maintenance";
-pub(crate) const WATCH: &str = "etcdserverpb.Watch";
-pub(crate) const HEALTH: &str = "grpc.health.v1.Health";
-pub(crate) const LOAD: &str = "keelpb.Load";
-pub(crate) const ELECTION: &str = "v3electionpb.Election";
-pub(crate) const LOCK: &str = "v3lockpb.Lock";
+pub const AUTH: &str = "etcdserverpb.Auth";
+pub const CLUSTER: &str = "etcdserverpb.Cluster";
+pub const KV: &str = "etcdserverpb.KV";
+pub const LEASE: &str = "etcdserverpb.Lease";
+pub const MAINTENANCE: &str = "etcdserverpb.Maintenance";
+pub const WATCH: &str = "etcdserverpb.Watch";
+pub const HEALTH: &str = "grpc.health.v1.Health";
+pub const LOAD: &str = "keelpb.Load";
+pub const ELECTION: &str = "v3electionpb.Election";
+pub const LOCK: &str = "v3lockpb.Lock";
 
 /// All of them, ordered by service and name.
-pub(crate) static RPCS: [Rpc; 53] = [
+pub static RPCS: [Rpc; 53] = [
     write(AUTH, "AuthDisable", Kind::Unary, &["auth/disable"]),
     write(AUTH, "AuthEnable", Kind::Unary, &["auth/enable"]),
     read(AUTH, "AuthStatus", Kind::Unary, &["auth/status"]),

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The pings of a connection.
-pub(in crate::member) struct KeepAlive<T: Time> {
+pub(crate) struct KeepAlive<T: Time> {
     time: T,
     /// The silence after which a client gets a ping.
     interval: Duration,
@@ -20,10 +20,7 @@ pub(in crate::member) struct KeepAlive<T: Time> {
 }
 
 impl<T: Time> KeepAlive<T> {
-    pub(in crate::member) fn new(
-        time: T,
-        (interval, timeout): (Duration, Duration),
-    ) -> KeepAlive<T> {
+    pub(crate) fn new(time: T, (interval, timeout): (Duration, Duration)) -> KeepAlive<T> {
         let last_received = time.now();
         let sleep = Box::pin(time.sleep(interval));
         KeepAlive { time, interval, timeout, last_received, is_asked: false, sleep }
@@ -31,7 +28,7 @@ impl<T: Time> KeepAlive<T> {
 
     /// Called after each turn of the connection, which may have received something.
     /// `Ready` if the client has gone.
-    pub(in crate::member) fn poll(
+    pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         has_received: bool,

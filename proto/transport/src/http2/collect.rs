@@ -2,8 +2,8 @@
 
 use super::head::CallHead;
 use crate::admission::{Account, Grant, Stage, StallTimer};
-use crate::api::{SMALL_EXECUTION_BYTES, execution_bytes};
 use crate::deadline;
+use crate::request_size::{SMALL_EXECUTION_BYTES, execution_bytes};
 use bytes::Bytes;
 use keel_core::Instant;
 use keel_host::Time;

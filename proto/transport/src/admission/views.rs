@@ -19,7 +19,7 @@ pub(super) struct KeptViews(Mutex<VecDeque<Weak<Mutex<Option<KvView>>>>>);
 
 /// A view, or a later one of its generation.
 #[derive(Clone, Debug)]
-pub(crate) struct KeptView(Arc<Mutex<Option<KvView>>>);
+pub struct KeptView(Arc<Mutex<Option<KvView>>>);
 
 impl KeptViews {
     pub(super) fn keep(&self, view: KvView) -> KeptView {
@@ -59,7 +59,7 @@ impl KeptView {
     }
 
     /// The view for the next piece of a response.
-    pub(crate) fn get(&self) -> Result<KvView, Status> {
+    pub fn get(&self) -> Result<KvView, Status> {
         // Not `Unavailable`: clients would send the request again, and it may be a write.
         let why = "the request was executed, but the unread rest of its response is compacted";
         lock(&self.0).clone().ok_or_else(|| Status::resource_exhausted(why))

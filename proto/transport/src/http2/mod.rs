@@ -15,10 +15,9 @@ mod keep_alive;
 mod respond;
 mod wakers;
 
-use super::http_server::Answer;
-use super::listener::Transport;
 use crate::admission::Account;
-use crate::telemetry::audit::ClientInfo;
+use crate::connection::Transport;
+use crate::service::Service;
 use calls::Http2Calls;
 use http::Extensions;
 pub(super) use io::InputBuffer;
@@ -27,7 +26,7 @@ use keel_host::{Stop, Time};
 use keep_alive::KeepAlive;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::rc::Rc;
 use std::task::Context;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -36,7 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) async fn serve(
     transport: &Transport,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    (answer, client, account): (impl Answer, Arc<ClientInfo>, Account),
+    (service, account): (Rc<impl Service>, Account),
     mark: impl Fn(&mut Extensions) + 'static,
     time: impl Time,
     stop: &Stop,
@@ -44,7 +43,7 @@ pub(super) async fn serve(
 ) -> Result<(), ConnectionError> {
     let mut io = ConnectionIo::new(stream, transport.input.clone());
     let mut keep_alive = transport.keep_alive.map(|spans| KeepAlive::new(time.clone(), spans));
-    let mut calls = Http2Calls::new(answer, (client, account), time, transport, mark);
+    let mut calls = Http2Calls::new(service, account, time, transport, mark);
     let mut asked = pin!(stop.triggered());
     let mut is_closing = false;
     let result = poll_fn(|cx| {

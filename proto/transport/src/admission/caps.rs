@@ -21,7 +21,7 @@ const BACKLOG_BYTES: usize = 16 * 1024;
 #[error(
     "etcdserver: {what} for the memory limit of {limit_mib} MiB; ask for less, or raise the limit"
 )]
-pub(crate) struct Overloaded {
+pub struct Overloaded {
     what: &'static str,
     limit_mib: usize,
 }
@@ -34,7 +34,7 @@ impl From<Overloaded> for Status {
 
 impl Account {
     /// Admits a watch, or a caller that waits for a lock.
-    pub(crate) fn admit_watch(&self, bytes: usize) -> Result<Charge, Overloaded> {
+    pub fn admit_watch(&self, bytes: usize) -> Result<Charge, Overloaded> {
         self.admit(Pool::Watches, bytes).ok_or_else(|| self.refuse("too many watches"))
     }
 
@@ -44,7 +44,7 @@ impl Account {
     }
 
     /// Admits a short call, or a stream of renewals. These have an allowance beyond the cap.
-    pub(crate) fn admit_call(&self, bytes: usize) -> Result<Charge, Overloaded> {
+    pub fn admit_call(&self, bytes: usize) -> Result<Charge, Overloaded> {
         let admitted =
             self.admit(Pool::Calls, bytes).or_else(|| self.admit(Pool::Allowance, bytes));
         admitted.ok_or_else(|| self.refuse("too many requests"))
@@ -52,7 +52,7 @@ impl Account {
 
     /// Counts the connection itself. Beyond the cap it is [refused](Account::check_admitted), but may stay for a
     /// health check, or to learn why. `None` if there is no room even for that.
-    pub(crate) fn admit_connection(&self) -> Option<Charge> {
+    pub fn admit_connection(&self) -> Option<Charge> {
         self.admit(Pool::Connections, CONNECTION_BYTES).or_else(|| {
             self.0.as_ref()?.refusal.get_or_init(|| self.refuse("too many connections"));
             self.admit(Pool::Allowance, CONNECTION_BYTES)
@@ -60,17 +60,17 @@ impl Account {
     }
 
     /// Counts the buffers of a further layer of the connection, TLS or HTTP/1.
-    pub(crate) fn charge_layer(&self) -> Charge {
+    pub fn charge_layer(&self) -> Charge {
         self.charge_to(Pool::Connections, LAYER_BYTES)
     }
 
     /// Fails if the connection came beyond the cap.
-    pub(crate) fn check_admitted(&self) -> Result<(), Overloaded> {
+    pub fn check_admitted(&self) -> Result<(), Overloaded> {
         self.0.as_ref().and_then(|account| account.refusal.get().copied()).map_or(Ok(()), Err)
     }
 
     /// Fails if one response needs more than the whole budget.
-    pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Overloaded> {
+    pub fn check_size(&self, bytes: usize) -> Result<(), Overloaded> {
         match self.budget() {
             Some(budget) if bytes > budget => Err(self.refuse("the response is too large")),
             _ => Ok(()),
@@ -79,7 +79,7 @@ impl Account {
 
     /// Fails if one decoded request would take half of the limit, which no overdraft can cover. Only its
     /// operations can: each takes a hundred times its shortest encoding.
-    pub(crate) fn check_execution(&self, bytes: usize) -> Result<(), Overloaded> {
+    pub fn check_execution(&self, bytes: usize) -> Result<(), Overloaded> {
         match self.budget() {
             Some(budget) if bytes > 2 * budget => Err(self.refuse("too many operations")),
             _ => Ok(()),
@@ -128,7 +128,7 @@ impl Charge {
 
     /// Changes the bytes of an established stream. Newcomers cannot make this fail: only requests that pile up
     /// in streams, well beyond the cap.
-    pub(crate) fn resize_stream(&mut self, bytes: usize) -> Result<(), Overloaded> {
+    pub fn resize_stream(&mut self, bytes: usize) -> Result<(), Overloaded> {
         let more = bytes.saturating_sub(self.bytes());
         if more > 0 && bytes > BACKLOG_BYTES && !self.account().is_within_cap(self.pool, more, 2) {
             return Err(self.account().refuse("too many unread requests"));

@@ -10,11 +10,10 @@ use super::respond::{
 };
 use super::wakers::CallWakers;
 use crate::admission::{Account, Charge, Grant, Outcome, Resource, StallTimer};
-use crate::api::{KeepAliveCall, KvCall, RequestBody};
+use crate::connection::Transport;
 use crate::deadline::{self, respond_within_timeout};
-use crate::member::http_server::Answer;
-use crate::member::listener::Transport;
-use crate::telemetry::audit::ClientInfo;
+use crate::frequent::{KeepAliveCall, KvCall};
+use crate::service::Service;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Extensions, Method, header};
@@ -22,11 +21,10 @@ use http_body_util::Full;
 use keel_core::Instant;
 use keel_host::Time;
 use keel_http2::{ErrorCode, Event, Http2Connection, STREAM_WINDOW, StreamKey};
-use keel_wire::messages::grpc_call::is_grpc;
+use keel_wire::messages::grpc_call::{RequestBody, is_grpc};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -74,7 +72,7 @@ enum ConnectionCall<T: Time> {
     /// The large response to a frequent one, which the second field counts.
     Unread(HttpResponse, Rc<()>),
     /// A stream of keep-alives.
-    KeepAlives(Box<KeepAliveCall>),
+    KeepAlives(Box<dyn KeepAliveCall>),
     /// Any other.
     Http { request: Option<BodySender>, response: HttpResponse, wide_window: Option<Charge> },
 }
@@ -104,17 +102,16 @@ pub(super) struct Http2Calls<A, T: Time> {
     uploaded: u64,
     /// The next read, of a client that sends more than a turn takes.
     next_read: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    answer: A,
-    client: Arc<ClientInfo>,
+    service: Rc<A>,
     account: Account,
     time: T,
     sends_dates: bool,
 }
 
-impl<A: Answer, T: Time> Http2Calls<A, T> {
+impl<A: Service, T: Time> Http2Calls<A, T> {
     pub(super) fn new(
-        answer: A,
-        (client, account): (Arc<ClientInfo>, Account),
+        service: Rc<A>,
+        account: Account,
         time: T,
         transport: &Transport,
         mark: impl Fn(&mut Extensions) + 'static,
@@ -132,7 +129,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         Http2Calls {
             connection,
             window,
-            collected_max: answer.services().map(|services| services.framed_max()).or(of_proxy),
+            collected_max: service.framed_max().or(of_proxy),
             uploaded: 0,
             calls: Vec::new(),
             wakers: CallWakers::default(),
@@ -143,8 +140,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
             unread: Rc::default(),
             unsent: account.charge(0),
             next_read: None,
-            answer,
-            client,
+            service,
             account,
             time,
             sends_dates,
@@ -174,7 +170,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         ends: bool,
         (memory, _long_head): (Charge, Option<Charge>),
     ) {
-        let call = match (self.answer.services(), head.keep_alives) {
+        let call = match head.keep_alives {
             _ if ends => self.http_call(&head, None, Body::empty()),
             _ if head.class == CallClass::Kv && self.collected_max.is_some() => {
                 // A deadline beyond the clock's range is none.
@@ -183,16 +179,15 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 self.arriving.push(key);
                 ConnectionCall::Collecting(ArrivingRequest::new(head, due, self.window))
             }
-            (Some(services), Some(method)) => {
-                match services.begin_keep_alives(method, &head.request, &self.client) {
-                    Ok(call) => {
-                        begin_messages(&mut self.connection, key);
-                        ConnectionCall::KeepAlives(Box::new(call))
-                    }
-                    Err(status) => return refuse(&mut self.connection, key, status),
+            method => match method.and_then(|it| self.service.begin_keep_alives(it, &head.request))
+            {
+                Some(Ok(call)) => {
+                    begin_messages(&mut self.connection, key);
+                    ConnectionCall::KeepAlives(call)
                 }
-            }
-            _ => self.streaming_http_call(key, &head),
+                Some(Err(status)) => return refuse(&mut self.connection, key, status),
+                None => self.streaming_http_call(key, &head),
+            },
         };
         let runs_now = ends || matches!(call, ConnectionCall::KeepAlives(_));
         self.calls[key] = Some(OpenCall {
@@ -272,9 +267,9 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         if left == Some(Duration::ZERO) {
             return Err(deadline::exceeded());
         }
-        let kv = head.frequent.zip(self.answer.services()).and_then(|(method, services)| {
-            services.begin_kv(method, &head.request, &body, (&self.client, &self.account))
-        });
+        let kv = head
+            .frequent
+            .and_then(|method| self.service.begin_kv(method, &head.request, &body, &self.account));
         Ok(match (kv, left) {
             (Some(call), Some(left)) => {
                 ConnectionCall::Kv(deadline::call_within(self.time.clone(), left, call))
@@ -301,8 +296,8 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
         request: Option<BodySender>,
         body: Body,
     ) -> ConnectionCall<T> {
-        let (answer, client) = (self.answer.clone(), Arc::clone(&self.client));
-        let answer = async move |request| answer.answer(request, client).await;
+        let service = Rc::clone(&self.service);
+        let answer = async move |request| service.answer(request).await;
         let received = head.request.clone().map(|()| RequestBody::Right(body));
         let response = respond_within_timeout(self.time.clone(), received, answer);
         let response = match *head.request.method() {
@@ -431,7 +426,7 @@ impl<A: Answer, T: Time> Http2Calls<A, T> {
                 respond(connection, key, response, cx, |_| {})
             }
             ConnectionCall::KeepAlives(call) => {
-                let is_over = respond_keep_alives(connection, key, call, cx);
+                let is_over = respond_keep_alives(connection, key, call.as_mut(), cx);
                 if !is_over {
                     connection.release(key, call.take_read());
                     memory.set(CALL_BYTES + call.memory());

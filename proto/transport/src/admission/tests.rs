@@ -1,7 +1,6 @@
 //! The three rules of memory, without a transport.
 
 use super::{Account, Admission, Stage, StallTimer};
-use crate::Metrics;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keel_core::command::{Op, Put, Range, SortOrder, Txn};
@@ -24,7 +23,7 @@ const STAGES: [Stage; 5] =
     [Stage::Upload, Stage::Execution, Stage::Response, Stage::Relay, Stage::Backup];
 
 fn admission() -> Admission {
-    Admission::new(BUDGET, &Metrics::new())
+    Admission::new(BUDGET, None)
 }
 
 async fn pause(turns: u64) {

@@ -1,8 +1,8 @@
 //! The head of a call: how it is served, and how it is admitted.
 
 use crate::admission::{Account, Charge, Overloaded};
-use crate::api::{KeepAliveMethod, KvMethod};
 use crate::deadline;
+use crate::frequent::{KeepAliveMethod, KvMethod};
 use crate::rpcs::{self, RPCS};
 use http::Request;
 use keel_wire::messages::grpc_call::is_grpc;

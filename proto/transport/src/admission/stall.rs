@@ -11,14 +11,14 @@ use tonic::Status;
 const PROGRESS_BYTES: u64 = 16 * 1024;
 
 /// Watches a transfer while it waits for the client.
-pub(crate) struct StallTimer<T: Time> {
+pub struct StallTimer<T: Time> {
     period_secs: u64,
     /// The end of this period, and the bytes that had moved at its start.
     period: Option<(Pin<Box<T::Sleep>>, u64)>,
 }
 
 impl<T: Time> StallTimer<T> {
-    pub(crate) fn for_request() -> StallTimer<T> {
+    pub fn for_request() -> StallTimer<T> {
         StallTimer { period_secs: 3, period: None }
     }
 
@@ -28,12 +28,12 @@ impl<T: Time> StallTimer<T> {
     }
 
     /// Notes that it is not the client's turn.
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.period = None;
     }
 
     /// `Ready` if the transfer has to end. `moved` counts its bytes.
-    pub(crate) fn poll(
+    pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
         time: &T,

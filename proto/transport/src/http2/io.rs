@@ -16,17 +16,17 @@ const IDLE_BYTES: usize = 4 * 1024;
 
 /// A buffer for what is read from the connections of a thread.
 #[derive(Clone, Debug)]
-pub(in crate::member) struct InputBuffer(Rc<RefCell<Vec<u8>>>);
+pub(crate) struct InputBuffer(Rc<RefCell<Vec<u8>>>);
 
 impl InputBuffer {
-    pub(in crate::member) fn new() -> InputBuffer {
+    pub(crate) fn new() -> InputBuffer {
         InputBuffer(Rc::new(RefCell::new(vec![0; INPUT_BYTES])))
     }
 }
 
 /// Why a connection has ended.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::member) enum ConnectionError {
+pub(crate) enum ConnectionError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("the client has broken the rules of HTTP/2: {0:?}")]
@@ -42,8 +42,8 @@ impl From<ErrorCode> for ConnectionError {
 }
 
 /// The bytes of a connection.
-pub(in crate::member) struct ConnectionIo<S> {
-    pub(in crate::member) stream: S,
+pub(crate) struct ConnectionIo<S> {
+    pub(crate) stream: S,
     buffer: InputBuffer,
     /// The beginning of a frame.
     partial: Vec<u8>,
@@ -54,12 +54,12 @@ pub(in crate::member) struct ConnectionIo<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<S> {
-    pub(in crate::member) fn new(stream: S, buffer: InputBuffer) -> ConnectionIo<S> {
+    pub(crate) fn new(stream: S, buffer: InputBuffer) -> ConnectionIo<S> {
         ConnectionIo { stream, buffer, partial: Vec::new(), has_received: false, is_flushed: true }
     }
 
     /// Whether something was read since the last call.
-    pub(in crate::member) fn take_received(&mut self) -> bool {
+    pub(crate) fn take_received(&mut self) -> bool {
         std::mem::take(&mut self.has_received)
     }
 

@@ -43,7 +43,7 @@ impl Turns {
 
 impl Account {
     /// Waits for a turn.
-    pub(crate) async fn turn(&self) {
+    pub async fn turn(&self) {
         let Some(turns) = self.0.as_ref().and_then(|account| account.turns.as_ref()) else {
             return yield_now().await;
         };
@@ -61,7 +61,7 @@ impl Account {
     ///
     /// Waiters with a view each could keep all that was ever written. So a read that has to wait is dropped, and
     /// begins again from a view that they share.
-    pub(crate) async fn read<T>(
+    pub async fn read<T>(
         &self,
         mut view: KvView,
         begin: impl Fn(&KvView, ViewMark) -> Steps<T>,

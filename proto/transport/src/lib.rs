@@ -1,0 +1,30 @@
+//! Serves the connections of clients within a memory budget, for a member and for the gRPC proxy.
+//!
+//! ```text
+//!   stream ─► connection (TLS) ─┬─ http2 ────────────┬─► Service
+//!                               └─ hyper's HTTP/1.1 ─┘
+//! ```
+//!
+//! It knows etcd's methods, since it admits calls by them, and nothing of how they are answered. Only what
+//! `keel-server` re-exports is public API.
+
+#[doc(hidden)]
+pub mod admission;
+#[doc(hidden)]
+pub mod connection;
+#[doc(hidden)]
+pub mod deadline;
+#[doc(hidden)]
+pub mod frequent;
+mod http1_pacing;
+mod http2;
+#[doc(hidden)]
+pub mod request_size;
+#[doc(hidden)]
+pub mod rpcs;
+#[doc(hidden)]
+pub mod service;
+mod shared_stream;
+mod stall_guard;
+
+pub use connection::OverTls;
