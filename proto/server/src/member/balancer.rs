@@ -25,9 +25,11 @@ const CONNECTIONS_MAX: u32 = 1 << 24;
 /// have used up the common limit.
 const OWN_CONNECTIONS: u16 = 8;
 
-/// With this many shards the first one serves no connections, because its driver limits the rate of writes. With
+/// Whether the first of so many shards serves no connections, because its driver limits the rate of writes. With
 /// fewer, reads would lose more than writes gain.
-pub(super) const DEDICATED_DRIVER_SHARDS: usize = 4;
+pub(super) fn has_dedicated_driver(shards: usize) -> bool {
+    shards >= 4
+}
 
 /// An accepted connection.
 #[derive(Debug)]
@@ -178,7 +180,7 @@ impl<S> ShardQueue<S> {
 
     /// Sends each waiting connection to the shard with the fewest, the first among equals.
     fn assign_waiting(&mut self) {
-        let first = usize::from(self.shards.len() >= DEDICATED_DRIVER_SHARDS);
+        let first = usize::from(has_dedicated_driver(self.shards.len()));
         for AcceptedConnection { socket, peer, permit: room } in self.next.drain(..) {
             let count = |shard: &usize| self.taken[*shard].load(Ordering::Relaxed);
             let shard = (first..self.shards.len()).min_by_key(count).expect("there is a shard");

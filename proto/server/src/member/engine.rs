@@ -2,6 +2,7 @@
 
 use super::archive::{ArchiveEnd, log_bytes_max, start_archive};
 use super::autopilot::{PeerHost, Pilot};
+use super::balancer::has_dedicated_driver;
 use super::collector::Collector;
 use super::config::CompactionPace;
 use super::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
@@ -143,7 +144,7 @@ impl Engine {
         let turn = turn.map(|turn| (turn, log_bytes_max(config)));
         let scrubber = Scrubber::new(logger, &metrics);
         let files = MemberFiles::new(host.runtime.clone(), planner, disk, way_back, turn, scrubber);
-        let links = PeerLinks::new(
+        let mut links = PeerLinks::new(
             host,
             me.clone(),
             input_sender.clone(),
@@ -152,6 +153,8 @@ impl Engine {
             urls.collect(),
         )
         .with_logger(logger.clone());
+        let others = (1..config.shards.get()).filter(|_| has_dedicated_driver(config.shards.get()));
+        let readers = others.map(|_| links.add_reader_shard()).collect();
         let publisher = StatePublisher::new(shared, node.status(), hubs);
         let notes = Notes::new(logger.clone(), metrics, id)
             .warning_from(config.limits.slow.apply)
@@ -173,6 +176,7 @@ impl Engine {
             initial_peers: introduced,
             inputs: input_sender,
             leader_calls: asks,
+            readers,
             version,
         };
         Ok((Engine { handle, info, finish, collector, archive }, peers, driver))

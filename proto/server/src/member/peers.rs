@@ -2,13 +2,13 @@
 //! beside the driver, and start before the first election.
 //!
 //! Where the driver has its thread to itself, the other shards serve the connections. Shard 0 still answers their few
-//! requests, but it no longer encodes, encrypts and sends the endless responses that carry a leader's entries.
+//! requests, but does not encode, encrypt or send the endless responses that carry a leader's entries.
 
 use super::acceptor::serve;
 use super::autopilot::{Exchange, PeerHost};
-use super::balancer::{DEDICATED_DRIVER_SHARDS, ShardConnections, new_shard_connections};
+use super::balancer::{ShardConnections, new_shard_connections};
 use super::config::{LISTEN_PEER, Limits, Listen};
-use super::links::serve_leader_calls;
+use super::links::{ReaderQueue, serve_leader_calls};
 use super::peer_reports::{MEMBERS_PATH, log_state, write_log_state};
 use super::remote_service::RemoteService;
 use super::runtime::{ServerRuntime, Socket};
@@ -19,7 +19,7 @@ use crate::peer::{self, PeerInput};
 use crate::{Handle, Services};
 use keel_core::NodeId;
 use keel_host::tls::Endpoint;
-use keel_host::{BoxedTask, Failure, Host, Logger, Stop, Time, format_timestamp};
+use keel_host::{BoxedTask, Failure, Host, Logger, Stop, TaskGuard, Time, format_timestamp};
 use prometheus::IntCounter;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -46,72 +46,60 @@ pub(super) struct PeerServices {
     pub(super) inputs: mpsc::Sender<PeerInput>,
     /// Requests to the leader.
     pub(super) leader_calls: mpsc::Receiver<LeaderCall>,
+    /// One for each further shard, if those serve peers.
+    pub(super) readers: Vec<ReaderQueue>,
     /// The version that the member reports, if that is not its own.
     pub(super) version: Option<String>,
 }
 
 /// A further shard's part in the peers' connections.
 pub(super) struct PeerConnections<R: ServerRuntime> {
+    host: PeerHost<R>,
     service: RemoteService,
+    readers: ReaderQueue,
     /// Its share of each listener's.
     shares: Vec<ShardConnections<Socket<R>>>,
     stop: Stop,
 }
 
 impl<R: ServerRuntime> PeerConnections<R> {
-    /// Serves them on this thread. The returned future waits for their end, which comes after the driver's.
-    pub(super) fn spawn(
-        self,
-        host: &R,
-        config: &Config,
-        logger: &Logger,
-    ) -> Result<BoxedTask, Failure> {
-        let (service, mut tasks) = (self.service.clone().into_service(), Vec::new());
-        let port = PeerPort { host, config, service: &service, logger, stop: &self.stop };
+    /// Serves them on this thread, in a task that ends with the driver.
+    pub(super) fn spawn(self, config: &Config, logger: &Logger) -> Result<TaskGuard, Failure> {
+        let (host, service) = (&self.host.runtime, &self.service.into_service());
+        let port = PeerPort { host, config, service, logger, stop: &self.stop };
         for (listen, share) in config.listen_peer.iter().zip(self.shares) {
-            tasks.push(host.spawn_guarded(port.serve(listen, None, share)?));
+            host.spawn_boxed(port.serve(listen, None, share)?);
         }
-        let ended = async {
-            for task in tasks {
-                task.ended().await;
-            }
-        };
-        Ok(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = ended => {}
-                () = self.service.gone() => {}
-            }
-        }))
+        Ok(host.spawn_guarded(self.readers.run(self.host.clone())))
     }
 }
 
 impl PeerServices {
     /// Starts the listeners, which serve until the server stops. Returns the parts of the shards from 1 on, if any.
     pub(super) async fn listen<R: ServerRuntime>(
-        self,
+        mut self,
         peer_host: &PeerHost<R>,
         config: &Config,
         (services, autopilot): (&Services, Option<Rc<Exchange>>),
         logger: &Logger,
         stop: &Stop,
     ) -> Result<Vec<PeerConnections<R>>, Failure> {
+        let readers = std::mem::take(&mut self.readers);
         let host = &peer_host.runtime;
         let service = self.answer(&peer_host.erased(), config, services);
         let service = match autopilot {
             Some(exchange) => exchange.before(service),
             None => service,
         };
-        let mut others = Vec::new();
-        if config.shards.get() >= DEDICATED_DRIVER_SHARDS {
-            let service = RemoteService::spawn(host, service.clone());
-            let part = || PeerConnections {
-                service: service.clone(),
-                shares: Vec::new(),
-                stop: stop.clone(),
-            };
-            others.resize_with(config.shards.get() - 1, part);
-        }
+        let remote = RemoteService::spawn(host, service.clone());
+        let part = |readers| PeerConnections {
+            host: peer_host.clone(),
+            service: remote.clone(),
+            readers,
+            shares: Vec::new(),
+            stop: stop.clone(),
+        };
+        let mut others: Vec<_> = readers.into_iter().map(part).collect();
         let port = PeerPort { host, config, service: &service, logger, stop };
         for listen in &config.listen_peer {
             host.spawn_boxed(port.open(listen, &mut others).await?);
@@ -130,6 +118,7 @@ impl PeerServices {
             inputs,
             leader_calls: asks,
             version,
+            ..
         } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
         host.spawn(serve_leader_calls(host.clone(), me.clone(), handle.clone(), asks, patience));

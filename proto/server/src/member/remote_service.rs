@@ -52,9 +52,4 @@ impl RemoteService {
             }
         })
     }
-
-    /// Waits until the service's executor has ended.
-    pub(super) async fn gone(&self) {
-        self.0.closed().await;
-    }
 }

@@ -83,14 +83,14 @@ impl<R: ServerRuntime> Shard<R> {
     /// Runs the shard on this thread, and reports its result.
     pub async fn run(mut self) {
         let results = self.results();
-        let peers = self.peers.take().map(|it| it.spawn(&self.host, &self.config, &self.logger));
+        let peers = self.peers.take().map(|it| it.spawn(&self.config, &self.logger));
         let peers = match peers.transpose() {
             Ok(peers) => peers,
             Err(failure) => return results.report(Err(failure)),
         };
         results.report(self.serve_clients().await);
         drop(results);
-        OptionFuture::from(peers).await;
+        OptionFuture::from(peers.map(TaskGuard::ended)).await;
     }
 
     /// Waits until the member is ready, serves until the server stops, and then waits for connections

@@ -2,11 +2,10 @@
 
 use keel_host::tls::Connector;
 use keel_host::{AnyHost, BoxedTask, Host, Time};
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How long a known address may be silent before the name is looked up.
@@ -18,35 +17,40 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(in crate::member) struct PeerHost<H = AnyHost> {
     pub(in crate::member) runtime: H,
     /// By `host:port`.
-    addresses: Rc<RefCell<BTreeMap<String, SocketAddr>>>,
+    addresses: Arc<Mutex<BTreeMap<String, SocketAddr>>>,
 }
 
 impl<H: Host> PeerHost<H> {
     pub(in crate::member) fn new(runtime: H) -> PeerHost<H> {
-        PeerHost { runtime, addresses: Rc::default() }
+        PeerHost { runtime, addresses: Arc::default() }
     }
 
     /// A clone that hides the runtime's type.
     pub(in crate::member) fn erased(&self) -> PeerHost {
         PeerHost {
             runtime: AnyHost::of(self.runtime.clone()),
-            addresses: Rc::clone(&self.addresses),
+            addresses: Arc::clone(&self.addresses),
         }
     }
 
     pub(super) fn address(&self, place: &str) -> Option<SocketAddr> {
-        self.addresses.borrow().get(place).copied()
+        self.addresses().get(place).copied()
     }
 
     pub(super) fn learn(&self, place: &str, address: SocketAddr) {
-        self.addresses.borrow_mut().insert(place.to_owned(), address);
+        self.addresses().insert(place.to_owned(), address);
     }
 
     /// Forgets an address that has failed, unless a newer one is known by now.
     pub(super) fn forget(&self, place: &str, address: SocketAddr) {
-        if self.address(place) == Some(address) {
-            self.addresses.borrow_mut().remove(place);
+        let mut addresses = self.addresses();
+        if addresses.get(place) == Some(&address) {
+            addresses.remove(place);
         }
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, BTreeMap<String, SocketAddr>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -17,11 +17,13 @@ mod keep_alives;
 mod leader_requests;
 mod pipeline;
 mod probe;
+mod reader_shards;
 mod snapshot;
 mod stream_reader;
 
 pub(super) use grpc::GrpcConnection;
 pub use leader_requests::serve_leader_calls;
+pub(super) use reader_shards::ReaderQueue;
 pub(super) use snapshot::next_piece;
 pub use snapshot::take as take_state;
 pub(super) use snapshot::{DatabaseImport, receive_database};
@@ -34,10 +36,11 @@ use keel_core::members::Cluster;
 use keel_core::raft::{Body, Message};
 use keel_core::state::Checkpoint;
 use keel_host::{Host, Logger, TaskGuard, Time};
-use std::cell::{Cell, RefCell};
+use reader_shards::ReaderShards;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -51,7 +54,14 @@ const POSTS: usize = 64;
 const STRANGERS_MAX: usize = 16;
 
 /// The URLs of a peer. Its tasks share them with the link, which follows the membership.
-type SharedUrls = Rc<RefCell<Vec<String>>>;
+#[derive(Clone)]
+struct SharedUrls(Arc<Mutex<Vec<String>>>);
+
+impl SharedUrls {
+    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// All links of a member.
 pub struct PeerLinks<H> {
@@ -69,6 +79,7 @@ pub struct PeerLinks<H> {
     unknown_peers: BTreeMap<NodeId, PeerLink>,
     /// Removed members, to which the messages of the same turn are still sent.
     removed_peers: BTreeMap<NodeId, PeerLink>,
+    reader_shards: ReaderShards,
 }
 
 impl<H: Host> PeerLinks<H> {
@@ -93,6 +104,7 @@ impl<H: Host> PeerLinks<H> {
             links,
             unknown_peers: strangers,
             removed_peers: parting,
+            reader_shards: ReaderShards::default(),
         }
     }
 
@@ -100,6 +112,11 @@ impl<H: Host> PeerLinks<H> {
     #[must_use]
     pub(super) fn with_logger(self, logger: Logger) -> PeerLinks<H> {
         PeerLinks { logger, ..self }
+    }
+
+    /// Lets another shard read some streams of the links to come.
+    pub(super) fn add_reader_shard(&mut self) -> ReaderQueue {
+        self.reader_shards.add()
     }
 
     /// Follows the membership: connects to new members, and keeps removed ones until
@@ -125,7 +142,7 @@ impl<H: Host> PeerLinks<H> {
         }
         for (id, urls) in wanted {
             match self.links.get(&id) {
-                Some(link) => *link.urls.borrow_mut() = urls,
+                Some(link) => *link.urls.lock() = urls,
                 None => {
                     let link = self.link(id, urls);
                     self.metrics.known(me, id, true);
@@ -135,21 +152,18 @@ impl<H: Host> PeerLinks<H> {
         }
     }
 
-    fn link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
+    fn link(&mut self, peer: NodeId, urls: Vec<String>) -> PeerLink {
         let mut link = self.new_send_only_link(peer, urls);
-        let way = || self.link_context(peer, &link.urls);
-        let tasks = [
-            self.host.spawn_guarded(stream_reader::listen(way(), Channel::Appends)),
-            self.host.spawn_guarded(stream_reader::listen(way(), Channel::Messages)),
-            self.host.spawn_guarded(probe::probe(way())),
-        ];
-        link.tasks.extend(tasks);
+        for channel in [Channel::Appends, Channel::Messages] {
+            link.tasks.push(self.reader_shards.spawn(self.link_context(peer, &link.urls), channel));
+        }
+        link.tasks.push(self.host.spawn_guarded(probe::probe(self.link_context(peer, &link.urls))));
         link
     }
 
     /// A link that only sends.
     fn new_send_only_link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
-        let urls = Rc::new(RefCell::new(urls));
+        let urls = SharedUrls(Arc::new(Mutex::new(urls)));
         let (post, posts) = mpsc::channel(POSTS);
         let has_lost_post = Rc::default();
         let pipeline =
@@ -174,7 +188,7 @@ impl<H: Host> PeerLinks<H> {
             return;
         }
         if let Some(link) = self.unknown_peers.get(&peer) {
-            *link.urls.borrow_mut() = urls;
+            *link.urls.lock() = urls;
         } else if self.unknown_peers.len() < STRANGERS_MAX {
             let link = self.new_send_only_link(peer, urls);
             self.unknown_peers.insert(peer, link);
@@ -186,7 +200,7 @@ impl<H: Host> PeerLinks<H> {
             host: self.host.clone(),
             me: self.me.clone(),
             peer,
-            urls: Rc::clone(urls),
+            urls: urls.clone(),
             inputs: self.inputs.clone(),
             metrics: self.metrics.clone(),
             logger: self.logger.clone(),
@@ -241,7 +255,7 @@ impl<H: Host> PeerLinks<H> {
     /// Begins to send a snapshot to a peer, in place of an older one that is still being sent;
     /// `false` if there is no link to it.
     pub fn send_state(&mut self, to: NodeId, message: Message, state: Arc<Checkpoint>) -> bool {
-        let Some(urls) = self.links.get(&to).map(|link| Rc::clone(&link.urls)) else {
+        let Some(urls) = self.links.get(&to).map(|link| link.urls.clone()) else {
             return false;
         };
         let sending =
@@ -373,7 +387,7 @@ impl<H: Host> LinkContext<H> {
 
     /// The current URL.
     fn url(&self) -> Option<String> {
-        let urls = self.urls.borrow();
+        let urls = self.urls.lock();
         urls.get(self.url_index % urls.len().max(1)).cloned()
     }
 

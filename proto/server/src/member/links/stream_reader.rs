@@ -69,7 +69,7 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
                 {
                     way.report_input(PeerInput::TlsFailure { peer: way.peer, why }).await;
                 }
-                let urls = way.urls.borrow().len();
+                let urls = way.urls.lock().len();
                 if silence.is_process_gone(error.kind(), urls) {
                     way.report_input(PeerInput::ProcessGone { peer: way.peer }).await;
                 }
