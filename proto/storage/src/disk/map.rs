@@ -119,23 +119,33 @@ pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
     /// of what is in memory come between the others, and a window that is not announced costs as much as
     /// hundreds that need not have been.
     const QUIET_CALLS: u32 = 4096;
+    /// So is it after this time. A batch of writes is two calls, so one stray read would slow them for seconds.
+    const QUIET_TIME: Duration = Duration::from_millis(100);
     /// From then on, the kernel is asked only after such a pause: each read of a key makes two calls.
     const ASKING_PAUSE: Duration = Duration::from_micros(100);
     thread_local! {
         /// The blocks that the thread has read, and the calls since that number has changed.
         static READ: Cell<(usize, u32)> = const { Cell::new((0, QUIET_CALLS)) };
+        static CHANGED: Cell<Option<Instant>> = const { Cell::new(None) };
         static ASKED: Cell<Option<Instant>> = const { Cell::new(None) };
     }
     let (before, quiet) = READ.get();
+    let now = Instant::now();
     if quiet >= QUIET_CALLS {
-        let now = Instant::now();
         if ASKED.get().is_some_and(|asked| now - asked < ASKING_PAUSE) {
             return;
         }
         ASKED.set(Some(now));
     }
     let blocks = thread_blocks().read;
-    let quiet = if blocks == before { quiet.saturating_add(1) } else { 0 };
+    let quiet = match CHANGED.get() {
+        _ if blocks != before => {
+            CHANGED.set(Some(now));
+            0
+        }
+        Some(changed) if now - changed < QUIET_TIME => quiet.saturating_add(1),
+        _ => QUIET_CALLS,
+    };
     READ.set((blocks, quiet));
     if quiet >= QUIET_CALLS {
         return;
