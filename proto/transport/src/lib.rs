@@ -25,6 +25,8 @@ pub mod rpcs;
 #[doc(hidden)]
 pub mod service;
 mod shared_stream;
+#[doc(hidden)]
+pub mod spare_buffers;
 mod stall_guard;
 
 pub use connection::OverTls;

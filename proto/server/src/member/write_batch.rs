@@ -5,6 +5,7 @@
 //! the batch when its turn ends. The messages of a hundred streams on one connection then take a
 //! few system calls instead of a hundred, which halves the CPU time of reads and watches.
 
+use keel_transport::spare_buffers;
 use prometheus::IntCounter;
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -18,8 +19,6 @@ const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// Larger writes are sent at once after the pending bytes, without a copy. HTTP/2's usual frames
 /// are smaller: copying one is cheaper than a system call for it.
 const COPY_BYTES_MAX: usize = 32 * 1024;
-/// Buffer size that an idle connection may keep.
-const IDLE_BUFFER_BYTES: usize = 4 * 1024;
 
 /// hyper's side of the stream.
 #[derive(Debug)]
@@ -63,6 +62,7 @@ impl<S: AsyncWrite + Unpin> BatchSender<S> {
             inner.failure = Some(error);
             cx.waker().wake_by_ref();
         }
+        spare_buffers::reclaim(&mut inner.pending);
     }
 }
 
@@ -91,7 +91,7 @@ impl<S: AsyncWrite + Unpin> BatchState<S> {
     fn clear_pending(&mut self) {
         self.sent = 0;
         self.pending.clear();
-        self.pending.shrink_to(IDLE_BUFFER_BYTES);
+        spare_buffers::reclaim(&mut self.pending);
     }
 
     fn take_failure(&mut self) -> io::Result<()> {
@@ -116,6 +116,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BatchedStream<S> {
         }
         // The pending bytes have gone alone: io_uring's sockets write one buffer at a time.
         if is_copied {
+            spare_buffers::lend(&mut inner.pending);
             inner.pending.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }

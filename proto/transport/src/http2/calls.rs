@@ -14,6 +14,7 @@ use crate::connection::Transport;
 use crate::deadline::{self, respond_within_timeout};
 use crate::frequent::{KeepAliveCall, KvCall};
 use crate::service::Service;
+use crate::spare_buffers;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Extensions, Method, header};
@@ -451,6 +452,17 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
 
     /// Moves bytes and runs calls until everything waits. `Ready` is the end of the connection.
     pub(super) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut ConnectionIo<S>,
+    ) -> Poll<Result<(), ConnectionError>> {
+        spare_buffers::lend(self.connection.output());
+        let end = self.turn(cx, io);
+        spare_buffers::reclaim(self.connection.output());
+        end
+    }
+
+    fn turn<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         cx: &mut Context<'_>,
         io: &mut ConnectionIo<S>,

@@ -107,7 +107,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<S> {
             }
         }
         output.clear();
-        output.shrink_to(IDLE_BYTES);
         if !self.is_flushed {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
             self.is_flushed = true;
