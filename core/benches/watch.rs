@@ -7,7 +7,9 @@ mod store;
 
 use bytes::Bytes;
 use keel_core::types::Instant;
-use keel_core::watch::{Hub, HubConfig, HubInput, StreamId, Watch, WatchResponse};
+use keel_core::watch::{
+    Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
+};
 use keel_core::{Batch, Keys};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +48,7 @@ fn hub(store: &Store, watches: u64, keys: impl Fn(u64) -> Keys, start: i64) -> H
             hub.step(Instant(0), HubInput::Credit { stream, bytes: usize::MAX / 4 });
         }
         let watch = Watch { keys: Some(keys(number)), start, ..Watch::default() };
-        hub.step(Instant(0), HubInput::Create { stream, watch });
+        hub.create_permitted(Instant(0), stream, watch, WatchPermit::anonymous(hub.view()));
     }
     hub
 }
@@ -54,7 +56,8 @@ fn hub(store: &Store, watches: u64, keys: impl Fn(u64) -> Keys, start: i64) -> H
 /// Takes all deliveries and counts events and canceled watches.
 fn drain(hub: &mut Hub) -> u64 {
     let mut events = 0;
-    while let Some(delivery) = hub.poll() {
+    while let Some(outgoing) = hub.poll_within(|_| true) {
+        let Outgoing::Whole(delivery) = outgoing else { panic!("the hub has no limit") };
         events += match delivery.answer {
             WatchResponse::Events { events: some, .. } => some.len() as u64,
             WatchResponse::Canceled { .. } => 1,

@@ -10,7 +10,7 @@ use keel_core::node::AutoCompaction;
 use keel_core::raft::{Change, ChangeStep};
 use keel_core::{
     Boot, Command, Config, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Node, NodeId,
-    Output, Payload, Proposal, Term, Ticket, Write,
+    Output, Payload, Proposal, Resources, Term, Ticket, Write,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -141,5 +141,11 @@ fn new_member(id: NodeId, now: Instant) -> Node {
     };
     // Election timeouts are drawn from the seed, so each member needs its own.
     let seed = id.0;
-    Node::new(config, Boot { hard, checkpoint: None, entries, unwritten }, seed, now)
+    Node::with_resources(
+        config,
+        Boot { hard, checkpoint: None, entries, unwritten },
+        seed,
+        now,
+        Resources::default(),
+    )
 }

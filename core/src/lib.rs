@@ -36,6 +36,7 @@ pub mod autopilot;
 mod budget;
 mod code;
 pub mod command;
+mod compat;
 pub mod disk;
 #[doc(hidden)]
 pub mod disk_budget;

@@ -28,14 +28,14 @@ cfg_if::cfg_if! {
                 TimedOut, UNAVAILABLE, WriteLine, disk, format_timestamp, go_duration, signals, yield_now,
             };
             #[allow(deprecated, reason = "programs that use it are told")]
-            pub use keel_server::load_initial_state;
+            pub use keel_server::{load_initial_state, start};
             pub use keel_server::{
                 Answer, BoxedService, Calls, ClientBudget, ClientShare, Config, DeadlineTimer, DriverCall,
                 Handle, HeldBytes, HttpServer, HubCall, HubHandle, HubRunner, InitialState, InputRecorder,
                 Listener, MemberInfo, Metrics, Notes, OpenRecorder, PendingRequests, PublishedState, Ready,
                 RecordedNode, RunningServer, ServerParts, ServerRuntime, Services, Shard, ShardResults,
                 Socket, SocketFile, StatePublisher, Timing, Traffic, api, archive, config, identity,
-                lifecycle_log, links, node, peer, peers, recover, registry, serve_alone, start,
+                lifecycle_log, links, node, peer, peers, recover, registry, serve_alone,
                 start_with_handover, startup, telemetry,
             };
         }

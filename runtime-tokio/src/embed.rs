@@ -285,7 +285,7 @@ impl EmbeddedParts {
             biased;
             // A member that joins may wait for the others.
             () = stop.triggered() => return Ok(()),
-            server = keel_server::start(config, parts, spawn_shard) => server?,
+            server = keel_server::start_with_handover(config, parts,None, spawn_shard) => server?,
         };
         // The program may have given up.
         let _ = started.send(server.handle.clone());

@@ -5,7 +5,7 @@ use keel_core::node::{AutoCompaction, Boot, Config};
 use keel_core::recording::{
     CODE_VERSION, FrameWriter, RecordingHeader, RecordingKind, RecordingWriter, Writer,
 };
-use keel_core::{Input, Instant, Node, NodeId, Ticket};
+use keel_core::{Input, Instant, Node, NodeId, Resources, Ticket};
 use keel_sim::nemesis::draw;
 use keel_sim::picture::{Incident, IncidentOptions};
 use keel_sim::plan::Level;
@@ -86,8 +86,15 @@ impl Hand {
         let dir = std::env::temp_dir().join(format!("keel-sim-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).expect("a folder can be made");
         let mut state = Writer::new();
-        RecordingWriter::birth(&config(), &boot(), 7, Instant(0), &mut state);
-        let node = Node::new(config(), boot(), 7, Instant(0));
+        RecordingWriter::birth_with(
+            &config(),
+            &boot(),
+            7,
+            Instant(0),
+            Resources::default(),
+            &mut state,
+        );
+        let node = Node::with_resources(config(), boot(), 7, Instant(0), Resources::default());
         let hand = Hand { dir, node, scribe: RecordingWriter::new(Instant(0)), now: 0, code };
         hand.write(RecordingKind::State, 1, 0, &state);
         hand

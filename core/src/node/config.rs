@@ -218,13 +218,8 @@ impl Boot {
         voters.into_iter().eq([me])
     }
 
-    /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's
-    /// history is inconsistent.
-    pub fn recovered(from: Recovered, entries: Vec<Entry>) -> Result<Boot, &'static str> {
-        Boot::recovered_with(from, entries, None)
-    }
-
-    /// The same for files that may be larger than the memory; see [`Store::set_read_ahead`].
+    /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's history is
+    /// inconsistent. For `read_ahead` see [`Store::set_read_ahead`].
     pub fn recovered_with(
         from: Recovered,
         entries: Vec<Entry>,

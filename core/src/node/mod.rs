@@ -114,14 +114,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a member that continues from the state in `boot`. All its randomness comes from
-    /// `seed`.
-    #[must_use]
-    pub fn new(config: Config, boot: Boot, seed: u64, now: Instant) -> Node {
-        Node::with_resources(config, boot, seed, now, Resources::default())
-    }
-
-    /// The same for a member that keeps its entries and changes within a budget of memory.
+    /// Creates a member that continues from the state in `boot`. All its randomness comes from `seed`.
     #[must_use]
     pub fn with_resources(
         config: Config,

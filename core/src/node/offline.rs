@@ -2,6 +2,7 @@
 
 use super::Node;
 use super::config::{AutoCompaction, Boot, Config, Restored};
+use crate::budget::Resources;
 use crate::command::Event;
 use crate::entry::{Entry, HardState, Write};
 use crate::limits::COMPACT_MAX;
@@ -62,7 +63,13 @@ fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> 
     let committed = boot.entries.partition_point(|entry| entry.index <= boot.hard.commit);
     let rest = boot.entries.split_off(committed);
     // Without an id the node does not campaign.
-    let mut node = Node::new(idle_config(NodeId::NONE, cluster_id), boot, 0, Instant(0));
+    let mut node = Node::with_resources(
+        idle_config(NodeId::NONE, cluster_id),
+        boot,
+        0,
+        Instant(0),
+        Resources::default(),
+    );
     apply_all(&mut node, goal);
     for entry in rest {
         // Only applying a membership change tells whether it is refused.
@@ -132,7 +139,13 @@ impl EntryReplay {
             Config { heartbeat, election, learners_max, ..idle_config(NodeId::NONE, cluster_id) };
         let (commit, term) = checkpoint.as_ref().map(|it| (it.index, it.term)).unwrap_or_default();
         let hard = HardState { term, vote: NodeId::NONE, commit };
-        EntryReplay(Node::new(config, Boot { hard, checkpoint, ..Boot::default() }, 0, Instant(0)))
+        EntryReplay(Node::with_resources(
+            config,
+            Boot { hard, checkpoint, ..Boot::default() },
+            0,
+            Instant(0),
+            Resources::default(),
+        ))
     }
 
     /// The state, for a node to start from.

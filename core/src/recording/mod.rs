@@ -1,7 +1,7 @@
 //! Recordings of a node: its initial state and all its inputs, for an exact replay.
 //!
 //! ```text
-//!   Node::new's arguments, or a Node at rest ─► Writer          ─► frames ─► a state file
+//!   a new Node's arguments, or one at rest   ─► Writer          ─► frames ─► a state file
 //!   each step: polls before it, time, input  ─► RecordingWriter ─► frames ─► an inputs file
 //!
 //!   state file + inputs files ─► Replay: the same polls and steps; digests are compared

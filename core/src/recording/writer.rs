@@ -102,11 +102,6 @@ impl RecordingWriter {
         out.slice(words.as_bytes());
     }
 
-    /// Records the arguments of a new node.
-    pub fn birth(config: &Config, boot: &Boot, seed: u64, now: Instant, out: &mut Writer) {
-        RecordingWriter::birth_with(config, boot, seed, now, Resources::default(), out);
-    }
-
     /// Records the arguments of [`Node::with_resources`].
     pub fn birth_with(
         config: &Config,

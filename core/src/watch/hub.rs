@@ -34,7 +34,7 @@ pub struct Counts {
     pub watches: usize,
     /// Unsynced watches, which etcd's metrics call slow.
     pub behind: usize,
-    /// Deliveries that wait for [`Hub::poll`].
+    /// Deliveries that wait for [`Hub::poll_within`].
     pub queued: usize,
 }
 
@@ -125,7 +125,7 @@ impl Hub {
 
     /// The same hub, whose steps are bounded however large a batch or a revision is. A step handles about
     /// `limit` events, each counted once and again for each range of keys that it matches. A revision that
-    /// is too large for a step stays in the history, so the driver must use [`Hub::poll_within`].
+    /// is too large for a step stays in the history.
     #[must_use]
     pub fn with_step_limit(self, limit: usize) -> Hub {
         Hub { step_limit: Some(limit), ..self }
@@ -139,6 +139,7 @@ impl Hub {
             HubInput::Open { stream } => self.on_open(stream),
             HubInput::Applied(batch) => self.on_applied(&batch),
             HubInput::Close { stream } => self.with_stream(stream, Hub::on_close),
+            #[expect(deprecated, reason = "programs for released versions send it")]
             HubInput::Create { stream, watch } => {
                 self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, None));
             }
@@ -158,7 +159,7 @@ impl Hub {
         self.catch_up();
     }
 
-    /// A step with [`HubInput::Create`], for a watch that is canceled when its user loses the
+    /// A step that creates a watch, which is canceled when its user loses the
     /// permission to read its keys. The caller has checked that permission in the permit's state.
     pub fn create_permitted(
         &mut self,
@@ -187,16 +188,8 @@ impl Hub {
         });
     }
 
-    /// The next response. The driver must poll until `None` before it waits.
-    pub fn poll(&mut self) -> Option<Delivery> {
-        match self.poll_within(|_| true)? {
-            Outgoing::Whole(delivery) => Some(delivery),
-            Outgoing::Stored(_) => panic!("a hub with a step limit is polled with `poll_within`"),
-        }
-    }
-
-    /// The same for a driver with a limit of memory. Events for which it has no room stay in the history,
-    /// unless they have been compacted already.
+    /// The next response. The driver must poll until `None` before it waits. Events for which it has no room
+    /// stay in the history, unless they have been compacted already.
     pub fn poll_within(&mut self, has_room: impl FnOnce(&Delivery) -> bool) -> Option<Outgoing> {
         Some(match self.queue.pop_front()? {
             QueuedResponse::Events(delivery, filter) if !has_room(&delivery) => {

@@ -65,7 +65,8 @@ pub enum HubInput {
         /// The stream.
         stream: StreamId,
     },
-    /// A client creates a watch that users and roles do not affect; see [`Hub::create_permitted`].
+    /// A client creates a watch that users and roles do not affect.
+    #[deprecated(note = "use `Hub::create_permitted`")]
     Create {
         /// The stream.
         stream: StreamId,

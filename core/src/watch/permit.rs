@@ -109,7 +109,7 @@ mod tests {
     use crate::mvcc::Store;
     use crate::output::Batch;
     use crate::types::{Instant, Term};
-    use crate::watch::{HubConfig, HubInput, StreamId, Watch};
+    use crate::watch::{HubConfig, HubInput, Outgoing, StreamId, Watch};
     use alloc::sync::Arc;
     use alloc::{format, vec};
 
@@ -174,7 +174,10 @@ mod tests {
         }
 
         fn responses(&mut self) -> Vec<String> {
-            let responses = core::iter::from_fn(|| self.hub.poll());
+            let responses = core::iter::from_fn(|| match self.hub.poll_within(|_| true)? {
+                Outgoing::Whole(delivery) => Some(delivery),
+                Outgoing::Stored(_) => panic!("the hub has no limit"),
+            });
             let text = responses.map(|delivery| match delivery.answer {
                 WatchResponse::Canceled { reason, .. } if reason == DENIED => "denied".into(),
                 WatchResponse::Refused { reason } if reason == DENIED => "refused".into(),

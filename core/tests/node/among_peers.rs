@@ -9,7 +9,8 @@ use keel_core::mvcc::Store;
 use keel_core::node::{Config, Node, Restored};
 use keel_core::raft::{Body, Change, ChangeStep, Configuration, Message};
 use keel_core::{
-    Index, Input, Instant, LeaseId, NodeId, Note, Order, Output, Refusal, Reply, Term, Ticket,
+    Index, Input, Instant, LeaseId, NodeId, Note, Order, Output, Refusal, Reply, Resources, Term,
+    Ticket,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl World {
     fn speaking(version: &str, members: u64, take: bool) -> World {
         let now = Instant(0);
         let config = Config { version: version.into(), ..config() };
-        let node = Node::new(config, boot(members), 7, now);
+        let node = Node::with_resources(config, boot(members), 7, now, Resources::default());
         World {
             node,
             now,
@@ -295,7 +296,7 @@ fn a_downgrade_lasts_until_the_last_member_has_gone_back() {
 /// later entries may differ from the leader's, so they are neither acknowledged nor committed.
 #[test]
 fn what_an_append_does_not_hold_is_not_spoken_for() {
-    let mut node = Node::new(config(), boot(3), 7, Instant(0));
+    let mut node = Node::with_resources(config(), boot(3), 7, Instant(0), Resources::default());
     let entry =
         |index, term| Entry { term: Term(term), index: Index(index), payload: Payload::Empty };
     let mut append = |from, term, entries: Vec<Entry>, commit| {
@@ -329,7 +330,7 @@ fn what_an_append_does_not_hold_is_not_spoken_for() {
 #[test]
 fn a_member_whose_log_has_lost_what_it_acknowledged_says_so() {
     let now = Instant(0);
-    let mut node = Node::new(config(), boot(2), 7, now);
+    let mut node = Node::with_resources(config(), boot(2), 7, now, Resources::default());
     for (commit, lost) in [(2, false), (3, true)] {
         let body = Body::Heartbeat { commit: Index(commit), context: Default::default() };
         let message = Message { term: Term(2), body };
@@ -345,7 +346,7 @@ fn a_member_whose_log_has_lost_what_it_acknowledged_says_so() {
 #[test]
 fn a_checkpoint_covers_what_was_applied_when_it_was_asked_for() {
     let now = Instant(0);
-    let mut node = Node::new(config(), boot(2), 7, now);
+    let mut node = Node::with_resources(config(), boot(2), 7, now, Resources::default());
     let mut step = |input| {
         node.step(now, input);
         let (mut stores, mut done) = (None, false);
@@ -562,7 +563,7 @@ fn a_member_takes_the_tokens_of_this_term_and_no_older_ones() {
         entry(6, 1, Some(Request::Enable)),
     ]);
     boot.entries.extend((7..50).map(|index| entry(index, 1, None)));
-    let mut node = Node::new(config(), boot, 7, Instant(0));
+    let mut node = Node::with_resources(config(), boot, 7, Instant(0), Resources::default());
     let mut issued = Vec::new();
     for (prev, prev_term, entries, commit) in [
         (6, 1, vec![entry(7, 2, login("old")), entry(8, 3, None)], 6),

@@ -6,7 +6,9 @@ use keel_core::command::{Command, Put};
 use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::node::Node;
 use keel_core::raft::{Body, Message};
-use keel_core::{Index, Input, Instant, LeaseId, NodeId, Output, Refusal, Reply, Term, Ticket};
+use keel_core::{
+    Index, Input, Instant, LeaseId, NodeId, Output, Refusal, Reply, Resources, Term, Ticket,
+};
 use std::sync::Arc;
 
 const OLD: NodeId = NodeId(2);
@@ -41,7 +43,7 @@ impl Follower {
     /// A follower in term 2 whose leader is about to fail.
     fn new(checks: [bool; 2]) -> Follower {
         let now = Instant(0);
-        let node = Node::new(config(), boot(3), 7, now);
+        let node = Node::with_resources(config(), boot(3), 7, now, Resources::default());
         let (forwarded, replies) = (Vec::new(), Vec::new());
         let mut follower = Follower { node, now, log: vec![1; 3], forwarded, replies };
         for (peer, checks) in [OLD, NEW].into_iter().zip(checks) {

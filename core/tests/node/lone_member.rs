@@ -100,7 +100,8 @@ impl World {
         self.writing.clear();
         let boot =
             Boot { hard: self.hard, checkpoint: None, entries: self.log.clone(), unwritten: None };
-        self.node = Node::new(self.config.clone(), boot, 8, self.now);
+        self.node =
+            Node::with_resources(self.config.clone(), boot, 8, self.now, Resources::default());
         self.drain();
     }
 

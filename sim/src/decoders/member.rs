@@ -9,7 +9,7 @@ use crate::scenario::Knobs;
 use http::{HeaderMap, Method, Request, Response, Uri};
 use hyper::body::{Body as HttpBody, Frame};
 use keel_core::auth::Tokens;
-use keel_core::{Input, Instant, Node, Order, Output, Reply, watch};
+use keel_core::{Input, Instant, Node, Order, Output, Reply, Resources, watch};
 use keel_host::Logger;
 use keel_server::api::{Access, MemberInfo};
 use keel_server::identity::Authentication;
@@ -79,7 +79,13 @@ struct IncomingSnapshot {
 impl TestMember {
     /// A member of a one-member cluster that was just elected.
     pub(super) fn new() -> TestMember {
-        let node = Node::new(config(0, &Knobs::default()), boot(), 1, Instant(0));
+        let node = Node::with_resources(
+            config(0, &Knobs::default()),
+            boot(),
+            1,
+            Instant(0),
+            Resources::default(),
+        );
         let (view, status) = (node.view(), node.status());
         let passwords = Passwords::new(4, INLINE_PASSWORD_THREADS);
         let authentication =

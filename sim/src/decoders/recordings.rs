@@ -14,7 +14,7 @@ use keel_core::recording::{
     Code, FrameWriter, Reader, RecordedEvent, RecordingHeader, RecordingKind, RecordingWriter,
     Replay, Writer, read,
 };
-use keel_core::{Index, Input, Instant, Node, Output, Payload, Term, Ticket};
+use keel_core::{Index, Input, Instant, Node, Output, Payload, Resources, Term, Ticket};
 use keel_wire::files::MemorySpill;
 use keel_wire::files::restore::restore_database;
 
@@ -43,7 +43,13 @@ fn inputs() -> Vec<Input> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let mut node = Node::new(config(0, &Knobs::default()), boot(), 1, Instant(0));
+    let mut node = Node::with_resources(
+        config(0, &Knobs::default()),
+        boot(),
+        1,
+        Instant(0),
+        Resources::default(),
+    );
     let mut scribe = RecordingWriter::new(Instant(0));
     let mut steps = Writer::new();
     for input in inputs() {

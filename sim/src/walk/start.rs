@@ -100,5 +100,5 @@ fn boot(at: usize, recovered: Recovered, env: &Environment) -> Result<Boot, Stri
     }
     let entries = recovered.entries.iter().cloned().map(decode_entry);
     let entries = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    Boot::recovered(recovered, entries).map_err(String::from)
+    Boot::recovered_with(recovered, entries, None).map_err(String::from)
 }

@@ -88,7 +88,7 @@ fn through_files(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> Resu
     }
     let (_, recovered) = recovery.finish().map_err(text)?;
     let entries = decoded(recovered.entries.clone())?;
-    Ok(Boot::recovered(recovered, entries)?)
+    Ok(Boot::recovered_with(recovered, entries, None)?)
 }
 
 /// Salvages a data directory in which a segment of garbage follows the log.
@@ -99,7 +99,7 @@ fn through_salvage(sample: Sample<'_>) -> Result<Boot, String> {
     let Salvaged { recovered, damage, .. } = salvage(&whole.chain([garbage]).collect());
     same("the damaged files", 1, damage.len())?;
     let entries = decoded(recovered.entries.clone())?;
-    Ok(Boot::recovered(recovered, entries)?)
+    Ok(Boot::recovered_with(recovered, entries, None)?)
 }
 
 /// Sends a snapshot that announces this configuration. The follower stores it.

@@ -17,7 +17,9 @@ use super::store::{Change, Store};
 use crate::times::{nanos, time};
 use bytes::Bytes;
 use keel_core::types::Instant;
-use keel_core::watch::{Delivery, Hub, HubConfig, HubInput, StreamId, Watch, WatchResponse};
+use keel_core::watch::{
+    Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
+};
 use keel_core::{Batch, Event, Keys};
 use std::sync::Arc;
 
@@ -54,13 +56,18 @@ impl State {
 
     /// Steps the hub, and again while its deadline is due at once.
     fn step(&mut self, input: HubInput) -> Vec<String> {
-        let mut output = Vec::new();
         self.hub.step(self.now, input);
+        self.settle()
+    }
+
+    fn settle(&mut self) -> Vec<String> {
+        let mut output = Vec::new();
         if self.deaf {
             return output;
         }
         loop {
-            while let Some(delivery) = self.hub.poll() {
+            while let Some(outgoing) = self.hub.poll_within(|_| true) {
+                let Outgoing::Whole(delivery) = outgoing else { panic!("the hub has no limit") };
                 output.push(format_delivery(&delivery));
                 if self.taken {
                     let Delivery { stream, cost: bytes, .. } = delivery;
@@ -114,7 +121,9 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
         }
         ["close", id] => state.step(HubInput::Close { stream: stream(id) }),
         ["create", id, keys, ref options @ ..] => {
-            state.step(HubInput::Create { stream: stream(id), watch: watch(keys, options) })
+            let permit = WatchPermit::anonymous(state.hub.view());
+            state.hub.create_permitted(state.now, stream(id), watch(keys, options), permit);
+            state.settle()
         }
         ["cancel", on, id] => state.step(HubInput::Cancel { stream: stream(on), id: number(id) }),
         ["progress", id] => state.step(HubInput::Progress { stream: stream(id) }),

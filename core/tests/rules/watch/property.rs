@@ -4,7 +4,7 @@ use super::store::{Change, Store};
 use bytes::Bytes;
 use keel_core::types::{Instant, Revision};
 use keel_core::watch::{
-    Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchResponse,
+    Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };
 use keel_core::{Event, Keys};
 use proptest::prelude::*;
@@ -159,6 +159,10 @@ impl World {
 
     fn step(&mut self, input: HubInput) {
         self.hub.step(self.now, input);
+        self.drain_hub();
+    }
+
+    fn drain_hub(&mut self) {
         let mut refused = None;
         let has_room = |delivery: &Delivery, refused: &mut Option<Delivery>| {
             *refused = delivery.cost.is_multiple_of(3).then(|| delivery.clone());
@@ -204,7 +208,9 @@ impl World {
                 let client = &mut self.clients[stream as usize];
                 client.asked.push((watch.clone(), self.hub.view().kv.revision()));
                 let stream = StreamId(client.id);
-                self.step(HubInput::Create { stream, watch });
+                let permit = WatchPermit::anonymous(self.hub.view());
+                self.hub.create_permitted(self.now, stream, watch, permit);
+                self.drain_hub();
                 assert!(self.clients.iter().all(|client| client.asked.is_empty()), "unanswered");
             }
             Step::Cancel { stream, id } => {

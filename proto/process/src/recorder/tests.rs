@@ -11,7 +11,7 @@ use keel_core::node::AutoCompaction;
 use keel_core::recording::{
     Reader, RecordedEvent, RecordingStream, RecordingWriter, Replay, Writer, read,
 };
-use keel_core::{Config, Entry, Input, Instant, NodeId, Ticket};
+use keel_core::{Config, Entry, Input, Instant, NodeId, Resources, Ticket};
 use keel_host::Logger;
 use keel_server::RecordedNode;
 use keel_server::config::{Level, LogFormat, RecorderConfig};
@@ -65,8 +65,14 @@ fn run_until_panic(dir: &Path) {
     let recorder = recorder.expect("the directory is there");
     let cluster =
         Cluster { id: 0xc, members: [(ME, Member::default())].into(), ..Cluster::default() };
-    let mut node =
-        RecordedNode::new(config(), bootstrap(&cluster), 7, Instant(0), Some(Box::new(recorder)));
+    let mut node = RecordedNode::with_resources(
+        config(),
+        bootstrap(&cluster),
+        7,
+        Instant(0),
+        Resources::default(),
+        Some(Box::new(recorder)),
+    );
     for now in 1..200 {
         while node.poll().is_some() {}
         node.step(Instant(now), Input::Tick);

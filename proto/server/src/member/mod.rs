@@ -16,6 +16,7 @@ mod boot;
 mod certificate_expiry;
 mod client_budget;
 mod collector;
+mod compat;
 pub mod config;
 mod corruption;
 mod deferred;
@@ -57,6 +58,8 @@ pub use acceptor::serve_alone;
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use boot::{InitialState, load_initial_state};
 pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use compat::start;
 pub use config::Config;
 use corruption::Corruption;
 pub use http_server::{Answer, BoxedService, HttpServer};
@@ -68,4 +71,4 @@ pub use recovery::recover;
 pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use shard::{Ready, Shard, ShardResults};
 pub use socket_file::SocketFile;
-pub use start::{RunningServer, ServerParts, start, start_with_handover};
+pub use start::{RunningServer, ServerParts, start_with_handover};

@@ -47,18 +47,6 @@ pub struct RecordedNode {
 impl RecordedNode {
     /// Creates a node, and records it if there is a recorder.
     #[must_use]
-    pub fn new(
-        config: Config,
-        boot: Boot,
-        seed: u64,
-        now: Instant,
-        recorder: Option<Box<dyn InputRecorder>>,
-    ) -> RecordedNode {
-        RecordedNode::with_resources(config, boot, seed, now, Resources::default(), recorder)
-    }
-
-    /// The same with [`Node::with_resources`].
-    #[must_use]
     pub fn with_resources(
         config: Config,
         boot: Boot,

@@ -68,25 +68,12 @@ pub struct RunningServer<R, D> {
 }
 
 /// Starts a server on this thread, which becomes shard 0's; `place` gives every further shard a
-/// thread of its own.
+/// thread of its own. A process that has opened the clients' ports already passes a `handover`.
 ///
 /// # Errors
 ///
 /// The disk's data is unusable, this member does not fit the cluster, or an address for peers
 /// cannot be used.
-pub async fn start<R: ServerRuntime, D: Disk>(
-    config: &Arc<Config>,
-    parts: ServerParts<'_, R, D>,
-    place: impl Fn(Shard<R>) -> Result<(), Failure>,
-) -> Result<RunningServer<R, D>, Failure> {
-    start_with_handover(config, parts, None, place).await
-}
-
-/// Like [`start`], in a process that may have opened the clients' ports already.
-///
-/// # Errors
-///
-/// As [`start`].
 pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     config: &Arc<Config>,
     parts: ServerParts<'_, R, D>,

@@ -159,12 +159,6 @@ pub struct HubStream {
 }
 
 impl HubStream {
-    /// Creates a watch that users and roles do not affect.
-    pub fn create(&self, watch: Watch) {
-        self.cover(&watch);
-        self.send_input(HubInput::Create { stream: self.id, watch });
-    }
-
     /// Creates a watch that ends with its user's permission.
     pub fn create_permitted(&self, watch: Watch, permit: WatchPermit) {
         self.cover(&watch);
@@ -393,6 +387,20 @@ fn deliver(
     }
 }
 
+#[expect(deprecated, reason = "it is the way of released versions")]
+mod compat {
+    use super::{HubInput, HubStream, Watch};
+
+    impl HubStream {
+        /// Creates a watch that users and roles do not affect.
+        #[deprecated(note = "use `create_permitted`")]
+        pub fn create(&self, watch: Watch) {
+            self.cover(&watch);
+            self.send_input(HubInput::Create { stream: self.id, watch });
+        }
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -472,7 +480,8 @@ pub(crate) mod tests {
         fn open(&mut self) {
             let stream = self.hub.open();
             let keys = Some(Keys::One("a".into()));
-            stream.create(Watch { keys, ..Watch::default() });
+            let permit = WatchPermit::anonymous(&view(&self.store));
+            stream.create_permitted(Watch { keys, ..Watch::default() }, permit);
             self.streams.push((stream, Vec::new()));
         }
 
