@@ -13,6 +13,7 @@
 //! only hashes, and the names of users whose password was correct.
 
 mod apply;
+mod compat;
 mod inverted;
 mod permit;
 mod request;
@@ -24,12 +25,12 @@ pub use permit::{Identity, Use};
 pub use request::{Access, AuthReply, Denial, Permission, Request};
 pub use tokens::{Token, Tokens};
 
-use crate::autopilot::Declaration;
 use crate::code::{Code, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use compat::CarriedMembership;
 use rights::Rights;
 
 #[deprecated(note = "renamed to `AuthReply`")]
@@ -57,7 +58,7 @@ crate::code::code!(struct User { hash, no_password, roles });
 /// The permissions of a role, ordered by key.
 pub type Role = Vec<Permission>;
 
-/// Who is admitted: users, roles and the authentication setting, and the peers of the autopilot.
+/// Users, roles and the authentication setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
     /// `None` until authentication was enabled for the first time.
@@ -71,8 +72,7 @@ pub struct Auth {
     /// members cached them at different moments, they could decide differently about the same entry
     /// (etcd issue 14571).
     rights: BTreeMap<String, Rights>,
-    /// `None` without the autopilot, and in a state that has been etcd's database since it was declared.
-    declaration: Option<Declaration>,
+    carried: CarriedMembership,
 }
 
 impl Default for Auth {
@@ -91,8 +91,8 @@ impl Auth {
         users: BTreeMap<String, User>,
         roles: BTreeMap<String, Role>,
     ) -> Auth {
-        let (rights, declaration) = (BTreeMap::new(), None);
-        let mut auth = Auth { enabled, revision, users, roles, rights, declaration };
+        let (rights, carried) = (BTreeMap::new(), CarriedMembership::default());
+        let mut auth = Auth { enabled, revision, users, roles, rights, carried };
         if !mutant!(RightsNotRestored) {
             auth.derive_rights();
         }
@@ -129,16 +129,6 @@ impl Auth {
         &self.roles
     }
 
-    /// The peers that the autopilot admits as members.
-    #[must_use]
-    pub fn declaration(&self) -> Option<&Declaration> {
-        self.declaration.as_ref()
-    }
-
-    pub(crate) fn declare(&mut self, declaration: Option<Declaration>) {
-        self.declaration = declaration;
-    }
-
     fn derive_rights(&mut self) {
         let rights = |user: &User| Rights::of(user, &self.roles);
         self.rights = self.users.iter().map(|(name, user)| (name.clone(), rights(user))).collect();
@@ -147,18 +137,18 @@ impl Auth {
 
 impl Code for Auth {
     fn encode(&self, out: &mut Writer) {
-        let Auth { enabled, revision, users, roles, rights: _, declaration } = self;
+        let Auth { enabled, revision, users, roles, rights: _, carried } = self;
         enabled.encode(out);
         revision.encode(out);
         users.encode(out);
         roles.encode(out);
-        declaration.encode(out);
+        carried.encode(out);
     }
 
     fn decode(from: &mut Reader) -> Option<Auth> {
         let (enabled, revision) = Code::decode(from)?;
         let (users, roles) = Code::decode(from)?;
-        let declaration = Code::decode(from)?;
-        Some(Auth { declaration, ..Auth::new(enabled, revision, users, roles) })
+        let carried = Code::decode(from)?;
+        Some(Auth { carried, ..Auth::new(enabled, revision, users, roles) })
     }
 }

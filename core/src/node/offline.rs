@@ -257,7 +257,7 @@ pub fn begin_anew(state: &Checkpoint, cluster: Cluster) -> (Write, Arc<Checkpoin
     let (version, downgrade) = (state.cluster.version.clone(), state.cluster.downgrade.clone());
     let cluster = Arc::new(Cluster { version, downgrade, ..cluster });
     let mut auth = Arc::clone(&state.auth);
-    Arc::make_mut(&mut auth).declare(None);
+    Arc::make_mut(&mut auth).carry_membership(None);
     (
         write,
         Arc::new(Checkpoint { index, term, cluster, auth, config, lineage: 0, ..state.clone() }),

@@ -126,7 +126,7 @@ fn machine_of(member: &Member) -> usize {
 }
 
 fn committed_size(view: &View) -> Option<usize> {
-    view.auth.declaration().map(|declaration| declaration.peers.len())
+    view.desired_membership().map(|declaration| declaration.peers.len())
 }
 
 fn require(

@@ -193,7 +193,7 @@ impl StateMachine {
     pub(crate) fn change_members(&mut self, change: &Change, desired: Option<Declaration>) {
         Arc::make_mut(&mut self.cluster).apply_change(change);
         if desired.is_some() {
-            Arc::make_mut(&mut self.auth).declare(desired);
+            Arc::make_mut(&mut self.auth).carry_membership(desired);
         }
     }
 

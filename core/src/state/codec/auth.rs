@@ -33,7 +33,7 @@ pub fn encode_auth(auth: &Auth) -> Vec<u8> {
             put_bytes(&mut out, range_end);
         }
     }
-    out.extend(auth.declaration().into_iter().flat_map(encode_declaration));
+    out.extend(auth.carried_membership().into_iter().flat_map(encode_declaration));
     out
 }
 
@@ -59,7 +59,7 @@ pub fn decode_auth(bytes: &[u8]) -> Option<Auth> {
     }
     let mut auth = Auth::new(enabled, revision, users, roles);
     if !reader.is_empty() {
-        auth.declare(Some(decode_declaration(reader.rest)?));
+        auth.carry_membership(Some(decode_declaration(reader.rest)?));
     }
     Some(auth)
 }

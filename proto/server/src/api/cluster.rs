@@ -7,7 +7,7 @@ use http::StatusCode;
 use keel_core::autopilot::{Declaration, Peers};
 use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
-use keel_core::{NodeId, Refusal, Reply, View};
+use keel_core::{NodeId, Refusal, Reply};
 use keel_wire::messages::wire::etcdserverpb as pb;
 use keel_wire::messages::{convert, ids, members, refusal, urls};
 use std::sync::Arc;
@@ -106,10 +106,11 @@ impl pb::ClusterService for ServiceContext {
 impl ServiceContext {
     /// Refuses peer URLs for which the autopilot would remove the member.
     fn refuse_eviction(&self, id: NodeId, urls: &[String]) -> Result<(), Status> {
-        let View { cluster, auth, .. } = self.handle.latest();
-        let member = cluster.members.get(&id).filter(|_| self.autopilot.is_some());
-        let listed = Declaration::of_members(&cluster, &Peers::new());
-        match member.and_then(|it| auth.declaration().unwrap_or(&listed).lost_by_update(it, urls)) {
+        let view = self.handle.latest();
+        let member = view.cluster.members.get(&id).filter(|_| self.autopilot.is_some());
+        let listed = Declaration::of_members(&view.cluster, &Peers::new());
+        let desired = view.desired_membership().unwrap_or(&listed);
+        match member.and_then(|it| desired.lost_by_update(it, urls)) {
             None => Ok(()),
             Some(url) => Err(Status::failed_precondition(format!(
                 "the autopilot knows this member as {url}: to move it, change --autopilot-peers and start an \

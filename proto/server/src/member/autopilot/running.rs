@@ -13,7 +13,7 @@ use keel_core::node::with_declaration;
 use keel_core::raft::ChangeStep;
 use keel_core::rng::Rng;
 use keel_core::startup::{StartStage, Vacancy};
-use keel_core::{Index, NodeId, Order, Refusal, Term, View};
+use keel_core::{Index, NodeId, Order, Refusal, Term};
 use keel_host::disk::AnyDisk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
@@ -68,8 +68,9 @@ impl Pilot {
             let Some(survey) = self.survey_as_member(handle).await else {
                 return false;
             };
-            let (auth, now) = (handle.latest().auth, self.host.time().now());
-            if auth.declaration().is_some_and(|it| self.autopilot.must_drain(now, &survey, it)) {
+            let desired = handle.latest().desired_membership().cloned();
+            let now = self.host.time().now();
+            if desired.is_some_and(|it| self.autopilot.must_drain(now, &survey, &it)) {
                 return true;
             }
             self.exchange.best_survivor.replace(best_survivor(&survey).cloned());
@@ -101,9 +102,13 @@ impl Pilot {
 
     /// Asks the others; `None` if they dispute this member's files.
     async fn survey_as_member(&mut self, handle: &Handle) -> Option<Survey> {
-        let View { auth, cluster, .. } = handle.latest();
-        self.follow_state(&cluster, auth.declaration());
-        let survey = self.survey(auth.declaration()).await;
+        // A view pins memory, so none is held during the survey.
+        let (desired, cluster) = {
+            let view = handle.latest();
+            (view.desired_membership().cloned(), view.cluster)
+        };
+        self.follow_state(&cluster, desired.as_ref());
+        let survey = self.survey(desired.as_ref()).await;
         let standing = self.recovery.judge(&survey);
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
         let peer = match standing {
@@ -125,7 +130,7 @@ impl Pilot {
 
     async fn act(&self, handle: &Handle, survey: &Survey) {
         let (view, now) = (handle.latest(), self.host.time().now());
-        let (cluster, committed) = (&*view.cluster, view.auth.declaration());
+        let (cluster, committed) = (&*view.cluster, view.desired_membership());
         let Some(step) = self.autopilot.lead(now, survey, committed) else {
             let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
             let activity = if is_led { String::new() } else { wait_for_leader(survey).to_string() };
