@@ -279,6 +279,16 @@ impl ChunkRecords {
         self.packed_bytes()?.get(..HEADER + 4 * self.in_body.count_ones() as usize)
     }
 
+    /// The bytes of these records of a packed chunk, adjacent ones together. They are not read.
+    pub(super) fn packed_runs(&self, slots: u64) -> impl Iterator<Item = &[u8]> {
+        let (firsts, lasts) = (set_bits(slots & !(slots << 1)), set_bits(slots & !(slots >> 1)));
+        firsts.zip(lasts).filter_map(|(first, last)| {
+            let bytes = self.packed_bytes()?;
+            let bounds = |slot| bounds(bytes, self.in_body, self.nth(slot)?);
+            bytes.get(bounds(first)?.0..bounds(last)?.1)
+        })
+    }
+
     fn nth(&self, slot: u32) -> Option<usize> {
         let bit = 1_u64 << slot;
         (self.present & bit != 0).then(|| (self.in_body & (bit - 1)).count_ones() as usize)

@@ -3,7 +3,8 @@
 //! A compaction from revision P to C processes the changes between the two. Each change makes the
 //! key's previous version dead. A tombstone before C is dead, too, and its key is removed from the
 //! index if it has no newer version. A tombstone at C is kept for watches that start at C, and is
-//! removed by the next compaction.
+//! removed by the next compaction. Chunks that are half dead are rewritten at the end: until then, many
+//! of them lose the other half, too.
 //!
 //! Before that, the records are hashed as etcd hashes them during a compaction, so that members can
 //! compare the results.
@@ -11,13 +12,14 @@
 //! A checkpoint names the oldest unfinished compaction with its hash, so a member that restarts
 //! continues it and comes to the same hash as its peers.
 
-use super::hash::{Hash, Hasher};
-use super::history::{History, STEP_REWRITE_BYTES};
+use super::compaction_hash::CompactionHasher;
+use super::hash::Hash;
+use super::history::History;
 use super::record;
 use super::state::State;
 use super::store::Store;
 use super::tree::Tree;
-use super::view::KvView;
+use super::verify::DamagedChunk;
 use crate::code::{Code, Reader, Writer};
 use crate::command::Refusal;
 use alloc::collections::VecDeque;
@@ -91,7 +93,7 @@ enum CompactionStep {
     /// Not started. `hashed` says whether the records must be hashed.
     Waiting { hashed: bool },
     /// Hashing the records before any is removed.
-    Hashing(alloc::boxed::Box<Hasher>),
+    Hashing(CompactionHasher),
     /// Removing versions, from this position on.
     Trimming { at: u64, hash: Option<Hash> },
 }
@@ -202,7 +204,7 @@ impl Store {
         job.is_some_and(|job| matches!(job.step, CompactionStep::Trimming { .. }))
     }
 
-    /// Runs one step of the oldest pending compaction, over at most `max` records.
+    /// Runs one step of the oldest pending compaction, over about `max` records.
     pub fn compact_step(&mut self, max: usize) -> Compaction {
         let result = self.run_oldest_compaction(max);
         self.state.unfinished = self.compactions.unfinished();
@@ -214,24 +216,24 @@ impl Store {
         let state = &mut self.state;
         match &mut job.step {
             CompactionStep::Waiting { hashed: true } => {
-                let view = KvView::of(state.clone());
-                let hasher = Hasher::compaction(view, job.previous, job.revision);
-                job.step = CompactionStep::Hashing(alloc::boxed::Box::new(hasher));
+                let hasher = CompactionHasher::new(&state.history, job.previous, job.revision);
+                job.step = CompactionStep::Hashing(hasher);
             }
             CompactionStep::Waiting { hashed: false } => {
                 job.step = trimming(state, job.previous, None)
             }
-            CompactionStep::Hashing(hasher) => {
-                if hasher.step(max) {
-                    job.step = match hasher.has_met_damage() {
-                        // A wrong hash would raise CORRUPT, which stops the writes of all members.
-                        true => CompactionStep::Trimming { at: state.history.end(), hash: None },
-                        false => trimming(state, job.previous, Some(hasher.hash())),
-                    };
+            CompactionStep::Hashing(hasher) => match hasher.step(state, max) {
+                Ok(None) => {}
+                Ok(hash) => job.step = trimming(state, job.previous, hash),
+                // A wrong hash would raise CORRUPT, which stops the writes of all members.
+                Err(DamagedChunk) => {
+                    job.step = CompactionStep::Trimming { at: state.history.end(), hash: None }
                 }
-            }
+            },
             CompactionStep::Trimming { at, hash } => {
-                if trim_versions(state, at, job.revision, max) {
+                if trim_versions(state, at, job.revision, max)
+                    || state.history.rewrite_half_dead(max, state.read_ahead)
+                {
                     return Compaction::Working;
                 }
                 if let Some(hash) = hash {
@@ -266,17 +268,15 @@ fn trim_versions(state: &mut State, at: &mut u64, revision: i64, max: usize) -> 
     if let Some(read_ahead) = state.read_ahead {
         // The size of a superseded version stands at the front of its chunk, which may be anywhere.
         let changes = state.history.scan(*at).take(max).take_while(|it| it.link.main <= revision);
-        read_ahead(&mut changes.filter_map(|found| state.history.front_at(found.prev()?)));
+        read_ahead(&mut changes.clone().filter_map(|found| state.history.front_at(found.prev()?)));
+        let tombstones = changes.filter(|found| found.link.tombstone);
+        state.announce(tombstones.map(|found| record::key_of(found.record)));
     }
-    let limit = state.history.rewritten_bytes + STEP_REWRITE_BYTES;
     for _ in 0..max {
         let next = state.history.scan(*at).next().filter(|found| found.link.main <= revision);
         let Some(position) = next.map(|found| found.position) else { return false };
         trim(&mut state.tree, &mut state.history, position, revision);
         *at = position + 1;
-        if state.history.rewritten_bytes >= limit {
-            break;
-        }
     }
     true
 }

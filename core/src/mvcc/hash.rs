@@ -1,16 +1,15 @@
 //! etcd's HashKV. The result must equal etcd's, because members compare their hashes.
+//!
+//! It reads and verifies every version, and trusts no digest: operators ask for it to find corruption.
 
-use super::history::VersionRef;
+use super::digest::VersionHasher;
 use super::sparse::Positions;
 use super::verify::VerifyingCursor;
 use super::view::KvView;
-use crc::{CRC_32_ISCSI, Crc, Digest, Table};
-
-static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
 
 /// A verified version counts as one more visited record for each of these bytes, so that a step takes
 /// equally long whether values are small or large.
-const BYTES_PER_VISIT: usize = 4096;
+pub(super) const BYTES_PER_VISIT: usize = 4096;
 
 /// A hash of the key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +47,7 @@ pub struct Hasher {
     position: u64,
     cursor: VerifyingCursor,
     has_met_damage: bool,
-    digest: Digest<'static, u32, Table<16>>,
+    digest: VersionHasher,
 }
 
 impl core::fmt::Debug for Hasher {
@@ -66,15 +65,7 @@ impl Hasher {
         Hasher { may_repeat, ..Hasher::start(view, compacted, revision, revision) }
     }
 
-    /// Hashes the records that a compaction to `revision` scans. `compacted` is the previous
-    /// compacted revision.
-    pub(super) fn compaction(view: KvView, compacted: i64, revision: i64) -> Hasher {
-        Hasher::start(view, compacted, revision, revision)
-    }
-
     fn start(view: KvView, compacted: i64, revision: i64, current_at: i64) -> Hasher {
-        let mut digest = CASTAGNOLI.digest();
-        digest.update(b"key");
         // Before the first compaction, all versions are included and no first pass is needed.
         let marking = compacted > 0;
         let finished = view.unfinished_compaction().map_or(compacted, |it| it.previous);
@@ -89,7 +80,7 @@ impl Hasher {
             may_repeat: false,
             superseded: Positions::default(),
             marking,
-            digest,
+            digest: VersionHasher::of_bucket(),
         }
     }
 
@@ -125,7 +116,10 @@ impl Hasher {
             let is_current = !found.link.tombstone && !self.superseded.contains(found.position);
             self.may_repeat &= !is_current;
             if is_current || found.link.main > self.compacted {
-                hash_version(&mut self.digest, &found);
+                self.digest.add(&found.link, found.record);
+                if mutant!(HashesPlaces) {
+                    self.digest.update(&found.position.to_be_bytes());
+                }
             }
             visits += found.record.len() / BYTES_PER_VISIT;
         }
@@ -151,21 +145,6 @@ impl Hasher {
     /// The hash. It is complete only after `step` returned `true`.
     #[must_use]
     pub fn hash(&self) -> Hash {
-        let hash = self.digest.clone().finalize();
-        Hash { hash, revision: self.revision, compacted: self.compacted }
-    }
-}
-
-/// Hashes the key and the value that etcd's database has for this version.
-fn hash_version(digest: &mut Digest<'static, u32, Table<16>>, found: &VersionRef<'_>) {
-    let mut key = [0; 18];
-    key[..8].copy_from_slice(&found.link.main.to_be_bytes());
-    key[8] = b'_';
-    key[9..17].copy_from_slice(&found.link.sub.to_be_bytes());
-    key[17] = b't';
-    digest.update(if found.link.tombstone { &key } else { &key[..17] });
-    digest.update(found.record);
-    if mutant!(HashesPlaces) {
-        digest.update(&found.position.to_be_bytes());
+        Hash { hash: self.digest.crc(), revision: self.revision, compacted: self.compacted }
     }
 }

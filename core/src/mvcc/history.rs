@@ -20,6 +20,7 @@ use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk, append_packed,
     front_of, pack, set_bits, step_back,
 };
+use super::digest::ChunkDigest;
 use super::meter::VisitMeter;
 use super::read_ahead::ReadAhead;
 use super::record;
@@ -45,7 +46,7 @@ const DEAD: &[u8] = &[0; 6];
 const DEFRAGMENT_FRACTION: u64 = 32;
 
 /// A step ends once it has rewritten chunks of this size, which it had to read.
-pub(super) const STEP_REWRITE_BYTES: u64 = 4 * 1024 * 1024;
+const STEP_REWRITE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The chunks that are announced together while a restored history is read.
 const CHUNKS_AHEAD: usize = 32;
@@ -58,6 +59,10 @@ pub(super) struct History {
     chunks: SparseMap<ChunkRecords>,
     /// The live records of each of these chunks; never none.
     live: SparseMap<u64>,
+    /// For chunks up to the compacted revision: what they add to the next compaction's hash.
+    digests: SparseMap<ChunkDigest>,
+    /// The chunks of which at least half of the bytes are dead.
+    half_dead: SparseMap<()>,
     /// The number of the tail's chunk.
     sealed: u64,
     tail: HistoryTail,
@@ -89,6 +94,14 @@ impl HistoryTail {
         let (bytes, checksum) = (records.iter().map(Bytes::len).sum(), PrefixChecksum::default());
         HistoryTail { base, records: Arc::new(records), checksum, live, bytes }
     }
+}
+
+/// What is computed of a restored chunk while it is read anyway.
+#[derive(Debug)]
+pub(super) struct ChunkChecksums {
+    number: u64,
+    crc: u32,
+    digest: Option<ChunkDigest>,
 }
 
 /// A reference to one version.
@@ -183,11 +196,32 @@ impl History {
 
     /// Whether a position has a live version. Its bytes are not read.
     pub(super) fn is_live(&self, at: u64) -> bool {
-        let live = match at / CHUNK_POSITIONS {
-            chunk if chunk == self.sealed => Some(&self.tail.live),
-            chunk => self.live.get(chunk),
-        };
-        live.is_some_and(|live| live & 1 << slot(at) != 0)
+        self.live_slots(at / CHUNK_POSITIONS) & 1 << slot(at) != 0
+    }
+
+    /// A bit for each live version of a chunk or the tail.
+    pub(super) fn live_slots(&self, chunk: u64) -> u64 {
+        if chunk == self.sealed {
+            self.tail.live
+        } else {
+            self.live.get(chunk).copied().unwrap_or(0)
+        }
+    }
+
+    /// The size of the records of an existing chunk or the tail.
+    pub(super) fn chunk_bytes(&self, chunk: u64) -> usize {
+        self.chunks.get(chunk).map_or(self.tail.bytes, ChunkRecords::weight)
+    }
+
+    /// A chunk's digest, if it can be narrowed to these slots: that takes the records of all that it covers.
+    pub(super) fn digest_with(&self, chunk: u64, slots: u64) -> Option<&ChunkDigest> {
+        let present = self.chunks.get(chunk)?.present;
+        self.digests.get(chunk).filter(|it| slots & !it.covered == 0 && it.covered & !present == 0)
+    }
+
+    pub(super) fn set_digest(&mut self, chunk: u64, digest: ChunkDigest) {
+        let place = self.digests.get_or_insert(chunk, || digest.clone());
+        *place = digest;
     }
 
     /// Compares a chunk with its checksum. The tail has none: it is never mapped.
@@ -295,7 +329,7 @@ impl History {
     }
 
     /// Marks the version at a position as dead. The tail releases its memory at once, a sealed
-    /// chunk when half of its bytes are dead.
+    /// chunk with its last version or in [`History::rewrite_half_dead`].
     pub(super) fn mark_dead(&mut self, at: u64) {
         let Some((_, raw)) = self.raw(at) else { return };
         let len = raw.len() + self.borrowing_at(at).map_or(0, |body| body.borrowed_len(slot(at)));
@@ -311,8 +345,38 @@ impl History {
             self.tail.checksum = PrefixChecksum::default();
             return;
         }
-        *self.live.get_mut(chunk).expect("the record was found above") &= !bit;
-        self.rewrite_chunk_if_dead(chunk, 2, ChunkRecords::copy_live);
+        let live = self.live.get_mut(chunk).expect("the record was found above");
+        *live &= !bit;
+        match *live {
+            0 => self.rewrite_chunk(chunk, ChunkRecords::copy_live),
+            _ => self.note_if_half_dead(chunk),
+        }
+    }
+
+    fn note_if_half_dead(&mut self, chunk: u64) {
+        if self.half_dead.get(chunk).is_none() && self.has_dead_fraction(chunk, 2) {
+            self.half_dead.get_or_insert(chunk, || ());
+        }
+    }
+
+    /// Rewrites half-dead chunks with about `max` live records. Returns whether any are left.
+    pub(super) fn rewrite_half_dead(&mut self, max: usize, read_ahead: Option<ReadAhead>) -> bool {
+        let (mut batch, mut records, mut bytes) = (Vec::new(), 0, 0);
+        for (chunk, ()) in self.half_dead.iter_from(0) {
+            batch.push(chunk);
+            records += self.live_slots(chunk).count_ones() as usize;
+            bytes += self.chunk_bytes(chunk) as u64;
+            if records >= max || bytes >= STEP_REWRITE_BYTES {
+                break;
+            }
+        }
+        if let Some(read_ahead) = read_ahead {
+            read_ahead(&mut batch.iter().filter_map(|it| self.chunks.get(*it)?.packed_bytes()));
+        }
+        for chunk in batch {
+            self.rewrite_chunk(chunk, ChunkRecords::copy_live);
+        }
+        self.half_dead.first_from(0).is_some()
     }
 
     /// Rewrites up to `max` chunks, from `first` on, if more than a little of them is dead. Returns
@@ -340,10 +404,14 @@ impl History {
         parts: u64,
         keep: fn(&ChunkRecords, u64) -> ChunkRecords,
     ) {
-        let found = self.chunks.get(chunk).zip(self.live.get(chunk));
-        if found.is_some_and(|(records, live)| records.has_dead_fraction(*live, parts)) {
+        if self.has_dead_fraction(chunk, parts) {
             self.rewrite_chunk(chunk, keep);
         }
+    }
+
+    fn has_dead_fraction(&self, chunk: u64, parts: u64) -> bool {
+        let found = self.chunks.get(chunk).zip(self.live.get(chunk));
+        found.is_some_and(|(records, live)| records.has_dead_fraction(*live, parts))
     }
 
     /// Rewrites a sealed chunk with only its live records, or removes it if it has none. A damaged one
@@ -353,11 +421,13 @@ impl History {
         else {
             return;
         };
+        self.half_dead.remove(chunk);
         let before = records.weight() as u64;
         if live == 0 {
             self.total_bytes -= before;
             self.chunks.remove(chunk);
             self.live.remove(chunk);
+            self.digests.remove(chunk);
             return;
         }
         self.rewritten_bytes += before;
@@ -436,12 +506,13 @@ impl History {
 
     /// Passes on all live versions, the newest first. Each chunk is checked just before its versions, so
     /// that a history which is larger than the memory is read only once. Returns the checksums of the
-    /// chunks, for [`History::set_checksums`].
+    /// chunks, for [`History::set_checksums`]. The next compaction reads those after `compacted`, so they get no digest.
     pub(super) fn check_back<'a>(
         &'a self,
+        compacted: i64,
         read_ahead: Option<ReadAhead>,
         mut each: impl FnMut(VersionRef<'a>) -> Result<(), &'static str>,
-    ) -> Result<Vec<(u64, u32)>, &'static str> {
+    ) -> Result<Vec<ChunkChecksums>, &'static str> {
         let mut versions = |chunk: u64| {
             let positions = chunk * CHUNK_POSITIONS..(chunk + 1) * CHUNK_POSITIONS;
             positions.rev().filter_map(|at| self.get(at)).try_for_each(&mut each)
@@ -458,7 +529,9 @@ impl History {
                 if !records.has_valid_records() {
                     return Err(DAMAGED_CHUNK);
                 }
-                checksums.push((*number, records.compute_crc()));
+                let (crc, live) = (records.compute_crc(), self.live_slots(*number));
+                let digest = (records.base < compacted).then(|| ChunkDigest::of(records, live));
+                checksums.push(ChunkChecksums { number: *number, crc, digest: digest.flatten() });
                 versions(*number)?;
             }
         }
@@ -466,9 +539,12 @@ impl History {
     }
 
     /// Completes the chunks of a restored history, whose frames were just verified.
-    pub(super) fn set_checksums(&mut self, checksums: &[(u64, u32)]) {
-        for (number, crc) in checksums {
+    pub(super) fn set_checksums(&mut self, checksums: &[ChunkChecksums]) {
+        for ChunkChecksums { number, crc, digest } in checksums {
             self.chunks.get_mut(*number).expect("it was just read").crc = Some(*crc);
+            if let Some(digest) = digest {
+                self.set_digest(*number, digest.clone());
+            }
         }
     }
 
@@ -643,6 +719,7 @@ impl History {
 }
 
 /// Live versions in revision order.
+#[derive(Clone)]
 pub(super) struct Scan<'a> {
     history: &'a History,
     from: u64,

@@ -64,6 +64,8 @@ impl Store {
         if let Some(unfinished) = unfinished {
             store.compactions = CompactionQueue::resume(unfinished, &store.state);
             store.state.unfinished = Some(unfinished);
+        } else {
+            store.release_dead();
         }
         Ok(store)
     }
@@ -123,5 +125,11 @@ impl Store {
         for at in 0..history.position_of(compacted.saturating_add(1)) {
             trim(tree, history, at, compacted);
         }
+        self.release_dead();
+    }
+
+    /// Rewrites the half-dead chunks at once, where no compaction is left to do that.
+    fn release_dead(&mut self) {
+        while self.state.history.rewrite_half_dead(usize::MAX, self.state.read_ahead) {}
     }
 }

@@ -206,7 +206,12 @@ impl Positions {
     }
 
     pub(super) fn contains(&self, at: u64) -> bool {
-        self.0.get(at / 64).is_some_and(|word| word & 1 << (at % 64) != 0)
+        self.slots(at / 64) & 1 << (at % 64) != 0
+    }
+
+    /// A bit for each of the positions in a chunk.
+    pub(super) fn slots(&self, chunk: u64) -> u64 {
+        self.0.get(chunk).copied().unwrap_or(0)
     }
 }
 

@@ -1,7 +1,7 @@
 //! One pass over a restored history, which checks it and builds what is not stored: the index, and the keys of
 //! the leases.
 
-use super::history::{History, VersionRef};
+use super::history::{ChunkChecksums, History, VersionRef};
 use super::leaf::Slot;
 use super::read_ahead::ReadAhead;
 use super::record;
@@ -62,8 +62,7 @@ pub(super) struct HistorySurvey {
     pub(super) leased: LeasedKeys,
     /// The versions up to the compacted revision that make others or themselves dead, the newest first.
     pub(super) untrimmed: Vec<u64>,
-    /// The number and the checksum of each chunk.
-    pub(super) checksums: Vec<(u64, u32)>,
+    pub(super) checksums: Vec<ChunkChecksums>,
 }
 
 impl HistorySurvey {
@@ -79,7 +78,7 @@ impl HistorySurvey {
         // In reverse order, so that versions with a later one are skipped.
         let mut followed = Positions::default();
         let mut later = Revision { main: revision, sub: i64::MAX };
-        let checksums = history.check_back(read_ahead, |found| {
+        let checksums = history.check_back(compacted, read_ahead, |found| {
             if found.revision() >= later || found.revision() <= Revision::default() {
                 return Err("the history is out of the order of revisions");
             }

@@ -174,7 +174,7 @@ mod tests {
                 store.usage().total == store.usage().in_use
             }),
             ("compaction", |store| {
-                store.put(&Put { key: "new".into(), ..Put::default() }, &|_| true).expect("taken");
+                store.put(&Put { key: "k63".into(), ..Put::default() }, &|_| true).expect("taken");
                 compact(store);
                 store.view().compaction_hashes().iter().any(|it| it.revision == store.revision())
             }),

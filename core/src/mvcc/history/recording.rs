@@ -23,6 +23,7 @@ impl History {
             out.u64(number);
             out.fixed(live);
             records.to_bytes().encode(&mut out);
+            self.digests.get(number).cloned().encode(&mut out);
             if out.len() > PIECE {
                 core::mem::take(&mut out).pieces(each)?;
             }
@@ -47,7 +48,12 @@ impl History {
             }
             history.total_bytes += records.weight() as u64;
             history.count_live(live, |slot| records.get(slot));
+            let number = history.sealed;
             history.push_chunk(records, live);
+            history.note_if_half_dead(number);
+            if let Some(digest) = Code::decode(from)? {
+                history.set_digest(number, digest);
+            }
         }
         history.decode_number(from)?;
         let base = i64::decode(from)?;

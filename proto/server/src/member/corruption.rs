@@ -115,12 +115,24 @@ impl Corruption {
 
     /// Compares the hashes that compactions have left while this member leads (etcd's feature gate
     /// `CompactHashCheck`); never ends.
+    ///
+    /// In etcd that also finds bit rot in old versions, which our compactions do not read. So every member
+    /// verifies its whole store after a compaction.
     async fn check_compactions(self, services: Services, every: Duration) {
         let checker = CorruptionChecker::new(&services);
         // The newest compaction on which all members agreed.
         let mut agreed = 0;
+        // The start has verified everything.
+        let mut verified = services.view().kv.compacted();
         loop {
             self.host.time().sleep(every).await;
+            let compacted = services.view().kv.compacted();
+            if compacted != verified {
+                match checker.hash(0).await {
+                    Ok(_) => verified = compacted,
+                    Err(error) => self.log_failed_check(&error),
+                }
+            }
             let Some(others) = checker.peers_to_check() else { continue };
             let (hashes, cluster) = checker.compactions();
             let mut compared = 0_u64;
