@@ -233,8 +233,9 @@ fn the_core_has_few_dependencies_and_no_runtime_needs_the_other() {
     let core = read("core/Cargo.toml");
     let (_, rest) = core.split_once("[dependencies]\n").expect("dependencies");
     let lines = rest.lines().take_while(|line| !line.is_empty());
-    let names: Vec<_> = lines.filter_map(|line| line.strip_suffix(".workspace = true")).collect();
-    assert_eq!(names, ["bytes", "crc", "crc32fast"]);
+    let names: Vec<_> =
+        lines.filter_map(|line| line.split(['.', ' ']).next()).filter(|it| *it != "#").collect();
+    assert_eq!(names, ["bytes", "crc", "crc-fast", "crc32fast"]);
     let entry = read("core/src/lib.rs");
     assert!(entry.contains("#![no_std]") && entry.contains("#![forbid(unsafe_code)]"));
     assert!(!read("runtime-tokio/Cargo.toml").contains("glommio"));

@@ -1,6 +1,6 @@
 //! CRC-32C, the checksum of etcd's hashes, and the checksum of two byte strings from those of each.
 
-use crc::{CRC_32_ISCSI, Crc, Digest, Table};
+use crc::CRC_32_ISCSI;
 
 /// Polynomials over GF(2) are reflected, as in the checksum: the highest bit is the constant term.
 const POLYNOMIAL: u32 = CRC_32_ISCSI.poly.reverse_bits();
@@ -11,20 +11,35 @@ static SHIFTS: [[u32; 256]; 4] = shifts();
 
 /// A running checksum.
 #[derive(Clone)]
-pub(super) struct Crc32c(Digest<'static, u32, Table<16>>);
+pub(super) struct Crc32c {
+    #[cfg(feature = "hardware-crc")]
+    digest: crc_fast::Digest,
+    #[cfg(not(feature = "hardware-crc"))]
+    digest: crc::Digest<'static, u32, crc::Table<16>>,
+}
 
 impl Crc32c {
+    #[cfg(feature = "hardware-crc")]
     pub(super) fn new() -> Crc32c {
+        Crc32c { digest: crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi) }
+    }
+
+    #[cfg(not(feature = "hardware-crc"))]
+    pub(super) fn new() -> Crc32c {
+        use crc::{Crc, Table};
         static TABLES: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
-        Crc32c(TABLES.digest())
+        Crc32c { digest: TABLES.digest() }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        self.digest.update(bytes);
     }
 
     pub(super) fn value(&self) -> u32 {
-        self.0.clone().finalize()
+        #[cfg(feature = "hardware-crc")]
+        return self.digest.finalize() as u32;
+        #[cfg(not(feature = "hardware-crc"))]
+        self.digest.clone().finalize()
     }
 }
 
