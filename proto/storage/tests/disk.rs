@@ -251,15 +251,19 @@ fn a_directory_has_one_server() {
     drop(suite::lock(|| DataDir::lock(home.path())));
 }
 
-/// Makes a segment of full length, writes over its beginning, and puts its number behind that.
-/// Returns the number that was there.
 fn make_segment(disk: &mut MapDisk, home: &Path, number: u64) -> u64 {
+    make_segment_of(disk, home, number, SEGMENT_BYTES)
+}
+
+/// Makes a segment, writes over its beginning, and puts its number behind that. Returns the number that was there.
+fn make_segment_of(disk: &mut MapDisk, home: &Path, number: u64, len: u64) -> u64 {
     let file = File::Segment(number);
-    let make = vec![DiskOp::Allocate { file, len: SEGMENT_BYTES }, DiskOp::Publish { file }];
+    let make = vec![DiskOp::Allocate { file, len }, DiskOp::Publish { file }];
     block_on(suite::must(disk, Lane::Bulk, make));
     let path = home.join(file.name());
     let mut front = [1; SEGMENT_ZEROS];
     let opened = std::fs::File::open(&path).expect("it is published");
+    assert_eq!(opened.metadata().expect("it is open").len(), len);
     opened.read_exact_at(&mut front, 0).expect("it is that long");
     assert!(front == [0; SEGMENT_ZEROS], "segment {number} does not begin with zeros");
     let write = DiskOp::Write { file, at: 0, bytes: vec![vec![b'x'; 2 * SEGMENT_ZEROS].into()] };
@@ -270,6 +274,21 @@ fn make_segment(disk: &mut MapDisk, home: &Path, number: u64) -> u64 {
     let write = DiskOp::Write { file, at: 3 * SEGMENT_ZEROS as u64, bytes: mark };
     block_on(suite::must(disk, Lane::Log, vec![write]));
     last[0].into()
+}
+
+#[test]
+fn the_short_segments_of_a_small_store_are_reused_while_their_length_varies() {
+    let home = tempfile::tempdir().expect("there is room");
+    let (home, mut disk) = (home.path(), open(home.path(), CommitMethod::Auto));
+    let mut make = |numbers: [u64; 3], mebibytes: u64| {
+        let found = numbers.map(|number| make_segment_of(&mut disk, home, number, mebibytes << 20));
+        let removals = numbers.map(|number| DiskOp::Remove { file: File::Segment(number) });
+        block_on(suite::must(&mut disk, Lane::Bulk, removals.into()));
+        found
+    };
+    assert_eq!(make([1, 2, 3], 16), [0, 0, 0]);
+    assert_eq!(make([4, 5, 6], 18), [1, 2, 3]);
+    assert_eq!(make([7, 8, 9], 17), [4, 5, 6]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::map::{MappedFile, MappedTail, Readers};
 use super::mappable::{reload_in_pages, suits_mapping};
 use super::pace::{PIECE_BYTES, Pace, WriteTotals};
 use super::presence::ExpectedFiles;
-use super::recycled::RecycledSegments;
+use super::recycled::{RecycledSegments, RemovedSegment};
 use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir, volume};
 use crate::offline::StoppedDataDir;
@@ -25,6 +25,7 @@ use rustix::io::retry_on_intr;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -362,10 +363,17 @@ impl Files {
         let is_mapped = is_segment && self.expects_mapped_commits();
         let recycled =
             if is_segment { self.recycled.take(&path, len).map_err(fail)? } else { None };
-        let (handle, is_mappable) = match recycled {
+        let create =
+            || private_file().read(true).write(true).create(true).truncate(true).open(&path);
+        let (handle, mut is_mappable) = match recycled {
             Some(recycled) => recycled,
-            None => (self.create_zeros(file, &path, len, is_mapped).map_err(fail)?, is_mapped),
+            None => (create().map_err(fail)?, is_mapped),
         };
+        let missing = handle.metadata().map_err(fail)?.len()..len;
+        if !missing.is_empty() {
+            self.append_zeros(file, &handle, missing, is_mapped).map_err(fail)?;
+            is_mappable &= is_mapped;
+        }
         if self.dir.syncs_files() {
             handle.sync_all().map_err(fail)?;
         }
@@ -385,22 +393,20 @@ impl Files {
         }
     }
 
-    /// Creates a file whose zeros are written, or only reserved.
-    fn create_zeros(
+    /// Extends a file by zeros that are written, or only reserved.
+    fn append_zeros(
         &self,
         file: File,
-        path: &Path,
-        len: u64,
+        handle: &fs::File,
+        part: Range<u64>,
         is_mapped: bool,
-    ) -> io::Result<fs::File> {
-        let handle =
-            private_file().read(true).write(true).create(true).truncate(true).open(path)?;
+    ) -> io::Result<()> {
         // Where a file system cannot reserve blocks, writing them works or names the cause.
-        if is_mapped || self.needs_written_zeros(file) || reserve(&handle, len).is_err() {
+        if is_mapped || self.needs_written_zeros(file) || reserve(handle, part.end).is_err() {
             // Writes of many pages need a third of the CPU, but create large folios.
-            self.write_zeros(&handle, len, if is_mapped { &ZEROS[..PAGE] } else { &ZEROS })?;
+            self.write_zeros(handle, part, if is_mapped { &ZEROS[..PAGE] } else { &ZEROS })?;
         }
-        Ok(handle)
+        Ok(())
     }
 
     /// Whether a new file's zeros are worth writing. The first write to a block that is only reserved
@@ -414,13 +420,13 @@ impl Files {
         }
     }
 
-    fn write_zeros(&self, handle: &fs::File, len: u64, zeros: &[u8]) -> io::Result<()> {
-        let mut pace = Pace::new(&self.write_totals, handle, 0);
-        while pace.offset < len {
-            let part = usize::try_from(len - pace.offset)
+    fn write_zeros(&self, handle: &fs::File, part: Range<u64>, zeros: &[u8]) -> io::Result<()> {
+        let mut pace = Pace::new(&self.write_totals, handle, part.start);
+        while pace.offset < part.end {
+            let len = usize::try_from(part.end - pace.offset)
                 .map_or(zeros.len(), |rest| rest.min(zeros.len()));
-            handle.write_all_at(&zeros[..part], pace.offset)?;
-            pace.count_written(part)?;
+            handle.write_all_at(&zeros[..len], pace.offset)?;
+            pace.count_written(len)?;
         }
         pace.flush()
     }
@@ -470,7 +476,7 @@ impl Files {
             let aside = self.dir.path_of(&file.temporary());
             fs::rename(self.path(file), &aside).map_err(fail)?;
             self.sync_parent_dir(file)?;
-            self.recycled.add(aside, is_mappable);
+            self.recycled.add(RemovedSegment { path: aside, len: about.len(), is_mappable });
         } else {
             fs::remove_file(self.path(file)).map_err(fail)?;
             self.sync_parent_dir(file)?;
@@ -520,7 +526,7 @@ fn write_slices(handle: &fs::File, mut at: u64, mut slices: &mut [IoSlice<'_>]) 
     Ok(())
 }
 
-/// Gives an empty file a length, and blocks that read as zeros.
+/// Extends a file to a length, with blocks that read as zeros.
 pub(super) fn reserve(handle: &fs::File, len: u64) -> rustix::io::Result<()> {
     retry_on_intr(|| fallocate(handle, FallocateFlags::empty(), 0, len))
 }
