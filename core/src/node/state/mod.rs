@@ -292,7 +292,10 @@ impl StateMachine {
 
     /// See [`Store::lend_keys`].
     pub(super) fn lend_keys(&mut self) {
-        self.store.lend_keys();
+        match &mut self.prepared {
+            Some(prepared) => prepared.write.lend_keys(),
+            None => self.store.lend_keys(),
+        }
     }
 
     /// See [`Store::release_lenders`]. The published view has them too, so a full disk gets a new one at once.
