@@ -23,6 +23,7 @@ use tokio::time::{sleep_until, timeout_at};
 
 /// The resources of consecutive writes: 50 % leases, 35 % pods and 15 % events.
 const MIX: [usize; 20] = [0, 1, 0, 1, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1];
+const PODS: usize = 1;
 const WRITES_IN_FLIGHT: usize = 100;
 /// The writes of a turn without a pace, for each of its seconds.
 const WRITES_PER_SECOND: u32 = 10_000;
@@ -67,10 +68,15 @@ impl<'a> ApiServer<'a> {
         ApiServer { member, epoch: Instant::now(), revisions, listed: None }
     }
 
-    /// Writes each object once, so that all turns list the same.
-    pub(crate) async fn create_objects(&mut self) -> io::Result<()> {
+    /// Writes each object once, so that all turns list the same. Then it writes 500 MB of pods, after which
+    /// servers reuse their files, as they do for the rest of their lives.
+    pub(crate) async fn warm_up(&mut self) -> io::Result<()> {
         let all = RESOURCES.iter().enumerate().flat_map(|(nth, it)| vec![nth; it.objects]);
-        self.run_writes(all.collect(), None).await.map(drop)
+        self.run_writes(all.collect(), None).await?;
+        for _ in 0..4 {
+            self.run_writes(vec![PODS; RESOURCES[PODS].objects], None).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn run(&mut self, turn: Turn) -> io::Result<Vec<Figure>> {

@@ -163,7 +163,7 @@ async fn run_secure(
     match row {
         "kubernetes" => {
             let mut load = ApiServer::new(&member);
-            load.create_objects().await?;
+            load.warm_up().await?;
             for _ in 0..args.rounds {
                 turns.push(load.run(turn).await?);
             }
