@@ -126,7 +126,8 @@ impl LineCheck {
 
     /// The bytes of the listed runs after the checkpoint.
     pub(super) fn log_bytes(&self) -> u64 {
-        self.runs.iter().filter(|(run, _)| run.first > self.checkpoint()).map(|it| it.1).sum()
+        let later = self.runs.iter().filter(|(run, _)| run.first > self.checkpoint());
+        RunTally::of(later.map(|it| it.1)).bytes
     }
 
     pub(super) fn done(&mut self, result: TaskResult, ledger: &mut RunLedger) -> CheckOutcome {

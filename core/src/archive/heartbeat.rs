@@ -87,6 +87,7 @@ impl Heartbeat {
     pub fn all(objects: &[(String, u64)]) -> Vec<Heartbeat> {
         let mut all: Vec<_> = objects.iter().filter_map(|it| Heartbeat::parse(&it.0)).collect();
         all.sort_unstable();
+        all.dedup();
         all
     }
 }

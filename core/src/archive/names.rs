@@ -46,6 +46,7 @@ impl ArchiveLine {
     pub fn all<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<ArchiveLine> {
         let mut lines: Vec<_> = names.into_iter().filter_map(|it| ArchiveLine::parse(it)).collect();
         lines.sort_unstable();
+        lines.dedup();
         lines
     }
 
@@ -116,6 +117,8 @@ impl CheckpointFolder {
         let mut folders: Vec<_> =
             names.iter().filter_map(|it| CheckpointFolder::parse(it)).collect();
         folders.sort_unstable();
+        // A sweep deletes all that come before the one that it keeps.
+        folders.dedup();
         folders
     }
 }
@@ -161,7 +164,7 @@ impl RunName {
     #[must_use]
     pub fn parse(name: &str) -> Option<RunName> {
         let [first, last, mark, crc, earliest, latest] = numbers(name)?;
-        if first == 0 || first > last || last > u64::MAX / 2 {
+        if first == 0 || first > last || mark > last || last > u64::MAX / 2 {
             return None;
         }
         let crc = u32::try_from(crc).ok()?;
@@ -266,7 +269,8 @@ impl CheckpointSize {
     /// The size that it has.
     pub(super) fn of(objects: &[(String, u64)]) -> CheckpointSize {
         let own = || objects.iter().filter(|(name, _)| CheckpointObject::parse(name).is_some());
-        CheckpointSize { objects: own().count() as u64, bytes: own().map(|it| it.1).sum() }
+        let bytes = own().map(|it| it.1).fold(0, u64::saturating_add);
+        CheckpointSize { objects: own().count() as u64, bytes }
     }
 
     /// Whether nothing is missing of what was written.

@@ -300,7 +300,7 @@ impl LineWriter {
     fn run_done(&mut self, now: Instant, created: Option<u64>) {
         let Some(run) = self.run.take() else { return };
         self.warden.ledger.wrote(&run.name, run.bytes.len() as u64, created);
-        self.log_bytes += run.bytes.len() as u64;
+        self.log_bytes = self.log_bytes.saturating_add(run.bytes.len() as u64);
         self.count_growth(run.bytes.len(), run.end);
         self.end.extend(run.name.last, run.name.latest, run.name.mark);
         if run.end && self.is_restorable() {
@@ -486,7 +486,7 @@ impl CheckpointUpload {
     fn count_stored(&mut self, created: Option<u64>) {
         let sent = self.piece.take().unwrap_or_else(|| self.manifest.encode());
         self.size.objects += 1;
-        self.size.bytes += created.unwrap_or(sent.len() as u64);
+        self.size.bytes = self.size.bytes.saturating_add(created.unwrap_or(sent.len() as u64));
     }
 
     fn task(&self, line: &str, piece_bytes: usize) -> ArchiveTask {

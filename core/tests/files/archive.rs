@@ -158,9 +158,31 @@ pub(crate) struct ObjectMap {
     pub(crate) listed: usize,
     /// The bytes that encryption adds to each object.
     pub(crate) overhead: usize,
+    /// Decides which sizes and names it reports wrongly.
+    pub(crate) garbles: Option<Dice>,
+    /// Whether it lists each folder twice, as pages that overlap do.
+    pub(crate) repeats_folders: bool,
 }
 
 impl ObjectMap {
+    fn garbled_number(&mut self, number: u64) -> u64 {
+        let Some(dice) = &mut self.garbles else { return number };
+        let wrong = [0, 1, number ^ 1, u64::MAX / 2, u64::MAX];
+        wrong.get(dice.below(60) as usize).copied().unwrap_or(number)
+    }
+
+    /// A name of the same form, in which one number may be another.
+    fn garbled_name(&mut self, name: &str) -> String {
+        let Some(dice) = &mut self.garbles else { return name.into() };
+        let mut parts: Vec<_> = name.split('-').map(String::from).collect();
+        let at = dice.below(parts.len() as u64) as usize;
+        if let Ok(number) = u64::from_str_radix(&parts[at], 16) {
+            let width = if at == 0 || parts[at].starts_with('0') { parts[at].len() } else { 0 };
+            parts[at] = format!("{:0width$x}", self.garbled_number(number));
+        }
+        parts.join("-")
+    }
+
     pub(crate) fn below(&self, folder: &str) -> Vec<(String, u64)> {
         let named = |(name, bytes): (&String, &Bytes)| {
             Some((name.strip_prefix(folder)?.to_owned(), bytes.len() as u64))
@@ -228,10 +250,19 @@ impl ObjectMap {
             ArchiveTask::Put { .. } if self.is_unmounted => TaskResult::Failed,
             ArchiveTask::Objects { .. } if self.refuses_lists => TaskResult::Failed,
             ArchiveTask::Delete { .. } if self.refuses_deletes => TaskResult::Failed,
-            ArchiveTask::Folders { folder } => TaskResult::Names(self.folders(&folder)),
+            ArchiveTask::Folders { folder } => {
+                let names = self.folders(&folder);
+                let repeated = if self.repeats_folders { &names[..] } else { &[] };
+                TaskResult::Names(
+                    names.iter().chain(repeated).map(|it| self.garbled_name(it)).collect(),
+                )
+            }
             ArchiveTask::Objects { folder, after, .. } => {
                 let later = self.below(&folder).into_iter().filter(|(name, _)| *name > after);
-                let page: Vec<_> = later.take(PAGE).collect();
+                let garble = |(name, size): (String, u64)| {
+                    (self.garbled_name(&name), self.garbled_number(size))
+                };
+                let page: Vec<_> = later.take(PAGE).map(garble).collect();
                 self.listed += page.len();
                 if page.len() == PAGE {
                     planner.listed_page(now, page);
@@ -256,7 +287,7 @@ impl ObjectMap {
             ArchiveTask::Put { name, bytes } => {
                 let overhead = if bytes.is_empty() { 0 } else { self.overhead };
                 let stored = [&bytes[..], &vec![0; overhead]].concat();
-                planner.created(now, stored.len() as u64);
+                planner.created(now, self.garbled_number(stored.len() as u64));
                 self.objects.insert(name, stored.into());
                 return true;
             }

@@ -1,6 +1,7 @@
 //! Tests of what an archive's writer checks and mends, and of what the other members know and add.
 
 use crate::archive::{CLUSTER, INTERVAL, MONTH, MemberLog, ObjectMap, commit, write};
+use crate::disk::Dice;
 use bytes::Bytes;
 use keel_core::archive::{
     ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveSweep, ArchiveTask, EntryGap,
@@ -422,4 +423,45 @@ fn a_writer_deletes_its_own_earlier_line_and_not_that_of_a_twin() {
     assert_eq!(cluster.store.lines().len(), 2);
     assert!(strange.iter().all(|name| cluster.store.objects.contains_key(name)));
     cluster.check_restorable();
+}
+
+#[test]
+fn a_checkpoint_that_is_listed_twice_is_not_older_than_itself() {
+    let [once, twice] = [false, true].map(|repeats_folders| {
+        let mut cluster = Archived::new(Duration::from_secs(400));
+        cluster.store.repeats_folders = repeats_folders;
+        cluster.write(5..900);
+        cluster.names("/manifest")
+    });
+    assert_eq!(once, twice);
+}
+
+#[test]
+fn wrong_names_and_sizes_cause_no_panic_and_no_lasting_harm() {
+    for seed in 0..40 {
+        let retention = Duration::from_secs(200);
+        let (mut cluster, mut dice) = (Archived::new(retention), Dice::new(seed));
+        cluster.store.garbles = Some(Dice::new(!seed));
+        let mut members = [planner(1, retention), planner(2, retention)];
+        // The third one is nobody.
+        let mut leader = 0;
+        for now in (5..600).step_by(10) {
+            write(&mut cluster.log, now, 1);
+            leader = if dice.below(8) == 0 { dice.below(3) } else { leader };
+            for (at, member) in (0..).zip(&mut members) {
+                member.set_leaderless(Instant(now * 1_000_000_000), leader == 2);
+                for _ in 0..40 {
+                    cluster.store.step_as(&cluster.log, (now, now), member, at == leader);
+                }
+            }
+        }
+        (cluster.store.garbles, cluster.planner) = (None, planner(3, retention));
+        cluster.write(600..800);
+        assert!(age(&cluster.planner, 800).is_some_and(|age| age < 120), "seed {seed}");
+        // It need not be the newest line: a wrong name may have passed for a fork there.
+        let (line, heartbeat) = cluster.planner.heartbeat().expect("it has an age");
+        let end =
+            cluster.store.check_entries(line, heartbeat.checkpoint.folder.index, &cluster.log);
+        assert_eq!(end, cluster.log.applied().0, "seed {seed}");
+    }
 }

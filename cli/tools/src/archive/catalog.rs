@@ -166,7 +166,7 @@ impl Catalog {
         let mut contents = CheckpointContents::default();
         for (name, bytes) in self.store.objects(&self.folder(line, folder), "", "").await? {
             contents.objects += 1;
-            contents.bytes += bytes;
+            contents.bytes = contents.bytes.saturating_add(bytes);
             contents.whole |= CheckpointObject::parse(&name) == Some(CheckpointObject::Manifest);
         }
         Ok(contents)

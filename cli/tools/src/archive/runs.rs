@@ -127,7 +127,8 @@ impl<'a> LineRuns<'a> {
     fn fetch_ahead(&mut self) {
         let (catalog, line) = (self.catalog, self.line);
         while let Some(&(run, bytes)) = self.waiting.get(self.fetching.len()) {
-            let fits = self.fetching.is_empty() || self.fetching_bytes + bytes <= BYTES_AHEAD;
+            let fits = self.fetching.is_empty()
+                || self.fetching_bytes.saturating_add(bytes) <= BYTES_AHEAD;
             if !fits || self.fetching.len() == RUNS_AHEAD || run.first > self.last {
                 break;
             }

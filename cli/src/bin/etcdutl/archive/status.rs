@@ -106,7 +106,7 @@ impl LineStatus {
         for folder in catalog.checkpoints(line).await? {
             let contents = catalog.contents(line, &folder).await?;
             status.objects += contents.objects;
-            status.bytes += contents.bytes;
+            status.bytes = status.bytes.saturating_add(contents.bytes);
             if contents.whole {
                 status.checkpoints += 1;
                 status.whole = Some((status.whole.map_or(folder, |(first, _)| first), folder));
@@ -116,11 +116,11 @@ impl LineStatus {
         }
         for (run, bytes) in catalog.runs(line, Index(0), None).await? {
             status.objects += 1;
-            status.bytes += bytes;
+            status.bytes = status.bytes.saturating_add(bytes);
             status.to = status.to.max(run.latest);
             if status.whole.is_some_and(|(_, newest)| run.last > newest.index) {
                 status.replay_runs += 1;
-                status.replay_bytes += bytes;
+                status.replay_bytes = status.replay_bytes.saturating_add(bytes);
             }
         }
         Ok(status)

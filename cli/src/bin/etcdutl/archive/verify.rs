@@ -162,7 +162,7 @@ impl Findings {
         for folder in catalog.checkpoints(line).await? {
             let contents = catalog.contents(line, &folder).await?;
             self.objects += contents.objects;
-            self.bytes += contents.bytes;
+            self.bytes = self.bytes.saturating_add(contents.bytes);
             if !contents.whole {
                 self.note_lost_manifest(catalog, &catalog.folder(line, &folder)).await?;
                 continue;
@@ -202,7 +202,7 @@ impl Findings {
         found.retain(|(run, _)| !runs.contains_key(run));
         found.sort_unstable();
         let mut merge = RunMerge::with_fork(catalog.fork(line).await?);
-        let bar = progress::bytes(found.iter().map(|(_, bytes)| bytes).sum());
+        let bar = progress::bytes(found.iter().map(|it| it.1).fold(0, u64::saturating_add));
         let read = stream::iter(&found)
             .map(async |(run, bytes)| (*run, *bytes, read_run(catalog, line, run).await));
         let mut read = read.buffered(RUNS_AHEAD);
@@ -210,7 +210,7 @@ impl Findings {
             if let Some(result) = result? {
                 runs.insert(run, self.note(result.map(|entries| merge.add(entries))));
                 self.objects += 1;
-                self.bytes += bytes;
+                self.bytes = self.bytes.saturating_add(bytes);
             }
             bar.inc(bytes);
         }
