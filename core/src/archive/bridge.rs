@@ -70,6 +70,7 @@ impl LineBridge {
 
     /// Leads to the line that is written now: one that was given up may never get a checkpoint.
     pub(super) fn lead_to(&mut self, later: ArchiveLine) {
+        assert!(self.earlier.line < later, "a line follows only older ones");
         if self.later != later {
             (self.later, self.step) = (later, BridgeStep::Link);
         }

@@ -77,6 +77,8 @@ impl RunFill {
             CommittedEntries::Read { entries, .. } if entries.is_empty() => FillOutcome::Exhausted,
             CommittedEntries::Read { entries, .. } => {
                 let (run, bytes) = encode_run(options.cluster, &entries);
+                let EntryGap { first, last } = self.wanted;
+                assert!(first <= run.first && run.last <= last, "only wanted entries are added");
                 let name = format!("{}{run}", self.line.log_folder(options.cluster));
                 self.put = Some((run, name, bytes));
                 FillOutcome::Going

@@ -21,6 +21,9 @@
 //!
 //! [`ArchivePlanner`] decides what to do next, one [`ArchiveTask`] at a time. A runtime carries the
 //! tasks out.
+//!
+//! A store may list anything. Names are checked as they are parsed, and sums of sizes saturate. Assertions are
+//! only about what this code has decided.
 
 mod bridge;
 mod check;

@@ -4,7 +4,7 @@
 use super::bridge::{BridgeOutcome, LineBridge};
 use super::fill::{FillOutcome, RunFill};
 use super::heartbeat::Heartbeat;
-use super::names::ArchiveLine;
+use super::names::{ArchiveLine, cluster_folder};
 use super::requests::{Answer, Requests};
 use super::search::{LineEnd, LineSearch, SearchGoal, SearchOutcome};
 use super::survey::EntryGap;
@@ -296,9 +296,21 @@ impl ArchivePlanner {
                 PlannerJob::Search => self.search_requests.send(self.search.task(), now),
                 PlannerJob::Bridge => self.bridge_requests.send(self.bridges.front()?.task(), now),
             }?;
+            self.assert_allowed(&task);
             self.job = Some(job);
             Some(task)
         })
+    }
+
+    fn assert_allowed(&self, task: &ArchiveTask) {
+        let is_own = |name: &String| name.starts_with(&cluster_folder(self.options.cluster));
+        let is_allowed = match task {
+            ArchiveTask::Put { name, .. } => is_own(name),
+            ArchiveTask::Delete { names } => self.writes && names.iter().all(is_own),
+            ArchiveTask::TakeSnapshot | ArchiveTask::ReadPiece { .. } => self.writes,
+            _ => true,
+        };
+        assert!(is_allowed, "a member keeps to its turn and to its cluster's folder");
     }
 
     fn aim_search(&mut self, now: Instant) {

@@ -15,10 +15,12 @@ pub(super) const HEADER_BYTES: usize = 40;
 /// The size of the fields before an entry's data.
 const ENTRY_BYTES: usize = 24;
 
-/// Encodes entries, of which there is at least one, and names the object.
+/// Encodes consecutive entries, of which there is at least one, and names the object.
 #[must_use]
 pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
     let first = entries.first().expect("a run has an entry").entry.index;
+    let is_consecutive = (first.0..).zip(entries).all(|(index, it)| it.entry.index.0 == index);
+    assert!(is_consecutive, "a run stores only the index of its first entry");
     let data: usize = entries.iter().map(|it| entry_bytes(&it.entry)).sum();
     let mut out = Vec::with_capacity(HEADER_BYTES + data);
     out.extend_from_slice(MAGIC);

@@ -390,5 +390,6 @@ impl LineEnd {
             (self.last, self.time) = (last, time);
         }
         self.mark = self.mark.max(mark);
+        assert!(self.mark.is_none_or(|mark| mark.index <= self.last), "a line holds its mark");
     }
 }

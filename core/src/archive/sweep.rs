@@ -172,16 +172,20 @@ impl ArchiveSweep {
                 self.spare(folders)
             }
             SweepStep::Age(folders, heartbeats) => {
+                assert!(line != self.current, "the line that is written never goes as a whole");
                 delete(paths(&line.heartbeat_folder(cluster), heartbeats), empty(folders, ALL))
             }
             SweepStep::Keep(mut folders) => match folders.pop() {
-                Some(kept) if self.can_rely_on(objects) => empty(folders, kept.index),
+                Some(kept) if self.can_rely_on(objects) => {
+                    assert!(folders.iter().all(|old| *old < kept), "only older checkpoints go");
+                    empty(folders, kept.index)
+                }
                 _ if folders.is_empty() => self.next_line(),
                 _ => SweepStep::Keep(folders),
             },
             SweepStep::Empty(mut folders, end) => {
-                let folder = folders.pop().map(|it| format!("{}{it}/", line.folder(cluster)));
-                let folder = folder.unwrap_or_default();
+                let old = folders.pop().expect("a checkpoint was listed");
+                let folder = format!("{}{old}/", line.folder(cluster));
                 let found = names().filter_map(|name| CheckpointObject::parse(name));
                 // A store deletes the objects of one request in any order.
                 let (manifest, pieces): (Vec<_>, _) =

@@ -222,14 +222,17 @@ impl LineWarden {
             CheckOutcome::Unsure => self.give_up_checkpoint(now),
             CheckOutcome::Lost(loss) => return Some(Finding::Lost(self.mend(loss, now, end))),
             CheckOutcome::Forked(entries) => return Some(Finding::Forked(entries)),
-            CheckOutcome::Passed(old) => return self.passed(old),
+            CheckOutcome::Passed(old) => return Some(self.passed(old)),
         }
         None
     }
 
-    fn passed(&mut self, old: Vec<String>) -> Option<Finding> {
-        let WardenStep::Check(check, at) = &self.step else { return None };
+    fn passed(&mut self, old: Vec<String>) -> Finding {
+        let WardenStep::Check(check, at) = &self.step else { unreachable!("only a check passes") };
         let (heartbeat, at, is_full) = (check.claim, *at, check.basis.is_full);
+        let relied = self.relied.map(|it| it.folder);
+        assert!(relied == Some(heartbeat.checkpoint.folder), "a new checkpoint ends a check");
+        assert!(heartbeat.last >= self.checked, "heartbeats never go back");
         let log_bytes = is_full.then(|| check.log_bytes());
         self.trusting_checks = match is_full {
             true => check.listed / LISTED_PER_CHECK,
@@ -240,25 +243,23 @@ impl LineWarden {
         let until = at.after(self.options.period());
         self.step =
             if old.is_empty() { WardenStep::Rest(until) } else { WardenStep::Delete(old, until) };
-        Some(Finding::Restorable(heartbeat, at, log_bytes))
+        Finding::Restorable(heartbeat, at, log_bytes)
     }
 
     /// Lost runs are written again, once. After that, only a checkpoint helps.
     fn mend(&mut self, loss: Loss, now: Instant, end: &LineEnd) -> ArchiveEvent {
-        let (line, relied) = (end.line, self.relied.map(|it| it.folder));
+        let (line, relied) = (end.line, self.relied.expect("a check has a checkpoint").folder);
         (self.losses, self.trusting_checks) = (self.losses.saturating_add(1), 0);
         let event = match loss {
             Loss::Entries(entries, _) | Loss::Bytes(entries) => {
                 ArchiveEvent::EntriesLost { line, entries }
             }
-            Loss::Checkpoint => {
-                ArchiveEvent::CheckpointLost { line, index: relied.map_or(Index(0), |it| it.index) }
-            }
+            Loss::Checkpoint => ArchiveEvent::CheckpointLost { line, index: relied.index },
         };
         match loss {
             Loss::Entries(entries, cut) if self.losses == 1 => {
-                let time = relied.map_or(line.begun, |folder| folder.time);
-                self.step = WardenStep::Refill(Box::new(RunFill::new(line, entries, time)), cut);
+                let fill = RunFill::new(line, entries, relied.time);
+                self.step = WardenStep::Refill(Box::new(fill), cut);
             }
             _ => self.give_up_checkpoint(now),
         }

@@ -299,6 +299,8 @@ impl LineWriter {
 
     fn run_done(&mut self, now: Instant, created: Option<u64>) {
         let Some(run) = self.run.take() else { return };
+        let follows = self.end.last == Index(0) || run.name.first == self.end.last.next();
+        assert!(follows, "a line has no gap: {} follows {:?}", run.name, self.end.last);
         self.warden.ledger.wrote(&run.name, run.bytes.len() as u64, created);
         self.log_bytes = self.log_bytes.saturating_add(run.bytes.len() as u64);
         self.count_growth(run.bytes.len(), run.end);
@@ -326,6 +328,7 @@ impl LineWriter {
         match finding {
             None => {}
             Some(Finding::Restorable(heartbeat, at, log_bytes)) => {
+                assert!(heartbeat.last <= self.end.last, "a heartbeat claims only what is stored");
                 self.end.heartbeat = Some(heartbeat);
                 report.restorable = Some(Restorable::confirmed(line, heartbeat, at));
                 // The runs of earlier writers count, too.
@@ -352,6 +355,7 @@ impl LineWriter {
     }
 
     fn begin_upload(&mut self, snapshot: SnapshotInfo, date: u64) {
+        assert!(self.upload.is_none(), "one checkpoint is written at a time");
         self.previous_time = self.checkpoint_time;
         (self.checkpoint_index, self.checkpoint_time) = (snapshot.index, date);
         self.upload = Some(CheckpointUpload::new(&self.options, snapshot, date));
@@ -380,6 +384,7 @@ impl LineWriter {
             }
             TaskResult::Done if !upload.is_stored() => upload.count_stored(created),
             TaskResult::Done => {
+                assert!(upload.is_read() && upload.piece.is_none(), "all pieces are stored");
                 let SnapshotInfo { index, bytes, .. } = upload.manifest.snapshot;
                 report.notes.push(ArchiveNote::CheckpointArchived { index, bytes });
                 self.warden.rely_on(StoredCheckpoint { folder: upload.folder, size: upload.size });
