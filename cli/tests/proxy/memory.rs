@@ -66,6 +66,10 @@ fn reads_pass_many_clients_with_many_unread_lists() {
     block_on(async {
         let server = filled().await;
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        // The member sends these in many pieces, on the connection that has the unread lists.
+        for nth in 0..400 {
+            put(server.endpoint(), &format!("small/{nth}"), 10_000).await;
+        }
         let mut paused = Vec::new();
         for _ in 0..20 {
             let mut conn =
@@ -81,7 +85,7 @@ fn reads_pass_many_clients_with_many_unread_lists() {
         let handled = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Range""#;
         wait_until("they stall", || calls(started) == 2000 && calls(handled) > 300).await;
         assert_eq!(ctl_stdout(&proxy.endpoint, "get in/0 --keys-only"), "in/0\n\n");
-        assert!(ctl_stdout(&proxy.endpoint, "get in/ --prefix --limit=2").len() > 2 * MB);
+        assert!(ctl_stdout(&proxy.endpoint, "get small/ --prefix").len() > 4 * MB);
         assert!(held_bytes(&proxy) < BUDGET / 8 * 7);
     });
 }

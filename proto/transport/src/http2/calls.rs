@@ -381,11 +381,27 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
                 has_advanced = true;
             }
         }
+        has_advanced |= self.unpark_open_windows();
         if self.review.is_none() && self.parked.iter().any(|list| !list.is_empty()) {
             let next = self.time.now().after(PARKED_INTERVAL);
             self.review = Some(Box::pin(self.time.sleep_until(next)));
             // The timer has to be polled once.
             return true;
+        }
+        has_advanced
+    }
+
+    /// Runs the calls that were parked for memory and whose client has read since. Returns whether there were any.
+    fn unpark_open_windows(&mut self) -> bool {
+        let mut has_advanced = false;
+        for _ in 0..self.parked[0].len() {
+            let key = self.parked[0].pop_front().expect("only this loop takes any");
+            if self.calls[key].is_some() && !self.connection.can_send(key, OPEN_WINDOW) {
+                self.parked[0].push_back(key);
+            } else {
+                self.unpark(key);
+                has_advanced = true;
+            }
         }
         has_advanced
     }
