@@ -79,9 +79,17 @@ impl<'a> ApiServer<'a> {
         Ok(())
     }
 
-    pub(crate) async fn run(&mut self, turn: Turn) -> io::Result<Vec<Figure>> {
+    /// Returns the figures of each turn, and then the cost of all together. At a low pace only some turns have a
+    /// checkpoint, which a median would count in every turn or in none.
+    pub(crate) async fn run(&mut self, turn: Turn, rounds: usize) -> io::Result<Vec<Vec<Figure>>> {
         let count = (turn.span * turn.pace.unwrap_or(WRITES_PER_SECOND)).as_secs() as usize;
-        self.run_writes(MIX.into_iter().cycle().take(count).collect(), turn.pace).await
+        let (meter, mut figures) = (Meter::start(&self.member.cluster)?, Vec::new());
+        for _ in 0..rounds {
+            let order = MIX.into_iter().cycle().take(count).collect();
+            figures.push(self.run_writes(order, turn.pace).await?);
+        }
+        figures.push(meter.finish((rounds * count) as f64)?.into());
+        Ok(figures)
     }
 
     /// Runs a turn with one write for each resource in `order`.
@@ -106,7 +114,6 @@ impl<'a> ApiServer<'a> {
             writers.push(tokio::task::spawn_local(writer.run(conn, permits)));
             queues.push(queue);
         }
-        let meter = Meter::start(&self.member.cluster)?;
         let schedule = tokio::task::spawn_local(schedule(order, pace, queues));
         let list_seconds = self.list_and_compact(port.connect().await?).await?;
         let (mut writes, mut events, mut progress) = <(Samples, Samples, Samples)>::default();
@@ -121,15 +128,13 @@ impl<'a> ApiServer<'a> {
             progress.merge(answers);
         }
         let rate = count / schedule.await?.as_secs_f64();
-        let mut figures = vec![Figure { name: "writes/s", value: rate, more_is_better: true }];
-        figures.extend(meter.finish(count)?);
-        figures.extend([
+        Ok(vec![
+            Figure { name: "writes/s", value: rate, more_is_better: true },
             cost("write p99 ms", writes.percentile(0.99)),
             cost("event p99 ms", events.percentile(0.99)),
             cost("progress p99 ms", progress.percentile(0.99)),
             cost("lists s", list_seconds),
-        ]);
-        Ok(figures)
+        ])
     }
 
     /// Returns how long the lists took.

@@ -146,8 +146,8 @@ async fn beside(
     let turns = async {
         let mut worst = 0.0_f64;
         loop {
-            let figures = load.run(turn).await?;
-            let p99 = figures.iter().find(|figure| figure.name == "write p99 ms");
+            let figures = load.run(turn, 1).await?;
+            let p99 = figures.iter().flatten().find(|figure| figure.name == "write p99 ms");
             worst = worst.max(p99.expect("each turn has it").value);
             if let Some(took) = took.get() {
                 return Ok([cost(duration, took.as_secs_f64()), cost(latency, worst)]);

@@ -164,9 +164,7 @@ async fn run_secure(
         "kubernetes" => {
             let mut load = ApiServer::new(&member);
             load.warm_up().await?;
-            for _ in 0..args.rounds {
-                turns.push(load.run(turn).await?);
-            }
+            turns = load.run(turn, args.rounds).await?;
         }
         "connections" => {
             for _ in 0..args.rounds {

@@ -9,7 +9,7 @@ use std::{fs, io};
 /// Linux counts a device's traffic in these, whatever its real sectors are.
 const SECTOR_BYTES: f64 = 512.0;
 
-/// Measures one turn.
+/// Measures one turn, or several in a row.
 pub(crate) struct Meter<'a> {
     cluster: &'a Cluster,
     before: Reading,
