@@ -308,7 +308,12 @@ fn a_revision_beyond_the_budget_reaches_each_watcher_whole_and_at_its_own_pace()
             }
             let watches =
                 || metric(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total ");
-            wait_until("they share a watch again", || watches() == 2).await;
+            // Watches that are created out of order merge at their next event.
+            let are_merged = || {
+                ctl_stdout(server.endpoint(), "put in/0 v");
+                watches() == 2
+            };
+            wait_until("they share a watch again", are_merged).await;
         });
     }
 }
