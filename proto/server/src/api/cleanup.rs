@@ -5,9 +5,12 @@
 //! such a call continues as a task of its own, is told that the client has gone, and is waited for
 //! when the member stops.
 
+use futures_util::future::{Either, select};
+use keel_core::Refusal;
 use keel_host::Host;
+use keel_wire::messages::refusal;
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, mpsc, oneshot};
@@ -60,6 +63,26 @@ impl Cleanups {
             open,
             cleanup_sender: self.cleanup_sender.clone(),
         }
+    }
+
+    /// Runs work that other calls wait for as a task, since a call is not polled while its client does not read.
+    /// It ends with its call.
+    pub(super) async fn run_as_task<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Status>> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (mut caller, result) = oneshot::channel();
+        let task = async move {
+            let end = match select(pin!(caller.closed()), pin!(work)).await {
+                Either::Left(_) => return,
+                Either::Right((end, _)) => end,
+            };
+            let _ = caller.send(end);
+        };
+        if let Err(without_runner) = self.cleanup_sender.send(Box::pin(task)) {
+            without_runner.0.await;
+        }
+        result.await.map_err(|_| refusal::status(Refusal::Stopped))?
     }
 
     /// Waits until all calls have ended, except for those that start later.
@@ -116,5 +139,25 @@ impl<T: Send + 'static> Drop for AttendedCall<T> {
             // After the server has ended nothing runs it.
             let _ = self.cleanup_sender.send(Box::pin(rest));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::future::pending;
+
+    #[test]
+    fn a_task_ends_while_its_call_is_not_polled_or_when_that_is_dropped() {
+        let (cleanup_sender, mut tasks) = mpsc::unbounded_channel();
+        let cleanups = Cleanups { cleanup_sender, open: Arc::default() };
+        let mut parked = pin!(cleanups.run_as_task(async { Ok(7) }));
+        assert!(parked.as_mut().now_or_never().is_none());
+        assert!(cleanups.run_as_task::<()>(pending()).now_or_never().is_none());
+        for _ in 0..2 {
+            assert!(tasks.try_recv().expect("it was sent").now_or_never().is_some());
+        }
+        assert!(matches!(parked.now_or_never(), Some(Ok(7))));
     }
 }

@@ -1,6 +1,7 @@
 //! The service `Lease`.
 
 use super::ServiceContext;
+use super::identity::CallerIdentity;
 use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
 use super::pieces::{LargeResponse, Outlined};
 use crate::node::LeaderResponse;
@@ -81,19 +82,12 @@ impl pb::LeaseService for ServiceContext {
         if !request.keys {
             return time_to_live(self, request).await.map(Response::new);
         }
-        let lease = LeaseId(request.id);
-        let listing = async {
-            let judged = self.handle.latest().auth.revision();
-            self.admit_use(&by, Use::Keys(lease)).await?;
-            let response = time_to_live(self, request).await?;
-            if self.handle.is_auth_enabled() && self.handle.latest().auth.revision() != judged {
-                return Err(refusal::status(Denial::OldRevision.into()));
-            }
-            Ok(response)
-        };
-        let listed =
-            by.account.list(lease, listing, |it| it.encoded_len() + size_of_val(&*it.keys));
-        Outlined::held(listed.await?).for_tonic(large, &by.account, &self.handle).map(Response::new)
+        let (context, account) = (self.clone(), by.account.clone());
+        let listed = self.cleanups.run_as_task(async move {
+            let (lease, listing) = (LeaseId(request.id), || list_keys(&context, &by, request));
+            by.account.list(lease, listing, |it| it.encoded_len() + size_of_val(&*it.keys)).await
+        });
+        Outlined::held(listed.await?).for_tonic(large, &account, &self.handle).map(Response::new)
     }
 
     async fn lease_leases(
@@ -101,18 +95,40 @@ impl pb::LeaseService for ServiceContext {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (by, large) = (self.extract_caller(&request), LargeResponse::of(&request));
-        let listing = async {
-            self.admit_use(&by, Use::List).await?;
-            let leases = match self.handle.admin(Order::Leases).await.map_err(refusal::status)? {
-                Reply::Leases(leases) => leases,
-                other => unreachable!("a list of leases is not answered with {other:?}"),
-            };
-            let leases = leases.into_iter().map(|lease| pb::LeaseStatus { id: lease.0 }).collect();
-            Ok::<_, Status>(pb::LeaseLeasesResponse { header: self.header(), leases })
-        };
-        let listed = by.account.list(LeaseId::NONE, listing, Message::encoded_len);
-        Outlined::held(listed.await?).for_tonic(large, &by.account, &self.handle).map(Response::new)
+        let (context, account) = (self.clone(), by.account.clone());
+        let listed = self.cleanups.run_as_task(async move {
+            let listing = || list_leases(&context, &by);
+            by.account.list(LeaseId::NONE, listing, Message::encoded_len).await
+        });
+        Outlined::held(listed.await?).for_tonic(large, &account, &self.handle).map(Response::new)
     }
+}
+
+async fn list_leases(
+    context: &ServiceContext,
+    by: &CallerIdentity,
+) -> Result<pb::LeaseLeasesResponse, Status> {
+    context.admit_use(by, Use::List).await?;
+    let leases = match context.handle.admin(Order::Leases).await.map_err(refusal::status)? {
+        Reply::Leases(leases) => leases,
+        other => unreachable!("a list of leases is not answered with {other:?}"),
+    };
+    let leases = leases.into_iter().map(|lease| pb::LeaseStatus { id: lease.0 }).collect();
+    Ok(pb::LeaseLeasesResponse { header: context.header(), leases })
+}
+
+async fn list_keys(
+    context: &ServiceContext,
+    by: &CallerIdentity,
+    request: pb::LeaseTimeToLiveRequest,
+) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    let judged = context.handle.latest().auth.revision();
+    context.admit_use(by, Use::Keys(LeaseId(request.id))).await?;
+    let response = time_to_live(context, request).await?;
+    if context.handle.is_auth_enabled() && context.handle.latest().auth.revision() != judged {
+        return Err(refusal::status(Denial::OldRevision.into()));
+    }
+    Ok(response)
 }
 
 async fn time_to_live(
