@@ -274,6 +274,23 @@ fn a_write_leaves_nothing_of_its_request_behind() {
 }
 
 #[test]
+fn a_large_revision_within_the_budget_is_fetched_once_for_all_watchers() {
+    block_on(async {
+        let server = filled().await;
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let large = pb::WatchCreateRequest { prev_kv: true, ..prefix("in/1") };
+        let _stalled = Watches::of(&proxy.endpoint, large.clone()).await;
+        let mut reader = Watches::of(&proxy.endpoint, large).await;
+        let watches =
+            || metric(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total ");
+        wait_until("they share a watch", || watches() == 1).await;
+        ctl_stdout(server.endpoint(), "del in/1 --prefix");
+        assert_eq!(reader.revisions(11).await, [42; 11]);
+        assert_eq!(watches(), 1);
+    });
+}
+
+#[test]
 fn a_revision_beyond_the_budget_reaches_each_watcher_whole_and_at_its_own_pace() {
     for (namespace, keys) in [("--namespace=", "in/"), ("--namespace=i", "n/")] {
         block_on(async {

@@ -83,9 +83,10 @@ impl Windows {
         self.permit(&self.wide_feeds, Pool::WideWatches).unwrap_or((Pool::Watches, None))
     }
 
-    /// Whether a feed's response is too large to be held whole.
+    /// Whether a feed's response is too large to be held whole. Each watcher then fetches its own copy, which may
+    /// wait for those of others, or be compacted meanwhile. So whatever fits is held.
     pub(super) fn is_oversized(&self, len: usize) -> bool {
-        self.budget.is_some() && len > self.budget_bytes() / 4
+        self.budget.is_some() && len > self.budget_bytes()
     }
 
     /// Waits for the memory of a feed's response.
