@@ -269,7 +269,8 @@ fn trim_versions(state: &mut State, at: &mut u64, revision: i64, max: usize) -> 
         // The size of a superseded version stands at the front of its chunk, which may be anywhere.
         let changes = state.history.scan(*at).take(max).take_while(|it| it.link.main <= revision);
         read_ahead(&mut changes.clone().filter_map(|found| state.history.front_at(found.prev()?)));
-        let tombstones = changes.filter(|found| found.link.tombstone);
+        // These leave the index, whose search reads keys.
+        let tombstones = changes.filter(|found| found.link.tombstone && found.link.main < revision);
         state.announce(tombstones.map(|found| record::key_of(found.record)));
     }
     for _ in 0..max {

@@ -174,7 +174,12 @@ mod tests {
                 store.usage().total == store.usage().in_use
             }),
             ("compaction", |store| {
-                store.put(&Put { key: "k63".into(), ..Put::default() }, &|_| true).expect("taken");
+                // It drops the first chunk's last version, with large values and with small ones.
+                for key in ["k52", "k63"] {
+                    store
+                        .put(&Put { key: key.into(), ..Put::default() }, &|_| true)
+                        .expect("taken");
+                }
                 compact(store);
                 store.view().compaction_hashes().iter().any(|it| it.revision == store.revision())
             }),

@@ -289,7 +289,7 @@ fn a_range_announces_what_it_reads_and_little_more() {
 }
 
 #[test]
-fn a_compaction_reads_the_versions_that_stay_once() {
+fn a_chunk_that_loses_nothing_costs_a_compaction_as_much_as_one_version() {
     use keel_core::command::Put;
     use keel_core::mvcc::Compaction;
     let mut store = keel_core::mvcc::Store::new();
@@ -303,7 +303,7 @@ fn a_compaction_reads_the_versions_that_stay_once() {
     };
     compact_after(1000 * 64);
     let steps = compact_after(10);
-    assert!((1000..1010).contains(&steps), "{steps}");
+    assert!((1000 / 64..1000 / 64 + 10).contains(&steps), "{steps}");
 }
 
 #[test]
