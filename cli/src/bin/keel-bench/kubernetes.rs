@@ -102,7 +102,7 @@ impl<'a> ApiServer<'a> {
         let (mut writers, mut queues, mut watchers) = (Vec::new(), Vec::new(), JoinSet::new());
         for (nth, (resource, revisions)) in RESOURCES.iter().zip(&mut self.revisions).enumerate() {
             let writes = order.iter().filter(|it| **it == nth).count();
-            let watcher = Watcher::create(port.connect().await?, resource.prefix).await?;
+            let watcher = ResourceWatch::create(port.connect().await?, resource.prefix).await?;
             watchers.spawn_local(watcher.run(epoch, writes));
             let mut conn = port.connect().await?;
             let mut leases = Vec::new();
@@ -256,16 +256,16 @@ async fn grant(conn: &mut Conn) -> io::Result<i64> {
 }
 
 /// The watch of a resource.
-struct Watcher {
+struct ResourceWatch {
     conn: Conn,
     stream: u32,
 }
 
-impl Watcher {
-    async fn create(mut conn: Conn, prefix: &str) -> io::Result<Watcher> {
+impl ResourceWatch {
+    async fn create(mut conn: Conn, prefix: &str) -> io::Result<ResourceWatch> {
         let pb::RangeRequest { key, range_end, .. } = below(prefix);
         let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
-        let mut watcher = Watcher { conn, stream };
+        let mut watcher = ResourceWatch { conn, stream };
         watcher.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key,
             range_end,

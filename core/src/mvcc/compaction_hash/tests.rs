@@ -1,3 +1,5 @@
+//! Compares the hash with its plain computation, and counts its work.
+
 use crate::code::{Code, Reader, Writer};
 use crate::command::{Delete, Keys, Put};
 use crate::mvcc::{Chunk, Compaction, RestoredStore, Store, Stored, record};
