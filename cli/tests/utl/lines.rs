@@ -106,7 +106,7 @@ fn what_a_mistake_and_a_lost_disk_took_is_found_and_comes_back() {
     }
 
     let changes = utl(dir, &["archive", "changes", &url, "/app/", "--since=1h ago"]);
-    let rows = changes.lines().skip(1).take(4).map(|row| row[40..].trim_start());
+    let rows = changes.lines().skip(1).take(4).map(|row| row[38..].trim_start());
     let expected = [
         "5  changed  \"/app/b\"",
         "7  deleted  \"/app/a/1\"",
