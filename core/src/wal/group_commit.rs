@@ -59,6 +59,9 @@ const OVERLAP_MAX: u32 = 4;
 /// volumes ration. A disk is slow if a commit takes two such intervals.
 const OVERLAP_INTERVAL_MIN: Duration = Duration::from_micros(500);
 
+/// A disk whose last commit took longer is sick or saturated, and gets one commit at a time.
+const OVERLAP_COMMIT_MAX: Duration = Duration::from_millis(100);
+
 /// The estimate of the disk's latency falls at once, and rises by at most this part of a commit's duration. So
 /// neither a stall nor a busy event loop makes a fast disk look slow.
 const LATENCY_RISE_PARTS: u32 = 32;
@@ -69,6 +72,7 @@ pub struct GroupCommit {
     /// When each commit in flight started, and the number of its entries. Oldest first.
     in_flight: VecDeque<(Instant, u64)>,
     is_overlap_allowed: bool,
+    is_disk_sick: bool,
     /// The duration of the fastest recent commits.
     latency: Duration,
     /// The number of entries expected for the next commit, if all answered clients write again.
@@ -97,6 +101,7 @@ impl GroupCommit {
     #[must_use]
     pub fn may_overlap(&self) -> bool {
         self.is_overlap_allowed
+            && !self.is_disk_sick
             && self.latency >= 2 * OVERLAP_INTERVAL_MIN
             && self.in_flight.len() < OVERLAP_MAX as usize
     }
@@ -123,6 +128,7 @@ impl GroupCommit {
         // A commit without entries only advances the commit index, and no client waits for it.
         if entries > 0 {
             self.latency = took.min(self.latency + took / LATENCY_RISE_PARTS);
+            self.is_disk_sick = took > OVERLAP_COMMIT_MAX;
             self.expected = entries + staged;
             self.until = begun.after((took * WAIT_FACTOR).min(WAIT_MAX));
             self.closed_loop.on_commit_end(took, staged);
