@@ -7,7 +7,7 @@
 //!                     └─► faults.rs  the scenario's next action; roster.rs: membership
 //! ```
 //!
-//! The fields of [`Walk`] are parts that keep their own state and do not know it. It does what needs several.
+//! The fields of `Walk` are parts that keep their own state and do not know it. It does what needs several.
 //!
 //! First comes the phase with faults, for as long as the scenario says. Then all faults end, and in the
 //! quiescent phase the cluster must recover: all requests get responses, all members become equal,
