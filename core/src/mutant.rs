@@ -298,6 +298,9 @@ mutants! {
     CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",
     ScrubIgnoresDamage: "The scrub does not report a damaged state file.",
 
+    // The disk budget.
+    DeferredRecordsLive: "A thinned chunk stays in its file, and what it has lost is not listed as dead.",
+
     // Large writes.
     OmittedEventsLost: "Watches do not read the events that a batch omits.",
 

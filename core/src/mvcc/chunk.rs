@@ -191,9 +191,9 @@ impl ChunkRecords {
         ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
     }
 
-    /// Replaces the body by the encoded chunk in a file.
-    pub(super) fn map_to(&mut self, bytes: Bytes) {
-        (self.body, self.in_body, self.is_mapped) = (ChunkBody::Packed(bytes), self.present, true);
+    /// Replaces the body by the encoded chunk in a file, which has records for these positions.
+    pub(super) fn map_to(&mut self, bytes: Bytes, in_body: u64) {
+        (self.body, self.in_body, self.is_mapped) = (ChunkBody::Packed(bytes), in_body, true);
     }
 
     pub(super) fn is_mapped(&self) -> bool {

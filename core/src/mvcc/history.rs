@@ -647,15 +647,16 @@ impl History {
         Ok(())
     }
 
-    /// Replaces a chunk's bytes by equal ones from a mapped file. Returns `false` if the chunk has
-    /// changed since.
+    /// Serves a chunk from its copy in a mapped file, also if it was thinned since: that may be the last copy for
+    /// a long time. Returns `false` if the chunk has changed.
     pub(super) fn adopt(&mut self, chunk: &Chunk) -> bool {
-        if self.chunks.get(chunk.number).is_none_or(|records| records.present != chunk.version) {
+        if self.chunks.get(chunk.number).is_none_or(|records| records.present & !chunk.version != 0)
+        {
             return false;
         }
-        let segment = self.chunks.get_mut(chunk.number).expect("the chunk was found above");
-        segment.map_to(chunk.bytes.clone());
-        true
+        let records = self.chunks.get_mut(chunk.number).expect("the chunk was found above");
+        records.map_to(chunk.bytes.clone(), chunk.version);
+        records.present == chunk.version
     }
 
     /// Restores a history with this many revisions from its chunks, in ascending order, and its

@@ -160,8 +160,7 @@ impl Store {
         self.state.history.chunks_from(number).next()
     }
 
-    /// Replaces a chunk's bytes by equal ones from a mapped file. Returns `false` if the chunk has
-    /// changed since.
+    /// Serves a chunk from its copy in a mapped file. Returns `false` if the chunk has changed since.
     pub fn adopt(&mut self, chunk: &Chunk) -> bool {
         self.lending.withdraw_offer();
         self.state.history.adopt(chunk)

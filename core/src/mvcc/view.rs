@@ -204,6 +204,11 @@ impl KvView {
         self.0.history.records_from(number).map(|(_, records)| records.encoded_len())
     }
 
+    /// The number and the version of the first chunk from this number on, which is not read.
+    pub(crate) fn chunk_version_from(&self, number: u64) -> Option<(u64, u64)> {
+        self.0.history.records_from(number).next().map(|(number, it)| (number, it.present))
+    }
+
     /// The number of the first chunk that is not sealed yet.
     #[must_use]
     pub fn chunks_end(&self) -> u64 {

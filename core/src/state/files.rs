@@ -234,7 +234,8 @@ impl StateFiles {
             self.lineage = of.image.lineage;
             self.room.begin_checkpoint();
             let replaced = !self.take_over_received() && replaced;
-            self.start_job(of, ChunkSearch::for_changes(replaced), None);
+            let defers = self.defers_thinning(&of.chunks);
+            self.start_job(of, ChunkSearch::for_changes(replaced, defers), None);
             return Some(());
         }
         let (of, mut victims) = self.finished.take()?;
@@ -296,8 +297,8 @@ impl StateFiles {
                 return Some(self.abandon_job());
             }
             if job.todo.is_empty() && !job.search.is_complete() {
-                let StagedCheckpoint { image, chunks, .. } = &job.source_checkpoint;
-                job.search.search_step(image, chunks, &self.usage, &mut job.todo);
+                let StagedCheckpoint { image, chunks, .. } = &mut job.source_checkpoint;
+                job.search.search_step(image, chunks, &mut self.usage, &mut job.todo);
                 if job.todo.is_empty() && !job.search.is_complete() {
                     // One step of the search is done. An empty plan lets the event loop do other
                     // work first.

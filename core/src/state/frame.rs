@@ -66,6 +66,11 @@ frame_kinds! {
     Auth = 11,
 }
 
+/// The size of a frame whose body has this size.
+pub(super) fn frame_bytes(body_bytes: usize) -> u64 {
+    (FRAME_BYTES + body_bytes).next_multiple_of(8) as u64
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub kind: FrameKind,
@@ -111,7 +116,7 @@ impl Frame {
 
     /// The size of the frame in a file.
     pub(super) fn bytes(&self) -> u64 {
-        (FRAME_BYTES + self.body_bytes()).next_multiple_of(8) as u64
+        frame_bytes(self.body_bytes())
     }
 
     pub(super) fn compute_body_crc(&self) -> u32 {

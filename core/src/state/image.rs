@@ -74,6 +74,20 @@ impl Chunks {
         kv.report_damage();
     }
 
+    /// The sizes of the chunks from this number on. Only tools list theirs, and need none: they have no disk budget.
+    pub(crate) fn lens_from(&self, number: u64) -> impl Iterator<Item = usize> {
+        let view = if let Chunks::FromView(kv) = self { Some(kv) } else { None };
+        view.into_iter().flat_map(move |kv| kv.chunk_lens_from(number))
+    }
+
+    /// The number and the version of the first chunk whose number is at least `number`.
+    pub(crate) fn first_version_from(&self, number: u64) -> Option<(u64, u64)> {
+        match self {
+            Chunks::FromView(kv) => kv.chunk_version_from(number),
+            Chunks::Listed(_) => self.first_from(number).map(|it| (it.number, it.version)),
+        }
+    }
+
     /// The first chunk whose number is at least `number`.
     pub(crate) fn first_from(&self, number: u64) -> Option<ScatteredChunk> {
         match self {

@@ -1,9 +1,14 @@
 //! Finds the frames that a checkpoint or a rewrite must append. The search is done in steps,
 //! because the history may have millions of chunks and the event loop has other work.
+//!
+//! A compaction may thin every chunk, and no file is free before the checkpoint with all of them is durable. So on a
+//! disk without room for that, thinned chunks are *deferred*: they stay as they are in their files, and the checkpoint
+//! lists what they have lost as dead. Rewrites thin them, and each frees its file.
 
-use super::frame::{Frame, FrameKind, encode_numbers};
+use super::frame::{Frame, FrameKind, encode_numbers, frame_bytes};
 use super::image::{CheckpointImage, Chunks};
 use super::usage::SpaceUsage;
+use crate::limits::PAGE;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -29,6 +34,8 @@ pub(super) enum ChunkSearch {
         replaced: bool,
         /// Chunks in the files that the image does not contain.
         gone: Vec<u64>,
+        /// The number and the version of each deferred chunk; `None` if thinned chunks are written.
+        deferred: Option<Vec<u64>>,
     },
     /// Find the live parts of a file: these chunks, and the other frames.
     Rewriting { file: u64, chunks: VecDeque<u64> },
@@ -38,8 +45,13 @@ pub(super) enum ChunkSearch {
 
 impl ChunkSearch {
     /// A search for changes. If the state was `replaced`, everything is new.
-    pub(super) fn for_changes(replaced: bool) -> ChunkSearch {
-        ChunkSearch::Changes { next: 0, replaced, gone: Vec::new() }
+    pub(super) fn for_changes(replaced: bool, defers: bool) -> ChunkSearch {
+        ChunkSearch::Changes {
+            next: 0,
+            replaced,
+            gone: Vec::new(),
+            deferred: defers.then(Vec::new),
+        }
     }
 
     /// A search for the live parts of a file.
@@ -54,9 +66,9 @@ impl ChunkSearch {
     /// Examines some more chunks, and after the last one all other parts.
     pub(super) fn search_step(
         &mut self,
-        image: &CheckpointImage,
+        image: &mut CheckpointImage,
         chunks: &Chunks,
-        ledger: &SpaceUsage,
+        ledger: &mut SpaceUsage,
         todo: &mut VecDeque<Frame>,
     ) {
         let mut found = 0;
@@ -73,32 +85,35 @@ impl ChunkSearch {
         }
     }
 
-    /// Examines the next chunk. Returns the number of bytes to append for it, or `None` if there
+    /// Examines the next chunk. Returns the number of bytes to read for it, or `None` if there
     /// are no more chunks.
     fn examine_next_chunk(
         &mut self,
         chunks: &Chunks,
-        ledger: &SpaceUsage,
+        ledger: &mut SpaceUsage,
         todo: &mut VecDeque<Frame>,
     ) -> Option<u64> {
         let found = match self {
-            ChunkSearch::Changes { next, replaced, gone } => {
-                let chunk = chunks.first_from(*next);
-                let end = chunk.as_ref().map_or(u64::MAX, |chunk| chunk.number);
-                let missing = ledger.live_from(*next).take_while(|number| *number < end);
-                gone.extend(missing);
-                let chunk = chunk?;
-                *next = end + 1;
-                let known = ledger.chunk_position(end);
-                let anew = |version| version != chunk.version && !mutant!(ThinnedChunkStays);
-                let is_new = *replaced
-                    || known
-                        .is_none_or(|place| anew(place.version) || ledger.is_damaged(place.file));
-                is_new.then_some(chunk)
+            ChunkSearch::Changes { next, replaced, gone, deferred } => {
+                let chunk = chunks.first_version_from(*next);
+                let end = chunk.map_or(u64::MAX, |(number, _)| number);
+                gone.extend(ledger.live_from(*next).take_while(|number| *number < end));
+                let (number, version) = chunk?;
+                *next = number + 1;
+                let stored = ledger.chunk_position(number);
+                let stored = stored.filter(|it| !*replaced && !ledger.is_damaged(it.file));
+                match (stored, deferred) {
+                    (Some(it), _) if it.version == version || mutant!(ThinnedChunkStays) => None,
+                    (Some(_), Some(deferred)) => {
+                        deferred.extend([number, version]);
+                        return Some(count_thinned(number, version, chunks, ledger));
+                    }
+                    _ => chunks.first_from(number),
+                }
             }
             ChunkSearch::Rewriting { chunks: numbers, .. } => {
                 let number = numbers.pop_front()?;
-                let version = ledger.chunk_position(number).map(|place| place.version);
+                let version = ledger.chunk_position(number).map(|place| place.live_version);
                 let held = chunks.first_from(number);
                 let held = held.filter(|it| it.number == number && Some(it.version) == version);
                 Some(held.expect("the files hold what the finished checkpoint holds"))
@@ -113,12 +128,17 @@ impl ChunkSearch {
 
     fn push_remaining(
         &self,
-        image: &CheckpointImage,
+        image: &mut CheckpointImage,
         ledger: &SpaceUsage,
         todo: &mut VecDeque<Frame>,
     ) {
         match self {
-            ChunkSearch::Changes { gone, .. } => {
+            ChunkSearch::Changes { gone, deferred, .. } => {
+                // A version has a bit for each record that is left, as the entries of that list have.
+                if let Some(deferred) = deferred.as_ref().filter(|_| !mutant!(DeferredRecordsLive))
+                {
+                    image.dead = [&image.dead[..], &encode_numbers(deferred)].concat().into();
+                }
                 push_removed_chunks(todo, gone);
                 push_singles(todo, image, ledger);
             }
@@ -135,6 +155,16 @@ impl ChunkSearch {
             ChunkSearch::Complete => {}
         }
     }
+}
+
+/// Counts what a deferred chunk has lost as dead space. Returns the number of bytes that this has read.
+fn count_thinned(number: u64, version: u64, chunks: &Chunks, ledger: &mut SpaceUsage) -> u64 {
+    if ledger.chunk_position(number).is_some_and(|it| it.live_version == version) {
+        return 0;
+    }
+    let len = chunks.lens_from(number).next().expect("only chunks of a view are deferred");
+    ledger.thin(number, version, frame_bytes(len));
+    PAGE as u64
 }
 
 /// The frames that repeat the removals which damaged files record. They must precede the chunks of a

@@ -22,10 +22,12 @@ const LENGTH_FACTOR_MAX: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkPosition {
     pub version: u64,
+    /// The version that checkpoints hold: a thinner one if the chunk is [deferred](super::search).
+    pub live_version: u64,
     pub file: u64,
     pub offset: u64,
     pub len: u64,
-    /// The size of its frame.
+    /// The size of a frame with the live version.
     bytes: u64,
     /// The number of frames with the chunk's number, including older ones.
     copies: u32,
@@ -123,12 +125,22 @@ impl SpaceUsage {
             self.usage(dead.file).live -= NUMBER_BYTES;
         }
         let len = frame.body_bytes() as u64;
-        let bytes = frame.bytes();
-        let place = ChunkPosition { version: frame.version, file, offset: at, len, bytes, copies };
+        let (version, bytes) = (frame.version, frame.bytes());
+        let place =
+            ChunkPosition { version, live_version: version, file, offset: at, len, bytes, copies };
         self.live.insert(frame.number, place);
         let usage = self.usage(file);
         usage.live += bytes;
         usage.chunks.push(frame.number);
+    }
+
+    /// Notes that only this version of a live chunk, whose frame would have this size, is still needed.
+    pub(super) fn thin(&mut self, number: u64, version: u64, bytes: u64) {
+        let place = self.live.get_mut(&number).expect("it is stored");
+        assert_eq!(version & !place.live_version, 0, "a sealed chunk only loses records");
+        let (file, lost) = (place.file, place.bytes - bytes);
+        (place.live_version, place.bytes) = (version, bytes);
+        self.usage(file).live -= lost;
     }
 
     fn add_removed_chunk(&mut self, file: u64, number: u64) {

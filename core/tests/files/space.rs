@@ -1,17 +1,17 @@
 //! The space that a member's files take, in the sizes of a server.
 
-use keel_core::command::Put;
+use keel_core::command::{Delete, Put};
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
 use keel_core::entry::{HardState, Write};
-use keel_core::mvcc::Store;
+use keel_core::mvcc::{Compaction, Store};
 use keel_core::node::still;
 use keel_core::planner::{FileOptions, Planner};
 use keel_core::state::Checkpoint;
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Mark, NodeId, Term};
 use keel_core::wal::GroupCommit;
-use keel_core::{Boot, Instant};
+use keel_core::{Boot, Input, Instant, Keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -82,6 +82,18 @@ impl Member {
         self.settle();
     }
 
+    /// Queues a checkpoint of a store.
+    fn store(&mut self, store: &Store) {
+        let empty = Arc::unwrap_or_clone(still(NodeId(0xa1), 0xc1, Boot::default()));
+        let state = Checkpoint { index: Index(1), term: Term(1), kv: store.view(), ..empty };
+        self.marks += 1;
+        self.planner.store(Mark(self.marks), Arc::new(state));
+    }
+
+    fn size(&self) -> u64 {
+        self.files.values().sum()
+    }
+
     /// The size of the log segments in MiB.
     fn log_size(&self) -> u64 {
         let segments = self.files.iter().filter(|(file, _)| matches!(file, File::Segment(_)));
@@ -138,13 +150,49 @@ fn a_checkpoint_that_cannot_fit_takes_no_room_and_makes_the_disk_full() {
     member.write(1);
     let put = Put { key: "k".into(), value: vec![0; MIB as usize].into(), ..Put::default() };
     (0..32).for_each(|_| drop(store.put(&put, &|_| true)));
-    let empty = Arc::unwrap_or_clone(still(NodeId(0xa1), 0xc1, Boot::default()));
-    let state = Checkpoint { index: Index(1), term: Term(1), kv: store.view(), ..empty };
-    member.planner.store(Mark(9), Arc::new(state));
+    member.store(&store);
     for (free, is_full, is_written) in [(30, false, false), (30, true, false), (40, true, true)] {
         member.planner.review_space(Instant(0), FreeSpace::shared(free * MIB), 0, <_>::default());
         member.settle();
         assert_eq!(member.planner.is_disk_full(), is_full);
         assert_eq!(member.files.contains_key(&File::State(1)), is_written);
     }
+}
+
+#[test]
+fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
+    let key = |nth: u32| Bytes::copy_from_slice(&nth.to_be_bytes());
+    let (mut member, mut store) = (Member::new(), Store::new());
+    member.write(1);
+    for nth in 0..16_384 {
+        let put = Put { key: key(nth), value: vec![0; 8192].into(), ..Put::default() };
+        store.put(&put, &|_| true).expect("a plain put");
+    }
+    member.store(&store);
+    member.settle();
+    // Each chunk keeps three records of eight: 48 MiB of 128.
+    for nth in (0..16_384).step_by(8) {
+        let keys = Keys::Span { from: key(nth), to: key(nth + 5) };
+        store.delete(&Delete { keys, prev_kv: false });
+    }
+    store.compact(store.revision()).expect("it is the newest");
+    while store.compact_step(1024) != Compaction::Idle {}
+    member.store(&store);
+
+    let capacity = member.size() + 30 * MIB;
+    let in_use = store.view().database_usage().in_use.cast_unsigned();
+    for second in 0..20 {
+        let free = FreeSpace::shared(capacity - member.size());
+        let now = Instant(second * 1_000_000_000);
+        for input in member.planner.review_space(now, free, in_use, <_>::default()) {
+            let Input::ReclaimDisk { defragments } = input else { continue };
+            if defragments {
+                member.planner.defragment();
+            }
+            member.store(&store);
+        }
+        member.settle();
+    }
+    let size = member.size() / MIB;
+    assert!(!member.planner.is_disk_full() && size < 90, "{size} MiB: {:?}", member.files);
 }

@@ -50,10 +50,16 @@ impl StateFiles {
         self.job.as_ref().map_or(0, |job| job.unwritten)
     }
 
-    /// The size of the chunks that come after all in the files. Only tools list theirs, and have no budget.
+    /// The size of the chunks that come after all in the files.
     pub(super) fn new_bytes(&self, chunks: &Chunks) -> u64 {
-        let Chunks::FromView(kv) = chunks else { return 0 };
-        kv.chunk_lens_from(self.usage.chunks_end()).map(|len| (FRAME_BYTES + len) as u64).sum()
+        chunks.lens_from(self.usage.chunks_end()).map(|len| (FRAME_BYTES + len) as u64).sum()
+    }
+
+    /// Whether a checkpoint [defers](crate::state::search) thinned chunks, because all of them might not fit
+    /// beside the writes that come meanwhile.
+    pub(super) fn defers_thinning(&self, chunks: &Chunks) -> bool {
+        let is_tight = self.room.is_short || self.usage.live() > self.room.bytes / 2;
+        is_tight && matches!(chunks, Chunks::FromView(_))
     }
 
     pub(crate) fn has_queued(&self) -> bool {
