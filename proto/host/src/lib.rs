@@ -36,4 +36,6 @@ pub use logger::{Fields, LogSink, Logger, WriteLine, go_duration};
 pub use peer_urls::advertised_as_listed;
 pub use peer_urls::check_same_urls;
 pub use stop::Stop;
+#[doc(hidden)]
+pub use yielding::LoopBudget;
 pub use yielding::{yield_now, yield_to_sockets};

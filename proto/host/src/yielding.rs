@@ -15,3 +15,28 @@ pub async fn yield_now() {
 pub async fn yield_to_sockets() {
     tokio::task::yield_now().await;
 }
+
+/// Counts the turns of a loop that may always find work, and yields to the thread's other tasks
+/// after some of them, on runtimes where nothing else interrupts it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LoopBudget {
+    turns: usize,
+    turns_per_yield: Option<usize>,
+}
+
+impl LoopBudget {
+    /// With `None` if the executor interrupts the loop.
+    pub fn new(turns_per_yield: Option<usize>) -> LoopBudget {
+        LoopBudget { turns: 0, turns_per_yield }
+    }
+
+    /// Called once in each turn.
+    #[inline]
+    pub async fn spend(&mut self) {
+        self.turns = self.turns.wrapping_add(1);
+        if self.turns_per_yield.is_some_and(|turns| self.turns.is_multiple_of(turns)) {
+            yield_now().await;
+        }
+    }
+}

@@ -79,7 +79,6 @@ async fn read_preface(
 pub struct OverTls;
 
 /// How the connections of a listener are served.
-#[derive(Clone)]
 pub struct Transport {
     http1: http1::Builder,
     /// The most streams of an HTTP/2 connection that clients are told.
@@ -92,37 +91,53 @@ pub struct Transport {
 }
 
 impl Transport {
+    /// For a listener whose connections are `secure` or not. No pings are sent if their interval or their
+    /// timeout is zero.
     pub fn new(
-        streams_max: Option<u32>,
-        keep_alive: Option<(Duration, Duration)>,
+        concurrent_streams: u32,
+        (interval, timeout): (Duration, Duration),
+        secure: bool,
         timer: impl hyper::rt::Timer + Send + Sync + 'static,
         sends_dates: bool,
     ) -> Transport {
+        let streams_max = streams(concurrent_streams, secure);
+        let keep_alive = (!interval.is_zero() && !timeout.is_zero()).then_some((interval, timeout));
         let mut http1 = http1::Builder::new();
         http1.timer(timer).header_read_timeout(HEAD_TIMEOUT).auto_date_header(sends_dates);
         Transport { http1, streams_max, keep_alive, sends_dates, input: InputBuffer::new() }
     }
 }
 
+/// The limit of concurrent streams that clients are told. Without a limit, as in etcd, none is sent
+/// on plain connections, and over TLS the largest number that all clients can read: some take a
+/// larger one for negative, and never make a call.
+fn streams(limit: u32, secure: bool) -> Option<u32> {
+    const MOST: u32 = i32::MAX.unsigned_abs();
+    match limit {
+        0 | u32::MAX => secure.then_some(MOST),
+        most => Some(most.min(MOST)),
+    }
+}
+
 /// The surroundings of a client's connection.
-pub struct ClientConnection<'a, T> {
-    pub transport: &'a Transport,
+pub(crate) struct ClientConnection<'a, T> {
+    pub(crate) transport: &'a Transport,
     /// Secures it, if the listener uses TLS. That may be optional.
-    pub tls: Option<&'a Acceptor>,
+    pub(crate) tls: Option<&'a Acceptor>,
     /// How many connections may be in a handshake.
-    pub handshakes_max: usize,
+    pub(crate) handshakes_max: usize,
     /// The client's address.
-    pub peer: &'a str,
-    pub account: Account,
-    pub time: &'a T,
-    pub logger: &'a Logger,
-    pub stop: &'a Stop,
+    pub(crate) peer: &'a str,
+    pub(crate) account: Account,
+    pub(crate) time: &'a T,
+    pub(crate) logger: &'a Logger,
+    pub(crate) stop: &'a Stop,
 }
 
 impl<T: Time> ClientConnection<'_, T> {
     /// Serves it to its end. `service` is told the name in the client's certificate. `turned` is called after
     /// each poll, which may have written to the connection.
-    pub async fn serve<A: Service>(
+    pub(crate) async fn serve<A: Service>(
         &self,
         stream: impl Read + Write + Unpin + 'static,
         service: impl FnOnce(Option<&str>) -> A,
@@ -292,5 +307,22 @@ impl<T: Time> ClientConnection<'_, T> {
             secured = Box::pin(secured) => secured?,
         };
         Some((stream, who, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_client_is_told_of_more_streams_than_a_signed_number_counts() {
+        for unbound in [0, u32::MAX] {
+            assert_eq!(streams(unbound, false), None);
+            assert_eq!(streams(unbound, true), Some(0x7fff_ffff));
+        }
+        for secure in [false, true] {
+            assert_eq!(streams(100, secure), Some(100));
+            assert_eq!(streams(3_000_000_000, secure), Some(0x7fff_ffff));
+        }
     }
 }

@@ -1,15 +1,19 @@
 //! Serves the connections of clients within a memory budget, for a member and for the gRPC proxy.
 //!
 //! ```text
-//!   stream ─► connection (TLS) ─┬─ http2 ────────────┬─► Service
-//!                               └─ hyper's HTTP/1.1 ─┘
+//!   Listener ─► acceptor ─► balancer ─► connection (TLS) ─┬─ http2 ────────────┬─► Service
+//!                                                         └─ hyper's HTTP/1.1 ─┘
 //! ```
 //!
 //! It knows etcd's methods, since it admits calls by them, and nothing of how they are answered. Only what
 //! `keel-server` re-exports is public API.
 
 #[doc(hidden)]
+pub mod acceptor;
+#[doc(hidden)]
 pub mod admission;
+#[doc(hidden)]
+pub mod balancer;
 #[doc(hidden)]
 pub mod connection;
 #[doc(hidden)]
@@ -19,6 +23,8 @@ pub mod frequent;
 mod http1_pacing;
 mod http2;
 #[doc(hidden)]
+pub mod listener;
+#[doc(hidden)]
 pub mod request_size;
 #[doc(hidden)]
 pub mod rpcs;
@@ -26,7 +32,10 @@ pub mod rpcs;
 pub mod service;
 mod shared_stream;
 #[doc(hidden)]
+pub mod socket_file;
+#[doc(hidden)]
 pub mod spare_buffers;
 mod stall_guard;
+mod write_batch;
 
 pub use connection::OverTls;

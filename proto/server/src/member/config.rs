@@ -20,9 +20,9 @@ pub use keel_host::disk::CommitMethod;
 pub use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::{Acceptor, Credentials, Endpoint};
 use keel_host::{Failure, FailureKind};
+pub use keel_transport::listener::{ListenAddress, SOCKET_CLIENT};
 use keel_wire::messages::urls;
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -332,33 +332,6 @@ pub struct Listen {
     pub url: String,
     /// What the socket is bound to.
     pub addr: ListenAddress,
-}
-
-/// What a listener is bound to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ListenAddress {
-    /// A port.
-    Tcp(SocketAddr),
-    /// The file of a Unix socket.
-    Unix(PathBuf),
-}
-
-/// The address that the clients of a Unix socket count as: they are on this machine.
-pub const SOCKET_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
-impl From<SocketAddr> for ListenAddress {
-    fn from(addr: SocketAddr) -> ListenAddress {
-        ListenAddress::Tcp(addr)
-    }
-}
-
-impl fmt::Display for ListenAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ListenAddress::Tcp(addr) => addr.fmt(f),
-            ListenAddress::Unix(path) => path.display().fmt(f),
-        }
-    }
 }
 
 impl Listen {

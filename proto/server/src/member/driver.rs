@@ -24,7 +24,7 @@ use super::health_log::HealthLog;
 use super::links::PeerLinks;
 use super::reception::{ReceptionCall, Receptions};
 use super::recovery::log_lost;
-use super::runtime::{DeadlineTimer, LoopBudget, ServerRuntime};
+use super::runtime::{DeadlineTimer, ServerRuntime, loop_budget};
 use super::{Config, Notes, RecordedNode, StatePublisher};
 use crate::DriverCall;
 use crate::peer::{Channel, PeerInput};
@@ -123,7 +123,7 @@ impl<H: Host, D: Disk> Driver<H, D> {
         H: ServerRuntime,
     {
         let mut timer = self.links.host().runtime.timer();
-        let mut budget = LoopBudget::new::<H>(TURNS_PER_YIELD);
+        let mut budget = loop_budget::<H>(TURNS_PER_YIELD);
         while let ControlFlow::Continue(due) = self.settle() {
             budget.spend().await;
             timer.set(due);

@@ -2,7 +2,6 @@
 
 use super::archive::{ArchiveEnd, log_bytes_max, start_archive};
 use super::autopilot::{PeerHost, Pilot};
-use super::balancer::has_dedicated_driver;
 use super::collector::Collector;
 use super::config::CompactionPace;
 use super::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
@@ -24,6 +23,7 @@ use keel_core::mvcc::Usage;
 use keel_core::{Input, NodeId, Resources, Ticket};
 use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Logger, Stop, Time};
+use keel_transport::balancer::has_dedicated_driver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,32 +1,27 @@
 //! Joins what answers a listener's requests to the transport of its connections.
 
 use super::config::Limits;
+use super::runtime::{ServerRuntime, Socket};
+use super::startup::AdoptedPort;
 use crate::Services;
 use crate::admission::{Account, Admission};
 use crate::api::{ConnectionRedirects, RequestBody, WebSocketCall};
 use crate::telemetry::audit::ClientInfo;
 use bytes::Bytes;
 use http::{Extensions, Request, Response};
-use hyper::rt::{Read, Write};
 use keel_host::tls::Acceptor;
-use keel_host::{Host, Logger, Stop, Time};
-use keel_transport::connection::{ClientConnection, Transport};
+use keel_host::{Logger, Stop};
+use keel_transport::acceptor::PortServer;
+use keel_transport::balancer::{ShardConnections, new_shard_connections};
+use keel_transport::connection::Transport;
 use keel_transport::frequent::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod};
 use keel_transport::service::Service;
 use prometheus::IntCounter;
-use serde_json::Value;
-use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Context;
-use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
-
-/// The shortest and the longest pause after a failed accept, doubling each time: a lack of file
-/// descriptors, for example, passes.
-const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// Answers the requests of a listener's clients.
 pub trait Answer: Clone + 'static {
@@ -120,50 +115,50 @@ pub struct HttpServer<H, A> {
     pub stop: Stop,
 }
 
-impl<H: Host, A: Answer> HttpServer<H, A> {
-    /// Serves one connection to its end. `turned` is called after each poll, which may have written
-    /// to the connection.
-    pub(super) async fn connection(
-        self,
-        transport: Transport,
-        stream: impl Read + Write + Unpin + 'static,
-        peer: String,
-        turned: impl FnMut(&mut Context<'_>),
-    ) {
-        let connection = ClientConnection {
-            transport: &transport,
-            tls: self.tls.as_ref(),
-            // The other half stays for clients that are authorized, at all listeners together.
-            handshakes_max: self.connections.div_ceil(2),
-            peer: &peer,
-            account: self.answer.admission().open(&peer),
-            time: self.host.time(),
-            logger: &self.logger,
-            stop: &self.stop,
-        };
-        let service = |certificate: Option<&str>| ConnectionService {
-            answer: self.answer.clone(),
-            client: Arc::new(ClientInfo::new(&peer, certificate)),
-            redirects: ConnectionRedirects::default(),
-        };
-        connection.serve(stream, service, turned).await;
-    }
+/// Serves a listener's connections on this shard: see [`PortServer::serve`].
+pub(super) fn serve<R: ServerRuntime, A: Answer>(
+    server: HttpServer<R, A>,
+    port: Option<AdoptedPort<R>>,
+    share: ShardConnections<Socket<R>>,
+) -> impl Future<Output = ()> {
+    let HttpServer { answer, limits, host, connections, traffic, tls, logger, stop } = server;
+    let server = PortServer {
+        transport: Transport::new(
+            limits.concurrent_streams,
+            (limits.keepalive_interval, limits.keepalive_timeout),
+            tls.is_some(),
+            host.http_timer(),
+            host.sends_dates(),
+        ),
+        host,
+        spawn: R::spawn_connection,
+        interrupts_loops: R::INTERRUPTS_LOOPS,
+        tls,
+        connections,
+        admission: answer.admission(),
+        traffic,
+        logger,
+        stop,
+    };
+    server.serve(port, share, move |peer, certificate| ConnectionService {
+        answer: answer.clone(),
+        client: Arc::new(ClientInfo::new(peer, certificate)),
+        redirects: ConnectionRedirects::default(),
+    })
+}
 
-    /// Handles a failed accept: pauses, longer after each consecutive failure.
-    pub(super) async fn pause_after_accept_error(&self, error: io::Error, failed: &mut u32) {
-        if error.kind() == io::ErrorKind::ConnectionAborted {
-            return;
-        }
-        self.log_accept_error(&error);
-        let pause = ACCEPT_PAUSE.0.saturating_mul(2_u32.saturating_pow(*failed));
-        *failed += 1;
-        self.host.time().sleep(ACCEPT_PAUSE.1.min(pause)).await;
-    }
-
-    pub(super) fn log_accept_error(&self, error: &io::Error) {
-        let error = Value::from(error.to_string());
-        self.logger.warn("cannot accept a client's connection", &[("error", error)]);
-    }
+/// Accepts and serves connections where this shard is the only one.
+///
+/// # Panics
+///
+/// Never: a single shard has all connections.
+pub async fn serve_alone<R, A>(server: HttpServer<R, A>, listener: R::Listener)
+where
+    R: ServerRuntime,
+    A: Answer,
+{
+    let share = new_shard_connections(1, server.connections).pop().expect("this shard has all");
+    serve(server, Some((listener, Vec::new())), share).await;
 }
 
 /// Answers one client.

@@ -4,10 +4,10 @@
 //! This loop only passes on calls of the shard's streams and the driver, and wakes the hub when its
 //! time comes.
 
-use super::runtime::{DeadlineTimer, LoopBudget};
+use super::runtime::DeadlineTimer;
 use crate::HubCall;
 use keel_core::Instant;
-use keel_host::{Stop, Time};
+use keel_host::{LoopBudget, Stop, Time};
 use std::pin::pin;
 use tokio::sync::mpsc;
 
@@ -84,7 +84,7 @@ mod tests {
             (seen.get().1 < ticks).then_some(at)
         };
         let (time, timer) = (FixedHost(Duration::ZERO), DueTimer(None));
-        let budget = LoopBudget { turns: 0, turns_per_yield };
+        let budget = LoopBudget::new(turns_per_yield);
         let mut hub = pin!(run(time, timer, budget, stop.clone(), receiver, turn));
         let mut polls = Vec::new();
         loop {

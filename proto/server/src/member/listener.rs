@@ -1,6 +1,6 @@
-//! What a listener serves, and the settings of its HTTP transport.
+//! What a listener serves.
 
-use super::config::{Limits, Listen, ListenAddress};
+use super::config::{Listen, ListenAddress};
 use super::http_server::Answer;
 use crate::Services;
 use crate::admission::Admission;
@@ -9,15 +9,11 @@ use crate::telemetry::audit::ClientInfo;
 use http::{Request, Response, StatusCode};
 use keel_host::tls::Endpoint;
 use keel_host::{Failure, FailureKind};
-use keel_transport::connection::Transport;
 use keel_wire::messages::autopilot::STATUS_PATH;
 use keel_wire::messages::grpc_call::is_grpc;
 use std::io;
 use std::sync::Arc;
 use tonic::body::Body;
-
-/// File descriptors that are not for clients, as in etcd.
-const RESERVED_DESCRIPTORS: u64 = 150;
 
 /// What a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,33 +114,6 @@ impl Answer for ClientTraffic {
     }
 }
 
-/// The limit of concurrent streams that clients are told. Without a limit, as in etcd, none is sent
-/// on plain connections, and over TLS the largest number that all clients can read: some take a
-/// larger one for negative, and never make a call.
-fn streams(limits: &Limits, secure: bool) -> Option<u32> {
-    const MOST: u32 = i32::MAX.unsigned_abs();
-    match limits.concurrent_streams {
-        0 | u32::MAX => secure.then_some(MOST),
-        most => Some(most.min(MOST)),
-    }
-}
-
-/// The transport of a listener whose connections are `secure` or not.
-pub(super) fn transport<T>(limits: &Limits, secure: bool, timer: T, sends_dates: bool) -> Transport
-where
-    T: hyper::rt::Timer + Send + Sync + 'static,
-{
-    let Limits { keepalive_interval: interval, keepalive_timeout: timeout, .. } = *limits;
-    let keep_alive = (!interval.is_zero() && !timeout.is_zero()).then_some((interval, timeout));
-    Transport::new(streams(limits, secure), keep_alive, timer, sends_dates)
-}
-
-/// How many connections all listeners may hold, in a process with this limit of file descriptors.
-pub(super) fn connections(descriptors: Option<u64>) -> usize {
-    let clients = descriptors.unwrap_or(u64::MAX).saturating_sub(RESERVED_DESCRIPTORS);
-    usize::try_from(clients).unwrap_or(usize::MAX).max(1)
-}
-
 impl Listen {
     /// The error for an address that cannot be used, in Go's words, which scripts look for.
     #[must_use]
@@ -162,25 +131,5 @@ impl Listen {
             io::ErrorKind::AddrNotAvailable => FailureKind::InvalidConfig,
             _ => FailureKind::Other,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_client_is_told_of_more_streams_than_a_signed_number_counts() {
-        let advertised = |concurrent_streams, secure| {
-            streams(&Limits { concurrent_streams, ..Limits::default() }, secure)
-        };
-        for unbound in [0, u32::MAX] {
-            assert_eq!(advertised(unbound, false), None);
-            assert_eq!(advertised(unbound, true), Some(0x7fff_ffff));
-        }
-        for secure in [false, true] {
-            assert_eq!(advertised(100, secure), Some(100));
-            assert_eq!(advertised(3_000_000_000, secure), Some(0x7fff_ffff));
-        }
     }
 }

@@ -8,10 +8,8 @@
 //!                    Disk ◄──────────────────────────────────────────┘
 //! ```
 
-mod acceptor;
 pub mod archive;
 mod autopilot;
-mod balancer;
 mod boot;
 mod certificate_expiry;
 mod client_budget;
@@ -47,14 +45,11 @@ mod repair;
 mod runtime;
 mod shard;
 mod slow_log;
-mod socket_file;
 mod start;
 pub mod startup;
 mod way_back;
-mod write_batch;
 mod write_gate;
 
-pub use acceptor::serve_alone;
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use boot::{InitialState, load_initial_state};
 pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
@@ -62,7 +57,8 @@ pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
 pub use compat::start;
 pub use config::Config;
 use corruption::Corruption;
-pub use http_server::{Answer, BoxedService, HttpServer};
+pub use http_server::{Answer, BoxedService, HttpServer, serve_alone};
+pub use keel_transport::socket_file::SocketFile;
 pub use listener::Traffic;
 pub use notes::Notes;
 pub use publisher::StatePublisher;
@@ -70,5 +66,4 @@ pub use recorder::{InputRecorder, OpenRecorder, RecordedNode};
 pub use recovery::recover;
 pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use shard::{Ready, Shard, ShardResults};
-pub use socket_file::SocketFile;
 pub use start::{RunningServer, ServerParts, start_with_handover};

@@ -4,10 +4,9 @@
 //! Where the driver has its thread to itself, the other shards serve the connections. Shard 0 still answers their few
 //! requests, but does not encode, encrypt or send the endless responses that carry a leader's entries.
 
-use super::acceptor::serve;
 use super::autopilot::{Exchange, PeerHost};
-use super::balancer::{ShardConnections, new_shard_connections};
 use super::config::{LISTEN_PEER, Limits, Listen};
+use super::http_server::serve;
 use super::links::{ReaderQueue, serve_leader_calls};
 use super::peer_reports::{MEMBERS_PATH, log_state, write_log_state};
 use super::remote_service::RemoteService;
@@ -20,7 +19,8 @@ use crate::{Handle, Services};
 use keel_core::NodeId;
 use keel_host::tls::Endpoint;
 use keel_host::{BoxedTask, Failure, Host, Logger, Stop, TaskGuard, Time, format_timestamp};
-use prometheus::IntCounter;
+pub use keel_transport::acceptor::unread_counters;
+use keel_transport::balancer::{ShardConnections, new_shard_connections};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -237,15 +237,4 @@ impl<R: ServerRuntime> PeerPort<'_, R> {
         };
         Ok(Box::pin(serve(server, listener.map(|listener| (listener, Vec::new())), share)))
     }
-}
-
-/// Byte counters that are not exported: traffic between members is counted by peer instead.
-///
-/// # Errors
-///
-/// None in practice: the metric's name is valid.
-pub fn unread_counters() -> Result<(IntCounter, IntCounter), Failure> {
-    let counter = || IntCounter::new("peers", "Nobody reads this one.");
-    let fail = |error: prometheus::Error| Failure::new(error.to_string());
-    Ok((counter().map_err(fail)?, counter().map_err(fail)?))
 }

@@ -3,10 +3,9 @@
 
 use super::config::ListenAddress;
 use keel_core::Instant;
-use keel_host::{BoxedTask, Host, yield_now};
+use keel_host::{BoxedTask, Host, LoopBudget};
+pub use keel_transport::listener::Listener;
 use std::io;
-use std::net::SocketAddr;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A runtime on which servers run.
 pub trait ServerRuntime: Host {
@@ -62,37 +61,6 @@ pub trait ServerRuntime: Host {
     }
 }
 
-/// Accepts connections.
-pub trait Listener: 'static {
-    /// An accepted connection, which may still move to another shard.
-    type Socket: 'static;
-
-    /// A connection as the serving shard uses it.
-    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
-
-    /// Waits for the next connection. If the future is dropped, a connection may be lost: drop it
-    /// only together with the listener.
-    ///
-    /// # Errors
-    ///
-    /// If one accept failed. The listener remains usable.
-    fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Socket, SocketAddr)>>;
-
-    /// Prepares an accepted connection for use on the calling shard.
-    ///
-    /// # Errors
-    ///
-    /// The system's error.
-    fn serve(socket: Self::Socket) -> io::Result<Self::Stream>;
-
-    /// The address it listens on, with the port that the system chose if port 0 was requested.
-    ///
-    /// # Errors
-    ///
-    /// The system's error.
-    fn addr(&self) -> io::Result<SocketAddr>;
-}
-
 /// An accepted connection that is not yet served.
 pub type Socket<R> = <<R as ServerRuntime>::Listener as Listener>::Socket;
 
@@ -105,26 +73,7 @@ pub trait DeadlineTimer {
     fn due(&mut self) -> impl Future<Output = ()>;
 }
 
-/// Counts the turns of a loop that may always find work, and yields to the thread's other tasks
-/// after some of them, on runtimes where nothing else interrupts it.
-#[derive(Debug)]
-pub(super) struct LoopBudget {
-    pub(super) turns: usize,
-    /// `None` if the executor interrupts the loop.
-    pub(super) turns_per_yield: Option<usize>,
-}
-
-impl LoopBudget {
-    pub(super) fn new<R: ServerRuntime>(turns_per_yield: usize) -> LoopBudget {
-        let turns_per_yield = (!R::INTERRUPTS_LOOPS).then_some(turns_per_yield);
-        LoopBudget { turns: 0, turns_per_yield }
-    }
-
-    /// Called once in each turn.
-    pub(super) async fn spend(&mut self) {
-        self.turns = self.turns.wrapping_add(1);
-        if self.turns_per_yield.is_some_and(|turns| self.turns.is_multiple_of(turns)) {
-            yield_now().await;
-        }
-    }
+/// Lets a loop yield after so many turns, unless the runtime interrupts it.
+pub(super) fn loop_budget<R: ServerRuntime>(turns_per_yield: usize) -> LoopBudget {
+    LoopBudget::new((!R::INTERRUPTS_LOOPS).then_some(turns_per_yield))
 }

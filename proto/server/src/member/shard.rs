@@ -1,13 +1,12 @@
 //! A shard: one thread's listeners, connections, services and watches.
 
-use super::acceptor::serve;
 use super::autopilot::ClientGate;
-use super::balancer::ShardConnections;
 use super::certificate_expiry;
 use super::config::Limits;
+use super::http_server::serve;
 use super::listener::ClientTraffic;
 use super::peers::PeerConnections;
-use super::runtime::{LoopBudget, ServerRuntime, Socket};
+use super::runtime::{ServerRuntime, Socket, loop_budget};
 use super::startup::{AdoptedPort, Handover};
 use super::{Config, HttpServer, hub, lifecycle_log};
 use crate::{Handle, HubCall, HubRunner, Services};
@@ -15,6 +14,7 @@ use futures_util::future::OptionFuture;
 use keel_core::limits::GRPC_OVERHEAD_BYTES;
 use keel_core::{Order, watch};
 use keel_host::{Failure, Logger, Stop, TaskGuard, Time};
+use keel_transport::balancer::ShardConnections;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,7 +111,7 @@ impl<R: ServerRuntime> Shard<R> {
         host.spawn(hub::run(
             time.clone(),
             host.timer(),
-            LoopBudget::new::<R>(HUB_CALLS_PER_YIELD),
+            loop_budget::<R>(HUB_CALLS_PER_YIELD),
             stop.clone(),
             self.hub_calls,
             move |now, call| {

@@ -7,7 +7,6 @@
 
 use super::archive::ArchiveEnd;
 use super::autopilot::{PeerHost, Pilot, PilotEnd};
-use super::balancer::shares;
 use super::collector::Collector;
 use super::driver::Driver;
 use super::engine::Engine;
@@ -20,6 +19,7 @@ use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
 use keel_host::disk::Disk;
 use keel_host::{AnyHost, Failure, Logger, Stop};
+use keel_transport::balancer::shares;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;

@@ -11,10 +11,8 @@
 //!
 //! So a gRPC client hears nothing from a member that cannot serve, and sends its calls to the others.
 
-use super::acceptor::serve;
-use super::balancer::{AcceptedConnection, new_shard_connections};
 use super::config::{Config, Listen};
-use super::listener::connections;
+use super::http_server::serve;
 use super::peers::unread_counters;
 use super::runtime::{ServerRuntime, Socket};
 use super::{BoxedService, HttpServer, SocketFile, Traffic};
@@ -26,6 +24,7 @@ use crate::{Metrics, Services};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use keel_host::tls::offers_http1;
 use keel_host::{BoxedTask, Failure, Logger, Stop};
+use keel_transport::balancer::{AcceptedConnection, connections, new_shard_connections};
 use keel_wire::messages::autopilot::STATUS_PATH;
 use std::io;
 use std::net::SocketAddr;

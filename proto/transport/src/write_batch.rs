@@ -5,7 +5,7 @@
 //! the batch when its turn ends. The messages of a hundred streams on one connection then take a
 //! few system calls instead of a hundred, which halves the CPU time of reads and watches.
 
-use keel_transport::spare_buffers;
+use crate::spare_buffers;
 use prometheus::IntCounter;
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -22,11 +22,11 @@ const COPY_BYTES_MAX: usize = 32 * 1024;
 
 /// hyper's side of the stream.
 #[derive(Debug)]
-pub(super) struct BatchedStream<S>(Rc<RefCell<BatchState<S>>>);
+pub(crate) struct BatchedStream<S>(Rc<RefCell<BatchState<S>>>);
 
 /// Sends the batch at the end of a turn.
 #[derive(Debug)]
-pub(super) struct BatchSender<S>(Rc<RefCell<BatchState<S>>>);
+pub(crate) struct BatchSender<S>(Rc<RefCell<BatchState<S>>>);
 
 #[derive(Debug)]
 struct BatchState<S> {
@@ -42,7 +42,7 @@ struct BatchState<S> {
 
 /// Wraps a stream, and returns the sender for its batches. `traffic` counts received and sent
 /// bytes.
-pub(super) fn batch_writes<S>(
+pub(crate) fn batch_writes<S>(
     stream: S,
     traffic: (IntCounter, IntCounter),
 ) -> (BatchedStream<S>, BatchSender<S>) {
@@ -53,7 +53,7 @@ pub(super) fn batch_writes<S>(
 
 impl<S: AsyncWrite + Unpin> BatchSender<S> {
     /// Sends the batch. If the socket is full, the task is woken when there is room.
-    pub(super) fn send(&self, cx: &mut Context<'_>) {
+    pub(crate) fn send(&self, cx: &mut Context<'_>) {
         let mut inner = self.0.borrow_mut();
         if inner.pending.is_empty() || inner.failure.is_some() {
             return;

@@ -9,13 +9,15 @@
 //!   shard 0..n  accept ──► shard 0: which has the fewest? ──► shard 0..n  serve
 //! ```
 
-use super::listener::connections;
 use keel_host::yield_now;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
+
+/// File descriptors that are not for clients, as in etcd.
+const RESERVED_DESCRIPTORS: u64 = 150;
 
 /// The most connections of a listener, whatever the limit of file descriptors.
 const CONNECTIONS_MAX: u32 = 1 << 24;
@@ -27,35 +29,41 @@ const OWN_CONNECTIONS: u16 = 8;
 
 /// Whether the first of so many shards serves no connections, because its driver limits the rate of writes. With
 /// fewer, reads would lose more than writes gain.
-pub(super) fn has_dedicated_driver(shards: usize) -> bool {
+pub fn has_dedicated_driver(shards: usize) -> bool {
     shards >= 4
+}
+
+/// How many connections all listeners may hold, in a process with this limit of file descriptors.
+pub fn connections(descriptors: Option<u64>) -> usize {
+    let clients = descriptors.unwrap_or(u64::MAX).saturating_sub(RESERVED_DESCRIPTORS);
+    usize::try_from(clients).unwrap_or(usize::MAX).max(1)
 }
 
 /// An accepted connection.
 #[derive(Debug)]
-pub(super) struct AcceptedConnection<S> {
+pub struct AcceptedConnection<S> {
     /// The socket, which the serving shard turns into a stream.
-    pub(super) socket: S,
+    pub socket: S,
     /// The client's address.
-    pub(super) peer: SocketAddr,
+    pub peer: SocketAddr,
     /// The connection's permit, valid on every shard.
-    pub(super) permit: OwnedSemaphorePermit,
+    pub permit: OwnedSemaphorePermit,
 }
 
 /// A connection that this shard is to serve.
 #[derive(Debug)]
-pub(super) struct AssignedConnection<S> {
+pub(crate) struct AssignedConnection<S> {
     /// The socket, which this shard turns into a stream.
-    pub(super) socket: S,
+    pub(crate) socket: S,
     /// The client's address.
-    pub(super) peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// Held until the connection has ended.
-    pub(super) slot: ConnectionSlot,
+    pub(crate) slot: ConnectionSlot,
 }
 
 /// Counts a connection for its shard until it is dropped.
 #[derive(Debug)]
-pub(super) struct ConnectionSlot {
+pub(crate) struct ConnectionSlot {
     taken: Arc<[AtomicUsize]>,
     shard: usize,
     _room: OwnedSemaphorePermit,
@@ -92,7 +100,7 @@ impl Permits {
 
 /// The connection limit of a listener, common to all shards.
 #[derive(Debug)]
-pub(super) struct ConnectionLimit<S> {
+pub struct ConnectionLimit<S> {
     accepted: mpsc::UnboundedSender<AcceptedConnection<S>>,
     /// The listener's own permits.
     own: Permits,
@@ -113,7 +121,7 @@ impl<S> ConnectionLimit<S> {
     /// # Panics
     ///
     /// Never: the semaphores are not closed.
-    pub(super) async fn acquire_permit(&self) -> OwnedSemaphorePermit {
+    pub async fn acquire_permit(&self) -> OwnedSemaphorePermit {
         tokio::select! {
             biased;
             permit = self.own.one() => permit,
@@ -122,7 +130,7 @@ impl<S> ConnectionLimit<S> {
     }
 
     /// Sends a connection to the shard that assigns it.
-    pub(super) fn admit(&self, accepted: AcceptedConnection<S>) {
+    pub fn admit(&self, accepted: AcceptedConnection<S>) {
         // If that shard has ended, the server is stopping.
         let _ = self.accepted.send(accepted);
     }
@@ -133,7 +141,7 @@ impl<S> ConnectionLimit<S> {
     /// # Panics
     ///
     /// Never: the semaphores are not closed.
-    pub(super) async fn wait_until_empty(&self) {
+    pub async fn wait_until_empty(&self) {
         // In this order nobody who has the common permits waits for others.
         let _own = self.own.all().await;
         drop(self.common.all().await);
@@ -142,12 +150,12 @@ impl<S> ConnectionLimit<S> {
 
 /// One shard's part in the connections of a listener.
 #[derive(Debug)]
-pub(super) struct ShardConnections<S> {
+pub struct ShardConnections<S> {
     /// The approximate number of connections that this shard serves at once if all listeners are in
     /// equal use.
-    pub(super) connections: usize,
+    pub connections: usize,
     /// The limit for all shards together.
-    pub(super) limit: ConnectionLimit<S>,
+    pub limit: ConnectionLimit<S>,
     /// The connections that this shard is to serve.
     arrivals: mpsc::UnboundedReceiver<AssignedConnection<S>>,
     /// Assigns all connections; on the first shard only.
@@ -194,7 +202,7 @@ impl<S> ShardQueue<S> {
 
 impl<S> ShardConnections<S> {
     /// The next connection that this shard is to serve; dropping the future loses none.
-    pub(super) async fn next(&mut self) -> AssignedConnection<S> {
+    pub(crate) async fn next(&mut self) -> AssignedConnection<S> {
         let arrivals = &mut self.arrivals;
         let arrival = match &mut self.queue {
             None => arrivals.recv().await,
@@ -218,10 +226,7 @@ impl<S> ShardConnections<S> {
 
 /// The parts of all shards in one listener, with at most about this many connections each.
 #[must_use]
-pub(super) fn new_shard_connections<S>(
-    shards: usize,
-    connections: usize,
-) -> Vec<ShardConnections<S>> {
+pub fn new_shard_connections<S>(shards: usize, connections: usize) -> Vec<ShardConnections<S>> {
     with_permits(shards, Permits::new(shards.saturating_mul(connections)), &Permits::new(0), 1)
 }
 
@@ -251,7 +256,7 @@ fn with_permits<S>(
 /// The parts of each shard in every listener, in a process with this limit of file descriptors. All
 /// listeners share most of it: clients often use only one of them.
 #[must_use]
-pub(super) fn shares<S>(
+pub fn shares<S>(
     shards: usize,
     listeners: usize,
     descriptors: Option<u64>,
