@@ -15,6 +15,8 @@ pub mod admission;
 #[doc(hidden)]
 pub mod balancer;
 #[doc(hidden)]
+pub mod budget;
+#[doc(hidden)]
 pub mod connection;
 #[doc(hidden)]
 pub mod deadline;

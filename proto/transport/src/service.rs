@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{Extensions, Request, Response};
 use keel_host::Stop;
 use keel_wire::messages::grpc_call::RequestBody;
+use std::convert::Infallible;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 use tonic::body::Body;
@@ -22,26 +23,32 @@ pub trait Service: 'static {
     ) -> impl Future<Output = Response<Body>> + 'static;
 
     /// Adds what every request of the connection carries.
-    fn mark(&self, extensions: &mut Extensions);
+    fn mark(&self, _extensions: &mut Extensions) {}
 
     /// The largest request of `KV` with its prefix, if it takes frequent calls.
-    fn framed_max(&self) -> Option<usize>;
+    fn framed_max(&self) -> Option<usize> {
+        None
+    }
 
     /// Begins a call with a whole body.
     fn begin_kv(
         &self,
-        method: KvMethod,
-        request: &Request<()>,
-        body: &Bytes,
-        account: &Account,
-    ) -> Option<KvCall>;
+        _method: KvMethod,
+        _request: &Request<()>,
+        _body: &Bytes,
+        _account: &Account,
+    ) -> Option<KvCall> {
+        None
+    }
 
     /// Begins a call whose requests follow.
     fn begin_keep_alives(
         &self,
-        method: KeepAliveMethod,
-        request: &Request<()>,
-    ) -> Option<Result<Box<dyn KeepAliveCall>, Status>>;
+        _method: KeepAliveMethod,
+        _request: &Request<()>,
+    ) -> Option<Result<Box<dyn KeepAliveCall>, Status>> {
+        None
+    }
 }
 
 /// A protocol that follows HTTP/1.1 on a connection, such as WebSocket.
@@ -52,4 +59,9 @@ pub trait Upgrade: Send + Sync + 'static {
         stream: impl AsyncRead + AsyncWrite + Unpin,
         stop: &Stop,
     ) -> impl Future<Output = ()>;
+}
+
+/// For a service that has no such protocol.
+impl Upgrade for Infallible {
+    async fn serve(self, _: impl AsyncRead + AsyncWrite + Unpin, _: &Stop) {}
 }

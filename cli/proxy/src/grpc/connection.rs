@@ -8,7 +8,7 @@ use hyper::body::{Body as HttpBody, Frame, Incoming};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioTimer;
 use keel_host::Spawner;
-use keel_runtime_tokio::TokioHost;
+use keel_runtime_tokio::ClientHost;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -93,7 +93,7 @@ impl MemberConnection {
         pool: Pool,
         bounds: Bounds,
     ) -> io::Result<MemberConnection> {
-        let (sender, connection) = http2::Builder::new(Spawner(TokioHost::machine()))
+        let (sender, connection) = http2::Builder::new(Spawner(ClientHost::new(None)))
             .timer(TokioTimer::new())
             .initial_max_send_streams(0)
             .initial_stream_window_size(pool.window() as u32)

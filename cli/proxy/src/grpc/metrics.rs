@@ -1,7 +1,8 @@
 //! The metrics of a proxy, under etcd's names.
 
+use keel_server::Calls;
 use keel_server::telemetry::metrics::Process;
-use keel_server::{Calls, ClientBudget};
+use keel_transport::budget::ClientBudget;
 use prometheus::{IntCounter, IntGauge, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 

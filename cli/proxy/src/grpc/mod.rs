@@ -33,9 +33,10 @@ pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;
-use keel_server::api::RequestBody;
-use keel_server::{ClientBudget, ClientShare, Timing};
-use keel_wire::messages::grpc_call::is_grpc;
+use keel_server::Timing;
+use keel_transport::budget::{ClientBudget, ClientShare};
+use keel_transport::service::Service;
+use keel_wire::messages::grpc_call::{RequestBody, is_grpc};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use kv::Kv;
 use message::{FramedMessages, PIECE_BYTES, read};
@@ -43,7 +44,9 @@ use metrics::Metrics;
 use namespace::Namespace;
 use prost::Message;
 use response::UnaryResponse;
+use std::convert::Infallible;
 use std::rc::Rc;
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
@@ -73,6 +76,29 @@ struct Proxy {
     budget: ClientBudget,
     /// A connection to this proxy at its client URL, for its health check.
     itself: Option<Upstream>,
+}
+
+/// Answers the requests of one connection.
+#[derive(Clone)]
+struct ProxyService(Rc<Proxy>);
+
+impl Service for ProxyService {
+    type Upgrade = Infallible;
+
+    fn answer(
+        &self,
+        request: Request<RequestBody>,
+    ) -> impl Future<Output = Response<Body>> + 'static {
+        let proxy = Rc::clone(&self.0);
+        // A connection stops polling the calls of a client that does not read. In a task of its own, a call
+        // cannot stop while it has what others wait for, such as the turn to dial. The set aborts it.
+        let mut task = JoinSet::new();
+        task.spawn_local(async move { proxy.answer(request).await });
+        async move {
+            let response = task.join_next().await.and_then(Result::ok);
+            response.unwrap_or_else(|| Status::unavailable("the proxy is stopping").into_http())
+        }
+    }
 }
 
 impl Proxy {

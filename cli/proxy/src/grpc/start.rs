@@ -8,28 +8,33 @@ use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
 use super::watch::WatchHub;
 use super::window::Windows;
-use super::{GrpcProxy, Proxy, REQUEST_MAX, cluster};
+use super::{GrpcProxy, Proxy, ProxyService, REQUEST_MAX, cluster};
 use crate::endpoints::unbound;
+use hyper_util::rt::TokioTimer;
 use keel_host::tls::{
     Acceptor, AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, Endpoint,
     SelfSigned, ServerCredentials, ServerTls, Suites,
 };
-use keel_host::{Logger, Stop};
+use keel_host::{Host, Logger, Stop};
 use keel_process::{InitDaemon, client_memory, in_both_families};
+use keel_runtime_tokio::ClientHost;
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::{TokioHost, attend};
-use keel_server::config::{Limits, ListenAddress};
+use keel_runtime_tokio::net::{Net, TcpNet};
+use keel_server::Timing;
 use keel_server::telemetry::timing::SlowThresholds;
-use keel_server::{BoxedService, ClientBudget, HttpServer, Timing, peers};
 use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
+use keel_transport::acceptor::{PortServer, unread_counters};
+use keel_transport::balancer::new_shard_connections;
+use keel_transport::budget::ClientBudget;
+use keel_transport::connection::Transport;
+use keel_transport::listener::ListenAddress;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinSet, spawn_local};
-use tonic::Status;
+use tokio::task::spawn_local;
 
 /// Maximum number of client connections.
 const CONNECTIONS: usize = 1 << 16;
@@ -250,35 +255,26 @@ impl GrpcProxy {
         proxy: &Rc<Proxy>,
         logger: &Logger,
     ) -> Result<(), ExitError> {
-        let (budget, proxy) = (&proxy.budget, Rc::clone(proxy));
-        let answer = BoxedService::new(move |request| {
-            let proxy = Rc::clone(&proxy);
-            // A connection stops polling the calls of a client that does not read. In a task of its own, a call
-            // cannot stop while it has what others wait for, such as the turn to dial. The set aborts it.
-            let mut task = JoinSet::new();
-            task.spawn_local(async move { proxy.answer(request).await });
-            async move {
-                let response = task.join_next().await.and_then(Result::ok);
-                response.unwrap_or_else(|| Status::unavailable("the proxy is stopping").into_http())
-            }
-        });
-        let server = HttpServer {
-            answer: budget.limit(answer.into_handler()),
-            limits: Limits {
-                concurrent_streams: u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX),
-                keepalive_interval: self.grpc_keepalive_interval,
-                keepalive_timeout: self.grpc_keepalive_timeout,
-                ..Limits::default()
-            },
-            host: TokioHost::machine(),
-            connections: CONNECTIONS,
-            traffic: peers::unread_counters()?,
+        let streams = u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX);
+        let pings = (self.grpc_keepalive_interval, self.grpc_keepalive_timeout);
+        let server = PortServer {
+            host: ClientHost::new(None),
+            spawn: ClientHost::spawn_boxed,
+            interrupts_loops: true,
+            transport: Transport::new(streams, pings, server.is_some(), TokioTimer::new(), true),
             tls: server.map(|server| Acceptor::new(server, Endpoint::Client)),
+            connections: CONNECTIONS,
+            admission: proxy.budget.admission(),
+            traffic: unread_counters()?,
             logger: logger.clone(),
             stop: Stop::new(),
         };
-        let served = attend(server, address.clone()).await;
-        spawn_local(served.map_err(|error| unbound(address, &error))?);
+        let unbound = |error| unbound(address, &error);
+        TcpNet::probe(address).map_err(unbound)?;
+        let listener = TcpNet.listen_on(address).await.map_err(unbound)?;
+        let share = new_shard_connections(1, CONNECTIONS).swap_remove(0);
+        let service = ProxyService(Rc::clone(proxy));
+        spawn_local(server.serve(Some((listener, Vec::new())), share, move |_, _| service.clone()));
         Ok(())
     }
 }

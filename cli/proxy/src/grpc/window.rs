@@ -4,7 +4,7 @@
 use super::connection::Pool;
 use super::message::PIECE_BYTES;
 use http_body_util::BodyExt;
-use keel_server::{ClientBudget, ClientShare, HeldBytes};
+use keel_transport::budget::{ClientBudget, ClientShare, HeldBytes};
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;

@@ -5,7 +5,7 @@ use super::feed::{ClusterWatch, Feed};
 use super::outbox::{Outbox, OutboxBody};
 use crate::grpc::message::framed_before;
 use bytes::Bytes;
-use keel_server::{ClientShare, HeldBytes};
+use keel_transport::budget::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

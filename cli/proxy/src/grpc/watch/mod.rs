@@ -28,7 +28,7 @@ use client::{ALL, WatchClient, Watcher};
 use feed::Feed;
 use hub::{HEADERS, Subject};
 use hyper::body::Body as HttpBody;
-use keel_server::{ClientShare, HeldBytes};
+use keel_transport::budget::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::cell::{Cell, RefCell};

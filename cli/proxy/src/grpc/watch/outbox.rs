@@ -3,7 +3,7 @@
 use crate::grpc::message::{PIECE_BYTES, end};
 use bytes::{Bytes, BytesMut};
 use hyper::body::{Body, Frame};
-use keel_server::HeldBytes;
+use keel_transport::budget::HeldBytes;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::Pin;
