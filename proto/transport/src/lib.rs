@@ -27,6 +27,8 @@ mod http2;
 #[doc(hidden)]
 pub mod listener;
 #[doc(hidden)]
+pub mod paths;
+#[doc(hidden)]
 pub mod request_size;
 #[doc(hidden)]
 pub mod rpcs;

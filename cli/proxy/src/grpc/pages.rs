@@ -24,7 +24,7 @@ const METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4
 impl Proxy {
     /// Handles a request that is no gRPC call.
     pub(super) async fn page<B>(&self, request: &Request<B>) -> Response<Body> {
-        if let Some(redirect) = keel_server::api::redirect(request) {
+        if let Some(redirect) = keel_transport::paths::redirect(request) {
             return redirect;
         }
         let path = request.uri().path();

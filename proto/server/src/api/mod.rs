@@ -23,7 +23,6 @@ mod lock;
 mod maintenance;
 mod open_streams;
 mod pages;
-mod paths;
 mod pieces;
 mod range_stream;
 mod redirect;
@@ -40,6 +39,7 @@ pub(crate) use gateway::WebSocketCall;
 pub(crate) use identity::CallerIdentity;
 pub use keel_transport::OverTls;
 pub(crate) use pages::StartupPages;
+pub(crate) use paths::page_response;
 pub use paths::redirect;
 pub(crate) use redirect::ConnectionRedirects;
 
@@ -57,12 +57,13 @@ use crate::telemetry::timing::Timing;
 use crate::telemetry::top::CallCounts;
 use bytes::Bytes;
 use cleanup::Cleanups;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use keel_core::{Instant, NodeId, Refusal, Term, View};
 use keel_host::{Host, Logger};
 use keel_transport::frequent::ENCODING;
+use keel_transport::paths;
 use keel_wire::messages::grpc_call::{GrpcCall, GrpcResponse, is_grpc};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{etcdserverpb as pb, tree};
@@ -495,18 +496,4 @@ async fn drain_body<B: HttpBody<Data = Bytes, Error: Into<StdError>>>(body: B) {
     if body.size_hint().upper().is_some_and(|len| len <= UNREAD_MAX) {
         let _ = body.collect().await;
     }
-}
-
-/// A response with a plain body.
-pub(crate) fn page_response(
-    status: StatusCode,
-    kind: &'static str,
-    body: impl Into<String>,
-) -> Response<Body> {
-    let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(body.into())));
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    let kind = http::HeaderValue::from_static(kind);
-    response.headers_mut().insert(http::header::CONTENT_TYPE, kind);
-    response
 }

@@ -1,7 +1,6 @@
 //! Normalizes paths: `//health` and `/v3/./kv/range` are redirected to the clean path, as by etcd's
 //! router, and escaped characters are decoded.
 
-use super::page_response;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -15,7 +14,7 @@ pub fn redirect<B>(request: &Request<B>) -> Option<Response<Body>> {
 }
 
 /// The redirect to another path with the same query. Only a `GET` gets a text with it.
-pub(super) fn redirect_to<B>(request: &Request<B>, path: impl Into<String>) -> Response<Body> {
+pub fn redirect_to<B>(request: &Request<B>, path: impl Into<String>) -> Response<Body> {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = path.into() + &query;
     let text = match *request.method() {
@@ -33,12 +32,12 @@ pub(super) fn redirect_to<B>(request: &Request<B>, path: impl Into<String>) -> R
 }
 
 /// A path with its escaped characters decoded.
-pub(super) fn decoded(path: &str) -> Cow<'_, str> {
+pub fn decoded(path: &str) -> Cow<'_, str> {
     percent_decode_str(path).decode_utf8().unwrap_or(Cow::Borrowed(path))
 }
 
 /// Removes empty segments, `.` and `..`; a slash at the end stays.
-pub(super) fn clean(path: &str) -> String {
+pub fn clean(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {
         match part {
@@ -54,6 +53,20 @@ pub(super) fn clean(path: &str) -> String {
 fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&#34;").replace('\'', "&#39;")
+}
+
+/// A response with a plain body.
+pub fn page_response(
+    status: StatusCode,
+    kind: &'static str,
+    body: impl Into<String>,
+) -> Response<Body> {
+    let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(body.into())));
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let kind = HeaderValue::from_static(kind);
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
 }
 
 #[cfg(test)]
