@@ -27,6 +27,8 @@ mod http2;
 #[doc(hidden)]
 pub mod listener;
 #[doc(hidden)]
+pub mod metrics;
+#[doc(hidden)]
 pub mod paths;
 #[doc(hidden)]
 pub mod request_size;
@@ -40,6 +42,8 @@ pub mod socket_file;
 #[doc(hidden)]
 pub mod spare_buffers;
 mod stall_guard;
+#[doc(hidden)]
+pub mod timing;
 mod write_batch;
 
 pub use connection::OverTls;

@@ -1,12 +1,9 @@
 //! The metrics of a proxy, under etcd's names.
 
-use keel_server::Calls;
-use keel_server::telemetry::metrics::Process;
 use keel_transport::budget::ClientBudget;
+use keel_transport::metrics::{Calls, Process, VALID};
 use prometheus::{IntCounter, IntGauge, Opts, Registry, TextEncoder};
 use std::sync::Arc;
-
-const VALID: &str = "metric names are valid and unique";
 
 /// All metrics; clones share them.
 #[derive(Clone, Debug)]

@@ -33,9 +33,9 @@ pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;
-use keel_server::Timing;
 use keel_transport::budget::{ClientBudget, ClientShare};
 use keel_transport::service::Service;
+use keel_transport::timing::Timing;
 use keel_wire::messages::grpc_call::{RequestBody, is_grpc};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use kv::Kv;

@@ -319,7 +319,8 @@ impl Services {
         let ServiceContext { info, metrics, .. } = &*self.context;
         let timing = &info.timing;
         let span = info.spans.call(request);
-        let done = metrics.begin_at(rpc, timing).with_span(&span).with_record(record.clone());
+        let done =
+            metrics.begin_at(rpc, timing).with_span(span.observer()).with_record(record.observer());
         BegunCall { done, span, record, begun }
     }
 

@@ -22,25 +22,21 @@ macro_rules! metric {
 mod absent;
 mod admission;
 mod archive;
-mod calls;
 mod checkpoints;
 mod clients;
 mod durations;
-mod frames;
 mod gauges;
 mod key_space;
 mod maintenance;
 mod peers;
-mod process;
 mod shards;
 mod transfers;
 mod watches;
 
-pub use calls::{Call, Calls};
-pub(crate) use calls::{StreamingCall, code_name};
 pub(crate) use durations::RequestKind;
+pub use keel_transport::metrics::{Call, Calls, Process};
+pub(crate) use keel_transport::metrics::{StreamingCall, code_name};
 pub(crate) use key_space::InProgress;
-pub use process::Process;
 pub use transfers::Transfer;
 pub use watches::HubCounts;
 pub(crate) use watches::{QueuedEvents, SentTogether, events};
@@ -54,6 +50,7 @@ use keel_core::command::Kind;
 use keel_core::mvcc::Operations;
 use keel_core::note::Work;
 use keel_core::{Status as NodeStatus, View};
+use keel_transport::metrics::VALID;
 use key_space::KeySpace;
 use maintenance::MaintenanceDurations;
 use peers::PeerCounters;
@@ -120,9 +117,6 @@ struct MetricFamilies {
     admission: AdmissionMetrics,
     archive: ArchiveCounters,
 }
-
-/// Why registration cannot fail: names and labels are constants, and a test registers them all.
-const VALID: &str = "metric names are valid and unique";
 
 /// Registers a histogram whose buckets begin at `start` and double.
 fn histogram(registry: &Registry, name: &str, help: &str, start: f64, buckets: usize) -> Histogram {

@@ -10,6 +10,7 @@
 //! OpenTelemetry library reads the system's clock by itself.
 
 use http::{HeaderMap, Request};
+use keel_transport::metrics::CallObserver;
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{SpanKind, Status, TraceContextExt, Tracer, TracerProvider};
 use opentelemetry::{Context, KeyValue};
@@ -141,19 +142,24 @@ impl Span {
         }
     }
 
-    /// Records the status of the call.
-    pub(crate) fn answered(&self, code: Code, message: &str) {
-        let Some(begun) = &self.0 else { return };
-        let span = begun.context.span();
-        span.set_attribute(KeyValue::new("rpc.response.status_code", canonical(code)));
-        if is_servers_fault(code) {
-            span.set_status(Status::error(message.to_owned()));
-        }
+    /// What records the status of the call.
+    pub(crate) fn observer(&self) -> Option<Arc<dyn CallObserver>> {
+        Some(self.0.clone()?)
     }
 
     /// Whether the span is sampled.
     pub(crate) fn is_recorded(&self) -> bool {
         self.0.is_some()
+    }
+}
+
+impl CallObserver for ActiveSpan {
+    fn ended(&self, code: Code, message: &str) {
+        let span = self.context.span();
+        span.set_attribute(KeyValue::new("rpc.response.status_code", canonical(code)));
+        if is_servers_fault(code) {
+            span.set_status(Status::error(message.to_owned()));
+        }
     }
 }
 

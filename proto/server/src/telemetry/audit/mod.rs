@@ -19,7 +19,7 @@ mod writer;
 pub use writer::AuditWriter;
 
 pub(crate) use keys::KeyAction;
-pub(crate) use record::{CallRecord, CallRecorder, RecordGuard};
+pub(crate) use record::{CallRecord, CallRecorder};
 
 use crate::telemetry::Metrics;
 use keel_core::{Instant, LeaseId};

@@ -9,6 +9,7 @@ use crate::telemetry::timing::Timing;
 use crate::telemetry::top::{CallCounts, CountedCall};
 use keel_core::command::{Command, Reply, Txn, TxnReply};
 use keel_core::{Instant, LeaseId, NodeId};
+use keel_transport::metrics::CallObserver;
 use keel_wire::messages::OBSERVER_HEADER;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +31,7 @@ pub(crate) struct CallRecorder {
 
 /// A call in progress; clones share it. The default record is that of a call without a line, and
 /// takes nothing.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CallRecord(Option<Arc<ActiveCall>>);
 
 struct ActiveCall {
@@ -56,9 +57,9 @@ impl RecordState {
     }
 }
 
-impl fmt::Debug for CallRecord {
+impl fmt::Debug for ActiveCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("CallRecord").field(&self.0.is_some()).finish()
+        f.debug_struct("ActiveCall").finish_non_exhaustive()
     }
 }
 
@@ -203,24 +204,29 @@ impl CallRecord {
         });
     }
 
+    /// What writes the line when the call ends or is dropped.
+    pub(crate) fn observer(&self) -> Option<Arc<dyn CallObserver>> {
+        Some(self.0.clone()?)
+    }
+}
+
+impl CallObserver for ActiveCall {
     /// Writes the line; only the first call has an effect.
-    pub(crate) fn finish(&self, code: Code, message: &str) {
-        let Some(call) = &self.0 else { return };
-        let state = call.lock().take();
+    fn ended(&self, code: Code, message: &str) {
+        let state = self.lock().take();
         if let Some(state) = state {
-            call.recorder.write(state.into_entry(), code, message);
+            self.recorder.write(state.into_entry(), code, message);
         }
     }
 
     /// Writes the line of a call whose client has gone, unless it has one. Some calls go on, to delete
     /// what they wrote: that gets another line.
-    fn abandon(&self) {
-        let Some(call) = &self.0 else { return };
-        self.update(|state| {
+    fn dropped(&self) {
+        if let Some(state) = &mut *self.lock() {
             let rest = RecordState { entry: state.entry.rest(), proposed: None };
             let entry = std::mem::replace(state, rest).into_entry();
-            call.recorder.write(entry, Code::Cancelled, GONE);
-        });
+            self.recorder.write(entry, Code::Cancelled, GONE);
+        }
     }
 }
 
@@ -284,16 +290,6 @@ fn count(counts: &CallCounts, line: &AuditLine, keys: KeyList<'_>, volume: u32) 
             more.add_duration(&call, first, line.time.since(*begun));
         }
     });
-}
-
-/// Writes the line of a call that is dropped before it has a result.
-#[derive(Debug, Default)]
-pub(crate) struct RecordGuard(pub(crate) CallRecord);
-
-impl Drop for RecordGuard {
-    fn drop(&mut self) {
-        self.0.abandon();
-    }
 }
 
 #[cfg(test)]

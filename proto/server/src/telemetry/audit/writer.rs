@@ -281,13 +281,14 @@ impl AuditWriter {
 mod tests {
     use super::super::keys::{KeyDetail, NamedKeys};
     use super::super::line::RareFields;
-    use super::super::{AuditLevel, AuditLog, CallRecord, CallRecorder, ClientInfo, RecordGuard};
+    use super::super::{AuditLevel, AuditLog, CallRecord, CallRecorder, ClientInfo};
     use super::*;
     use crate::rpcs;
     use crate::telemetry::timing::Timing;
     use crate::telemetry::top::CallCounts;
     use keel_core::LeaseId;
     use keel_host::fixed::{FixedHost, now};
+    use keel_transport::metrics::ObserverGuard;
     use std::io::{self, Write};
 
     /// An output that a test reads.
@@ -326,9 +327,9 @@ mod tests {
         let begin = |key: &'static str| {
             let record = CallRecord::begin(rpc, &recorder, &client, Instant(0));
             record.add_put(key.as_bytes(), LeaseId(0), 0);
-            RecordGuard(record)
+            ObserverGuard(record.observer())
         };
-        begin("ended").0.finish(tonic::Code::Ok, "");
+        begin("ended").0.as_ref().expect("a put has a line").ended(tonic::Code::Ok, "");
         drop(begin("dropped"));
         let text = written(&log, writer);
         let [ended, dropped] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };

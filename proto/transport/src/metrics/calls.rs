@@ -7,14 +7,13 @@
 
 use super::frames::MessageCounter;
 use crate::rpcs::{self, Kind, RPCS, Rpc};
-use crate::telemetry::audit::{CallRecord, RecordGuard};
-use crate::telemetry::spans::Span;
-use crate::telemetry::timing::Timing;
+use crate::timing::Timing;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use keel_core::Instant;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry,
 };
+use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -46,7 +45,7 @@ const CODES: [&str; 17] = [
 ];
 
 /// grpc-go's name of a status code.
-pub(crate) fn code_name(code: Code) -> &'static str {
+pub fn code_name(code: Code) -> &'static str {
     CODES[code as usize]
 }
 
@@ -156,12 +155,14 @@ impl Calls {
         }
     }
 
-    pub(super) fn is_extensive(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_extensive(&self) -> bool {
         self.families.handling.get().is_some()
     }
 
     /// Records how long calls take, from now on.
-    pub(super) fn extensive(&self, registry: &Registry) {
+    #[doc(hidden)]
+    pub fn extensive(&self, registry: &Registry) {
         let options = HistogramOpts::new(
             "grpc_server_handling_seconds",
             "Time from the start of a call to its end, by method.",
@@ -180,7 +181,8 @@ impl Calls {
     }
 
     /// The counter of messages that clients send with a method. The method is in the table.
-    pub(crate) fn received(&self, service: &str, method: &str) -> IntCounter {
+    #[doc(hidden)]
+    pub fn received(&self, service: &str, method: &str) -> IntCounter {
         let at = rpcs::find(service, method).expect("a method that is served is in the table");
         self.methods[at].get_or_init(|| self.families.of(&RPCS[at])).received.clone()
     }
@@ -191,7 +193,9 @@ impl Calls {
     }
 
     /// Counts the start of a call of the method at this position in the table.
-    pub(crate) fn begin_at(&self, rpc: Option<usize>, timing: &Timing) -> Call {
+    #[inline]
+    #[doc(hidden)]
+    pub fn begin_at(&self, rpc: Option<usize>, timing: &Timing) -> Call {
         let method =
             rpc.map(|at| Arc::clone(self.methods[at].get_or_init(|| self.families.of(&RPCS[at]))));
         let mut begun = None;
@@ -199,7 +203,29 @@ impl Calls {
             method.started.inc();
             begun = method.handling.get().map(|_| (timing.now(), timing.clone()));
         }
-        Call { method, begun, span: Span::default(), record: RecordGuard::default() }
+        Call { method, begun, span: None, record: ObserverGuard(None) }
+    }
+}
+
+/// Learns how a call ends.
+pub trait CallObserver: Debug + Send + Sync {
+    /// The call has a result. This may be called again.
+    fn ended(&self, code: Code, message: &str);
+
+    /// The call is dropped, with or without a result.
+    fn dropped(&self) {}
+}
+
+/// Tells an observer that its call is dropped.
+#[derive(Debug)]
+pub struct ObserverGuard(pub Option<Arc<dyn CallObserver>>);
+
+impl Drop for ObserverGuard {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(observer) = &self.0 {
+            observer.dropped();
+        }
     }
 }
 
@@ -210,33 +236,40 @@ pub struct Call {
     /// Its start and the clock, if its duration is recorded.
     begun: Option<(Instant, Timing)>,
     /// Its trace span.
-    span: Span,
+    span: Option<Arc<dyn CallObserver>>,
     /// Its record for the audit log.
-    record: RecordGuard,
+    record: ObserverGuard,
 }
 
 impl Call {
     /// The same call, whose end is also recorded in a span.
     #[must_use]
-    pub(crate) fn with_span(self, span: &Span) -> Call {
-        Call { span: span.clone(), ..self }
+    #[inline]
+    #[doc(hidden)]
+    pub fn with_span(self, span: Option<Arc<dyn CallObserver>>) -> Call {
+        Call { span, ..self }
     }
 
     /// The same call, whose end is also written to the audit log.
     #[must_use]
-    pub(crate) fn with_record(self, record: CallRecord) -> Call {
-        Call { record: RecordGuard(record), ..self }
+    #[inline]
+    #[doc(hidden)]
+    pub fn with_record(self, record: Option<Arc<dyn CallObserver>>) -> Call {
+        Call { record: ObserverGuard(record), ..self }
     }
 
     /// Its method's path, where it has one answer.
     #[must_use]
+    #[inline]
     pub fn unary(&self) -> Option<&str> {
         let method = self.method.as_ref().filter(|method| method.kind == Kind::Unary);
         method.map(|method| method.path.as_str())
     }
 
     /// Whether it has one request and one response; `None` if its method is unknown.
-    pub(crate) fn is_unary(&self) -> Option<bool> {
+    #[inline]
+    #[doc(hidden)]
+    pub fn is_unary(&self) -> Option<bool> {
         self.method.as_ref().map(|method| method.kind == Kind::Unary)
     }
 
@@ -249,13 +282,15 @@ impl Call {
     }
 
     /// Records the end of a call with one response, or that the call was refused before it began.
-    pub(crate) fn end_unary(mut self, code: Code, message: &str) {
+    #[inline]
+    #[doc(hidden)]
+    pub fn end_unary(mut self, code: Code, message: &str) {
         if let Some(method) = self.method.as_ref().filter(|method| method.kind == Kind::Unary) {
             method.count_messages();
         }
         self.count(code, message);
         // Spares the guard a look at a record that has ended.
-        self.record.0 = CallRecord::default();
+        self.record.0 = None;
     }
 
     /// Records that the call was refused before it began.
@@ -293,13 +328,20 @@ impl Call {
     }
 
     /// The same call, once its stream of responses has begun.
-    pub(crate) fn streaming(self) -> StreamingCall {
+    #[inline]
+    #[doc(hidden)]
+    pub fn streaming(self) -> StreamingCall {
         StreamingCall(self)
     }
 
+    #[inline]
     fn count(&self, code: Code, message: &str) {
-        self.span.answered(code, message);
-        self.record.0.finish(code, message);
+        if let Some(span) = &self.span {
+            span.ended(code, message);
+        }
+        if let Some(record) = &self.record.0 {
+            record.ended(code, message);
+        }
         if let Some(method) = &self.method {
             method.handled[code as usize].inc();
             if let (Some((begun, timing)), Some(handling)) = (&self.begun, method.handling.get()) {
@@ -311,6 +353,7 @@ impl Call {
 
 impl MethodCounters {
     /// Counts the messages of a unary call. As in etcd, an error counts as a response.
+    #[inline]
     fn count_messages(&self) {
         self.received.inc();
         self.sent.inc();
@@ -319,19 +362,20 @@ impl MethodCounters {
 
 /// A call whose stream of responses has begun.
 #[derive(Debug)]
-pub(crate) struct StreamingCall(Call);
+pub struct StreamingCall(Call);
 
 impl StreamingCall {
-    pub(crate) fn count_sent(&self, messages: u64) {
+    #[inline]
+    pub fn count_sent(&self, messages: u64) {
         if let Some(method) = &self.0.method {
             method.sent.inc_by(messages);
         }
     }
 
     /// Records the end of the call; only the first one counts.
-    pub(crate) fn finish(&mut self, status: &Status) {
+    pub fn finish(&mut self, status: &Status) {
         self.0.count(status.code(), status.message());
-        (self.0.method, self.0.span) = (None, Span::default());
+        (self.0.method, self.0.span) = (None, None);
     }
 }
 
