@@ -189,7 +189,7 @@ fn nothing_breaks_replay() {
     // The files that read the machine's clock and entropy, output that only a terminal shows,
     // and a bug that the simulator plants.
     let exempt = [
-        "runtime-tokio/src/clock.rs",
+        "proto/machine/src/clock.rs",
         "proto/base/src/net/dns.rs",
         "proto/process/src/clock.rs",
         "proto/storage/src/entropy.rs",

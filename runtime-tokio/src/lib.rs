@@ -24,19 +24,19 @@
 //!
 //! The server runs on Linux and, for development, on macOS; the tools also on Windows.
 
-// What only the server calls is unused elsewhere.
-#![cfg_attr(not(unix), allow(dead_code))]
-
-pub mod clock;
-mod connect;
 pub mod offline;
 
-pub use connect::{ClientHost, connect, connect_as_client};
 pub use keel_host::logger::{Level, LogFormat};
 pub use keel_host::{Failure, FailureKind, Logger};
+pub use keel_machine::connect::{ClientHost, connect, connect_as_client};
 pub use keel_storage::{
     DataDir, EtcdDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, object_storage, portable,
 };
+
+/// The server's clock.
+pub mod clock {
+    pub use keel_machine::clock::{Clock, ClockSpeed};
+}
 
 /// The archive of a cluster: its objects, and the thread of a server that writes it.
 pub mod archive {

@@ -1,6 +1,6 @@
 //! For tools: the files of members that are stopped, and the check of their URLs.
 
-use crate::connect::ClientHost;
+use crate::ClientHost;
 use keel_host::Failure;
 pub use keel_storage::offline::{
     NewDataDir, StateSpill, StoppedDataDir, lock, map, map_open, spill,

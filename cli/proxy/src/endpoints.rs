@@ -4,7 +4,7 @@ use clap::{ArgAction, Args};
 use hyper_util::rt::TokioIo;
 use keel_host::Logger;
 use keel_host::tls::{Stream, go_error_text};
-use keel_runtime_tokio::connect_as_client;
+use keel_machine::connect::connect_as_client;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_tools::{dns_srv, go_errors};

@@ -5,7 +5,9 @@ use super::endpoints::{Endpoint, EndpointFlags, PATIENCE, unbound, unreached};
 use clap::Args;
 use keel_host::net::{lookup_host, resolve_listener};
 use keel_host::{Logger, go_duration};
-use keel_process::{InitDaemon, in_both_families};
+use keel_machine::connect::connect;
+use keel_machine::init_daemon::InitDaemon;
+use keel_machine::listen_address::in_both_families;
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
@@ -110,7 +112,7 @@ impl GatewayTarget {
 
     /// Never through an HTTP proxy, as in etcd's gateway.
     async fn dial(&self) -> io::Result<TcpStream> {
-        tokio::time::timeout(PATIENCE, keel_runtime_tokio::connect(&self.place)).await?
+        tokio::time::timeout(PATIENCE, connect(&self.place)).await?
     }
 }
 

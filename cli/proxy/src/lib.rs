@@ -17,7 +17,7 @@ use clap::{Parser, Subcommand};
 use gateway::Gateway;
 use grpc::GrpcProxy;
 use keel_host::Logger;
-use keel_runtime_tokio::clock::Clock;
+use keel_machine::clock::Clock;
 use keel_server::config::{Level, LogFormat};
 use keel_tools::command_line;
 use keel_tools::exit::{ExitError, exit_code};

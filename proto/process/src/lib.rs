@@ -7,23 +7,24 @@
 mod archive;
 mod clock;
 mod entropy;
-mod init_daemon;
-mod listen_address;
-mod memory_limit;
 mod memory_lock;
 mod password_threads;
-pub mod ports;
 mod recorder;
 mod setup;
 
 pub use archive::ObjectArchive;
 pub use clock::executor;
 pub use entropy::seed;
-pub use init_daemon::InitDaemon;
-pub use listen_address::{in_both_families, listen_address};
-pub use memory_limit::{budget_within, client_memory, current_budget};
+pub use keel_machine::init_daemon::InitDaemon;
+pub use keel_machine::listen_address::{in_both_families, listen_address};
+pub use keel_machine::memory_limit::{budget_within, client_memory, current_budget};
 pub use password_threads::aside;
 pub use recorder::Recorder;
 pub use setup::{
     PortClaim, ServerSetup, claim_ports, open_logger, start_audit_log, use_all_descriptors,
 };
+
+/// Sockets to listen on, before a runtime has them.
+pub mod ports {
+    pub use keel_machine::ports::{bind_socket, probe};
+}

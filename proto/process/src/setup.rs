@@ -11,11 +11,11 @@ pub use audit_log::start_audit_log;
 
 use crate::clock::SystemClock;
 use crate::memory_lock::stay_resident;
-use crate::ports;
 use crate::{InitDaemon, entropy};
 use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
+use keel_machine::ports;
 use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput, UNSAFE_NO_FSYNC};
 use keel_server::{Config, lifecycle_log};
 use keel_storage::claim_etcd_files;

@@ -8,7 +8,7 @@ use hyper::body::{Body as HttpBody, Frame, Incoming};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioTimer;
 use keel_host::Spawner;
-use keel_runtime_tokio::ClientHost;
+use keel_machine::connect::ClientHost;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;

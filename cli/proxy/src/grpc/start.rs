@@ -16,10 +16,12 @@ use keel_host::tls::{
     SelfSigned, ServerCredentials, ServerTls, Suites,
 };
 use keel_host::{Host, Logger, Stop};
-use keel_process::{InitDaemon, client_memory, in_both_families};
-use keel_runtime_tokio::ClientHost;
-use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::net::{Net, TcpNet};
+use keel_machine::clock::Clock;
+use keel_machine::connect::ClientHost;
+use keel_machine::init_daemon::InitDaemon;
+use keel_machine::listen_address::in_both_families;
+use keel_machine::memory_limit::client_memory;
+use keel_machine::net::{Net, TcpNet};
 use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_transport::acceptor::{PortServer, unread_counters};

@@ -7,7 +7,7 @@ use super::namespace::Namespace;
 use super::upstream::{Bounds, Upstream};
 use super::watch::{WatchHub, watch};
 use hyper_util::rt::TokioIo;
-use keel_runtime_tokio::net::Net;
+use keel_machine::net::Net;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! Sockets to listen on, before a runtime has them.
 
 use keel_host::connect::keepalive;
-use keel_server::config::ListenAddress;
+use keel_transport::listener::ListenAddress;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixStream};
@@ -26,13 +26,13 @@ pub fn probe(addr: &ListenAddress) -> io::Result<()> {
 
 /// The address of a Unix socket without a file, which only Linux has.
 #[cfg(target_os = "linux")]
-pub(crate) fn abstract_address(name: &[u8]) -> io::Result<UnixAddr> {
+pub fn abstract_address(name: &[u8]) -> io::Result<UnixAddr> {
     use std::os::linux::net::SocketAddrExt;
     UnixAddr::from_abstract_name(name)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn abstract_address(_: &[u8]) -> io::Result<UnixAddr> {
+pub fn abstract_address(_: &[u8]) -> io::Result<UnixAddr> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -1,6 +1,6 @@
 //! Addresses to listen on, from etcd's URLs.
 
-use keel_server::config::ListenAddress;
+use keel_transport::listener::ListenAddress;
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 

@@ -58,6 +58,7 @@ impl Clock {
 
     /// The time since the clock's start, as the core counts it.
     #[must_use]
+    #[inline]
     pub fn now(&self) -> Instant {
         let passed = self.epoch.elapsed();
         Instant(0).after(match &self.source {
@@ -68,6 +69,7 @@ impl Clock {
 
     /// Converts a time of the core into a deadline for tokio's timers.
     #[must_use]
+    #[inline]
     pub fn timer(&self, at: Instant) -> tokio::time::Instant {
         let shown = Duration::from_nanos(at.0);
         self.epoch
@@ -90,6 +92,7 @@ impl Clock {
 impl Time for Clock {
     type Sleep = Sleep;
 
+    #[inline]
     fn now(&self) -> Instant {
         Clock::now(self)
     }
@@ -98,6 +101,7 @@ impl Time for Clock {
         Clock::unix(self)
     }
 
+    #[inline]
     fn sleep_until(&self, at: Instant) -> Sleep {
         tokio::time::sleep_until(self.timer(at))
     }
