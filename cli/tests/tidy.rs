@@ -242,6 +242,26 @@ fn the_core_has_few_dependencies_and_no_runtime_needs_the_other() {
     assert!(!read("runtime-glommio/Cargo.toml").contains("runtime-tokio"));
 }
 
+/// The proxies compile while the server does, and not again after a change to it.
+#[test]
+fn the_proxies_do_not_depend_on_the_server() {
+    let read = |path: PathBuf| fs::read_to_string(path.join("Cargo.toml")).expect("it is there");
+    let workspace = read(root());
+    let mut chains = vec![vec![String::from("keel-proxy")]];
+    while let Some(chain) = chains.pop() {
+        let name = &chain[chain.len() - 1];
+        assert_ne!(name, "keel-server", "{}", chain.join(" needs "));
+        let (_, rest) = workspace.split_once(&format!("\n{name} = {{ path = \"")).expect("a crate");
+        let manifest = read(root().join(rest.split('"').next().unwrap_or_default()));
+        let is_for_tests = |table: &&str| table.lines().take(1).any(|head| head.contains("dev-"));
+        let lines = manifest.split("\n[").filter(|table| !is_for_tests(table)).flat_map(str::lines);
+        let names = lines.filter_map(|line| line.split(['.', ' ']).next());
+        for needed in names.filter(|name| name.starts_with("keel-")) {
+            chains.push([&chain[..], &[needed.to_owned()]].concat());
+        }
+    }
+}
+
 #[test]
 fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
     let allowed = [

@@ -2,7 +2,7 @@
 
 use crate::endpoints::EndpointFlags;
 use clap::Args;
-use keel_server::config::Level;
+use keel_host::logger::Level;
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use std::path::PathBuf;
