@@ -24,6 +24,7 @@ use keel_host::Time;
 use keel_http2::{ErrorCode, Event, Http2Connection, STREAM_WINDOW, StreamKey};
 use keel_wire::messages::grpc_call::{RequestBody, is_grpc};
 use std::collections::VecDeque;
+use std::mem::take;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -46,6 +47,10 @@ const OPEN_WINDOW: usize = 8 * 1024;
 
 /// How often parked calls are looked at: their deadlines pass, and other connections free memory.
 const PARKED_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Data that does not complete its request is only copied, so this many bytes of it count as one towards a turn.
+/// Otherwise a large write would wait for all other clients once for each read of it.
+const UPLOAD_DISCOUNT: usize = 8;
 
 /// The window of a stream that is no call of `KV`, once it sends something large.
 const WIDE_WINDOW: u32 = 1024 * 1024;
@@ -101,6 +106,8 @@ pub(super) struct Http2Calls<A, T: Time> {
     collected_max: Option<usize>,
     /// The bytes of all such requests so far.
     uploaded: u64,
+    /// The bytes of the last read that do not count towards its turn.
+    discounted: usize,
     /// The next read, of a client that sends more than a turn takes.
     next_read: Option<Pin<Box<dyn Future<Output = ()>>>>,
     service: Rc<A>,
@@ -132,6 +139,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
             window,
             collected_max: service.framed_max().or(of_proxy),
             uploaded: 0,
+            discounted: 0,
             calls: Vec::new(),
             wakers: CallWakers::default(),
             woken: Vec::new(),
@@ -214,7 +222,10 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
             ConnectionCall::Collecting(request) => {
                 self.uploaded += data.len() as u64;
                 let is_complete = request.receive(data, ends, self.collected_max.unwrap_or(0));
-                self.arriving.extend((!is_complete).then_some(key));
+                if !is_complete {
+                    self.arriving.push(key);
+                    self.discounted += data.len() - data.len() / UPLOAD_DISCOUNT;
+                }
                 (memory.readmit_call(CALL_BYTES + request.ungranted_bytes()), is_complete)
             }
             ConnectionCall::KeepAlives(call) => {
@@ -370,7 +381,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
         let is_due = self.review.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready());
         if is_due {
             self.review = None;
-            std::mem::take(&mut self.parked).into_iter().flatten().for_each(|key| self.unpark(key));
+            take(&mut self.parked).into_iter().flatten().for_each(|key| self.unpark(key));
         }
         let mut has_advanced = is_due;
         for list in 0..self.parked.len() {
@@ -522,7 +533,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
                     return Poll::Pending;
                 }
                 Poll::Ready(Ok(0)) => return Poll::Ready(Ok(())),
-                Poll::Ready(Ok(read)) => came += read,
+                Poll::Ready(Ok(read)) => came += read.saturating_sub(take(&mut self.discounted)),
                 Poll::Ready(Err(error)) => {
                     // It has told the client why.
                     let _ = io.write(cx, self.connection.output());
@@ -560,7 +571,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
     }
 
     fn advance_woken(&mut self) {
-        let mut woken = std::mem::take(&mut self.woken);
+        let mut woken = take(&mut self.woken);
         for key in woken.drain(..) {
             self.advance(key);
         }
