@@ -2,7 +2,7 @@
 
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    Declaration, Health, MemberStage, Peers, Report, Survey, best_survivor,
+    Declaration, Health, MemberStage, Peers, Report, Survey, Wait, best_survivor,
 };
 use keel_core::members::Member;
 use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
@@ -25,13 +25,13 @@ pub(super) fn page(
         }
     }
     let status = |url: String| MemberStatus {
-        activity: activities.get(&url).cloned().unwrap_or_default(),
+        activity: current_activity(survey, activities, &url).cloned().unwrap_or_default(),
         ..member_status(survey, health, sicknesses.get(&url), url)
     };
     let members: Vec<MemberStatus> = places.into_iter().map(status).collect();
     let leader = members.iter().find(|member| member.role == "leader");
-    let mut activities =
-        activities.get(&survey.me).into_iter().chain(leader.map(|it| &it.activity));
+    let own = current_activity(survey, activities, &survey.me);
+    let mut activities = own.into_iter().chain(leader.map(|it| &it.activity));
     StatusPage {
         url: survey.me.clone(),
         cluster: informed.map(|it| format!("{:x}", it.cluster.id)).unwrap_or_default(),
@@ -43,6 +43,20 @@ pub(super) fn page(
         best_survivor: best_survivor(survey).cloned(),
         members,
     }
+}
+
+/// A member says what it waited for at its last survey. If it has found a leader since, nobody must be told to
+/// recover the cluster.
+fn current_activity<'a>(
+    survey: &Survey,
+    activities: &'a BTreeMap<String, String>,
+    url: &str,
+) -> Option<&'a String> {
+    let running = survey.reports.get(url).and_then(Report::running);
+    let is_led = running.is_some_and(|it| it.leader != NodeId::NONE);
+    let awaits_leader =
+        |activity: &str| [Wait::Quorum, Wait::Election].iter().any(|it| it.to_string() == activity);
+    activities.get(url).filter(|activity| !(is_led && awaits_leader(activity)))
 }
 
 fn member_status(
