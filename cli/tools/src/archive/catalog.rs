@@ -119,7 +119,8 @@ impl Catalog {
         if found.len() > 1 {
             let ids: Vec<_> = found.iter().map(|it| format!("{:x}", it.cluster)).collect();
             return Err(ExitError::arguments(format!(
-                "{} holds the archives of several clusters: choose one with --cluster, of {}",
+                "{} holds the archives of several clusters: choose one with --cluster, of {}; \
+                 `etcdutl archive status` shows their times",
                 found[0].store,
                 ids.join(", ")
             )));

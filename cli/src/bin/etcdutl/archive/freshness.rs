@@ -2,8 +2,9 @@
 
 use super::moment::shown;
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, CheckpointFolder};
+use keel_core::archive::{ArchiveLabel, ArchiveLine, CheckpointFolder};
 use keel_host::logger::go_duration;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -18,6 +19,34 @@ pub(super) struct RestorableLine {
     /// Its last entry that can be restored, and its newest moment, in milliseconds since 1970.
     pub(super) last: Index,
     pub(super) until: u64,
+}
+
+/// What can be restored of a cluster.
+#[derive(Clone, Debug)]
+pub(super) struct RestorableCluster {
+    pub(super) labels: BTreeSet<ArchiveLabel>,
+    /// Oldest first.
+    pub(super) lines: Vec<RestorableLine>,
+}
+
+impl RestorableCluster {
+    /// Whether another cluster of its deployment began after its end, as one does in a recovery or a restore.
+    pub(super) fn is_replaced_by(&self, other: &RestorableCluster) -> bool {
+        let end = self.lines.iter().map(|it| it.until).max();
+        let is_later = end.zip(other.lines.first()).is_some_and(|(end, it)| it.line.begun > end);
+        is_later && !self.deployment().is_disjoint(&other.deployment())
+    }
+
+    /// Its name, or else the peer URLs of its members.
+    fn deployment(&self) -> BTreeSet<&ArchiveLabel> {
+        let is_named = self.labels.iter().any(|label| label.name().is_some());
+        let counts = |label: &&ArchiveLabel| match label {
+            ArchiveLabel::Name(_) => true,
+            ArchiveLabel::Peer(_) => !is_named,
+            _ => false,
+        };
+        self.labels.iter().filter(counts).collect()
+    }
 }
 
 /// Describes the times between the lines of a cluster, oldest first, that none of them holds.
@@ -108,6 +137,28 @@ mod tests {
             assert!(stale(&twins).is_some_and(|it| it.contains("choose with --line")), "{twins:?}");
         }
         assert!(stale(&[line(0, 5000, &[])]).is_some_and(|it| it.contains("4s ahead")));
+    }
+
+    #[test]
+    fn only_a_later_cluster_of_the_same_deployment_replaces_one() {
+        let cluster = |names: &[&str], peer: &str, begun| {
+            let names = names.iter().map(|name| ArchiveLabel::of_name(name));
+            let labels = names.chain([ArchiveLabel::of_peer(peer), ArchiveLabel::of_url("s3://b")]);
+            RestorableCluster {
+                labels: labels.collect(),
+                lines: vec![line(begun, begun + 500, &[])],
+            }
+        };
+        for (old, new, is_replaced) in [
+            (cluster(&["prod"], "a", 0), cluster(&["prod"], "b", 600), true),
+            (cluster(&["prod"], "a", 0), cluster(&["prod"], "a", 400), false),
+            (cluster(&["prod"], "a", 0), cluster(&["test"], "a", 600), false),
+            (cluster(&[], "a", 0), cluster(&[], "a", 600), true),
+            (cluster(&[], "a", 0), cluster(&[], "b", 600), false),
+        ] {
+            assert_eq!(old.is_replaced_by(&new), is_replaced, "{old:?} {new:?}");
+            assert!(!new.is_replaced_by(&old) && !old.is_replaced_by(&old));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
-use super::freshness::{RestorableLine, current, holes, staleness};
+use super::freshness::{RestorableCluster, RestorableLine, current, holes, staleness};
 use super::moment::{Moment, shown};
 use super::recover::{Recovery, Start, damaged, forked};
 use clap::Args;
@@ -83,15 +83,16 @@ pub(super) async fn run(common: &Common, verify: &Verify) -> Result<(), ExitErro
         "json" => true,
         other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
     };
-    let mut found = Findings::default();
+    let (mut found, mut clusters) = (Findings::default(), Vec::new());
     for catalog in common.catalogs(args).await? {
         for line in verify.lines(&catalog).await? {
             let whole = found.read_line(&catalog, line).await?;
             found.locked.take().map_or(Ok(()), Err)?;
             found.compare(common, &catalog, line, &whole).await?;
         }
-        found.judge(&catalog, begun, verify.max_age);
+        clusters.push(found.finish_cluster(&catalog).await?);
     }
+    found.judge_age(&clusters, begun, verify.max_age);
     for hole in &found.holes {
         common.logger.warn(
             "no timeline of the archive covers this period",
@@ -245,7 +246,7 @@ impl Findings {
     }
 
     /// Judges the lines of a cluster together.
-    fn judge(&mut self, catalog: &Catalog, begun: u64, max_age: Option<Duration>) {
+    async fn finish_cluster(&mut self, catalog: &Catalog) -> Result<RestorableCluster, ExitError> {
         let lines = std::mem::take(&mut self.lines);
         if lines.is_empty() {
             let cluster = catalog.cluster;
@@ -253,10 +254,20 @@ impl Findings {
                 "nothing of cluster {cluster:x} can be restored: it has no complete checkpoint"
             ));
         }
-        let current = current(&lines);
-        self.until = current.iter().map(|it| it.until).chain(self.until).min();
-        self.stale.extend(max_age.and_then(|max_age| staleness(&current, begun..now(), max_age)));
         self.holes.extend(holes(&lines));
+        Ok(RestorableCluster { labels: catalog.labels().await?, lines })
+    }
+
+    /// Judges the clusters that should still be archived.
+    fn judge_age(&mut self, clusters: &[RestorableCluster], begun: u64, max_age: Option<Duration>) {
+        for cluster in clusters {
+            if clusters.iter().any(|other| cluster.is_replaced_by(other)) {
+                continue;
+            }
+            let current = current(&cluster.lines);
+            self.until = current.iter().map(|it| it.until).chain(self.until).min();
+            self.stale.extend(max_age.and_then(|age| staleness(&current, begun..now(), age)));
+        }
     }
 
     /// Notes an error. Returns whether there was none.
