@@ -48,6 +48,7 @@ fn a_stranger_counts_for_nothing_and_a_copy_that_lacks_its_removal_stays() {
         places.at_rest().await;
         await_gauge(&places, 2, "quarantined_unique_copies 1").await;
         await_output(&places, 0, "autopilot quarantine list", "evicted").await;
+        await_output(&places, 0, "autopilot status", "has quarantined a copy (evicted)").await;
     });
 }
 

@@ -64,8 +64,12 @@ pub(super) async fn run(
 }
 
 async fn status(client: &CtlClient, format: OutputFormat) -> Result<(), ExitError> {
-    let page = best_page(client).await?;
+    let DetailedPage { page, quarantine, .. } = detailed_page(client).await?;
     print(report::status(&page, format).as_bytes())?;
+    // A repair is over within seconds, and the copy is all that tells of a failing disk.
+    if matches!(format, OutputFormat::Simple | OutputFormat::Table) {
+        quarantine.iter().for_each(|copy| eprint!("{}", quarantine::notice(&page, copy)));
+    }
     match Condition::of(&page) {
         Condition::AtRest => Ok(()),
         Condition::Unsettled => Err(ExitError::silent().with_code(UNSETTLED)),

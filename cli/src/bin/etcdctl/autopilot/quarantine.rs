@@ -103,6 +103,14 @@ pub(super) fn owner(page: &StatusPage, copy: &CopyStatus) -> String {
     member.map_or_else(|| plain(copy.url.as_bytes()), |member| label(page, member))
 }
 
+/// The paragraph by which `status` tells of a copy.
+pub(super) fn notice(page: &StatusPage, copy: &CopyStatus) -> String {
+    let (owner, reason) = (owner(page, copy), plain(copy.reason.as_bytes()));
+    wrapped(&format!(
+        "{owner} has quarantined a copy ({reason}): see `etcdctl autopilot quarantine list`."
+    ))
+}
+
 pub(super) fn listing<'a>(
     page: &StatusPage,
     copies: impl IntoIterator<Item = &'a CopyStatus>,
