@@ -49,13 +49,10 @@ impl Node {
     pub fn complete(&self, mut input: Input) -> Input {
         if let Input::Stored { chunks, .. } = &mut input {
             for chunk in chunks {
-                if let Some(own) = self
-                    .state
-                    .store()
-                    .chunk(chunk.number)
-                    .filter(|own| own.version == chunk.version)
-                {
-                    chunk.bytes = own.bytes;
+                // Of a chunk that was thinned since, no other records are read any more.
+                let own = self.state.store().chunk(chunk.number);
+                if let Some(own) = own.filter(|own| own.version & !chunk.version == 0) {
+                    *chunk = own;
                 }
             }
         }
