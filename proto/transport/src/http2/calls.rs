@@ -48,7 +48,7 @@ const OPEN_WINDOW: usize = 8 * 1024;
 /// How often parked calls are looked at: their deadlines pass, and other connections free memory.
 const PARKED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Data that does not complete its request is only copied, so this many bytes of it count as one towards a turn.
+/// Data that does not complete a large request is only copied, so this many bytes of it count as one towards a turn.
 /// Otherwise a large write would wait for all other clients once for each read of it.
 const UPLOAD_DISCOUNT: usize = 8;
 
@@ -222,8 +222,8 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
             ConnectionCall::Collecting(request) => {
                 self.uploaded += data.len() as u64;
                 let is_complete = request.receive(data, ends, self.collected_max.unwrap_or(0));
-                if !is_complete {
-                    self.arriving.push(key);
+                self.arriving.extend((!is_complete).then_some(key));
+                if !is_complete && request.announced_bytes() > INPUT_BYTES {
                     self.discounted += data.len() - data.len() / UPLOAD_DISCOUNT;
                 }
                 (memory.readmit_call(CALL_BYTES + request.ungranted_bytes()), is_complete)

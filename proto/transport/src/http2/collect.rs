@@ -77,6 +77,11 @@ impl<T: Time> ArrivingRequest<T> {
         self.execution.is_some()
     }
 
+    /// The length of its message with the prefix; zero until that has arrived.
+    pub(super) fn announced_bytes(&self) -> usize {
+        framed_len(&self.body).unwrap_or(0)
+    }
+
     /// The memory that it takes without a grant.
     pub(super) fn ungranted_bytes(&self) -> usize {
         let execution = self.execution.filter(|bytes| *bytes <= SMALL_EXECUTION_BYTES);
@@ -119,7 +124,7 @@ impl<T: Time> ArrivingRequest<T> {
 
     /// While memory is short, the credit only doubles as it is used: a slow client gets little ahead of its bytes.
     fn poll_credit(&mut self, cx: &mut Context<'_>, account: &Account) -> Poll<Arrival> {
-        let len = framed_len(&self.body).unwrap_or(0);
+        let len = self.announced_bytes();
         if len <= self.credit || self.body.len() < self.credit / 4 * 3 {
             return Poll::Pending;
         }
