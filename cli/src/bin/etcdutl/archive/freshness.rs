@@ -30,22 +30,12 @@ pub(super) struct RestorableCluster {
 }
 
 impl RestorableCluster {
-    /// Whether another cluster of its deployment began after its end, as one does in a recovery or a restore.
+    /// Whether another cluster of its deployment began after its end, as one does in a recovery or a restore. Only
+    /// the name tells: unrelated clusters may have equal peer URLs.
     pub(super) fn is_replaced_by(&self, other: &RestorableCluster) -> bool {
         let end = self.lines.iter().map(|it| it.until).max();
         let is_later = end.zip(other.lines.first()).is_some_and(|(end, it)| it.line.begun > end);
-        is_later && !self.deployment().is_disjoint(&other.deployment())
-    }
-
-    /// Its name, or else the peer URLs of its members.
-    fn deployment(&self) -> BTreeSet<&ArchiveLabel> {
-        let is_named = self.labels.iter().any(|label| label.name().is_some());
-        let counts = |label: &&ArchiveLabel| match label {
-            ArchiveLabel::Name(_) => true,
-            ArchiveLabel::Peer(_) => !is_named,
-            _ => false,
-        };
-        self.labels.iter().filter(counts).collect()
+        is_later && self.labels.intersection(&other.labels).any(|label| label.name().is_some())
     }
 }
 
@@ -153,8 +143,7 @@ mod tests {
             (cluster(&["prod"], "a", 0), cluster(&["prod"], "b", 600), true),
             (cluster(&["prod"], "a", 0), cluster(&["prod"], "a", 400), false),
             (cluster(&["prod"], "a", 0), cluster(&["test"], "a", 600), false),
-            (cluster(&[], "a", 0), cluster(&[], "a", 600), true),
-            (cluster(&[], "a", 0), cluster(&[], "b", 600), false),
+            (cluster(&[], "a", 0), cluster(&[], "a", 600), false),
         ] {
             assert_eq!(old.is_replaced_by(&new), is_replaced, "{old:?} {new:?}");
             assert!(!new.is_replaced_by(&old) && !old.is_replaced_by(&old));
