@@ -17,19 +17,28 @@ pub struct FreeSpace {
     log: u64,
     state: u64,
     is_shared: bool,
+    /// The size of removed state files that still take space.
+    pub(crate) unlinked: u64,
 }
 
 impl FreeSpace {
     /// One file system holds everything.
     #[must_use]
     pub fn shared(bytes: u64) -> FreeSpace {
-        FreeSpace { log: bytes, state: bytes, is_shared: true }
+        FreeSpace { log: bytes, state: bytes, is_shared: true, unlinked: 0 }
     }
 
     /// The logs have their own.
     #[must_use]
     pub fn separate(log: u64, state: u64) -> FreeSpace {
-        FreeSpace { log, state, is_shared: false }
+        FreeSpace { log, state, is_shared: false, unlinked: 0 }
+    }
+
+    /// The same while removed state files of this size still take space, as they do for the views that map them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_unlinked(self, bytes: u64) -> FreeSpace {
+        FreeSpace { unlinked: bytes, ..self }
     }
 
     /// The free bytes of the fuller one.

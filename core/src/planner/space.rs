@@ -171,10 +171,12 @@ impl Planner {
     }
 
     pub(crate) fn budget(&self) -> DiskBudget {
-        // Freeing a state file may take a copy of its live part first.
-        let rewrite = self.space.store_bytes.min(self.space.options.state_bytes);
-        let reserve = rewrite + self.space.unstored() + self.receptions.room_for(&[]);
         let free = self.space.free.unwrap_or(FreeSpace::shared(u64::MAX));
+        // Freeing a state file may take a copy of its live part first. That reserve is not needed again before the
+        // file's space is back.
+        let rewrite = self.space.store_bytes.min(self.space.options.state_bytes);
+        let rewrite = rewrite.saturating_sub(self.files.allocated_by_rewrite() + free.unlinked);
+        let reserve = rewrite + self.space.unstored() + self.receptions.room_for(&[]);
         self.budget_of(free).reserving(Demand::state(reserve))
     }
 
@@ -211,6 +213,7 @@ impl Planner {
 
     /// Asks for a checkpoint, if that frees enough: of dead versions, or of the log.
     fn reclaim(&mut self, now: Instant) -> Option<Input> {
+        self.share_room();
         let (budget, space) = (self.budget(), &mut self.space);
         let stored = self.files.written_bytes() + space.unstored();
         let garbage = stored.saturating_sub(space.store_bytes);
@@ -225,8 +228,7 @@ impl Planner {
             return Some(Input::ReclaimDisk { defragments: true });
         }
         let room = budget.log_room(Data).min(budget.state_room(Data));
-        let is_due = space.logged >= (room / 4).max(little)
-            || self.files.can_resume_rewrites(budget.state_room(Essential));
+        let is_due = space.logged >= (room / 4).max(little) || self.files.can_resume_rewrites();
         (is_due && self.files.is_idle()).then_some(Input::ReclaimDisk { defragments: false })
     }
 
@@ -234,7 +236,8 @@ impl Planner {
     pub(super) fn share_room(&mut self) {
         let budget = self.budget();
         self.log.set_room(budget.log_room(Essential));
-        self.files.set_room(budget.state_room(Essential), self.space.is_short);
+        let unlinked = self.space.free.map_or(0, |free| free.unlinked);
+        self.files.set_room(budget.state_room(Essential), self.space.is_short, unlinked);
     }
 
     pub(super) fn poll_log(&mut self) -> Option<Vec<DiskOp>> {

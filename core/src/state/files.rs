@@ -76,6 +76,8 @@ struct FileJob {
     replaces_lineage: bool,
     /// The bytes that it has yet to append, at least.
     unwritten: u64,
+    /// The size of the files that it has created.
+    allocated: u64,
 }
 
 /// The kind of the plan in flight.
@@ -282,6 +284,7 @@ impl StateFiles {
             files_to_rewrite: victims,
             placed,
             listed: false,
+            allocated: 0,
         });
     }
 
@@ -475,6 +478,7 @@ impl StateFiles {
         let pending = VecDeque::new();
         self.open = Some(OpenFile { number, len, written: 0, pending, pending_bytes: 0 });
         self.usage.files.entry(number).or_default().len = len;
+        self.job.iter_mut().for_each(|job| job.allocated += len);
         self.append_frame(&head);
         self.flight = Some(JobInFlight::Append);
         let file = File::State(number);

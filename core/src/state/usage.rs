@@ -138,8 +138,9 @@ impl SpaceUsage {
     pub(super) fn thin(&mut self, number: u64, version: u64, bytes: u64) {
         let place = self.live.get_mut(&number).expect("it is stored");
         assert_eq!(version & !place.live_version, 0, "a sealed chunk only loses records");
-        let (file, lost) = (place.file, place.bytes - bytes);
-        (place.live_version, place.bytes) = (version, bytes);
+        // The size was read from a mapped file, and may be damaged.
+        let (file, lost) = (place.file, place.bytes.saturating_sub(bytes));
+        (place.live_version, place.bytes) = (version, place.bytes - lost);
         self.usage(file).live -= lost;
     }
 

@@ -14,6 +14,7 @@ use keel_core::wal::GroupCommit;
 use keel_core::{Boot, Input, Instant, Keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::model::{World, entry, options, payload};
 use bytes::Bytes;
@@ -28,6 +29,7 @@ struct Member {
     state: World,
     last: u64,
     marks: u64,
+    now: Instant,
 }
 
 impl Member {
@@ -39,23 +41,41 @@ impl Member {
             ..FileOptions::default()
         };
         let (planner, state) = (Planner::create(options.clone()), World::new(options));
-        Member { planner, files: BTreeMap::new(), state, last: 0, marks: 0 }
+        Member { planner, files: BTreeMap::new(), state, last: 0, marks: 0, now: Instant(0) }
     }
 
     /// Carries out everything that the planner asks for.
     fn settle(&mut self) {
-        while let Some(plan) =
-            self.planner.poll(Lane::Log).or_else(|| self.planner.poll(Lane::Bulk))
-        {
-            for op in plan.ops {
-                match op {
-                    DiskOp::Allocate { file, len } => drop(self.files.insert(file, len)),
-                    DiskOp::Remove { file } => drop(self.files.remove(&file)),
-                    DiskOp::Write { .. } | DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
-                }
+        while self.step() {}
+    }
+
+    /// Carries out one plan. Returns whether there was any.
+    fn step(&mut self) -> bool {
+        let plan = self.planner.poll(Lane::Log).or_else(|| self.planner.poll(Lane::Bulk));
+        let Some(plan) = plan else { return false };
+        for op in plan.ops {
+            match op {
+                DiskOp::Allocate { file, len } => drop(self.files.insert(file, len)),
+                DiskOp::Remove { file } => drop(self.files.remove(&file)),
+                DiskOp::Write { .. } | DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
             }
-            self.planner.done(plan.id);
         }
+        self.planner.done(plan.id);
+        true
+    }
+
+    /// Lets 10 ms pass, in which it measures its disk, begins the checkpoint that this calls for, and takes a step.
+    fn work(&mut self, store: &Store, free: FreeSpace) {
+        self.now = self.now.after(Duration::from_millis(10));
+        let in_use = store.view().database_usage().in_use.cast_unsigned();
+        for input in self.planner.review_space(self.now, free, in_use, <_>::default()) {
+            let Input::ReclaimDisk { defragments } = input else { continue };
+            if defragments {
+                self.planner.defragment();
+            }
+            self.store(store);
+        }
+        self.step();
     }
 
     /// Writes log entries of 1 MiB.
@@ -159,8 +179,8 @@ fn a_checkpoint_that_cannot_fit_takes_no_room_and_makes_the_disk_full() {
     }
 }
 
-#[test]
-fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
+/// A member with 128 MiB of state files, and its store after a compaction that has left 48 in as many chunks.
+fn thinned() -> (Member, Store) {
     let key = |nth: u32| Bytes::copy_from_slice(&nth.to_be_bytes());
     let (mut member, mut store) = (Member::new(), Store::new());
     member.write(1);
@@ -170,29 +190,39 @@ fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
     }
     member.store(&store);
     member.settle();
-    // Each chunk keeps three records of eight: 48 MiB of 128.
     for nth in (0..16_384).step_by(8) {
         let keys = Keys::Span { from: key(nth), to: key(nth + 5) };
         store.delete(&Delete { keys, prev_kv: false });
     }
     store.compact(store.revision()).expect("it is the newest");
     while store.compact_step(1024) != Compaction::Idle {}
-    member.store(&store);
+    (member, store)
+}
 
+#[test]
+fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
+    let (mut member, store) = thinned();
     let capacity = member.size() + 30 * MIB;
-    let in_use = store.view().database_usage().in_use.cast_unsigned();
-    for second in 0..20 {
-        let free = FreeSpace::shared(capacity - member.size());
-        let now = Instant(second * 1_000_000_000);
-        for input in member.planner.review_space(now, free, in_use, <_>::default()) {
-            let Input::ReclaimDisk { defragments } = input else { continue };
-            if defragments {
-                member.planner.defragment();
-            }
-            member.store(&store);
-        }
-        member.settle();
+    for _ in 0..5_000 {
+        member.work(&store, FreeSpace::shared(capacity - member.size()));
     }
     let size = member.size() / MIB;
     assert!(!member.planner.is_disk_full() && size < 90, "{size} MiB: {:?}", member.files);
+}
+
+#[test]
+fn rewrites_never_fill_the_disk_and_wait_for_a_view_that_keeps_their_old_files() {
+    let (mut member, store) = thinned();
+    let (capacity, viewed) = (member.size() + 48 * MIB, member.files.clone());
+    for has_view in [true, false] {
+        for _ in 0..5_000 {
+            let removed = viewed.iter().filter(|(file, _)| !member.files.contains_key(file));
+            let kept = removed.filter(|(file, _)| has_view && matches!(file, File::State(_)));
+            let kept = kept.map(|(_, len)| len).sum();
+            let free = FreeSpace::shared(capacity - member.size() - kept);
+            member.work(&store, free.with_unlinked(kept));
+            assert!(!member.planner.is_disk_full(), "{free:?}, and {kept} bytes are kept");
+        }
+        assert_eq!(member.size() > 90 * MIB, has_view, "{:?}", member.files);
+    }
 }

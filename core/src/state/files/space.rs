@@ -17,6 +17,8 @@ pub(super) struct StateRoom {
     is_starved: bool,
     /// The bytes that rewrites have copied since the last checkpoint.
     copied: u64,
+    /// See [`FreeSpace::with_unlinked`](crate::disk_budget::FreeSpace::with_unlinked).
+    unlinked: u64,
     /// What the rewrite needs that was left for a later checkpoint.
     postponed: Option<u64>,
 }
@@ -27,6 +29,7 @@ impl StateRoom {
         is_short: false,
         is_starved: false,
         copied: 0,
+        unlinked: 0,
         postponed: None,
     };
 
@@ -36,8 +39,16 @@ impl StateRoom {
 }
 
 impl StateFiles {
-    pub(crate) fn set_room(&mut self, bytes: u64, is_short: bool) {
-        (self.room.bytes, self.room.is_short) = (bytes, is_short);
+    pub(crate) fn set_room(&mut self, bytes: u64, is_short: bool, unlinked: u64) {
+        (self.room.bytes, self.room.is_short, self.room.unlinked) = (bytes, is_short, unlinked);
+    }
+
+    /// The size of the files that the rewrite in progress has created.
+    pub(crate) fn allocated_by_rewrite(&self) -> u64 {
+        self.job
+            .as_ref()
+            .filter(|job| job.files_to_rewrite.is_some())
+            .map_or(0, |job| job.allocated)
     }
 
     /// The bytes of all frames, live or dead.
@@ -75,8 +86,14 @@ impl StateFiles {
         (lineage != self.lineage).then(|| self.received.iter().any(|(it, _)| *it == lineage))
     }
 
-    pub(crate) fn can_resume_rewrites(&self, room: u64) -> bool {
-        self.room.postponed.is_some_and(|needed| needed <= room)
+    pub(crate) fn can_resume_rewrites(&self) -> bool {
+        self.room.postponed.is_some_and(|needed| needed <= self.room.bytes)
+            && !self.is_reserve_taken(self.room.unlinked)
+    }
+
+    /// Whether rewrites have to wait until so many bytes of their old files are free.
+    fn is_reserve_taken(&self, held: u64) -> bool {
+        self.room.is_short && held >= self.options.state_bytes / 2
     }
 
     pub(crate) fn is_defragmentation_starved(&self) -> bool {
@@ -104,13 +121,13 @@ impl StateFiles {
     }
 
     /// Whether a file is rewritten now. The checkpoint that rewrites copy from keeps their old files mapped, and
-    /// so on the disk. On a short disk it therefore serves only a few, and a later one goes on.
+    /// so on the disk. On a short disk it therefore serves only a few, and a later one goes on. Any other
+    /// view keeps them too, such as that of a slow backup, and rewrites would then only take room.
     pub(super) fn admit_rewrite(&mut self, file: u64) -> bool {
         let live = self.usage.live_bytes_in(file);
         let needed = live + self.file_bytes_min();
-        let has_copied_enough =
-            self.room.is_short && self.room.copied >= self.options.state_bytes / 2;
-        self.room.postponed = (needed > self.room.bytes || has_copied_enough).then_some(needed);
+        let waits = self.is_reserve_taken(self.room.copied.max(self.room.unlinked));
+        self.room.postponed = (needed > self.room.bytes || waits).then_some(needed);
         self.room.copied += live;
         self.room.postponed.is_none()
     }

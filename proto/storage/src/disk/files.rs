@@ -153,13 +153,15 @@ impl Files {
             let blocks = if is_root { for_root } else { about.f_bavail };
             Some((found.dev(), blocks.saturating_mul(about.f_frsize)))
         };
-        let layout = self.dir.layout();
+        // Counted first, so that a file which is freed meanwhile is not missed by both.
+        let (unlinked, layout) = (self.unlinked.state_bytes(), self.dir.layout());
         let [(log_device, log), (state_device, state)] =
             [layout.log_home(), layout.state_home()].map(|it| measure(it).unwrap_or((0, u64::MAX)));
-        match log_device == state_device {
+        let free = match log_device == state_device {
             true => FreeSpace::shared(log.min(state)),
             false => FreeSpace::separate(log, state),
-        }
+        };
+        free.with_unlinked(unlinked)
     }
 
     /// Frees the blocks of removed files.
@@ -480,7 +482,8 @@ impl Files {
         } else {
             fs::remove_file(self.path(file)).map_err(fail)?;
             self.sync_parent_dir(file)?;
-            self.unlinked.add(handle, readers);
+            let frees_state = matches!(file, File::State(_)) && about.nlink() == 1;
+            self.unlinked.add(handle, readers, if frees_state { about.len() } else { 0 });
         }
         self.free_unlinked(file)
     }
