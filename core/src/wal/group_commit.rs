@@ -374,6 +374,18 @@ mod tests {
     }
 
     #[test]
+    fn a_sick_disk_overlaps_no_commits_until_it_recovers() {
+        let (mut commits, mut now) = after(0, 1, 0);
+        commits.allow_overlap(true);
+        for (millis, overlaps) in [(100, true), (101, false), (3000, false), (2, true)] {
+            commits.begin(now, 1);
+            now = now.after(Duration::from_millis(millis));
+            commits.end(now, 0, || Duration::ZERO);
+            assert_eq!(commits.may_overlap(), overlaps, "after a commit of {millis} ms");
+        }
+    }
+
+    #[test]
     fn a_fast_disk_with_some_slow_commits_overlaps_none() {
         let (mut commits, mut now) = after(0, 1, 0);
         commits.allow_overlap(true);
