@@ -519,6 +519,7 @@ fn a_forgotten_ticket_gets_no_reply() {
 fn equal_inputs_give_equal_outputs_and_digests() {
     let run = || {
         let mut world = World::start(config());
+        world.trace = Some(String::new());
         world.grant(7, 3).expect("a lease");
         for n in 0..200 {
             world.put(&format!("key{}", n % 17), if n % 3 == 0 { 7 } else { 0 }).expect("a put");

@@ -57,8 +57,8 @@ pub(crate) struct World {
     pub(crate) tokens: Vec<Token>,
     /// The newest checkpoint.
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
-    /// All outputs as text, to compare runs.
-    pub(crate) trace: String,
+    /// All outputs as text, to compare runs. Only on request: a checkpoint prints the whole store.
+    pub(crate) trace: Option<String>,
     next_ticket: u64,
 }
 
@@ -82,7 +82,7 @@ impl World {
             events: Vec::new(),
             tokens: Vec::new(),
             checkpoint: None,
-            trace: String::new(),
+            trace: None,
             next_ticket: 1,
         };
         world.settle();
@@ -112,7 +112,9 @@ impl World {
 
     pub(crate) fn drain(&mut self) {
         while let Some(output) = self.node.poll() {
-            self.trace.push_str(&format!("{output:?}\n"));
+            if let Some(trace) = &mut self.trace {
+                trace.push_str(&format!("{output:?}\n"));
+            }
             match output {
                 Output::Persist { mark, write } => self.writing.push((mark, write)),
                 Output::Reply { ticket, reply } => {
