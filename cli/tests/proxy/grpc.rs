@@ -39,6 +39,21 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
 }
 
 #[test]
+fn the_metrics_port_serves_no_keys() {
+    let (server, metrics) = (Server::start(&ours()), free_addr());
+    let flag = format!("--metrics-addr=http://{metrics}");
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[&flag]);
+    proxy.wait_for_log("started gRPC proxy");
+    ctl_stdout(&proxy.endpoint, "put secret 1");
+    for words in ["get secret", "put secret 2"] {
+        assert!(!ctl(&metrics, words).status.success(), "{words}");
+    }
+    assert_eq!(ctl_stdout(&proxy.endpoint, "get secret --print-value-only"), "1\n");
+    let page = http_get(&metrics, "/metrics").expect("it has pages");
+    assert!(page.contains("\netcd_server_has_leader 1\n"), "{page}");
+}
+
+#[test]
 fn a_namespace_is_all_that_its_clients_see() {
     let server = Server::start(&ours());
     let inner = Proxy::start("grpc-proxy", server.endpoint(), &["--namespace=in/"]);

@@ -28,6 +28,10 @@ fn flags_that_make_no_sense_are_refused() {
             "KeyFile and CertFile must both be present[key: , cert: a]",
         ),
         (
+            "grpc-proxy start --listen-addr=127.0.0.1:0 --metrics-addr=https://127.0.0.1:0",
+            "cannot listen on TLS for 127.0.0.1:0: KeyFile and CertFile are not presented",
+        ),
+        (
             "grpc-proxy start --experimental-enable-grpc-logging",
             "--experimental-enable-grpc-logging is not supported, leave it out: the members log \
              slow requests",

@@ -80,7 +80,11 @@ struct Proxy {
 
 /// Answers the requests of one connection.
 #[derive(Clone)]
-struct ProxyService(Rc<Proxy>);
+struct ProxyService {
+    proxy: Rc<Proxy>,
+    /// Not on the metrics port, which may lack the TLS that protects the keys.
+    serves_grpc: bool,
+}
 
 impl Service for ProxyService {
     type Upgrade = Infallible;
@@ -89,11 +93,14 @@ impl Service for ProxyService {
         &self,
         request: Request<RequestBody>,
     ) -> impl Future<Output = Response<Body>> + 'static {
-        let proxy = Rc::clone(&self.0);
+        let proxy = Rc::clone(&self.proxy);
+        let is_call = self.serves_grpc && is_grpc(request.headers());
         // A connection stops polling the calls of a client that does not read. In a task of its own, a call
         // cannot stop while it has what others wait for, such as the turn to dial. The set aborts it.
         let mut task = JoinSet::new();
-        task.spawn_local(async move { proxy.answer(request).await });
+        task.spawn_local(async move {
+            if is_call { proxy.answer(request).await } else { proxy.page(&request).await }
+        });
         async move {
             let response = task.join_next().await.and_then(Result::ok);
             response.unwrap_or_else(|| Status::unavailable("the proxy is stopping").into_http())
@@ -102,11 +109,8 @@ impl Service for ProxyService {
 }
 
 impl Proxy {
-    /// Handles one request.
+    /// Handles one gRPC call.
     async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
-        if !is_grpc(request.headers()) {
-            return self.page(&request).await;
-        }
         let path = request.uri().path().to_owned();
         let Some((service, method)) = path.strip_prefix('/').and_then(|p| p.split_once('/')) else {
             return Status::unimplemented("malformed method name").into_http();

@@ -62,15 +62,21 @@ impl GrpcProxy {
         spawn_local(follow_memory_limit(self.client_memory_bytes, budget.clone()));
         let proxy = Rc::new(self.proxy(&upstream, budget, &logger, server.is_some())?);
         let address = resolved(&self.listen_addr).await?;
-        self.listen(&address, server.clone(), &proxy, &logger).await?;
+        let service = ProxyService { proxy: Rc::clone(&proxy), serves_grpc: true };
+        self.listen(&address, server.clone(), service, &logger).await?;
         let address = || [("address", self.listen_addr.as_str().into())];
         logger.info("listening for gRPC proxy client requests", &address());
         if !self.metrics_addr.is_empty() {
             let target = target(&self.metrics_addr);
             let (secure, place) = target.unwrap_or((false, self.metrics_addr.as_str().into()));
+            if secure && server.is_none() {
+                return Err(ExitError::new(format!(
+                    "cannot listen on TLS for {place}: KeyFile and CertFile are not presented"
+                )));
+            }
             let address = resolved(&place).await?;
-            let server = server.filter(|_| secure);
-            self.listen(&address, server, &proxy, &logger).await?;
+            let service = ProxyService { proxy: Rc::clone(&proxy), serves_grpc: false };
+            self.listen(&address, server.filter(|_| secure), service, &logger).await?;
             logger.info("gRPC proxy server metrics URL serving", &[]);
         }
         if self.experimental_serializable_ordering {
@@ -253,7 +259,7 @@ impl GrpcProxy {
         &self,
         address: &ListenAddress,
         server: Option<Arc<dyn ServerCredentials>>,
-        proxy: &Rc<Proxy>,
+        service: ProxyService,
         logger: &Logger,
     ) -> Result<(), ExitError> {
         let streams = u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX);
@@ -265,7 +271,7 @@ impl GrpcProxy {
             transport: Transport::new(streams, pings, server.is_some(), TokioTimer::new(), true),
             tls: server.map(|server| Acceptor::new(server, Endpoint::Client)),
             connections: CONNECTIONS,
-            admission: proxy.budget.admission(),
+            admission: service.proxy.budget.admission(),
             traffic: unread_counters()?,
             logger: logger.clone(),
             stop: Stop::new(),
@@ -274,7 +280,6 @@ impl GrpcProxy {
         TcpNet::probe(address).map_err(unbound)?;
         let listener = TcpNet.listen_on(address).await.map_err(unbound)?;
         let share = new_shard_connections(1, CONNECTIONS).swap_remove(0);
-        let service = ProxyService(Rc::clone(proxy));
         spawn_local(server.serve(Some((listener, Vec::new())), share, move |_, _| service.clone()));
         Ok(())
     }
