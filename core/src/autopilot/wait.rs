@@ -98,15 +98,15 @@ impl fmt::Display for Wait {
                 "the leader to replace this member: its repair needs {url}, which does not answer"
             ),
             Wait::Quorum => f.write_str(
-                "a quorum: start the other members, or run `etcdctl autopilot recover` if their data \
-                 is lost",
+                "a quorum: check that the other members run and that their peer URLs can be reached; only if \
+                 their data is lost, run `etcdctl autopilot recover`",
             ),
             Wait::Recovery(url) => write!(
                 f,
                 "{url} to recover the cluster: if it is lost too, restart the members that are left"
             ),
             Wait::Election => f.write_str("the election of a leader"),
-            Wait::Healthy => f.write_str("a quorum of the voters to answer and catch up"),
+            Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
             Wait::CatchUp(url) => write!(f, "{url} to catch up"),
             Wait::Drain(url) => write!(
                 f,

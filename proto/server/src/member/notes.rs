@@ -347,7 +347,8 @@ impl Notes {
             Note::DiskStalls { heir } => {
                 let fields =
                     [("local-member-id", self.id()), ("transferee", heir.to_string().into())];
-                self.logger.warn("the disk is too slow to lead; handing over", &fields);
+                self.logger
+                    .warn("the disk lacks space or is too slow to lead; handing over", &fields);
             }
             Note::ReplicationSlow { heir } => {
                 let fields =

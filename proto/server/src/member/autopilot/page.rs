@@ -45,18 +45,20 @@ pub(super) fn page(
     }
 }
 
-/// A member says what it waited for at its last survey. If it has found a leader since, nobody must be told to
-/// recover the cluster.
+/// A member says what it waited for at its last survey. If there is a leader by now, nobody must be told to
+/// recover the cluster, or that a recovery is pending.
 fn current_activity<'a>(
     survey: &Survey,
     activities: &'a BTreeMap<String, String>,
     url: &str,
 ) -> Option<&'a String> {
-    let running = survey.reports.get(url).and_then(Report::running);
-    let is_led = running.is_some_and(|it| it.leader != NodeId::NONE);
-    let awaits_leader =
-        |activity: &str| [Wait::Quorum, Wait::Election].iter().any(|it| it.to_string() == activity);
-    activities.get(url).filter(|activity| !(is_led && awaits_leader(activity)))
+    let is_led = |report: &Report| report.running().is_some_and(|it| it.leader != NodeId::NONE);
+    let led = survey.reports.iter().filter(|(_, report)| is_led(report));
+    let mut ended: Vec<Wait> = led.map(|(url, _)| Wait::Recovery(url.clone())).collect();
+    if survey.reports.get(url).is_some_and(is_led) {
+        ended.extend([Wait::Quorum, Wait::Election]);
+    }
+    activities.get(url).filter(|activity| ended.iter().all(|it| it.to_string() != **activity))
 }
 
 fn member_status(
