@@ -142,7 +142,7 @@ mutants! {
     RemovedVote: "A removed voter still votes and counts for the quorum.",
     ImportsRefusedChanges: "An import counts the membership changes that etcd has refused.",
     KeepsInventedVoter: "A voter that an earlier release's import has invented stays.",
-    FoundsWithoutAnswers: "A member that has lost its directory founds the cluster again.",
+    FoundsWithoutAnswers: "A member that has lost its directory bootstraps the cluster again.",
     NewHalfDecides: "In a joint configuration a quorum of the new voters alone commits.",
 
     // Raft: the log.
@@ -267,7 +267,7 @@ mutants! {
     HalfDeadIsDead: "A state file is deleted when half of its content is dead.",
 
     // The autopilot.
-    SilenceMeansNew: "A cluster is founded without the members that do not answer.",
+    SilenceMeansNew: "A cluster is bootstrapped without the members that do not answer.",
     OverruledSizeCounts: "A size that was overruled counts again, although no flag has changed.",
     DeclarationNeverLapses: "A growth that was taken back stays in force.",
 
@@ -283,9 +283,9 @@ mutants! {
     CheckTrustsOthersRuns: "The archive's writer takes the runs of a copy of its cluster for its own.",
     SweepTrustsNames: "A checkpoint that is truncated makes the older ones of the archive needless.",
     LateLineIgnored: "No member completes a line that the store did not show when the next one began.",
-    HeartbeatBeforeRuns: "A heartbeat names a moment whose entries are not in the archive yet.",
+    HeartbeatBeforeRuns: "A heartbeat names a time whose entries are not in the archive yet.",
     ListingTakenForSorted: "Gaps between runs are looked for in the order of the listing.",
-    SoundWithoutCheckpoint: "A line that has lost all of its checkpoints is called sound.",
+    SoundWithoutCheckpoint: "A timeline that has lost all of its checkpoints is called intact.",
     SweepDeletesStrangers: "The archive's writer deletes old lines of another cluster with the same id.",
     HoleBetweenLines: "No member archives the entries that a new leader lacks.",
     SurvivorArchivesNothing: "Without a leader, no member archives what is committed.",
