@@ -117,6 +117,7 @@ impl World {
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),
             Action::CorruptNow(these) => self.each(these, |_, machine| {
+                machine.is_corrupted_by_force.set(true);
                 machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
             }),
             Action::CorruptStateFiles(these) => self

@@ -58,6 +58,8 @@ pub(super) struct Machine {
     pub(super) rot_due: Cell<bool>,
     /// A bit was flipped, and any start may find it.
     pub(super) rotten: Cell<bool>,
+    /// The same by [`Action::CorruptNow`](crate::scenario::Action::CorruptNow), for which no repair is arranged.
+    pub(super) is_corrupted_by_force: Cell<bool>,
     /// A bit will be flipped in the next chunk that is stored.
     pub(super) corrupts_next_chunk: Cell<bool>,
     /// When the running process must have found a flipped bit.
@@ -122,6 +124,7 @@ impl Machine {
             tripped: Cell::new(false),
             rot_due: Cell::new(false),
             rotten: Cell::new(false),
+            is_corrupted_by_force: Cell::new(false),
             corrupts_next_chunk: Cell::new(false),
             scrub_deadline: Cell::default(),
             lost: Cell::new(false),

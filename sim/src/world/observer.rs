@@ -125,6 +125,10 @@ impl World {
                 let why = fields["error"].as_str().unwrap_or_default();
                 self.context
                     .log_event(&format!("{} finds its disk damaged: {why}", machine.name()));
+                // The repair that follows would hide a missing sync.
+                if !machine.rotten.get() && !machine.is_corrupted_by_force.get() {
+                    return Err(Violation::new("recovery", format!("{}: {why}", machine.name())));
+                }
             }
             "a state file is damaged and will be rewritten; check the disk" => {
                 self.context.log_event(&format!("{} finds a damaged state file", machine.name()));
