@@ -265,7 +265,8 @@ impl World {
     pub(super) fn check_final_database(&self, machine: &Machine) {
         let faults = self.context.faults_of(machine.at);
         let is_slow = faults.is_disk_hung || !faults.sync_delay.is_zero();
-        if is_slow || faults.is_disk_full || faults.disk_size.is_some() {
+        // A damaged state must not replace etcd's database, which is then the intact copy.
+        if is_slow || faults.is_disk_full || faults.disk_size.is_some() || machine.rotten.get() {
             return;
         }
         let applied = machine.looked.borrow().as_ref().map(|view| view.index).unwrap_or_default();
