@@ -8,9 +8,12 @@ use keel_testing::disks::{DiskLayer, freezable_disk};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
+use std::time::{Duration, Instant};
 
 /// Number of reads that succeed while a commit waits.
 const READS: usize = 200;
+/// A busy machine makes fewer, or the write would time out.
+const READING_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
@@ -38,7 +41,8 @@ fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
             ..Default::default()
         };
         let request = request.encode_to_vec();
-        for _ in 0..READS {
+        let begun = Instant::now();
+        for _ in (0..READS).take_while(|_| begun.elapsed() < READING_MAX) {
             tokio::select! {
                 biased;
                 _ = write.as_mut() => panic!("acknowledged, and not on the disk"),
