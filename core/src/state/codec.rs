@@ -5,9 +5,10 @@
 //! contains the bytes of each.
 
 mod auth;
+mod declaration;
 
 pub use auth::{decode_auth, encode_auth};
-pub(crate) use auth::{decode_declaration, encode_declaration};
+pub(crate) use declaration::{decode_declaration, encode_declaration};
 
 use crate::command::AlarmKind;
 use crate::members::{Cluster, Member};

@@ -3,11 +3,14 @@
 use crate::lone_member::{ME, World, config};
 use bytes::Bytes;
 use keel_core::auth::{ROOT, Request, Token};
+use keel_core::autopilot::Declaration;
 use keel_core::command::{AlarmAction, AlarmKind, Command, Put};
 use keel_core::limits::NAME_BYTES_MAX;
-use keel_core::node::{Boot, Config, still};
+use keel_core::mvcc::Chunk;
+use keel_core::node::{Boot, Config, still, with_declaration};
 use keel_core::raft::{Change, ChangeStep};
-use keel_core::{Entry, Input, NodeId, Payload, Refusal, Reply};
+use keel_core::state::codec::{decode_auth, encode_auth};
+use keel_core::{Entry, Input, Mark, NodeId, Payload, Refusal, Reply};
 use std::sync::Arc;
 
 fn put(value_bytes: usize) -> Command {
@@ -168,4 +171,38 @@ fn a_name_that_no_snapshot_holds_does_not_reach_the_log() {
 fn the_only_voter_is_not_removed_even_without_the_strict_check() {
     let mut world = World::start(Config { strict_reconfig: false, ..config() });
     assert_eq!(change(&mut world, ChangeStep::Remove(ME)), Err(Refusal::NotEnoughStarted));
+}
+
+/// Programs that were written for version 0.2.0 read it there, and store it with `encode_auth`.
+#[test]
+#[expect(deprecated)]
+fn the_desired_membership_stays_readable_through_auth() {
+    let mut world = World::start(config());
+    let desired = Declaration { peers: ["http://a".into()].into(), ..Declaration::default() };
+    let (ticket, steps) = (world.ticket(), vec![ChangeStep::AddLearner(NodeId(2))]);
+    let change = Arc::new(Change { ticket, steps, ..Change::default() });
+    world.step(Input::Reconfigure { ticket, bytes: with_declaration(&[], &desired), change });
+    world.ask(auth(Request::AddRole { role: "role".into() })).expect("it is new");
+    world.crash();
+    let view = world.node.view();
+    assert_eq!(view.desired_membership(), Some(&desired));
+    let stored = decode_auth(&encode_auth(&view.auth)).expect("what was written is read");
+    assert_eq!(stored.declaration(), Some(&desired));
+}
+
+#[test]
+fn a_recorded_chunk_gets_its_bytes_although_it_was_thinned_since() {
+    let mut world = World::start(config());
+    world.put("kept", 0).expect("there is room");
+    for _ in 0..200 {
+        world.ask(put(100)).expect("there is room");
+    }
+    let first = |world: &World| world.node.view().kv.chunks_from(0).next().expect("it is sealed");
+    let recorded = Chunk { bytes: Bytes::new(), ..first(&world) };
+    compact(&mut world);
+    world.defragment();
+    let thinned = first(&world);
+    assert!(thinned.number == recorded.number && thinned.version != recorded.version);
+    let input = world.node.complete(Input::Stored { mark: Mark(1), chunks: vec![recorded] });
+    assert!(matches!(input, Input::Stored { chunks, .. } if chunks == [thinned]));
 }

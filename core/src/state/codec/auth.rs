@@ -1,8 +1,8 @@
-//! The encoding of users and roles, and of the autopilot's declaration.
+//! The encoding of users and roles.
 
+use super::declaration::{decode_declaration, encode_declaration};
 use super::{FieldReader, VERSION, put_count, put_string, put_strings, versioned};
 use crate::auth::{Access, Auth, Permission, Role, User};
-use crate::autopilot::Declaration;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -62,27 +62,6 @@ pub fn decode_auth(bytes: &[u8]) -> Option<Auth> {
         auth.carry_membership(Some(decode_declaration(reader.rest)?));
     }
     Some(auth)
-}
-
-/// Encodes a declaration: version, count and peers, then count, URLs and digests of those that are outdated.
-pub(crate) fn encode_declaration(declaration: &Declaration) -> Vec<u8> {
-    let mut out = Vec::from([VERSION]);
-    put_strings(&mut out, &Vec::from_iter(declaration.peers.iter().cloned()));
-    put_count(&mut out, declaration.outdated.len());
-    for (url, digest) in &declaration.outdated {
-        put_string(&mut out, url);
-        out.extend_from_slice(&digest.to_le_bytes());
-    }
-    out
-}
-
-/// Decodes the output of [`encode_declaration`]; `None` for anything else.
-pub(crate) fn decode_declaration(bytes: &[u8]) -> Option<Declaration> {
-    let mut reader = versioned(bytes)?;
-    let peers = reader.strings()?.into_iter().collect();
-    let outdated = (0..reader.count(8)?).map(|_| Some((reader.string()?, reader.u32()?)));
-    let outdated = outdated.collect::<Option<_>>()?;
-    reader.is_empty().then_some(Declaration { peers, outdated })
 }
 
 fn permission(reader: &mut FieldReader<'_>) -> Option<Permission> {
