@@ -13,6 +13,8 @@ mod head;
 mod io;
 mod keep_alive;
 mod respond;
+#[cfg(test)]
+mod tests;
 mod wakers;
 
 use crate::admission::Account;
