@@ -109,3 +109,34 @@ fn member_status(
         activity: String::new(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keel_core::autopilot::Running;
+
+    #[test]
+    fn a_wait_that_a_leader_has_ended_is_not_shown() {
+        let recovery = || Wait::Recovery("peer".into());
+        // What this member waited for, who has a leader now, and whether the page still says it.
+        for (wait, led, is_shown) in [
+            (Wait::Quorum, "nobody", true),
+            (Wait::Quorum, "peer", true),
+            (Wait::Quorum, "me", false),
+            (Wait::Election, "me", false),
+            (recovery(), "nobody", true),
+            (recovery(), "peer", false),
+            (Wait::TwoClusters, "me", true),
+        ] {
+            let reports = ["me", "peer"].map(|url| {
+                let leader = if url == led { NodeId(1) } else { NodeId::NONE };
+                let stage = MemberStage::Running(Running { leader, ..Running::default() });
+                (url.to_owned(), Report { declared: Peers::new(), stage })
+            });
+            let survey = Survey { me: "me".into(), reports: reports.into() };
+            let activities = BTreeMap::from([("me".into(), wait.to_string())]);
+            let shown = current_activity(&survey, &activities, "me");
+            assert_eq!(shown.is_some(), is_shown, "{wait}; {led} has a leader");
+        }
+    }
+}
