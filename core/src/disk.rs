@@ -144,13 +144,18 @@ pub struct Damage {
     pub why: &'static str,
 }
 
+/// What ends a line about damage, after a semicolon. A start that repairs the member leaves it out.
+#[doc(hidden)]
+pub const REPAIR_ADVICE: &str = "start it with --self-repair to fetch its state from the other \
+                                 members (the autopilot needs no flag); without peers, restore a \
+                                 snapshot: `etcdutl snapshot salvage` makes one from the intact data";
+
 impl fmt::Display for Damage {
     /// One line for the operator: the file, the offset, the cause and how to repair it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} is damaged at offset {}: {}; start the member with --self-repair to fetch the \
-             state from its peers; without peers, restore a snapshot",
+            "{} is damaged at offset {}: {}; {REPAIR_ADVICE}",
             self.file.name(),
             self.at,
             self.why
@@ -195,6 +200,6 @@ mod tests {
         assert!(line.starts_with(
             "member/log/000000000000000a.segment is damaged at offset 4096: a bad record; "
         ));
-        assert!(line.contains("fetch the state from its peers"));
+        assert!(line.ends_with(REPAIR_ADVICE));
     }
 }

@@ -17,7 +17,7 @@ async fn await_gauge(places: &Places, nth: usize, line: &str) {
     places.until(&line, || metrics().filter(|text| text.contains(&line))).await;
 }
 
-async fn await_output(places: &Places, nth: usize, words: &str, part: &str) {
+pub(crate) async fn await_output(places: &Places, nth: usize, words: &str, part: &str) {
     places.until(words, || places.ctl(&[nth], words).1.contains(part).then_some(())).await;
 }
 
@@ -117,6 +117,32 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
         assert_says(delete("1 --yes -w json"), 0, "\"reason\":\"replaced\"");
         await_gauge(&places, 1, "quarantined_copies 0").await;
         assert!(!places.data(1).join("member.damaged-1").exists());
+    });
+}
+
+#[test]
+fn an_automatic_repair_asks_for_no_flag_and_explains_its_copy() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.add_flags(&["--log-level=info"]);
+        places.start_all().await;
+        places.kill(2);
+        fs::remove_dir_all(places.data(2).join("member/log")).expect("it has a log");
+        places.start(2);
+        await_output(&places, 0, "autopilot quarantine list", "damaged").await;
+        places.at_rest().await;
+        let log = places.log(2);
+        let (_, repair) = log.split_once("this member's data is damaged").expect(&log);
+        assert!(
+            repair.contains("fetched the state") && !repair.contains("--self-repair"),
+            "{repair}"
+        );
+
+        let delete =
+            format!("autopilot quarantine delete {} 1 --yes", places.launches[2].peer_url());
+        assert_says(places.ctl(&[0], &delete), 0, "unless other members have lost their data");
+        let (code, list) = places.ctl(&[0], "autopilot quarantine list");
+        assert!(code == 0 && !list.contains("damaged"), "{list}");
     });
 }
 

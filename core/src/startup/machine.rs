@@ -19,6 +19,7 @@ use crate::autopilot::{
     ahead_of_own_log, best_survivor, has_replacement, has_rival, is_misplaced, may_restore_copy,
     wait_for_leader,
 };
+use crate::disk::REPAIR_ADVICE;
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
@@ -357,14 +358,16 @@ impl StartMachine {
     }
 
     fn on_damage(&mut self, why: String) {
+        // Only a refusal leaves the repair to the operator.
+        let cause = why.replace(&format!("; {REPAIR_ADVICE}"), "");
         if self.holds_copy() {
-            self.warn("the quarantined copy cannot be restored", "error", &why);
+            self.warn("the quarantined copy cannot be restored", "error", &cause);
             return self.retire(Some(QuarantineReason::Damaged));
         }
-        self.defect = Some((QuarantineReason::Damaged, why.clone()));
         if self.may_repair() {
-            self.warn("this member's data is damaged", "error", &why);
+            self.warn("this member's data is damaged", "error", &cause);
         }
+        self.defect = Some((QuarantineReason::Damaged, cause));
         self.repair_or(StartRefusal::Damaged(why));
     }
 

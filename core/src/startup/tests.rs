@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::autopilot::{MemberStage, Report, Running, Survey};
+use crate::disk::REPAIR_ADVICE;
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
 use alloc::string::String;
@@ -111,7 +112,7 @@ fn directory(words: &str) -> StartEvent {
 fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent {
     match (action, words) {
         (_, "fails") => StartEvent::Failed(String::new()),
-        (_, "damaged") => StartEvent::Damaged(String::new()),
+        (_, "damaged") => StartEvent::Damaged(format!("a bad sector; {REPAIR_ADVICE}")),
         (StartAction::Inspect, _) => directory(words),
         (StartAction::Read, "etcd's") => StartEvent::NeedsImport,
         (StartAction::Read, _) => StartEvent::Intact(FoundMember {
@@ -137,6 +138,10 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
     }
 }
 
+fn advises_repair(action: &StartAction) -> bool {
+    format!("{action:?}").contains(REPAIR_ADVICE)
+}
+
 /// Checks lines of the form `FLAGS | ACTION(WHAT IT FINDS), ...`, which leave out warnings and announcements.
 fn check(table: &str) {
     for line in table.trim().replace(",\n", ",").lines() {
@@ -158,8 +163,10 @@ fn check(table: &str) {
             let (name, words) = step.split_once('(').unwrap_or((step, ""));
             let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
             while matches!(action, StartAction::Warn(..) | StartAction::Announce(_)) {
+                assert!(!advises_repair(&action), "{action:?}: {line}");
                 (_, action) = machine.step(StartEvent::Done);
             }
+            assert!(name == "refuse" || !advises_repair(&action), "{action:?}: {line}");
             assert_eq!(action.name(), name, "{line}");
             if matches!(
                 action,
@@ -181,7 +188,7 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         new      | inspect(member), read(corrupt), run
         new      | inspect(member), read(etcd's), import, read(intact), run
         new      | inspect(member), read(etcd's), import, read(etcd's), refuse(Damaged)
-        new      | inspect(member), read(damaged), refuse(Damaged)
+        new      | inspect(member), read(damaged), refuse(a bad sector; start it with --self-repair)
         new      | inspect(member repairing), refuse(RepairUnfinished)
         new      | inspect(empty), enroll(without1), read(intact), run
         existing | inspect(empty), enroll(served2), read(intact), run

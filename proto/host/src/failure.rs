@@ -7,9 +7,7 @@ use thiserror::Error;
 pub const UNAVAILABLE: u8 = 78;
 
 /// Advice to the operator of a member whose data is damaged.
-pub const REPAIR_ADVICE: &str = "start it with --self-repair to fetch its state from the other \
-                                 members; without peers, restore a snapshot: `etcdutl snapshot \
-                                 salvage` makes one from the intact data";
+pub const REPAIR_ADVICE: &str = keel_core::disk::REPAIR_ADVICE;
 
 /// An error that prints as one line, which names the flag, file or address and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -136,7 +136,7 @@ impl World {
             "imported etcd's data directory" => {
                 self.context.log_event(&format!("{} imports etcd's files", machine.name()));
             }
-            "fetched the state from the other members" => {
+            "fetched the state from the other members" if fields.get("damaged-data").is_some() => {
                 self.context.count_reached(CoveragePoint::CameBack);
                 self.context.log_event(&format!("{} took the others' state", machine.name()));
             }

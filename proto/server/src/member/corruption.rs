@@ -24,8 +24,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest response, in bytes.
 const ANSWER_MAX: usize = 64 * 1024;
 /// Advice to the operator about a member whose data differ.
-const REPAIR: &str = "restart that member with --self-repair to fetch its state from the others; \
-                      then clear the alarm with `etcdctl alarm disarm`";
+const REPAIR: &str = "restart that member with --self-repair to fetch its state from the others \
+                      (the autopilot needs no flag); then clear the alarm with `etcdctl alarm disarm`";
 
 /// Requests hashes from the other members.
 #[derive(Clone)]

@@ -1,13 +1,14 @@
 //! `autopilot quarantine`: the files that members have given up.
 
 use super::detailed_page;
-use super::recover::{PeerRequest, new_cluster, post};
+use super::recover::{POLL_INTERVAL, PeerRequest, new_cluster, post};
 use super::report::{self, columns, known, label, wrapped};
 use crate::client::CtlClient;
 use crate::fields::{FieldLines, plain};
 use crate::global::Global;
 use crate::output::OutputFormat;
 use clap::{Args, Subcommand};
+use keel_core::autopilot::QuarantineReason;
 use keel_host::text::readable_json;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{quoted, table};
@@ -16,8 +17,13 @@ use keel_wire::messages::autopilot::{
     CopyStatus, DELETE_COPY_PATH, DetailedPage, RESTORE_COPY_PATH, StatusPage,
 };
 use serde_json::json;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 const HEADS: [&str; 8] = ["MEMBER", "COPY", "REASON", "CLUSTER", "TERM", "INDEX", "MB", "UNIQUE"];
+
+/// How long a deletion waits for the endpoints to hear of it.
+const REPORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Subcommands of `autopilot quarantine`.
 #[derive(Debug, Subcommand)]
@@ -65,15 +71,35 @@ pub(super) async fn run(
             let (copy, owner) = args.find(&details, client, global)?;
             print(listing(page, [copy], format).as_bytes())?;
             if copy.may_be_unique {
-                eprintln!("This copy may hold acknowledged writes that the cluster lacks.");
+                eprintln!("{}", wrapped(deletion_risk(copy)).trim_end());
             }
             args.request.confirm("delete")?;
             post(&owner, DELETE_COPY_PATH, copy.number.to_string()).await?;
+            // The copy is gone even if the endpoint does not hear of it.
+            let _ = timeout(REPORT_WAIT, until_unlisted(client, copy)).await;
             eprintln!("Deleted.");
             return Ok(());
         }
     };
     print(text.as_bytes())
+}
+
+/// What the operator must know before deleting a copy that may be unique.
+fn deletion_risk(copy: &CopyStatus) -> &'static str {
+    if copy.reason == QuarantineReason::Damaged.name() {
+        "This copy is damaged, so it cannot be compared. The cluster has its acknowledged writes, \
+         unless other members have lost their data too, or the cluster was recovered or restored."
+    } else {
+        "This copy may hold acknowledged writes that the cluster lacks."
+    }
+}
+
+/// A member shows its peers' copies as of its last survey, so a list right after a deletion would still have it.
+async fn until_unlisted(client: &CtlClient, copy: &CopyStatus) {
+    let is_it = |it: &CopyStatus| (&it.url, it.number) == (&copy.url, copy.number);
+    while detailed_page(client).await.is_ok_and(|details| details.quarantine.iter().any(is_it)) {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 impl NamedCopy {

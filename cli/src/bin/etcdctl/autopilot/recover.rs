@@ -23,7 +23,7 @@ pub(crate) const PEER_VARIABLES: [&str; 3] =
     ["ETCDCTL_PEER_CACERT", "ETCDCTL_PEER_CERT", "ETCDCTL_PEER_KEY"];
 
 /// The pause between two questions for the new cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a recovery may show no sign of life. A member is silent while it stops and reads its files.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 

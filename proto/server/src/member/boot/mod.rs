@@ -138,6 +138,8 @@ struct Kept {
     import: Option<Box<PendingImport>>,
     member: Option<ReadMember>,
     fetched: Option<(NodeId, FirstState)>,
+    /// Whether that state is a peer's.
+    is_from_peer: bool,
     /// What the files in place hold, if they were read.
     label: CopyLabel,
     /// Whether they have come from the quarantine.
@@ -306,6 +308,8 @@ impl Starter<'_> {
         // Its memory is needed for the new state.
         let former =
             self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
+        self.kept.is_from_peer =
+            matches!(source, StateSource::Join { .. } | StateSource::Repair { .. });
         let (id, cluster, members, state) = match source {
             StateSource::Join { id, cluster, peer, url } => {
                 self.show(format!("joining, with the state of {url}"));
@@ -382,7 +386,8 @@ impl Starter<'_> {
     async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
         let (node, (write, state)) = self.kept.fetched.take().expect("a state was fetched");
         let aside = self.kept.quarantine.as_str();
-        let fields = [("index", state.index.0.into()), ("damaged-data", aside.into())];
+        let mut fields = vec![("index", state.index.0.into())];
+        fields.extend((phase == StartPhase::Repairing).then(|| ("damaged-data", aside.into())));
         let options = FileOptions { cluster: state.cluster.id, node, ..self.config.files };
         let heir = self.pilot.as_ref().filter(|_| self.config.way_back.is_none());
         let rollback = heir.and_then(|pilot| pilot.inherited_rollback(phase, &state.cluster));
@@ -390,7 +395,7 @@ impl Starter<'_> {
         if let Some(minor) = rollback {
             way_back::inherit(self.disk, minor)?;
         }
-        if phase == StartPhase::Repairing {
+        if self.kept.is_from_peer {
             self.logger.info("fetched the state from the other members", &fields);
         }
         Ok(())
