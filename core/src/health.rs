@@ -40,6 +40,8 @@ pub enum HealthCause {
     SlowNetwork,
     /// Keys in its own store do not match their checksum.
     DataDamaged,
+    /// Its own disk has room, but a commit needs a peer whose disk is full.
+    QuorumDiskFull,
 }
 
 crate::code::code!(enum HealthCause {
@@ -54,6 +56,7 @@ crate::code::code!(enum HealthCause {
     9 SlowDisk,
     10 SlowNetwork,
     11 DataDamaged,
+    12 QuorumDiskFull,
 });
 
 impl MemberHealth {
@@ -107,6 +110,7 @@ impl HealthCause {
         HealthCause::LeaderUnreachable,
         HealthCause::Corrupt,
         HealthCause::NoSpace,
+        HealthCause::QuorumDiskFull,
         HealthCause::Lagging,
         HealthCause::CpuStarved,
         HealthCause::SlowDisk,
@@ -137,6 +141,9 @@ impl HealthCause {
             }
             HealthCause::Corrupt => ("corrupt", "the alarm CORRUPT is raised"),
             HealthCause::NoSpace => ("no_space", "the alarm NOSPACE is raised"),
+            HealthCause::QuorumDiskFull => {
+                ("quorum_disk_full", "the quorum needs a peer whose disk is full")
+            }
             HealthCause::Lagging => ("lagging", "the member lags behind its peers"),
             HealthCause::CpuStarved => ("cpu_starved", "the process gets too little CPU time"),
             HealthCause::SlowDisk => ("slow_disk", "the disk is slow"),

@@ -1,10 +1,13 @@
 //! What operators and keel's own clients see of a sick member.
 
+use crate::autopilot::assert_says;
 use crate::net::Net;
+use crate::quarantine::await_output;
 use keel_load::cluster::Cluster;
 use keel_load::process::{Launch, Server};
+use keel_testing::autopilot::Places;
 use keel_testing::calls::wait_until;
-use keel_testing::disks::{DiskLayer, freezable_disk};
+use keel_testing::disks::{DiskLayer, freezable_disk, small_disk};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::http_get;
 use keel_testing::{block_on, ours, program, runtimes};
@@ -96,6 +99,35 @@ fn a_member_on_a_frozen_file_system_lives_and_names_the_disk() {
             wait_until("the log names the disk", || member.last_words().contains(CAUSE)).await;
             member.kill().expect("it runs");
         }
+    });
+}
+
+#[test]
+fn a_member_with_room_is_unhealthy_but_ready_while_the_quorum_has_none() {
+    const CAUSE: &str = "the quorum needs a peer whose disk is full";
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        let disks = [1, 2].map(|nth| small_disk(&places.data(nth), 2 << 30));
+        let [Some(second), Some(third)] = &disks else { return };
+        (places.launches[1].under, places.launches[2].under) = (second.enter(), third.enter());
+        places.start_all().await;
+
+        second.resize(Some(0)).expect("it can shrink");
+        await_output(&places, 1, "endpoint health", "the disk is full").await;
+        await_output(&places, 0, "endpoint health", "is healthy").await;
+
+        third.resize(Some(0)).expect("it can shrink");
+        await_output(&places, 0, "endpoint health", CAUSE).await;
+        assert_says(places.ctl(&[0], "put key value"), 1, "database space exceeded");
+        assert!(!places.answers(0, "/health"));
+        // Clients must reach it to delete keys.
+        for path in ["/livez", "/readyz?quorum", "/health?serializable=true"] {
+            places.until(path, || places.answers(0, path).then_some(())).await;
+        }
+
+        third.resize(Some(2 << 30)).expect("it can grow");
+        await_output(&places, 0, "endpoint health", "is healthy").await;
+        await_output(&places, 0, "put key value", "OK").await;
     });
 }
 

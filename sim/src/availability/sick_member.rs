@@ -1,11 +1,11 @@
 //! What keel owes beyond etcd when one member is sick: the invariants `relay`, `health` and `handover`.
 
-use super::Monitor;
 use super::limits::HealthLimits;
+use super::{FaultPhase, Monitor};
 use crate::faults::{Faults, LinkFaults, MemberFaults};
 use crate::invariants::Violation;
 use crate::member::name;
-use keel_core::{Instant, MemberHealth};
+use keel_core::{HealthCause, Instant, MemberHealth};
 use std::ops::Range;
 
 /// With fewer entries in memory, a peer may have dropped some before it is asked to relay.
@@ -61,7 +61,39 @@ impl Monitor {
                 ));
             }
         }
-        Ok(())
+        self.check_full_majority(health)
+    }
+
+    /// If a majority's disks have long been full, and nothing else is wrong, no member is healthy.
+    fn check_full_majority(
+        &self,
+        health: impl Fn(usize) -> Option<MemberHealth>,
+    ) -> Result<(), Violation> {
+        let (knobs, all) = (&self.knobs, 0..self.knobs.machines());
+        let Some(FaultPhase { from, faults: Some(faults) }) = self.phases.last() else {
+            return Ok(());
+        };
+        let cause = |at| health(at).map(|it| it.cause);
+        let is_full = |at: &usize| {
+            faults.member(*at).is_disk_full && cause(*at) == Some(Some(HealthCause::DiskFull))
+        };
+        let is_known = |at| {
+            let is_heard = |peer| faults.link(peer, at) == LinkFaults::default();
+            faults.member(at) == MemberFaults::default() && all.clone().all(is_heard)
+        };
+        if (knobs.old + knobs.unmonitored, knobs.drop, knobs.straggle) != (0, 0, 0)
+            || from.after(knobs.election_timeout() * 5) >= self.end()
+            || all.clone().filter(is_full).count() <= all.len() / 2
+        {
+            return Ok(());
+        }
+        match all.clone().find(|at| is_known(*at) && cause(*at) == Some(None)) {
+            Some(at) => {
+                let what = format!("{} is healthy, but a majority's disks are full", name(at));
+                Err(Violation::new("health", what))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Whether no member has had a fault so far, except that all disks may be equally slow.

@@ -303,7 +303,7 @@ impl ServiceContext {
     fn quorum_check(&self) -> Result<(), String> {
         let page = self.autopilot.as_ref().map(AutopilotStatus::page);
         let has_quorum = page.is_none_or(|page| page.failure_tolerance.is_some());
-        match health::failure(self.handle.health()) {
+        match health::own_failure(self.handle.health()) {
             Some(cause) if has_quorum => Err(cause.to_string()),
             _ => Ok(()),
         }

@@ -13,8 +13,14 @@ pub(crate) fn own_cause(health: MemberHealth) -> Option<HealthCause> {
     })
 }
 
-/// The same if it fails a health check. Tools replace members that do, so one that is merely slow passes.
+/// The same if it fails a health check. Tools replace members that do, so one that is merely slow passes. Full
+/// disks that stop the cluster's writes fail it on every member, as etcd's alarm NOSPACE does.
 pub(crate) fn failure(health: MemberHealth) -> Option<HealthCause> {
+    own_failure(health).or(health.cause.filter(|cause| *cause == HealthCause::QuorumDiskFull))
+}
+
+/// The cause for which this member itself does not serve, or cannot help to commit.
+pub(crate) fn own_failure(health: MemberHealth) -> Option<HealthCause> {
     own_cause(health).filter(|_| !health.counts_for_quorum() || !health.is_serving())
 }
 
@@ -27,7 +33,8 @@ pub(crate) fn summary(health: MemberHealth) -> String {
 fn advice(cause: HealthCause) -> &'static str {
     match cause {
         HealthCause::DataDamaged => {
-            "check the disk, and restart it with --self-repair; without peers use `etcdutl snapshot salvage`"
+            "check the disk, and restart it with --self-repair (the autopilot needs no flag); \
+             without peers use `etcdutl snapshot salvage`"
         }
         HealthCause::DiskFull => "free space on it or enlarge it, which needs no restart",
         HealthCause::DiskStalled => "check the volume, and stop no other member meanwhile",
@@ -35,6 +42,9 @@ fn advice(cause: HealthCause) -> &'static str {
         HealthCause::LeaderUnreachable => "check the network, and stop no other member meanwhile",
         HealthCause::Corrupt => "repair the member that `etcdctl alarm list` names",
         HealthCause::NoSpace => "compact, delete keys or raise --quota-backend-bytes",
+        HealthCause::QuorumDiskFull => {
+            "free space on the full members, and start any that are down"
+        }
         HealthCause::CpuStarved => "raise its CPU limit or move other work away",
         HealthCause::SlowDisk => "look for other writers on the device, or use a faster one",
         HealthCause::SlowNetwork => "check the links between the members",
@@ -67,7 +77,10 @@ pub(crate) mod tests {
     fn neither_slowness_nor_an_election_fails_a_check() {
         let failing = HealthCause::ALL.iter().filter_map(|it| failure(health(Some(*it), false)));
         let failing: Vec<_> = failing.map(HealthCause::name).collect();
-        assert_eq!(failing, ["data_damaged", "disk_full", "disk_stalled", "leader_unreachable"]);
+        assert_eq!(
+            failing,
+            ["data_damaged", "disk_full", "disk_stalled", "leader_unreachable", "quorum_disk_full"]
+        );
         let fails_with_redirects = |cause| failure(health(Some(cause), true)).is_some();
         assert!(fails_with_redirects(HealthCause::Lagging));
         assert!(fails_with_redirects(HealthCause::NoLeader));
