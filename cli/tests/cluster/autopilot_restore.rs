@@ -116,6 +116,17 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
         shop.add_flags(&["--autopilot-name=prod/shop"]);
         shop.start_all().await;
         assert_eq!(value(&shop, 0), "late");
+
+        drill.kill(0);
+        let mut verify = Command::new(program("etcdutl"));
+        verify.args([
+            "archive",
+            "verify",
+            &format!("file://{}", archive.display()),
+            "--max-age=1ms",
+        ]);
+        let error = String::from_utf8(verify.output().expect("it starts").stderr).expect("text");
+        assert!(error.contains("choose another with --cluster"), "{error}");
     });
 }
 

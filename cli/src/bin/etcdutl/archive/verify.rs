@@ -260,13 +260,18 @@ impl Findings {
 
     /// Judges the clusters that should still be archived.
     fn judge_age(&mut self, clusters: &[RestorableCluster], begun: u64, max_age: Option<Duration>) {
+        let hint = match clusters {
+            [_] => "",
+            _ => "; if its cluster no longer runs, choose another with --cluster",
+        };
         for cluster in clusters {
             if clusters.iter().any(|other| cluster.is_replaced_by(other)) {
                 continue;
             }
             let current = current(&cluster.lines);
             self.until = current.iter().map(|it| it.until).chain(self.until).min();
-            self.stale.extend(max_age.and_then(|age| staleness(&current, begun..now(), age)));
+            let stale = max_age.and_then(|age| staleness(&current, begun..now(), age));
+            self.stale.extend(stale.map(|why| why + hint));
         }
     }
 
