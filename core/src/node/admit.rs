@@ -96,7 +96,7 @@ impl Node {
             self.send_reply(ticket, Err(Refusal::TooLarge));
             return;
         }
-        if self.raft.quorum_lacks_disk_space() && quota::adds_data(&proposal.command) {
+        if self.quorum_lacks_disk_space() && quota::adds_data(&proposal.command) {
             self.send_reply(ticket, Err(Refusal::NoSpace));
             return;
         }

@@ -20,7 +20,15 @@ impl Node {
             (AlarmKind::NoSpace, HealthCause::NoSpace),
         ];
         let alarm = alarms.into_iter().find(|(kind, _)| self.state.alarms().is_raised(*kind));
-        MemberHealth { cause: alarm.map(|(_, cause)| cause).or(health.cause), ..health }
+        let lacks_space = self.quorum_lacks_disk_space() && !mutant!(FullQuorumIsHealthy);
+        let shared =
+            alarm.map(|(_, cause)| cause).or(lacks_space.then_some(HealthCause::QuorumDiskFull));
+        MemberHealth { cause: shared.or(health.cause), ..health }
+    }
+
+    pub(super) fn quorum_lacks_disk_space(&self) -> bool {
+        let may_be_up = |id| id == self.config.id || self.links.may_be_up(self.now, id);
+        self.raft.quorum_lacks_disk_space(may_be_up)
     }
 
     /// The member that takes this one's requests for the leader: the leader itself, or a relay.

@@ -25,40 +25,53 @@ struct PeerLink {
 
 crate::code::code!(struct PeerLink { up_since, version });
 
-/// The links to all peers, except those that were never up.
-#[derive(Debug, Default)]
-pub(super) struct PeerLinks(BTreeMap<NodeId, PeerLink>);
+#[derive(Debug)]
+pub(super) struct PeerLinks {
+    /// The links to all peers, except those that were never up.
+    links: BTreeMap<NodeId, PeerLink>,
+    /// When the peers that ran at this member's start should have connected.
+    expected_by: Instant,
+}
 
-crate::code::code!(newtype PeerLinks);
+crate::code::code!(struct PeerLinks { links, expected_by });
 
 impl PeerLinks {
+    pub(super) fn new(expected_by: Instant) -> PeerLinks {
+        PeerLinks { links: BTreeMap::new(), expected_by }
+    }
+
     pub(super) fn up(&mut self, now: Instant, peer: NodeId, version: String) {
         let link =
-            self.0.entry(peer).or_insert(PeerLink { up_since: None, version: String::new() });
+            self.links.entry(peer).or_insert(PeerLink { up_since: None, version: String::new() });
         link.up_since.get_or_insert(now);
         link.version = version;
     }
 
     pub(super) fn down(&mut self, peer: NodeId) {
-        if let Some(link) = self.0.get_mut(&peer) {
+        if let Some(link) = self.links.get_mut(&peer) {
             link.up_since = None;
         }
     }
 
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
-        self.0.get(&peer).is_some_and(|link| link.up_since.is_some())
+        self.links.get(&peer).is_some_and(|link| link.up_since.is_some())
+    }
+
+    /// Whether the link to a peer is up, or has not had the time for that.
+    pub(super) fn may_be_up(&self, now: Instant, peer: NodeId) -> bool {
+        self.is_up(peer) || now < self.expected_by
     }
 
     /// Whether the link to a peer has been up for long enough.
     pub(super) fn connected(&self, now: Instant, peer: NodeId) -> bool {
-        let since = self.0.get(&peer).and_then(|link| link.up_since);
+        let since = self.links.get(&peer).and_then(|link| link.up_since);
         since.is_some_and(|since| now.since(since) >= LINK_UPTIME_MIN)
     }
 
     /// The peer whose link has been up for the longest time.
     pub(super) fn longest_connected(&self, peers: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let since = |peer: NodeId| {
-            let since = self.0.get(&peer).and_then(|link| link.up_since)?;
+            let since = self.links.get(&peer).and_then(|link| link.up_since)?;
             Some((since, peer))
         };
         peers.filter_map(since).min().map(|(_, peer)| peer)
@@ -91,7 +104,7 @@ impl PeerLinks {
 
     /// The version of a peer whose link is up. One that is down may come back with another.
     fn version(&self, peer: NodeId) -> Option<&str> {
-        let link = self.0.get(&peer).filter(|link| link.up_since.is_some());
+        let link = self.links.get(&peer).filter(|link| link.up_since.is_some());
         link.map(|link| link.version.as_str()).filter(|version| !version.is_empty())
     }
 }

@@ -146,7 +146,7 @@ impl Node {
             lease_waiters: LeaseWaiters::default(),
             held: HeldProposals::default(),
             leadership: Leadership::new(now),
-            links: PeerLinks::default(),
+            links: PeerLinks::new(now.after(config.election)),
             incarnation: Incarnation::new(raft.last()),
             quota: Quota::new(config.id, config.quota_bytes),
             maintenance: Maintenance::new(config.auto_compaction, now, state.store().revision()),

@@ -140,11 +140,9 @@ impl Raft {
         let is_stuck = relay.stuck >= STUCK_REVIEWS && !state.is_disk_slow;
         let is_unreachable = relay.cut_off >= LASTING_REVIEWS || is_stuck;
         let is_direct_slow = self.monitor.links.get(&self.leader).is_some_and(|link| link.is_slow);
-        let lacks_space = self.quorum_lacks_disk_space() && !mutant!(FullQuorumIsHealthy);
         first_of([
             (self.leader == NodeId::NONE || self.has_stopped_committing(), HealthCause::NoLeader),
             (is_unreachable && self.upstream() != self.leader, HealthCause::LeaderUnreachable),
-            (lacks_space, HealthCause::QuorumDiskFull),
             (self.is_lagging(), HealthCause::Lagging),
             (state.is_starved, HealthCause::CpuStarved),
             (state.is_disk_slow, HealthCause::SlowDisk),

@@ -115,14 +115,19 @@ impl Raft {
     }
 
     /// Whether a commit needs a member whose disk is full. More data would then use up the reserve that deletions
-    /// need. A peer that never reports, such as etcd, is taken to have a disk like this one.
-    pub(crate) fn quorum_lacks_disk_space(&self) -> bool {
+    /// need. A peer that is up but has not reported, such as etcd, is taken to have a disk like this one.
+    pub(crate) fn quorum_lacks_disk_space(&self, may_be_up: impl Fn(NodeId) -> bool) -> bool {
+        let is_full = self.monitor.is_disk_full;
         let has_room = |id| match self.monitor.links.get(&id) {
-            Some(link) => link.report().is_some_and(|report| !report.is_disk_full),
-            None => !self.monitor.is_disk_full,
+            Some(link) if link.is_gone || link.is_silent() => false,
+            Some(link) => match link.report() {
+                Some(report) => !report.is_disk_full,
+                None => !is_full && !mutant!(NewLinkLacksRoom),
+            },
+            None => !is_full && (may_be_up(id) || mutant!(UnseenPeerHasRoom)),
         };
         let is_any_full =
-            self.monitor.is_disk_full || self.reports().any(|(_, it)| it.is_disk_full);
+            is_full || self.reports().any(|(id, it)| it.is_disk_full && self.config.votes(id));
         is_any_full && !self.config.is_majority(has_room)
     }
 

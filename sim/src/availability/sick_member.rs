@@ -64,7 +64,7 @@ impl Monitor {
         self.check_full_majority(health)
     }
 
-    /// If a majority's disks have long been full, and nothing else is wrong, no member is healthy.
+    /// If a majority has long been full or down, and one of them is full, no other member is healthy.
     fn check_full_majority(
         &self,
         health: impl Fn(usize) -> Option<MemberHealth>,
@@ -77,23 +77,44 @@ impl Monitor {
         let is_full = |at: &usize| {
             faults.member(*at).is_disk_full && cause(*at) == Some(Some(HealthCause::DiskFull))
         };
+        let is_down = |at: &usize| faults.member(*at).may_be_down && cause(*at).is_none();
         let is_known = |at| {
             let is_heard = |peer| faults.link(peer, at) == LinkFaults::default();
             faults.member(at) == MemberFaults::default() && all.clone().all(is_heard)
         };
-        if (knobs.old + knobs.unmonitored, knobs.drop, knobs.straggle) != (0, 0, 0)
+        if (knobs.old + knobs.unmonitored, knobs.spare, knobs.drop, knobs.straggle) != (0, 0, 0, 0)
             || from.after(knobs.election_timeout() * 5) >= self.end()
-            || all.clone().filter(is_full).count() <= all.len() / 2
+            || !all.clone().any(|at| is_full(&at))
+            || all.clone().filter(|at| is_full(at) || is_down(at)).count() <= all.len() / 2
         {
             return Ok(());
         }
         match all.clone().find(|at| is_known(*at) && cause(*at) == Some(None)) {
             Some(at) => {
-                let what = format!("{} is healthy, but a majority's disks are full", name(at));
+                let what = format!("{} is healthy, but its quorum needs a full disk", name(at));
                 Err(Violation::new("health", what))
             }
             None => Ok(()),
         }
+    }
+
+    /// Whether a member has always had a quorum of peers without any fault, on links without any.
+    pub(crate) fn has_faultless_quorum(&self, at: usize) -> bool {
+        let knobs = &self.knobs;
+        let is_faultless = |peer: &usize| {
+            self.phases.iter().all(|phase| {
+                phase.faults.as_ref().is_some_and(|faults| {
+                    let own = MemberFaults { may_be_down: false, ..faults.member(at) };
+                    [own, faults.member(*peer)] == [MemberFaults::default(); 2]
+                        && [faults.link(at, *peer), faults.link(*peer, at)]
+                            == [LinkFaults::default(); 2]
+                })
+            })
+        };
+        let peers = (0..knobs.machines()).filter(|peer| *peer != at);
+        (knobs.spare, knobs.drop, knobs.straggle) == (0, 0, 0)
+            && peers.filter(is_faultless).count() >= knobs.machines() / 2
+            && self.limits().are_knobs_within()
     }
 
     /// Whether no member has had a fault so far, except that all disks may be equally slow.

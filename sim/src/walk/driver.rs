@@ -5,7 +5,7 @@
 use super::bus::{NetworkEvent, report_links};
 use super::disk::{check_seal, disk_fails};
 use super::member::{Process, ProcessEnd};
-use super::oracle::check_redirection;
+use super::oracle::check_health;
 use super::serve::Requester;
 use super::{Walk, WalkEvent, member_id, member_index, member_name};
 use crate::coverage::CoveragePoint;
@@ -64,7 +64,7 @@ impl Walk {
         self.spend_time(at, &mut life)?;
         check_seal(at, &mut life, clock, &self.members)?;
         self.oracle.check_own_alarm(at, &mut life, &mut self.env)?;
-        check_redirection(at, &life, &self.env)?;
+        check_health(at, &life, &self.env)?;
         self.env.fingerprint(&life.node);
         if life.end == Some(ProcessEnd::Leave) {
             if life.node.status().leader == member_id(at) {

@@ -10,7 +10,7 @@ use crate::walk::member::Process;
 use crate::walk::member_name;
 use crate::walk::members::Members;
 use keel_core::limits::LEASE_EXPIRY_INTERVAL;
-use keel_core::{Instant, LeaseId, Note};
+use keel_core::{HealthCause, Instant, LeaseId, Note};
 use std::time::Duration;
 
 /// Follows the steps of a process, to tell when it was suspended.
@@ -79,7 +79,7 @@ impl Oracle {
     }
 }
 
-pub(in crate::walk) fn check_redirection(
+pub(in crate::walk) fn check_health(
     at: usize,
     life: &Process,
     env: &Environment,
@@ -88,6 +88,11 @@ pub(in crate::walk) fn check_redirection(
     if health.redirects && !env.is_quiet() && env.monitor().are_members_alike() {
         let what =
             format!("{} redirects to members that are no better: {health:?}", member_name(at));
+        return Err(Violation::new("health", what));
+    }
+    let refuses = health.cause == Some(HealthCause::QuorumDiskFull);
+    if refuses && !env.is_quiet() && env.monitor().has_faultless_quorum(at) {
+        let what = format!("{} refuses writes, although a quorum has room", member_name(at));
         return Err(Violation::new("health", what));
     }
     Ok(())

@@ -24,7 +24,7 @@ use keel_core::{Index, NodeId, Note, Output, Ticket};
 use quota_recovery::DisarmCheck;
 use std::collections::BTreeSet;
 
-pub(super) use decisions::{StepTimes, check_redirection};
+pub(super) use decisions::{StepTimes, check_health};
 pub(super) use quota_recovery::{OwnAlarm, disarm_time};
 
 /// For seeds that are a multiple of this, the history is also checked with the slower search.
