@@ -121,7 +121,7 @@ fn writes_that_an_old_volume_has_outvoted_raise_an_alarm_and_can_be_brought_back
 }
 
 #[test]
-fn an_automatic_repair_asks_for_no_flag_and_explains_its_copy() {
+fn the_advice_about_damage_fits_what_the_autopilot_can_repair() {
     block_on(async {
         let mut places = Places::new(3, 3);
         places.add_flags(&["--log-level=info"]);
@@ -143,6 +143,14 @@ fn an_automatic_repair_asks_for_no_flag_and_explains_its_copy() {
         assert_says(places.ctl(&[0], &delete), 0, "unless other members have lost their data");
         let (code, list) = places.ctl(&[0], "autopilot quarantine list");
         assert!(code == 0 && !list.contains("damaged"), "{list}");
+
+        (0..3).for_each(|nth| places.kill(nth));
+        for nth in 0..3 {
+            fs::remove_dir_all(places.data(nth).join("member/log")).expect("it has a log");
+            places.start(nth);
+        }
+        await_output(&places, 0, "autopilot status", "No intact member answers.").await;
+        await_output(&places, 0, "autopilot recover", "etcdutl snapshot salvage").await;
     });
 }
 

@@ -217,6 +217,7 @@ fn a_member_without_its_directory_founds_no_cluster_with_one_that_lags() {
         wait_for_line(lost, WAITS).await;
         lagging.relaunch().expect("it can be started");
         wait_for_line(lost, "the other members cannot send their state yet").await;
+        wait_for_line(lost, "etcdutl snapshot salvage").await;
         holder.revive().await.expect("it has a majority with the one that lags");
         lost.ready().await.expect("it takes their state");
         let range = pb::RangeRequest { key: "acknowledged".into(), ..Default::default() };

@@ -395,7 +395,7 @@ impl StartMachine {
             let source = StateSource::Repair { id, cluster: cluster.clone() };
             self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
         } else if lists().all(|list| list.members.is_empty()) {
-            self.wait("no other initial member answers");
+            self.wait("no other initial member with data answers");
         } else if peers.iter().all(|(_, report)| report.is_some()) {
             self.refuse(StartRefusal::NotListed);
         } else {

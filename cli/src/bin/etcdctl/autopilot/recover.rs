@@ -124,6 +124,7 @@ fn source(details: &DetailedPage) -> Result<(&MemberStatus, Option<&CopyStatus>)
     best.map(|best| (best, copy)).ok_or_else(|| {
         ExitError::new(match page.cluster.is_empty() {
             true if !quarantine.is_empty() => "only quarantined copies are left: choose one from `etcdctl autopilot quarantine list`",
+            true if report::has_damaged(page) => "no intact member answers: start one, or restore a backup, or what `etcdutl snapshot salvage` saves of a damaged one",
             true => "no member with data answers: start one, or restore the archive or a snapshot",
             false if is_led() => "the cluster has a leader: there is nothing to recover",
             false => "the majority is not known to be lost: see `etcdctl autopilot status`",

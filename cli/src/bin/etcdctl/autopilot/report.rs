@@ -56,6 +56,9 @@ pub(crate) fn summary(page: &StatusPage) -> Vec<String> {
     let StatusPage { size, voters, healthy_voters, .. } = page;
     let cluster = format!("Cluster {}", plain(page.cluster.as_bytes()));
     let tolerance = match page.failure_tolerance {
+        None if page.cluster.is_empty() && has_damaged(page) => {
+            String::from("No intact member answers.")
+        }
         None if page.cluster.is_empty() => String::from("There is no cluster yet."),
         None => format!("{cluster} has no healthy quorum."),
         Some(0) => format!("{cluster} tolerates no failure."),
@@ -69,6 +72,10 @@ pub(crate) fn summary(page: &StatusPage) -> Vec<String> {
         (activity, _) => plain(activity.as_bytes()),
     };
     vec![tolerance, counts, format!("Autopilot: {activity}.")]
+}
+
+pub(super) fn has_damaged(page: &StatusPage) -> bool {
+    page.members.iter().any(|member| member.state == "damaged")
 }
 
 /// The cells below [`MEMBER_HEADS`].

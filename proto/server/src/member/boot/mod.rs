@@ -444,7 +444,7 @@ impl Starter<'_> {
             return pilot.pause().await;
         }
         if phase == StartPhase::Repairing {
-            let fields = [("error", reason.into())];
+            let fields = [("error", reason.into()), ("advice", refusal::STALLED_REPAIR.into())];
             self.logger.warn("the other members cannot send their state yet", &fields);
             return self.host.time().sleep(REPAIR_PAUSE).await;
         }

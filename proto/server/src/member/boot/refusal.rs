@@ -8,6 +8,11 @@ pub(super) const DAMAGED_RECORD: &str = "keel.autopilot in the data directory is
                                          the directory, and the member fetches its state from the \
                                          others";
 
+/// For a repair that waits: it cannot tell peers that come back from those that never will.
+pub(super) const STALLED_REPAIR: &str = "start all other voters; if half or more are damaged, follow \
+                                         the runbook for a lost quorum; if all are, restore a backup, \
+                                         or what `etcdutl snapshot salvage` saves";
+
 pub(super) fn failure(refusal: StartRefusal, config: &Config) -> Failure {
     let at = config.data_dir.display();
     match refusal {
@@ -23,7 +28,8 @@ pub(super) fn failure(refusal: StartRefusal, config: &Config) -> Failure {
         )),
         StartRefusal::NoPeers => Failure::new(
             "--self-repair: --initial-cluster names no other member to fetch the state from: name \
-             the peer URL of one with --self-repair-from",
+             the peer URL of one with --self-repair-from; without peers, restore a snapshot: \
+             `etcdutl snapshot salvage` makes one from the intact data",
         ),
         StartRefusal::NotListed => Failure::new(format!(
             "--self-repair: the cluster has no member with the peer URLs {:?}: add it with `etcdctl \
