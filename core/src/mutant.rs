@@ -300,6 +300,7 @@ mutants! {
 
     // The disk budget.
     DeferredRecordsLive: "A thinned chunk stays in its file, and what it has lost is not listed as dead.",
+    ReplacedCheckpointUncounted: "The changes of a checkpoint count as written when another one replaces it.",
 
     // Large writes.
     OmittedEventsLost: "Watches do not read the events that a batch omits.",

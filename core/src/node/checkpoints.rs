@@ -149,7 +149,11 @@ impl CheckpointSchedule {
     }
 
     pub(super) fn begin(&mut self, index: Index) -> Mark {
-        self.written_bytes = core::mem::take(&mut self.applied_bytes);
+        if mutant!(ReplacedCheckpointUncounted) {
+            self.written_bytes = ChangedBytes::default();
+        }
+        // It may replace a checkpoint under way, whose changes are still in the heap.
+        self.written_bytes = self.written_bytes.and(core::mem::take(&mut self.applied_bytes));
         let mark = Mark(self.next);
         self.next += 1;
         self.under_way = Some((mark, index));
