@@ -327,6 +327,7 @@ mutants! {
     FullQuorumIsHealthy: "A member is healthy although it refuses writes for its peers' full disks.",
     NewLinkLacksRoom: "A peer's disk counts as full until its first report.",
     UnseenPeerHasRoom: "A peer that has been down since the member's start counts as one with room.",
+    SlowDisksHideSlowLinks: "A leader with slow links stays because all disks are slow, too.",
     SlowLeaderStays: "A leader stays although a peer is shown to be better.",
     HandsOverToAnyone: "A slow leader hands over to a peer that is just as slow.",
     NeverRelays: "A member that its leader does not serve asks no peer to relay.",

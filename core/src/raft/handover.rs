@@ -85,11 +85,14 @@ impl Raft {
         let voters =
             self.reports().filter(|(id, it)| it.term == self.term && self.config.votes(*id));
         let best = voters.filter_map(|(id, report)| Some((report.commit_time?, id))).min();
-        let is_better =
-            |(time, _): &(Duration, _)| *time * BETTER_FACTOR <= own || mutant!(HandsOverToAnyone);
-        let Some((time, heir)) = best.filter(is_better) else { return };
+        let Some((time, heir)) = best else { return };
+        let is_faster = time * BETTER_FACTOR <= own || mutant!(HandsOverToAnyone);
+        let has_better_links = replication.is_some() && self.has_better_links(heir, time);
+        if !is_faster && !has_better_links {
+            return;
+        }
 
-        if disk.is_some() {
+        if disk.is_some() && is_faster {
             self.note(Note::DiskStalls { heir });
         } else {
             self.note(Note::ReplicationSlow { heir });
@@ -99,6 +102,18 @@ impl Raft {
         let transfer_time = (self.review_interval() + time) * 2;
         self.monitor.handover.resigns = Some((self.term, self.now.after(transfer_time)));
         self.on_transfer(heir);
+    }
+
+    /// Compares without the time that both spend on their disks: if that is long, no leader is several times as
+    /// fast as another. The links must cost enough to be worth an election.
+    fn has_better_links(&self, heir: NodeId, commit_time: Duration) -> bool {
+        let report = self.monitor.links[&heir].report().expect("it has reported a commit time");
+        let disk = report.disk.min(self.worst_write());
+        let least =
+            (commit_time.saturating_sub(disk) * BETTER_FACTOR).max(disk.min(self.options.election));
+        self.is_network_slow()
+            && self.quorum_round_trip() >= least
+            && !mutant!(SlowDisksHideSlowLinks)
     }
 
     /// How long this leader's disk holds up writes. A short wait does not, since the followers' disks commit.
