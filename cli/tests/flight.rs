@@ -282,7 +282,10 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
 #[test]
 fn what_cannot_be_recorded_is_reported_at_the_start() {
     let refused = |args: &[&str]| {
-        let output = Command::new(ours()).args(args).output().expect("it can be started");
+        let ports = ["client", "peer"].map(|it| format!("--listen-{it}-urls=http://127.0.0.1:0"));
+        let mut etcd = Command::new(ours());
+        etcd.args(ports).arg("--advertise-client-urls=http://127.0.0.1:0");
+        let output = etcd.args(args).output().expect("it can be started");
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     };

@@ -70,6 +70,10 @@ fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
     let output = Command::new("prlimit")
         .args(["--memlock=65536:65536", "setpriv", "--bounding-set=-ipc_lock"])
         .args([env!("CARGO_BIN_EXE_etcd"), "--memory-mlock"])
+        .args(
+            ["listen-client", "advertise-client", "listen-peer"]
+                .map(|it| format!("--{it}-urls=http://127.0.0.1:0")),
+        )
         // With io_uring it would fail earlier, since that locks memory, too.
         .env_remove("ETCD_RUNTIME")
         .output();
