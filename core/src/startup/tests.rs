@@ -188,6 +188,7 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         new      | inspect(member), read(corrupt), run
         new      | inspect(member), read(etcd's), import, read(intact), run
         new      | inspect(member), read(etcd's), import, read(etcd's), refuse(Damaged)
+        new      | inspect(member), read(damaged), refuse(Damaged)
         new      | inspect(member), read(damaged), refuse(a bad sector; start it with --self-repair)
         new      | inspect(member repairing), refuse(RepairUnfinished)
         new      | inspect(empty), enroll(without1), read(intact), run
