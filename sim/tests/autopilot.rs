@@ -35,6 +35,15 @@ fn of_two_clusters_that_meet_the_smaller_one_stops_serving() {
 }
 
 #[test]
+fn a_leader_reports_a_lost_quorum_before_its_step_times_out() {
+    let text = include_str!("../scenarios/autopilot/a_quorum_is_lost_during_a_step.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    let killed = events.iter().position(|it| it.contains("kill others")).expect("it happens");
+    assert!(events[killed - 1].contains("committing a desired membership"), "{events:#?}");
+    assert!(events[killed + 1].contains("waiting for a quorum"), "{events:#?}");
+}
+
+#[test]
 fn seeds_are_clean() {
     for seed in 1..4 {
         assert_eq!(explore(Level::Autopilot, seed).failed, None, "seed {seed}");

@@ -106,16 +106,10 @@ no_leader() {
   recovered
 }
 
-# A leader that was changing the membership surveys again only when that change has timed out.
-shows_survivors() {
-  [[ $(ssh etcd-0 etcdctl --endpoints http://etcd-0:2381 autopilot recover 2>&1) == *'has lost its majority'* ]]
-}
-
 lost_quorum() {
   page=runbooks/lost-quorum
   wipe etcd-1 etcd-2
   diagnose Check 'no leader' 'Snapshot saved'
-  if [ "$mode" = 'With the autopilot' ]; then eventually shows_survivors; fi
   run "$mode"
   recovered 'etcd-0.*false' 'etcd-1.*false' 'etcd-2.*false'
 }

@@ -141,9 +141,22 @@ impl Pilot {
         if !self.exchange.activity().starts_with(&format!("{activity}:")) {
             self.show(survey, committed, activity.clone());
         }
-        if let Err(why) = carry_out(handle, cluster, step).await {
+        // Without a quorum the step only times out, and until then operators would see a leader.
+        let outcome = tokio::select! {
+            biased;
+            outcome = carry_out(handle, cluster, step) => outcome,
+            () = self.until_deposed(handle) => return,
+        };
+        if let Err(why) = outcome {
             let why = refusal::status(why);
             self.show(survey, committed, format!("{activity}: not yet ({})", why.message()));
+        }
+    }
+
+    async fn until_deposed(&self, handle: &Handle) {
+        let me = handle.status().id;
+        while handle.status().leader == me {
+            self.pause().await;
         }
     }
 }
