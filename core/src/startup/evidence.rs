@@ -82,8 +82,8 @@ pub enum LogState {
     Empty,
     /// It takes the state of the other members.
     Repairing,
-    /// It runs. It `was_led` if it knows a leader, or holds a state that a leader has changed. A restored state
-    /// is such a one, although its commit index is that of a new cluster.
+    /// It runs. It `was_led` if it knows a leader, or holds a leader's entry or a state that a leader has changed.
+    /// A restored state is such a one, although its commit index is that of a new cluster.
     Running { term: Term, commit: Index, was_led: bool },
 }
 

@@ -30,7 +30,9 @@ const LOG_STATE: &str = "x-keel-log-state";
 pub(super) fn log_state(handle: &Handle) -> LogState {
     let (status, view) = (handle.status(), handle.latest());
     let is_changed = !view.cluster.version.is_empty() || view.kv.revision() > 1;
-    let was_led = status.leader != NodeId::NONE || is_changed;
+    // A bootstrap writes the entries of term 1. A leader's may be committed before this member learns of it.
+    let (last_term, _) = handle.last_entry();
+    let was_led = status.leader != NodeId::NONE || is_changed || last_term > Term(1);
     LogState::Running { term: status.term, commit: status.commit, was_led }
 }
 

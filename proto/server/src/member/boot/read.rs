@@ -123,11 +123,11 @@ impl ReadMember {
     }
 }
 
-/// Makes a member that bootstraps its cluster count as having voted in a term, as it may have done.
+/// Makes a member that starts without a log count as having voted in a term, as it may have done.
 fn abstain(boot: &mut Boot, me: NodeId, term: Term) {
-    if let Some(write) = boot.unwritten.as_mut().filter(|_| term > boot.hard.term) {
+    if term > boot.hard.term {
         boot.hard = HardState { term, vote: me, ..boot.hard };
-        write.hard = Some(boot.hard);
+        boot.unwritten.get_or_insert_default().hard = Some(boot.hard);
     }
 }
 
