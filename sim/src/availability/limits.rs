@@ -46,11 +46,13 @@ impl HealthLimits<'_> {
 
     /// The action by which a member is beyond the limits.
     pub(super) fn member_fault(&self, member: MemberFaults, now: Instant) -> Option<&'static str> {
-        // A write may wait for the sync that is in progress, and then for its own.
+        // A write may wait for the sync that is in progress, and then for its own. In tiny segments it often
+        // waits for those of the next segment, too.
+        let syncs = if self.knobs.segment < 64 << 10 { 4 } else { 2 };
         let sync_max = match self.knobs.pre_vote {
             0 => self.latency_max(),
             _ if !self.has_memory_for_slow_disks() => self.latency_max(),
-            _ => (self.knobs.timeout * 2 / 5).min(self.knobs.election_timeout() * 3),
+            _ => (self.knobs.timeout * 4 / 5 / syncs).min(self.knobs.election_timeout() * 3),
         };
         first_of([
             (member.is_disk_full, "fill-disk"),

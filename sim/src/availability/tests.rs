@@ -47,6 +47,8 @@ fn service_is_owed_while_a_majority_is_within_the_limits() {
         ("members 4; at 3s kill n1; at 3s hang-disk n2", false),
         ("at 3s slow-disk all 1200ms", true),
         ("at 3s slow-disk all 1300ms", false),
+        ("segment 16KiB; at 3s slow-disk all 600ms", true),
+        ("segment 16KiB; at 3s slow-disk all 700ms", false),
         ("timeout 8s; at 3s slow-disk all 3s", true),
         ("at 3s pause all 20s", true),
         ("at 3s pause all 50s", false),
