@@ -4,6 +4,8 @@
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::limits::{LEASE_TTL_MAX, NAME_BYTES_MAX, TXN_OPS_MAX};
+use keel_core::mvcc::{KvView, record};
+use keel_wire::messages::convert::request;
 use keel_wire::messages::pb::authpb;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use pb::compare::TargetUnion;
@@ -24,8 +26,20 @@ pub(crate) fn owns(key: &str) -> bool {
 
 /// The deletion of all their keys.
 pub(crate) fn delete_all() -> pb::InternalRaftRequest {
+    delete_from(PREFIX.to_string().into())
+}
+
+/// The deletion of all but the first, if there are many.
+pub(crate) fn delete_all_but_one(store: &KvView) -> Option<pb::InternalRaftRequest> {
     let (key, range_end) = (PREFIX.to_string().into(), "\0".into());
-    let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+    let all = pb::RangeRequest { key, range_end, limit: 2, ..Default::default() };
+    let all = request::range(all).expect("it has a key");
+    let found = store.range(&all).expect("the newest revision is not compacted");
+    (found.count.unsigned_abs() > KEYS).then(|| delete_from(record::key(&found.records[1])))
+}
+
+fn delete_from(key: Bytes) -> pb::InternalRaftRequest {
+    let delete = pb::DeleteRangeRequest { key, range_end: "\0".into(), prev_kv: false };
     pb::InternalRaftRequest { delete_range: Some(delete), ..Default::default() }
 }
 

@@ -33,6 +33,12 @@ impl Walk {
         let of_members = view.alarms.iter().filter(|(id, _)| view.cluster.members.contains_key(id));
         let alarms: Vec<(NodeId, AlarmKind)> = of_members.copied().collect();
         if alarms.iter().any(|(_, kind)| *kind == AlarmKind::NoSpace) {
+            // A compaction keeps the tombstones of its own revision, so the last deletion must be small.
+            if self.env.is_quiet()
+                && let Some(deletion) = any_request::delete_all_but_one(&view.kv)
+            {
+                self.propose_as(at, ROOT, deletion)?;
+            }
             self.propose_as(at, ROOT, any_request::delete_all())?;
             let compaction = pb::CompactionRequest { revision: view.kv.revision(), physical: true };
             let request =
