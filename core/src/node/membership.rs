@@ -9,16 +9,19 @@ use crate::types::NodeId;
 use alloc::string::String;
 
 impl Boot {
-    /// The membership after the committed entries. The checkpoint's may be much older.
+    /// The membership after the committed entries. The checkpoint's may be much older. While `me` is the only
+    /// voter, all that it has written is committed, whatever the stored commit index says.
     #[doc(hidden)]
     #[must_use]
-    pub fn committed_cluster(&self) -> Cluster {
+    pub fn committed_cluster(&self, me: NodeId) -> Cluster {
         let state =
             self.checkpoint.as_ref().map(|it| (it.index, it.cluster.clone(), it.config.clone()));
         let (applied, mut cluster, mut config) = state.unwrap_or_default();
-        for entry in
-            self.entries.iter().filter(|it| applied < it.index && it.index <= self.hard.commit)
-        {
+        for entry in self.entries.iter().filter(|it| applied < it.index) {
+            let is_sole_voter = config.voters.union(&config.outgoing).eq([&me]);
+            if entry.index > self.hard.commit && !is_sole_voter {
+                break;
+            }
             let Payload::Change { bytes, change } = &entry.payload else { continue };
             let learners_max = change_fields::learner_limit(bytes).unwrap_or(usize::MAX);
             if cluster.validate_change(change, &config, learners_max).is_ok() {

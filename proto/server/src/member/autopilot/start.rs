@@ -19,7 +19,7 @@ impl Pilot {
     /// Reports the member that the files hold.
     pub(in crate::member) fn announce_member(&self, (cluster, id): (u64, NodeId), boot: &Boot) {
         let state = boot.checkpoint.as_ref();
-        let cluster = Cluster { id: cluster, ..boot.committed_cluster() };
+        let cluster = Cluster { id: cluster, ..boot.committed_cluster(id) };
         self.follow_state(&cluster, state.and_then(|it| it.desired_membership()));
         self.exchange.copies.note_revisions(state.map(|it| it.store.revision()));
         // Among members without a leader, the highest applied index marks the newest membership.
