@@ -184,8 +184,11 @@ impl Raft {
     /// The backlog, or the entries that wait for a quorum, whichever is more. Leaders of ours keep the latter
     /// small, while one of etcd sends whatever its clients write.
     fn fullness(&self) -> usize {
-        let backlog = self.flow.checkpoint_backlog + self.log.backlog_bytes();
-        backlog.max(self.uncommitted_bytes()).max(self.spillable_bytes())
+        self.backlog().max(self.uncommitted_bytes()).max(self.spillable_bytes())
+    }
+
+    fn backlog(&self) -> usize {
+        self.flow.checkpoint_backlog + self.log.backlog_bytes()
     }
 
     /// The entries in the heap that cannot get a quorum without another append.
@@ -244,6 +247,11 @@ impl Raft {
     /// Whether this follower has no room for entries.
     pub(super) fn is_full(&self) -> bool {
         self.flow.is_full
+    }
+
+    /// Whether its own pace keeps it full. Entries that wait for a quorum may be the fault of a slow leader.
+    pub(super) fn is_full_of_backlog(&self) -> bool {
+        self.flow.is_full && self.backlog() > self.flow.budget.follower_backlog() / 2
     }
 
     /// Decides which entries stay in memory for followers, and whether large writes wait for one.

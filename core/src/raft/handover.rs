@@ -170,7 +170,7 @@ impl Raft {
             || self.monitor.is_disk_full
             || self.unsettled
             || self.is_damaged()
-            || self.is_full()
+            || self.is_full_of_backlog()
             || self.is_lagging()
         {
             return None;
