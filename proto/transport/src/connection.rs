@@ -3,6 +3,7 @@
 use crate::admission::Account;
 use crate::deadline::respond_within_timeout;
 use crate::http1_pacing::Pacer;
+pub use crate::http1_pacing::ReadLimit;
 use crate::http2::{self, InputBuffer};
 use crate::service::{Service, Upgrade};
 use crate::shared_stream::SharedStream;
@@ -224,6 +225,7 @@ impl<T: Time> ClientConnection<'_, T> {
         let (upgrade, pacer) = (Cell::new(None), &Pacer::default());
         let service = service_fn(|mut request: Request<Incoming>| {
             mark(request.extensions_mut());
+            request.extensions_mut().insert(pacer.read_limit());
             // gRPC needs HTTP/2, as in etcd. A browser could otherwise avoid the check of the host.
             if is_grpc(request.headers()) {
                 request.headers_mut().remove(header::CONTENT_TYPE);

@@ -7,6 +7,8 @@ use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tonic::Status;
@@ -15,22 +17,50 @@ use tonic::body::Body;
 /// hyper doubles its buffer of 8 KiB whenever a read fills it, and an idle connection keeps the result.
 const READ_MAX: u64 = 8 * 1024 - 1;
 
+/// The same for a connection that brings a snapshot.
+const RAISED_READ_MAX: u64 = 128 * 1024 - 1;
+
 /// The bytes of a response after which hyper has to write before it gets more.
 const UNFLUSHED_MAX: usize = 16 * 1024;
 
-/// Counts the bytes that hyper has taken from a connection's responses since its buffer was empty.
-#[derive(Default)]
-pub(super) struct Pacer(Rc<Cell<usize>>);
+/// How much an HTTP/1 connection reads at once. Each of its requests has this extension.
+#[derive(Clone, Debug, Default)]
+pub struct ReadLimit {
+    is_raised: Arc<AtomicBool>,
+}
+
+impl ReadLimit {
+    /// Makes a long upload cheaper. The connection keeps the larger buffer, so this is not for clients.
+    pub fn raise(&self) {
+        self.is_raised.store(true, Relaxed);
+    }
+
+    fn bytes(&self) -> u64 {
+        if self.is_raised.load(Relaxed) { RAISED_READ_MAX } else { READ_MAX }
+    }
+}
+
+/// What the stream of a connection shares with its requests and responses.
+#[derive(Clone, Default)]
+pub(super) struct Pacer {
+    /// The bytes that hyper has taken from responses since its buffer was empty.
+    unflushed: Rc<Cell<usize>>,
+    read_limit: ReadLimit,
+}
 
 /// The stream of that connection, or the body of a response. One task polls them all.
 pub(super) struct Paced<T> {
     inner: T,
-    unflushed: Rc<Cell<usize>>,
+    pacer: Pacer,
 }
 
 impl Pacer {
     pub(super) fn pace<T>(&self, inner: T) -> Paced<T> {
-        Paced { inner, unflushed: Rc::clone(&self.0) }
+        Paced { inner, pacer: self.clone() }
+    }
+
+    pub(super) fn read_limit(&self) -> ReadLimit {
+        self.read_limit.clone()
     }
 }
 
@@ -42,13 +72,13 @@ impl HttpBody for Paced<Body> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.unflushed.get() >= UNFLUSHED_MAX {
+        if self.pacer.unflushed.get() >= UNFLUSHED_MAX {
             // The flush wakes the task.
             return Poll::Pending;
         }
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
         if let Some(Ok(frame)) = &frame {
-            self.unflushed.update(|bytes| bytes + frame.data_ref().map_or(0, Bytes::len));
+            self.pacer.unflushed.update(|bytes| bytes + frame.data_ref().map_or(0, Bytes::len));
         }
         Poll::Ready(frame)
     }
@@ -68,7 +98,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut (&mut self.inner).take(READ_MAX)).poll_read(cx, buf)
+        let limit = self.pacer.read_limit.bytes();
+        Pin::new(&mut (&mut self.inner).take(limit)).poll_read(cx, buf)
     }
 }
 
@@ -95,7 +126,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        if self.unflushed.take() >= UNFLUSHED_MAX {
+        if self.pacer.unflushed.take() >= UNFLUSHED_MAX {
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
@@ -111,7 +142,17 @@ mod tests {
     use super::*;
     use http_body_util::{BodyExt, StreamBody};
     use keel_host::fixed::now;
-    use tokio::io::{AsyncWriteExt, sink};
+    use tokio::io::{AsyncWriteExt, repeat, sink};
+
+    #[test]
+    fn reads_are_small_until_a_request_raises_the_limit() {
+        let pacer = Pacer::default();
+        let (mut stream, mut room) = (pacer.pace(repeat(0)), vec![0; 1 << 20]);
+        let mut read = || now(stream.read(&mut room)).and_then(Result::ok);
+        assert_eq!(read(), Some(8191));
+        pacer.read_limit().raise();
+        assert_eq!(read(), Some(131_071));
+    }
 
     #[test]
     fn the_next_piece_of_a_response_waits_for_a_flush() {

@@ -23,8 +23,9 @@ use tonic::body::Body;
 /// The largest page of versions, in bytes.
 const VERSION_PAGE_MAX: usize = 64 * 1024;
 
-/// The pieces of a snapshot that may wait for the disk.
-const QUEUED_PIECES: usize = 4;
+/// The pieces of a snapshot that may wait for the disk. etcd's have 32 KiB. On a busy host each change of
+/// threads means a wait for a core, so both need work for a whole time slice.
+const QUEUED_PIECES: usize = 64;
 
 /// Sends a snapshot to a peer, and reports whether it has arrived.
 pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: Arc<Checkpoint>) {

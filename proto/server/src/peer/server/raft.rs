@@ -10,6 +10,7 @@ use http::{Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::NodeId;
 use keel_core::state::StateDecoder;
+use keel_transport::connection::ReadLimit;
 use keel_wire::messages::pb::raftpb;
 use keel_wire::messages::raft::decode;
 use prost::Message as _;
@@ -113,6 +114,9 @@ impl PeerServerState {
         B::Error: Into<StdError> + Send + 'static,
     {
         self.admit(request.headers()).await?;
+        if let Some(limit) = request.extensions().get::<ReadLimit>() {
+            limit.raise();
+        }
         let undecodable = |why: String| {
             let text = format!("failed to decode raft message ({why})");
             RequestError::new(StatusCode::BAD_REQUEST, text)
