@@ -91,7 +91,7 @@ impl MapDisk {
     /// Names what cannot be created or opened.
     pub fn open(dir: DataDir, method: CommitMethod) -> Result<MapDisk, DiskFailure> {
         MapDisk::with_lane(dir, method, |files, report| {
-            Ok(Box::new(Worker::start("keel-log", Lane::Log, 0, files, report)?))
+            Ok(Box::new(Worker::start("keel-log", Lane::Log, files, report)?))
         })
     }
 
@@ -109,7 +109,7 @@ impl MapDisk {
         let (report, ends) = mpsc::unbounded_channel();
         let shared: Arc<dyn LogFiles> = Arc::clone(&files) as _;
         let log = lane(Arc::clone(&shared), report.clone())?;
-        let bulk = BulkLane::start(&shared, &report)?;
+        let bulk = BulkLane::start(shared, report.clone())?;
         let presence = PresenceCheck::start(Arc::downgrade(files.expected()), report)?;
         let mapped = BTreeMap::new();
         Ok(MapDisk {
@@ -212,7 +212,7 @@ impl Disk for MapDisk {
             }
         }
         if plan.lane == Lane::Bulk {
-            return self.bulk.submit(plan.id, plan.ops, self.files.mean_commit_bytes());
+            return self.bulk.submit(plan.id, plan.ops);
         }
         let bytes = plan.ops.iter().map(DiskOp::written).sum();
         self.files.count_logged(bytes);
@@ -305,10 +305,8 @@ impl PolledDisk for MapDisk {
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion> {
         let end = ready!(self.completions.poll_recv(cx));
         let end = end.expect("a disk's threads live as long as it");
-        match end.lane {
-            Lane::Log => self.log_plans_in_flight -= 1,
-            Lane::Bulk if end.result.as_ref().is_err_and(DiskFailure::ends_lane) => {}
-            Lane::Bulk => self.bulk.plan_succeeded(),
+        if end.lane == Lane::Log {
+            self.log_plans_in_flight -= 1;
         }
         Poll::Ready(end)
     }

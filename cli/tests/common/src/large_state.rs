@@ -4,6 +4,8 @@ use crate::calls::{POLL_INTERVAL, retry, wait_until_equal};
 use keel_load::cluster::Cluster;
 use keel_load::process::Server;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 /// Size of a value, in bytes.
 const VALUE: usize = 16 * 1024;
@@ -50,7 +52,25 @@ pub async fn receive(cluster: &mut Cluster) -> (u64, u64) {
         () = measure => {}
         _ = wait_until_equal(cluster) => {}
     }
+    assert_normal_priority(&cluster.members[last]);
     (peak, growth)
+}
+
+/// On a busy host a thread with a low priority would keep the member out of service.
+fn assert_normal_priority(member: &Server) {
+    let process = PathBuf::from(format!("/proc/{}", member.pid()));
+    let (_, normal) = name_and_niceness(&process).expect("it lives");
+    let threads = fs::read_dir(process.join("task")).expect("it lives").flatten();
+    for (name, niceness) in threads.filter_map(|thread| name_and_niceness(&thread.path())) {
+        assert!(niceness == normal || name == "keel-scrub", "{name} has niceness {niceness}");
+    }
+}
+
+/// `None` if the thread has ended.
+fn name_and_niceness(thread: &Path) -> Option<(String, i32)> {
+    let stat = fs::read_to_string(thread.join("stat")).ok()?;
+    let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    Some((name.to_owned(), fields.split(' ').nth(16)?.parse().ok()?))
 }
 
 fn put(key: String) -> pb::RequestOp {

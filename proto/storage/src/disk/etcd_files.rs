@@ -42,7 +42,7 @@ impl EtcdFilesOnDisk {
             own,
             open: Mutex::default(),
             log_thread: JobThread::new("keel-etcd-log", 0),
-            bulk_thread: JobThread::new("keel-etcd-db", super::bulk::NICENESS),
+            bulk_thread: JobThread::new("keel-etcd-db", 0),
             is_closed: AtomicBool::new(false),
         }
     }

@@ -215,7 +215,7 @@ impl Files {
     }
 
     /// The size of the recent commits.
-    pub(super) fn mean_commit_bytes(&self) -> u64 {
+    fn mean_commit_bytes(&self) -> u64 {
         self.write_totals.mean_commit_bytes()
     }
 

@@ -18,19 +18,14 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Starts the thread. With a `niceness` of zero it has the priority of the process.
     pub(super) fn start(
         name: &str,
         lane: Lane,
-        niceness: i32,
         files: Arc<dyn LogFiles>,
         report: mpsc::UnboundedSender<Completion>,
     ) -> Result<Worker, DiskFailure> {
         let (plans, inbox) = queue::channel();
-        let body = move || {
-            crate::tuning::set_thread_niceness(niceness);
-            carry_out_plans(lane, &*files, &inbox, &report);
-        };
+        let body = move || carry_out_plans(lane, &*files, &inbox, &report);
         let thread = thread::Builder::new().name(String::from(name)).spawn(body);
         let fail =
             |source| DiskFailure { action: "start", path: format!("the thread {name}"), source };

@@ -51,7 +51,6 @@ pub(super) struct WayBack {
     published: Option<Arc<Cluster>>,
     /// The oldest version that was said to start on the directory.
     announced: Option<EtcdVersion>,
-    is_finishing: bool,
     logger: Logger,
     metrics: Option<Metrics>,
 }
@@ -68,7 +67,6 @@ impl WayBack {
             submitted: Instant(0),
             published: None,
             announced: None,
-            is_finishing: false,
             logger: logger.clone(),
             metrics: None,
         }
@@ -91,9 +89,7 @@ impl WayBack {
                 // The driver may have ended since.
                 let _ = report.send(EtcdCompletion(lane, writer.run(job)));
             };
-            // The bulk lane's thread has a low priority, and a stop has a deadline.
-            let thread = if self.is_finishing { Lane::Log } else { lane };
-            self.writer.files.spawn(thread, Box::new(run));
+            self.writer.files.spawn(lane, Box::new(run));
         }
     }
 
@@ -162,7 +158,6 @@ impl WayBack {
 
     /// Asks for the final database.
     pub(super) fn finish(&mut self) {
-        self.is_finishing = true;
         self.rollback.finish();
     }
 
