@@ -26,8 +26,10 @@ use keel_wire::messages::convert::decode_entry;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::mvccpb::KeyValue;
 use prost::Message;
+use std::collections::VecDeque;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const ME: NodeId = NodeId(0xa);
 
@@ -93,7 +95,7 @@ fn life<D: Disk, T>(
         let running = start(config(dir), world).await.expect("the directory is good");
         let handle = running.handle().clone();
         while handle.read().await == Err(Refusal::NoLeader) {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let result = client(handle).await;
         running.stop();
@@ -168,7 +170,7 @@ fn a_state_on_disk_is_read_back_with_the_log_behind_it() {
 
 #[test]
 fn concurrent_puts_share_syncs() {
-    let commits = commits(None, async |handle| {
+    let commits = commits(Cores::Plenty, async |handle| {
         let mut puts = tokio::task::JoinSet::new();
         for _ in 0..1000 {
             let handle = handle.clone();
@@ -200,16 +202,26 @@ fn where_cores_are_short_who_comes_back_shares_a_sync() {
         }
         clients.join_all().await;
     };
-    let commits = commits(Some(Instant::now()), crowd);
-    assert!(commits < 75, "{commits} plans for fifty writes of each");
+    let (short, plenty) = (commits(Cores::Short, crowd), commits(Cores::Plenty, crowd));
+    assert!(short < 75, "{short} plans for fifty writes of each");
+    assert!(plenty >= 75, "{plenty} plans even without a wait");
 }
 
-/// The number of log plans that it takes to serve `client`. If `short` is given, the machine has
-/// been short of cores since that time.
-fn commits(short: Option<Instant>, client: impl AsyncFnOnce(Handle)) -> u32 {
+/// The number of log plans that it takes to serve `client`. The clock is paused, so the load of the
+/// test's own machine does not change it.
+fn commits(cores: Cores, client: impl AsyncFnOnce(Handle)) -> u32 {
     let home = tempfile::tempdir().expect("there is room");
     let commits = std::rc::Rc::default();
-    let counting = |disk| Counting { disk, commits: std::rc::Rc::clone(&commits), short };
+    let counting = |disk| {
+        tokio::time::pause();
+        let short = matches!(cores, Cores::Short).then(Instant::now);
+        Counting {
+            disk,
+            commits: std::rc::Rc::clone(&commits),
+            short,
+            completions: VecDeque::new(),
+        }
+    };
     let (end, ()) = life(home.path(), counting, client);
     assert_eq!(end, Ok(()));
     commits.get()
@@ -272,12 +284,19 @@ impl Disk for Failing {
     }
 }
 
-/// A disk that counts the plans of its log.
+#[derive(Clone, Copy)]
+enum Cores {
+    Plenty,
+    Short,
+}
+
+/// A disk that counts the plans of its log. Each plan takes a millisecond of a paused clock.
 struct Counting {
     disk: MapDisk,
     commits: std::rc::Rc<std::cell::Cell<u32>>,
     /// Since when the thread has only waited for a core, if it has.
     short: Option<Instant>,
+    completions: VecDeque<(Instant, Completion)>,
 }
 
 impl Disk for Counting {
@@ -298,6 +317,10 @@ impl Disk for Counting {
             self.commits.set(self.commits.get() + 1);
         }
         self.disk.submit(plan);
+        // It blocks, because a paused clock jumps ahead whenever the runtime is idle.
+        let completion =
+            futures_lite::future::block_on(tokio::task::unconstrained(self.disk.done()));
+        self.completions.push_back((Instant::now() + Duration::from_millis(1), completion));
     }
 
     fn queued(&self) -> Duration {
@@ -305,6 +328,8 @@ impl Disk for Counting {
     }
 
     async fn done(&mut self) -> Completion {
-        self.disk.done().await
+        let Some((due, _)) = self.completions.front() else { return std::future::pending().await };
+        tokio::time::sleep_until(*due).await;
+        self.completions.pop_front().expect("it was just seen").1
     }
 }
