@@ -87,7 +87,7 @@ impl World {
 
     /// Evaluates a line of a server's log.
     fn read(&mut self, machine: &Machine, line: &str) -> Result<(), Violation> {
-        self.context.trace_event(|trace| trace.text(line));
+        self.context.trace_event(|trace| trace.log_line(line));
         let Ok(fields) = serde_json::from_str::<Value>(line) else { return Ok(()) };
         let message = fields["msg"].as_str().unwrap_or_default();
         let term = |words: &str| message.split_once(words)?.1.parse().ok().map(Term);

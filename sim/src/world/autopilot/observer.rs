@@ -63,7 +63,7 @@ impl Fleet<'_> {
     /// Evaluates a line of a server's log.
     fn read(&self, machine: &Machine, line: &str) {
         let context = &self.world.context;
-        context.trace_event(|trace| trace.text(line));
+        context.trace_event(|trace| trace.log_line(line));
         let Ok(fields) = serde_json::from_str::<Value>(line) else { return };
         let told = match fields["msg"].as_str().unwrap_or_default() {
             "autopilot" => fields["activity"].as_str().unwrap_or_default(),
