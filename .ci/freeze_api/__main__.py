@@ -52,7 +52,7 @@ def write(files: dict[str, list[str]]) -> None:
 
 def drop_failed_probes(files: dict[str, list[str]]) -> bool:
     """Compiles the files, and removes the probes that do not hold. Returns whether there were any."""
-    command = [CARGO, "check", "-p", "keel-frozen-api", "--test", "frozen_api", "--message-format=json"]
+    command = [CARGO, "check", "--workspace", "--test", "frozen_api", "--message-format=json"]
     result = subprocess.run(command, cwd=ROOT, check=False, stdout=subprocess.PIPE, text=True)
     failed: set[str] = set()
     errors: list[str] = []

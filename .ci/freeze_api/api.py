@@ -19,6 +19,7 @@ PUBLIC_MODULES = """
     object_store::path opentelemetry_sdk::trace prost::encoding serde::de tokio_rustls::client tokio_rustls::server
     tokio::io tokio::net tokio::runtime tokio::sync tokio::sync::mpsc tokio::sync::oneshot tokio::task tokio::time
     tonic::body tonic::client tonic::codec tonic::codegen tonic::metadata tonic::service tonic::service::interceptor
+    tonic::transport
 """.split()
 ELSEWHERE = {"prometheus::metrics::Collector": "prometheus::core::Collector"}
 FACADES = {"alloc": "std", "core": "std", "clap_builder": "clap", "serde_core": "serde", "futures_core": "tokio_stream"}
