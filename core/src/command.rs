@@ -484,7 +484,7 @@ pub enum Reply {
     /// The response to a linearizable read: the view to read from.
     Point(crate::View),
     /// All state that a snapshot holds.
-    Export(Arc<crate::state::Checkpoint>),
+    Export(Arc<crate::storage::state::Checkpoint>),
 }
 
 /// The response to a put.

@@ -1,10 +1,13 @@
-//! Methods of released versions that have a successor.
+//! Functions of released versions that have a successor.
 
-use crate::planner::Recovered;
+use crate::autopilot::DesiredMembership;
+use crate::node::with_desired_membership;
 use crate::recording::{RecordingWriter, Writer};
+use crate::storage::planner::Recovered;
 use crate::watch::{Delivery, Hub, Outgoing};
 use crate::{Boot, Config, Entry, Instant, Node, Resources};
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 impl Node {
     /// Creates a member that continues from the state in `boot`. All its randomness comes from
@@ -42,4 +45,11 @@ impl RecordingWriter {
     pub fn birth(config: &Config, boot: &Boot, seed: u64, now: Instant, out: &mut Writer) {
         RecordingWriter::birth_with(config, boot, seed, now, Resources::default(), out);
     }
+}
+
+/// The released name of [`with_desired_membership`].
+#[must_use]
+#[deprecated(note = "use `with_desired_membership`")]
+pub fn with_declaration(change: &[u8], desired: &DesiredMembership) -> Bytes {
+    with_desired_membership(change, desired)
 }

@@ -37,9 +37,6 @@ mod budget;
 mod code;
 pub mod command;
 mod compat;
-pub mod disk;
-#[doc(hidden)]
-pub mod disk_budget;
 pub mod entry;
 mod health;
 pub mod input;
@@ -50,21 +47,18 @@ pub mod mvcc;
 pub mod node;
 pub mod note;
 pub mod output;
-pub mod planner;
 pub mod raft;
 pub mod recording;
 pub mod rng;
-mod spill;
+pub mod rollback;
 #[doc(hidden)]
 pub mod startup;
-pub mod state;
 pub mod steps;
+mod storage;
 pub mod types;
 mod varint;
 pub mod view;
-pub mod wal;
 pub mod watch;
-pub mod way_back;
 
 pub use budget::Resources;
 pub use command::{Command, Event, Keys, Record, Refusal, Reply};
@@ -74,10 +68,22 @@ pub use input::{Input, Order};
 pub use node::{Boot, Config, Node, Status};
 pub use note::Note;
 pub use output::{Batch, Output};
-pub use planner::{Plan, Planner};
-pub use spill::SpillBatch;
+#[doc(hidden)]
+pub use storage::disk_budget;
+pub use storage::planner::{Plan, Planner};
+pub use storage::spill::SpillBatch;
+pub use storage::{disk, planner, state, wal};
 pub use types::{Index, Instant, LeaseId, Mark, NodeId, Revision, Term, Ticket};
 pub use view::View;
+
+/// The released names of [`rollback`].
+#[deprecated(note = "use `rollback`")]
+pub mod way_back {
+    pub use crate::rollback::{
+        CatchUp, EtcdFile, EtcdFilesEnd, EtcdLog, EtcdOp, EtcdRecord,
+        RollbackOptions as WayBackOptions, RollbackPlanner as WayBackPlanner, catch_up, opening,
+    };
+}
 
 /// A program written against a released version compiles with this one and prints the same.
 #[cfg(doctest)]

@@ -40,7 +40,7 @@ fn three_servers_serve_and_hold_the_same() {
 /// The power fails at one operation after the other, while a lone member opens the way back, writes its first
 /// entries and renews etcd's database.
 #[test]
-fn the_way_back_survives_a_power_failure_at_every_step() {
+fn rollback_survives_a_power_failure_at_every_step() {
     for nth in 1..=48 {
         let text = format!(
             "level world\nseed {nth}\nmembers 1\nclients 1\nwatchers 0\nway-back 1000\nrun 400ms\n\

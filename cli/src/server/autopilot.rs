@@ -1,7 +1,7 @@
 //! The flags of the autopilot.
 
 mod archive;
-mod declared;
+mod desired_peers;
 mod root_password;
 mod source;
 
@@ -9,7 +9,7 @@ use super::discovery::has_begun;
 use super::flags::flag;
 use super::settings::Settings;
 use archive::StoredBackups;
-use declared::DeclaredPeers;
+use desired_peers::DesiredPeers;
 use keel_core::autopilot::{Deployment, Peers};
 use keel_host::Logger;
 use keel_server::Config;
@@ -64,9 +64,9 @@ pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, 
         };
     }
     refuse_contradictions(settings)?;
-    let mut config = AutopilotConfig::new(match DeclaredPeers::of(settings)? {
-        DeclaredPeers::Listed(peers) => peers,
-        DeclaredPeers::InDns(_) => Peers::new(),
+    let mut config = AutopilotConfig::new(match DesiredPeers::of(settings)? {
+        DesiredPeers::Listed(peers) => peers,
+        DesiredPeers::InDns(_) => Peers::new(),
     });
     config.root_password = root_password::read(settings)?;
     config.deployment = deployment(settings);
@@ -92,7 +92,7 @@ pub(super) fn complete(
 ) -> Result<(), ExitError> {
     let Some(autopilot) = &mut config.autopilot else { return Ok(()) };
     add_backups(settings, autopilot, logger)?;
-    if let DeclaredPeers::InDns(records) = DeclaredPeers::of(settings)? {
+    if let DesiredPeers::InDns(records) = DesiredPeers::of(settings)? {
         let Some(peers) = records.wait(has_begun(settings).then_some(DNS_PATIENCE), logger) else {
             logger.warn(
                 "DNS does not name all peers; keeping the cluster's own until the next start",

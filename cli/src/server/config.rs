@@ -19,7 +19,7 @@ use keel_process::listen_address;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
     CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits, Listen,
-    QUOTA_DEFAULT, RecorderConfig, WayBackSetting, check_intervals,
+    QUOTA_DEFAULT, RecorderConfig, RollbackSetting, check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
@@ -385,8 +385,8 @@ fn optional<T>(
 }
 
 /// Neither of the flag's two names wins over the other, since `off` deletes etcd's files.
-fn rollback(settings: &Settings) -> Result<Option<WayBackSetting>, ExitError> {
-    let read = |name| optional(settings, name, |text| Ok(text.parse::<WayBackSetting>()?));
+fn rollback(settings: &Settings) -> Result<Option<RollbackSetting>, ExitError> {
+    let read = |name| optional(settings, name, |text| Ok(text.parse::<RollbackSetting>()?));
     match (read(flag!("etcd-rollback"))?, read(flag!("way-back"))?) {
         (Some(new), Some(old)) if new != old => Err(ExitError::new(
             "--etcd-rollback and its older name --way-back differ: set only one",
@@ -413,7 +413,7 @@ mod tests {
             let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
             rollback(&settings).map_err(|error| error.line)
         };
-        let enabled = Some("3.6".parse::<WayBackSetting>().expect("a version"));
+        let enabled = Some("3.6".parse::<RollbackSetting>().expect("a version"));
         let file = tempfile::NamedTempFile::new().expect("there is room");
         let config_file = format!("--config-file={}", file.path().display());
         for (name, variable) in

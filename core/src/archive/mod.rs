@@ -2,22 +2,22 @@
 //! written next.
 //!
 //! ```text
-//!   <cluster>/<line>/<checkpoint>/state-00000000 …   a snapshot, in pieces
-//!                                 manifest           written after them: the snapshot is whole
-//!                                 size-<…>           empty: what a listing shows while it is whole
-//!                    log/<first>-<last>-…            the entries, in runs
-//!                    heartbeat/<number>-<time>-…     empty: the line was seen to be restorable
-//!                    heartbeat/0-fork-<entry>        empty: from there on a copy has written, too
-//!                    follows/<line>                  empty: an earlier line of the same cluster
-//!   <cluster>/labels/<label>                         empty: whose cluster it is
+//!   <cluster>/<timeline>/<checkpoint>/state-00000000 …   a snapshot, in pieces
+//!                                     manifest           written after them: the snapshot is whole
+//!                                     size-<…>           empty: what a listing shows while it is whole
+//!                        log/<first>-<last>-…            log objects, each with a run of entries
+//!                        heartbeat/<number>-<time>-…     empty: the timeline was seen to be restorable
+//!                        heartbeat/0-fork-<entry>        empty: from there on a copy has written, too
+//!                        follows/<timeline>              empty: an earlier timeline of the same cluster
+//!   <cluster>/labels/<label>                             empty: whose cluster it is
 //! ```
 //!
-//! A **line** is a history without a gap. It begins with a checkpoint. A cluster that was restored
-//! begins a line of its own, and so does a member whose log no longer holds what the archive lacks.
+//! A **timeline** is a history without a gap. It begins with a checkpoint. A cluster that was restored
+//! begins a timeline of its own, and so does a member whose log no longer holds what the archive lacks.
 //! Objects are created and never changed, and only committed entries are written. So two members
-//! that both write can do no harm: their runs overlap, and are equal where they do. A copy of
-//! the cluster also continues its line. Whichever finds a run there that is not of its log marks the
-//! fork, and both begin new ones.
+//! that both write can do no harm: their log objects overlap, and are equal where they do. A copy of
+//! the cluster also continues its timeline. Whichever finds a log object there that is not of its log
+//! marks the fork, and both begin new timelines.
 //!
 //! [`ArchivePlanner`] decides what to do next, one [`ArchiveTask`] at a time. A runtime carries the
 //! tasks out.
@@ -25,43 +25,36 @@
 //! A store may list anything. Names are checked as they are parsed, and sums of sizes saturate. Assertions are
 //! only about what this code has decided.
 
-mod bridge;
-mod check;
-mod comparison;
-mod fill;
-mod fork;
+mod compat;
 mod heartbeat;
 mod labels;
-mod ledger;
+mod log_object;
 mod manifest;
-mod merge;
 mod names;
 mod planner;
 mod requests;
-mod run;
-mod search;
-mod survey;
 mod sweep;
 #[cfg(test)]
 mod tests;
-mod warden;
-mod writer;
+mod timeline;
+mod verifier;
 
-pub use fork::LineFork;
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use compat::{ArchiveLine, LineFork, LineSurvey};
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub(crate) use labels::digest;
 #[doc(hidden)]
 pub use labels::{ArchiveLabel, ArchiveOwner};
+pub use log_object::merge::RunMerge;
+pub use log_object::{decode_run, encode_run, run_before, run_with};
 pub use manifest::ArchiveManifest;
-pub use merge::RunMerge;
 pub use names::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RunMark, RunName,
-    cluster_folder,
+    CheckpointFolder, CheckpointObject, CheckpointSize, RunMark, RunName, Timeline, cluster_folder,
 };
 pub use planner::{ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner};
-pub use run::{decode_run, encode_run, run_before, run_with};
-pub use survey::{EntryGap, LineSurvey, entry_gaps};
 pub use sweep::ArchiveSweep;
+pub use timeline::fork::TimelineFork;
+pub use timeline::survey::{EntryGap, TimelineSurvey, entry_gaps};
 
 use crate::types::{Index, Term};
 use alloc::string::String;

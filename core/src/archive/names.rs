@@ -17,34 +17,34 @@ pub fn cluster_folder(cluster: u64) -> String {
     format!("{cluster:016x}/")
 }
 
-/// A line: a part of a cluster's history without a gap. Lines are ordered by their begin.
+/// A part of a cluster's history without a gap. Timelines are ordered by their begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ArchiveLine {
+pub struct Timeline {
     /// When it was begun, in milliseconds since 1970.
     pub begun: u64,
     /// The member that began it.
     pub member: NodeId,
 }
 
-impl fmt::Display for ArchiveLine {
+impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:012x}-{}", self.begun, self.member)
     }
 }
 
-impl ArchiveLine {
+impl Timeline {
     /// The line of this name.
     #[must_use]
-    pub fn parse(name: &str) -> Option<ArchiveLine> {
+    pub fn parse(name: &str) -> Option<Timeline> {
         let [begun, member] = numbers(name)?;
-        let line = ArchiveLine { begun, member: NodeId(member) };
+        let line = Timeline { begun, member: NodeId(member) };
         (line.to_string() == name).then_some(line)
     }
 
     /// The lines among these names, oldest first.
     #[must_use]
-    pub fn all<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<ArchiveLine> {
-        let mut lines: Vec<_> = names.into_iter().filter_map(|it| ArchiveLine::parse(it)).collect();
+    pub fn all<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Timeline> {
+        let mut lines: Vec<_> = names.into_iter().filter_map(|it| Timeline::parse(it)).collect();
         lines.sort_unstable();
         lines.dedup();
         lines

@@ -1,18 +1,18 @@
 //! The plan of an archive: which member writes, which line it continues, and what the others do
 //! meanwhile. They read the heartbeats, and add the entries that only they have.
 
-use super::bridge::{BridgeOutcome, LineBridge};
-use super::fill::{FillOutcome, RunFill};
 use super::heartbeat::Heartbeat;
-use super::names::{ArchiveLine, cluster_folder};
+use super::names::{Timeline, cluster_folder};
 use super::requests::{Answer, Requests};
-use super::search::{LineEnd, LineSearch, SearchGoal, SearchOutcome};
-use super::survey::EntryGap;
-use super::warden::Confirmation;
-use super::writer::{LineWriter, WriterOutcome};
+use super::timeline::bridge::{BridgeOutcome, TimelineBridge};
+use super::timeline::fill::{FillOutcome, RunFill};
+use super::timeline::search::{SearchGoal, SearchOutcome, TimelineEnd, TimelineSearch};
+use super::timeline::survey::EntryGap;
+use super::timeline::writer::{TimelineWriter, WriterOutcome};
+use super::verifier::Confirmation;
 use super::{ArchiveTask, SnapshotInfo, TaskResult};
+use crate::storage::wal::{LogSource, Unreadable};
 use crate::types::{Index, Instant, NodeId, Term};
-use crate::wal::{LogSource, Unreadable};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -79,14 +79,14 @@ pub enum ArchiveNote {
     /// This member continues a line after an entry.
     Continued {
         /// The line.
-        line: ArchiveLine,
+        line: Timeline,
         /// The newest entry in the archive.
         after: Index,
     },
     /// This member begins a line.
     Begun {
         /// The line.
-        line: ArchiveLine,
+        line: Timeline,
     },
     /// The log no longer holds the entries after `archived`: a new line begins.
     LogGone {
@@ -115,35 +115,35 @@ pub enum ArchiveEvent {
     /// The newest checkpoint is no longer whole. Another one follows.
     CheckpointLost {
         /// Its line.
-        line: ArchiveLine,
+        line: Timeline,
         /// The last entry that it covered.
         index: Index,
     },
     /// Runs after the newest checkpoint are missing. They are written again, or a checkpoint follows.
     EntriesLost {
         /// Their line.
-        line: ArchiveLine,
+        line: Timeline,
         /// From the first entry that is missing to the last one.
         entries: EntryGap,
     },
     /// This member has added entries that a line lacked.
     Filled {
         /// The line.
-        line: ArchiveLine,
+        line: Timeline,
         /// The entries.
         entries: EntryGap,
     },
     /// A line has a run that is not of this member's log: a copy of the cluster writes it. A new line begins.
     Forked {
         /// The line.
-        line: ArchiveLine,
+        line: Timeline,
         /// The entries of that run.
         entries: EntryGap,
     },
     /// This member, too, lacks the entries between a line and the next one.
     Unfilled {
         /// The earlier line.
-        line: ArchiveLine,
+        line: Timeline,
         /// The entries.
         entries: EntryGap,
     },
@@ -152,7 +152,7 @@ pub enum ArchiveEvent {
 /// The newest moment that is known to be restorable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restorable {
-    line: ArchiveLine,
+    line: Timeline,
     heartbeat: Heartbeat,
     /// Its age at an instant. From then on it ages whatever happens to the date.
     age: Duration,
@@ -161,7 +161,7 @@ pub(super) struct Restorable {
 
 impl Restorable {
     /// The moment `at`, for which this member has written a heartbeat.
-    pub(super) fn confirmed(line: ArchiveLine, heartbeat: Heartbeat, at: Instant) -> Restorable {
+    pub(super) fn confirmed(line: Timeline, heartbeat: Heartbeat, at: Instant) -> Restorable {
         Restorable { line, heartbeat, age: Duration::ZERO, at }
     }
 }
@@ -183,7 +183,7 @@ enum ArchiveDuty {
     /// Begin a line.
     Begin(Confirmation),
     /// Write a line.
-    Write(Box<LineWriter>),
+    Write(Box<TimelineWriter>),
     /// Add what is committed to a line, because there is no leader to do it.
     Rescue(Box<RunFill>),
 }
@@ -208,10 +208,10 @@ pub struct ArchivePlanner {
     duty: ArchiveDuty,
     duty_requests: Requests,
     /// It is repeated each period.
-    search: LineSearch,
+    search: TimelineSearch,
     search_requests: Requests,
     fork_requests: Requests,
-    bridges: VecDeque<LineBridge>,
+    bridges: VecDeque<TimelineBridge>,
     bridge_requests: Requests,
     job: Option<PlannerJob>,
     writes: bool,
@@ -240,7 +240,7 @@ impl ArchivePlanner {
     #[must_use]
     pub fn new(options: ArchiveOptions, now: Instant) -> ArchivePlanner {
         ArchivePlanner {
-            search: LineSearch::new(options.cluster),
+            search: TimelineSearch::new(options.cluster),
             options,
             duty: ArchiveDuty::Watch,
             duty_requests: Requests::default(),
@@ -428,7 +428,7 @@ impl ArchivePlanner {
     }
 
     /// Begins a new line if this one cannot go on.
-    fn written(&mut self, end: LineEnd, outcome: WriterOutcome) {
+    fn written(&mut self, end: TimelineEnd, outcome: WriterOutcome) {
         match outcome {
             WriterOutcome::Going => return,
             WriterOutcome::Gone(first) => {
@@ -459,7 +459,7 @@ impl ArchivePlanner {
     fn begin_line(&mut self, snapshot: SnapshotInfo, confirmed: Confirmation) {
         let (options, taken) = (self.options.clone(), (snapshot, self.date));
         let line = self.search.begin_line(self.date, options.member);
-        let writer = LineWriter::begin(options, line, taken, confirmed, self.log_start);
+        let writer = TimelineWriter::begin(options, line, taken, confirmed, self.log_start);
         self.report.notes.push(ArchiveNote::Begun { line });
         self.duty = ArchiveDuty::Write(Box::new(writer));
         self.join(self.search.known, line, false);
@@ -553,7 +553,7 @@ impl ArchivePlanner {
 
     /// The heartbeat by which that is known, and its line.
     #[must_use]
-    pub fn heartbeat(&self) -> Option<(ArchiveLine, Heartbeat)> {
+    pub fn heartbeat(&self) -> Option<(Timeline, Heartbeat)> {
         self.report.restorable.map(|known| (known.line, known.heartbeat))
     }
 
@@ -633,8 +633,8 @@ impl ArchivePlanner {
         }
     }
 
-    fn found(&mut self, now: Instant, end: LineEnd) {
-        let LineEnd { line, heartbeat, last, time, mark } = end;
+    fn found(&mut self, now: Instant, end: TimelineEnd) {
+        let TimelineEnd { line, heartbeat, last, time, mark } = end;
         // An earlier line stays restorable until this one is.
         let is_current = self.heartbeat().is_some_and(|(known, _)| known == line);
         if self.heartbeat() != heartbeat.map(|it| (line, it)) && (is_current || heartbeat.is_some())
@@ -647,7 +647,7 @@ impl ArchivePlanner {
         self.advance(end);
         if self.writes {
             self.report.notes.push(ArchiveNote::Continued { line, after: last });
-            let writer = LineWriter::resume(self.options.clone(), end, now);
+            let writer = TimelineWriter::resume(self.options.clone(), end, now);
             self.duty = ArchiveDuty::Write(Box::new(writer));
         } else if self.is_leaderless {
             // What follows the command that was compared may be a copy's. Runs that overlap show that.
@@ -680,7 +680,7 @@ impl ArchivePlanner {
 
     /// The line reaches this far. The log may lose what is archived, except the command by which it
     /// recognizes the line after a restart.
-    fn advance(&mut self, end: LineEnd) {
+    fn advance(&mut self, end: TimelineEnd) {
         if let Some(mark) = end.mark {
             self.search.known = Some(end);
             if !self.awaits_search {
@@ -690,11 +690,11 @@ impl ArchivePlanner {
     }
 
     /// Joins the earlier lines of this cluster with the one that is written now.
-    fn join(&mut self, earlier: Option<LineEnd>, line: ArchiveLine, fills: bool) {
-        let is_new = |end: &LineEnd| self.bridges.iter().all(|it| it.earlier.line != end.line);
+    fn join(&mut self, earlier: Option<TimelineEnd>, line: Timeline, fills: bool) {
+        let is_new = |end: &TimelineEnd| self.bridges.iter().all(|it| it.earlier.line != end.line);
         let earlier = earlier.filter(is_new);
         self.bridges
-            .extend(earlier.map(|end| LineBridge::new(self.options.cluster, end, line, fills)));
+            .extend(earlier.map(|end| TimelineBridge::new(self.options.cluster, end, line, fills)));
         self.bridges.retain(|bridge| bridge.earlier.line < line);
         self.bridges.iter_mut().for_each(|bridge| bridge.lead_to(line));
     }

@@ -5,12 +5,12 @@
 //! its checkpoints, a checkpoint its manifest before its pieces, and runs go last. The size goes before the
 //! manifest, so one without a manifest is a sign of damage.
 
-use super::fork::LineFork;
 use super::heartbeat::Heartbeat;
 use super::names::{
-    ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, RunName, cluster_folder,
+    CheckpointFolder, CheckpointObject, CheckpointSize, RunName, Timeline, cluster_folder,
 };
 use super::requests::{list, list_after};
+use super::timeline::fork::TimelineFork;
 use super::{ArchiveTask, TaskResult};
 use crate::types::Index;
 use alloc::boxed::Box;
@@ -29,7 +29,7 @@ enum SweepStep {
     /// List all lines.
     Lines,
     /// List the lines that the last of these follows.
-    Ancestors(Vec<ArchiveLine>),
+    Ancestors(Vec<Timeline>),
     /// List the checkpoints of the last line.
     Checkpoints,
     /// List the heartbeats of a line that is not the current one: is it still written?
@@ -56,21 +56,21 @@ enum SweepStep {
 pub struct ArchiveSweep {
     cluster: u64,
     /// The line that is still written.
-    current: ArchiveLine,
+    current: Timeline,
     /// Whether all lines lose their old checkpoints. Otherwise only the current one does, and those that
     /// it follows go as a whole: any other may belong to a cluster with the same id.
     thorough: bool,
     /// What is older has to go, in milliseconds since 1970.
     before: u64,
     /// The lines that remain, oldest last: a line is found only through the ones after it.
-    lines: Vec<ArchiveLine>,
+    lines: Vec<Timeline>,
     step: SweepStep,
     deleted: usize,
 }
 
 impl ArchiveSweep {
     /// The sweep of the member that writes `current`.
-    pub(super) fn of_writer(cluster: u64, current: ArchiveLine, before: u64) -> ArchiveSweep {
+    pub(super) fn of_writer(cluster: u64, current: Timeline, before: u64) -> ArchiveSweep {
         let step = match mutant!(SweepDeletesStrangers) {
             true => SweepStep::Lines,
             false => SweepStep::Ancestors(vec![current]),
@@ -81,7 +81,7 @@ impl ArchiveSweep {
 
     /// A sweep for an operator. The line `current` always keeps a checkpoint.
     #[must_use]
-    pub fn new(cluster: u64, current: ArchiveLine, before: u64) -> ArchiveSweep {
+    pub fn new(cluster: u64, current: Timeline, before: u64) -> ArchiveSweep {
         let sweep = ArchiveSweep::of_writer(cluster, current, before);
         ArchiveSweep { thorough: true, step: SweepStep::Lines, ..sweep }
     }
@@ -95,7 +95,7 @@ impl ArchiveSweep {
     /// The checkpoint that the next task lists, if all before it goes once it looks whole. A caller that
     /// can read it, and finds it damaged, answers with an empty listing.
     #[must_use]
-    pub fn candidate(&self) -> Option<(ArchiveLine, CheckpointFolder)> {
+    pub fn candidate(&self) -> Option<(Timeline, CheckpointFolder)> {
         let SweepStep::Keep(folders) = &self.step else { return None };
         self.lines.last().copied().zip(folders.last().copied())
     }
@@ -133,7 +133,7 @@ impl ArchiveSweep {
         let step = core::mem::replace(&mut self.step, SweepStep::Checkpoints);
         self.step = match (step, result) {
             (SweepStep::Lines, TaskResult::Names(names)) => {
-                self.lines = ArchiveLine::all(&names);
+                self.lines = Timeline::all(&names);
                 self.lines.reverse();
                 SweepStep::Checkpoints
             }
@@ -159,7 +159,7 @@ impl ArchiveSweep {
         let names = || objects.iter().map(|(name, _)| name);
         let runs = || names().filter_map(|name| RunName::parse(name));
         match step {
-            SweepStep::Ancestors(open) => self.add_ancestors(open, ArchiveLine::all(names())),
+            SweepStep::Ancestors(open) => self.add_ancestors(open, Timeline::all(names())),
             SweepStep::Heartbeats(folders) => {
                 let heartbeats = Heartbeat::all(objects);
                 let times = heartbeats.last().map(|it| it.time).into_iter();
@@ -199,11 +199,11 @@ impl ArchiveSweep {
                 delete(old, if end == ALL { SweepStep::Links } else { self.next_line() })
             }
             SweepStep::Links => {
-                let links = paths(&line.follows_folder(cluster), ArchiveLine::all(names()));
+                let links = paths(&line.follows_folder(cluster), Timeline::all(names()));
                 delete(links, SweepStep::Forks)
             }
             SweepStep::Forks => {
-                let forks = paths(&line.heartbeat_folder(cluster), LineFork::all(objects));
+                let forks = paths(&line.heartbeat_folder(cluster), TimelineFork::all(objects));
                 delete(forks, self.next_line())
             }
             SweepStep::Lines | SweepStep::Checkpoints | SweepStep::Delete(..) => step,
@@ -211,11 +211,7 @@ impl ArchiveSweep {
     }
 
     /// Adds the lines that the last of the `open` ones follows.
-    fn add_ancestors(
-        &mut self,
-        mut open: Vec<ArchiveLine>,
-        mut found: Vec<ArchiveLine>,
-    ) -> SweepStep {
+    fn add_ancestors(&mut self, mut open: Vec<Timeline>, mut found: Vec<Timeline>) -> SweepStep {
         open.pop();
         found.retain(|line| !self.lines.contains(line));
         open.extend(&found);

@@ -1,12 +1,12 @@
 //! Tests of the names and formats.
 
 use super::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName,
-    SnapshotInfo, decode_run, encode_run, run_before, run_with,
+    ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName, SnapshotInfo,
+    Timeline, decode_run, encode_run, run_before, run_with,
 };
 use crate::entry::{EntryKind, RawEntry};
+use crate::storage::wal::LoggedEntry;
 use crate::types::{Index, NodeId, Term};
-use crate::wal::LoggedEntry;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -93,9 +93,9 @@ fn archives_of_earlier_releases_stay_readable() {
 
 #[test]
 fn names_lead_back_and_others_are_none() {
-    let line = ArchiveLine { begun: 0x18c_0000_0001, member: NodeId(0xbeef) };
+    let line = Timeline { begun: 0x18c_0000_0001, member: NodeId(0xbeef) };
     assert_eq!(line.to_string(), "018c00000001-beef");
-    assert_eq!(ArchiveLine::parse(&line.to_string()), Some(line));
+    assert_eq!(Timeline::parse(&line.to_string()), Some(line));
     let folder = CheckpointFolder {
         index: Index(255),
         term: Term(3),
@@ -130,7 +130,7 @@ fn names_lead_back_and_others_are_none() {
         (2, Index(260), folder)
     );
     assert_eq!(Heartbeat::parse(&name.replace("-103-", "-105-")), None, "a command after the end");
-    assert_eq!(ArchiveLine::parse("18c00000001-beef"), None);
+    assert_eq!(Timeline::parse("18c00000001-beef"), None);
     assert_eq!(CheckpointFolder::parse("ff-3-c8-18c00000001-1"), None);
 }
 

@@ -4,12 +4,12 @@
 //! be added. The rest of this module cannot read it, and other code asks the state.
 
 use super::Auth;
-use crate::autopilot::Declaration;
+use crate::autopilot::DesiredMembership;
 use crate::node::Restored;
 use crate::view::View;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct CarriedMembership(Option<Declaration>);
+pub(super) struct CarriedMembership(Option<DesiredMembership>);
 
 crate::code::code!(newtype CarriedMembership);
 
@@ -18,7 +18,7 @@ impl View {
     /// been etcd's database since they were set.
     #[must_use]
     #[doc(hidden)]
-    pub fn desired_membership(&self) -> Option<&Declaration> {
+    pub fn desired_membership(&self) -> Option<&DesiredMembership> {
         self.auth.carried_membership()
     }
 }
@@ -27,7 +27,7 @@ impl Restored {
     /// See [`View::desired_membership`].
     #[must_use]
     #[doc(hidden)]
-    pub fn desired_membership(&self) -> Option<&Declaration> {
+    pub fn desired_membership(&self) -> Option<&DesiredMembership> {
         self.auth.carried_membership()
     }
 }
@@ -36,15 +36,15 @@ impl Auth {
     /// The peers that the autopilot admits as members.
     #[must_use]
     #[deprecated(note = "use `View::desired_membership`")]
-    pub fn declaration(&self) -> Option<&Declaration> {
+    pub fn declaration(&self) -> Option<&DesiredMembership> {
         self.carried_membership()
     }
 
-    pub(crate) fn carried_membership(&self) -> Option<&Declaration> {
+    pub(crate) fn carried_membership(&self) -> Option<&DesiredMembership> {
         self.carried.0.as_ref()
     }
 
-    pub(crate) fn carry_membership(&mut self, desired: Option<Declaration>) {
+    pub(crate) fn carry_membership(&mut self, desired: Option<DesiredMembership>) {
         self.carried = CarriedMembership(desired);
     }
 }

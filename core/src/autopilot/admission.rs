@@ -38,12 +38,12 @@ pub enum Admission {
         cluster: Cluster,
     },
     /// It founds the cluster.
-    Found(Founding),
+    Found(Bootstrap),
 }
 
 /// The agreement of all declared members that there is no cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founding {
+pub struct Bootstrap {
     /// The members, by the ids that they have drawn.
     pub members: BTreeMap<NodeId, Member>,
     /// One whose directory has held a member before.
@@ -59,7 +59,7 @@ pub enum Origin {
     Archive,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Decides on the first state. A cluster that has had data never starts empty by itself.
     pub fn origin(&self, is_archived: bool, may_restore: bool) -> Result<Origin, Wait> {
         match (is_archived, &self.served) {
@@ -91,7 +91,7 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
         (Past::Wiped, _) => repair(survey),
         _ if !survey.own().declared.contains(&survey.me) => Err(Wait::Undeclared),
         (Past::Unknown(silent), _) => Err(Wait::Silent(silent)),
-        (Past::New, None) => founding(survey, may_found_alone).map(Admission::Found),
+        (Past::New, None) => bootstrap(survey, may_found_alone).map(Admission::Found),
     };
     decided.unwrap_or_else(Admission::Wait)
 }
@@ -118,15 +118,15 @@ fn repair(survey: &Survey) -> Result<Admission, Wait> {
     }
 }
 
-fn founding(survey: &Survey, may_found_alone: bool) -> Result<Founding, Wait> {
+fn bootstrap(survey: &Survey, may_found_alone: bool) -> Result<Bootstrap, Wait> {
     let declared = &survey.own().declared;
-    let mut founding = Founding { members: BTreeMap::new(), served: None };
+    let mut bootstrap = Bootstrap { members: BTreeMap::new(), served: None };
     for (url, report) in &survey.reports {
         let MemberStage::Empty { id, has_served, is_fetching: false } = report.stage else {
             return Err(wait_for_leader(survey));
         };
         if has_served {
-            founding.served = Some(url.clone());
+            bootstrap.served = Some(url.clone());
         }
         if !declared.contains(url) {
             continue;
@@ -136,13 +136,13 @@ fn founding(survey: &Survey, may_found_alone: bool) -> Result<Founding, Wait> {
         }
         let member = Member { peer_urls: Vec::from([url.clone()]), ..Member::default() };
         // Such as copies of one empty volume.
-        if founding.members.insert(id, member).is_some() {
+        if bootstrap.members.insert(id, member).is_some() {
             return Err(Wait::SameId(url.clone()));
         }
     }
     match declared.first() {
         Some(first) if *first != survey.me => Err(Wait::Founder(first.clone())),
         _ if declared.len() == 1 && !may_found_alone => Err(Wait::SingleConsent),
-        _ => Ok(founding),
+        _ => Ok(bootstrap),
     }
 }

@@ -1,7 +1,7 @@
 //! What the leader does to bring the membership to its declaration.
 
 use super::{
-    Declaration, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority,
+    DesiredMembership, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority,
     wait_for_leader,
 };
 use crate::members::{Cluster, Member};
@@ -55,7 +55,7 @@ pub enum Step {
     /// It is not, and nothing can be done now.
     Wait(Wait),
     /// Commit this declaration.
-    Declare(Declaration),
+    Declare(DesiredMembership),
     /// Add the empty member at this URL as a learner, with the id that it has drawn.
     AddLearner(NodeId, String),
     /// Promote a learner.
@@ -142,7 +142,12 @@ impl Autopilot {
     /// Whether the member that has made the survey sends its clients away now. It is the next to be removed, and
     /// would not hear what has become of their writes.
     #[must_use]
-    pub fn must_drain(&self, now: Instant, survey: &Survey, declaration: &Declaration) -> bool {
+    pub fn must_drain(
+        &self,
+        now: Instant,
+        survey: &Survey,
+        declaration: &DesiredMembership,
+    ) -> bool {
         let Some(Running { id, cluster, leader, .. }) = survey.own().running() else {
             return false;
         };
@@ -181,12 +186,12 @@ impl Autopilot {
         &self,
         now: Instant,
         survey: &Survey,
-        committed: Option<&Declaration>,
+        committed: Option<&DesiredMembership>,
     ) -> Option<Step> {
         let me = survey.own().running().filter(|me| me.leader == me.id)?;
         let cluster = &me.cluster;
         let Some(declaration) = committed else {
-            let present = Declaration::of_members(cluster, &survey.own().declared);
+            let present = DesiredMembership::of_members(cluster, &survey.own().declared);
             return Some(Step::Declare(present.next(cluster.id, survey, false).unwrap_or(present)));
         };
         let has_waited = self.is_over(now, self.flags.1, SILENCE_PATIENCE);
@@ -215,7 +220,7 @@ struct Decision<'a> {
     autopilot: &'a Autopilot,
     me: NodeId,
     cluster: &'a Cluster,
-    declaration: &'a Declaration,
+    declaration: &'a DesiredMembership,
     survey: &'a Survey,
 }
 

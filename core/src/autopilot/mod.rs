@@ -1,7 +1,7 @@
-//! The autopilot: members that are only told each other's URLs found, mend and resize their cluster.
+//! The autopilot: members that are only told each other's URLs bootstrap, repair and resize their cluster.
 //!
 //! ```text
-//!   each member asks all others ─► Survey ─┬─► admission   a member without a log: found, join or repair
+//!   each member asks all others ─► Survey ─┬─► admission   a member without a log: bootstrap, join or repair
 //!   for their Report, again and again      ├─► Autopilot   the leader: one membership change at a time
 //!                                          └─► Health      anybody: the failures that the cluster can take
 //! ```
@@ -11,12 +11,13 @@
 //! has lost a volume there. No decision rests on silence.
 //!
 //! Raft keeps the data safe through all changes. What is decided here keeps the quorum, and keeps a second
-//! cluster from being founded.
+//! cluster from being bootstrapped.
 
 mod admission;
-mod declaration;
+mod bootstrap;
+mod compat;
 mod deployment;
-mod founding;
+mod desired_membership;
 mod health;
 mod leader;
 mod quarantine;
@@ -28,10 +29,12 @@ mod standing;
 mod tests;
 mod wait;
 
-pub use admission::{Admission, Founding, Origin, admission};
-pub use declaration::{Declaration, Peers};
+pub use admission::{Admission, Bootstrap, Origin, admission};
+pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use compat::{Declaration, Founding, founded};
 pub use deployment::Deployment;
-pub use founding::{REVISION_BUMP, empty_state, founded, revision_bump, successor};
+pub use desired_membership::{DesiredMembership, Peers};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
 #[doc(hidden)]

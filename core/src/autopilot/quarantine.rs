@@ -85,7 +85,7 @@ impl CopyLabel {
              reached {reached}\nreported {is_reported}\n",
             reason.name()
         );
-        format!("{text}crc {:x}\n", crate::wal::checksum(0, &[text.as_bytes()]))
+        format!("{text}crc {:x}\n", crate::storage::wal::checksum(0, &[text.as_bytes()]))
     }
 
     /// `None` if the text is damaged.

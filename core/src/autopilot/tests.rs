@@ -104,7 +104,7 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
             Admission::Wait(wait) => wait.to_string(),
             Admission::Join { from, .. } => format!("join from {from}"),
             Admission::Repair { id, .. } => format!("repair as {}", id.0),
-            Admission::Found(founding) => format!("found {}", founding.members.len()),
+            Admission::Found(bootstrap) => format!("found {}", bootstrap.members.len()),
             other @ Admission::DrawId => format!("{other:?}"),
         };
         assert!(decided.starts_with(expected), "{places}, at {me}: {decided}");
@@ -119,11 +119,11 @@ fn a_cluster_that_has_had_data_never_starts_empty_by_itself() {
         ("empty+served", true, true, Ok(Origin::Archive)),
         ("empty+served", false, true, Err(Wait::HasServed(url(1)))),
     ] {
-        let Admission::Found(founding) = admission(NodeId(DRAWN + 1), &survey(places, 1, 1), true)
+        let Admission::Found(bootstrap) = admission(NodeId(DRAWN + 1), &survey(places, 1, 1), true)
         else {
             panic!("it has consent");
         };
-        assert_eq!(founding.origin(is_archived, may_restore), expected, "{places}");
+        assert_eq!(bootstrap.origin(is_archived, may_restore), expected, "{places}");
     }
 }
 
@@ -135,7 +135,7 @@ fn step(places: &str, size: u64, seconds: u64) -> String {
     let sick = sick.map(|(place, _)| url(place)).collect();
     autopilot.observe_with_sick(Instant(0), &survey, &sick);
     autopilot.observe_with_sick(now, &survey, &sick);
-    let declaration = Declaration { peers: peers(size), ..Declaration::default() };
+    let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
     match autopilot.lead(now, &survey, Some(&declaration)).expect("it leads") {
         Step::Wait(wait) => wait.to_string(),
         Step::AddLearner(id, url) => format!("add {} at {url}", id.0),
@@ -193,7 +193,7 @@ fn the_next_to_be_removed_drains_when_clients_can_find_a_member_that_stays() {
         moved.into_iter().for_each(|place| autopilot.on_moved(Instant(0), url(place)));
         let now = Instant(0).after(Duration::from_secs(seconds));
         autopilot.observe(now, &survey);
-        let declaration = Declaration { peers: peers(size), ..Declaration::default() };
+        let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
         let decided = autopilot.must_drain(now, &survey, &declaration);
         assert_eq!(decided, drains, "{places}, at {me} for {size} after {seconds} s");
     }
@@ -204,7 +204,7 @@ fn a_leader_that_must_go_hands_over_first() {
     let (survey, mut autopilot) =
         (survey("voter voter leader", 3, 1), Autopilot::new(Duration::from_secs(1)));
     autopilot.observe(Instant(0), &survey);
-    let declaration = Declaration { peers: peers(1), ..Declaration::default() };
+    let declaration = DesiredMembership { peers: peers(1), ..DesiredMembership::default() };
     let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
     assert_eq!(step, Some(Step::MoveLeader(NodeId(1))));
 }
@@ -215,13 +215,13 @@ fn a_pattern_that_names_no_member_changes_nothing() {
     for report in survey.reports.values_mut() {
         report.declared = (4..=6).map(url).collect();
     }
-    let declaration = Declaration { peers: peers(3), ..Declaration::default() };
+    let declaration = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
     assert_eq!(declaration.next(CLUSTER, &survey, true), None);
 }
 
 #[test]
 fn a_survivor_that_is_not_declared_takes_in_those_that_are() {
-    let recovered = Declaration { peers: [url(4)].into(), ..Declaration::default() };
+    let recovered = DesiredMembership { peers: [url(4)].into(), ..DesiredMembership::default() };
     for (places, size) in [("empty empty silent leader", 3), ("empty empty empty leader=5", 5)] {
         let next = recovered.next(CLUSTER, &survey(places, 4, 3), false);
         assert_eq!(next.map(|it| it.peers), Some(peers(size)), "{places}");
@@ -275,7 +275,7 @@ fn running_at(survey: &mut Survey, place: u64) -> &mut Running {
 fn a_new_cluster_turns_away_members_of_the_old_one_that_it_has_never_heard_of() {
     let mut state = empty_state();
     state.cluster = Cluster { id: CLUSTER, ..Cluster::default() }.into();
-    let (_, recovered) = founded(&state, 8, successor(NodeId(DRAWN), &url(2)));
+    let (_, recovered) = first_state(&state, 8, successor(NodeId(DRAWN), &url(2)));
     let mut survey = survey("voter voter", 1, 2);
     assert_eq!(survey.knows_removed(NodeId(1)), None);
     running_at(&mut survey, 2).cluster = Cluster::clone(&recovered.cluster);
@@ -285,8 +285,8 @@ fn a_new_cluster_turns_away_members_of_the_old_one_that_it_has_never_heard_of() 
 #[test]
 fn a_founder_that_the_restored_state_lists_is_not_removed() {
     let members = successor(NodeId(DRAWN), &url(1));
-    let (_, archived) = founded(&empty_state(), CLUSTER, members.clone());
-    let (_, restored) = founded(&archived, 8, members);
+    let (_, archived) = first_state(&empty_state(), CLUSTER, members.clone());
+    let (_, restored) = first_state(&archived, 8, members);
     assert_eq!(restored.cluster.removed, [NodeId(CLUSTER)].into());
 }
 
@@ -315,7 +315,7 @@ fn a_leader_that_is_listed_at_another_url_hands_over() {
     }
     let mut autopilot = Autopilot::new(Duration::from_secs(1));
     autopilot.observe(Instant(0), &survey);
-    let declaration = Declaration { peers: peers(3), ..Declaration::default() };
+    let declaration = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
     let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
     assert_eq!(step, Some(Step::MoveLeader(NodeId(2))));
 }

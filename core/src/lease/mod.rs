@@ -10,7 +10,7 @@ mod timers;
 use crate::command::{Event, LeaseLife, Refusal};
 use crate::limits::LEASE_TTL_MAX;
 use crate::mvcc::{LeasedKeys, record};
-use crate::state::LeaseRecord;
+use crate::storage::state::LeaseRecord;
 use crate::types::{Instant, LeaseId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -105,12 +105,12 @@ impl KvView {
 mod tests {
     use super::*;
     use crate::command::{Put, Refusal};
-    use crate::disk::{DiskOp, File};
     use crate::mvcc::{Chunk, Compaction};
     use crate::node::Restored;
-    use crate::planner::FileOptions;
-    use crate::state::image::{CheckpointImage, Chunks};
-    use crate::state::{Checkpoint, StateDecoder, StateEncoder, StateFiles};
+    use crate::storage::disk::{DiskOp, File};
+    use crate::storage::planner::FileOptions;
+    use crate::storage::state::image::{CheckpointImage, Chunks};
+    use crate::storage::state::{Checkpoint, StateDecoder, StateEncoder, StateFiles};
     use crate::types::{Index, Mark, Term};
     use alloc::vec::Vec;
     use alloc::{format, vec};

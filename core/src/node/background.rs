@@ -6,7 +6,7 @@ use crate::entry::{Entry, HardState};
 use crate::mvcc::Chunk;
 use crate::note::Note;
 use crate::output::Output;
-use crate::state::Checkpoint;
+use crate::storage::state::Checkpoint;
 use crate::types::{Index, Mark, Ticket};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

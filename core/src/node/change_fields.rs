@@ -7,16 +7,16 @@
 //!
 //! The autopilot's declaration travels in a change that leaves the members as they are.
 
-use crate::autopilot::Declaration;
+use crate::autopilot::DesiredMembership;
 use crate::raft::{Change, ChangeStep};
-use crate::state::codec::{decode_declaration, encode_declaration};
+use crate::storage::state::codec::{decode_desired_membership, encode_desired_membership};
 use crate::varint;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// The keys of the fields: numbers far from etcd's, and the wire types of a varint and of bytes.
 const LEARNER_LIMIT: u64 = 7001 << 3;
-const DECLARATION: u64 = 7002 << 3 | 2;
+const DESIRED_MEMBERSHIP: u64 = 7002 << 3 | 2;
 
 /// Whether the outcome of a change depends on the limit of learners.
 pub(super) fn needs_learner_limit(change: &Change) -> bool {
@@ -33,17 +33,17 @@ pub(super) fn learner_limit(change: &[u8]) -> Option<usize> {
     find(change, LEARNER_LIMIT).map(|(limit, _)| limit)
 }
 
-/// An encoded change that also puts a declaration in force.
+/// An encoded change that also puts a desired membership in force.
 #[must_use]
-pub fn with_declaration(change: &[u8], declaration: &Declaration) -> Bytes {
-    let encoded = encode_declaration(declaration);
-    append(change, DECLARATION, encoded.len(), &encoded)
+pub fn with_desired_membership(change: &[u8], declaration: &DesiredMembership) -> Bytes {
+    let encoded = encode_desired_membership(declaration);
+    append(change, DESIRED_MEMBERSHIP, encoded.len(), &encoded)
 }
 
 /// The declaration in an encoded change.
-pub(super) fn declaration(change: &[u8]) -> Option<Declaration> {
-    let (len, rest) = find(change, DECLARATION)?;
-    decode_declaration(rest.get(..len)?)
+pub(super) fn declaration(change: &[u8]) -> Option<DesiredMembership> {
+    let (len, rest) = find(change, DESIRED_MEMBERSHIP)?;
+    decode_desired_membership(rest.get(..len)?)
 }
 
 fn append(change: &[u8], key: u64, value: usize, rest: &[u8]) -> Bytes {
@@ -88,8 +88,8 @@ mod tests {
     #[test]
     fn a_declaration_reads_back() {
         let (peers, outdated) = (["a".into(), "b".into()].into(), [("c".into(), 7)].into());
-        let declared = Declaration { peers, outdated };
-        let change = with_learner_limit(&with_declaration(&[0x08, 1], &declared), 1);
+        let declared = DesiredMembership { peers, outdated };
+        let change = with_learner_limit(&with_desired_membership(&[0x08, 1], &declared), 1);
         assert_eq!((declaration(&change), learner_limit(&change)), (Some(declared), Some(1)));
         assert_eq!(declaration(&change[..change.len() - 5]), None);
     }

@@ -53,7 +53,9 @@ mod offline;
 mod repair;
 mod start;
 
-pub use change_fields::with_declaration;
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use crate::compat::with_declaration;
+pub use change_fields::with_desired_membership;
 pub use config::{AutoCompaction, Boot, Config, Restored, Status};
 pub(crate) use links::LINK_UPTIME_MIN;
 pub use offline::{EntryReplay, begin_anew, reborn, still};

@@ -9,7 +9,7 @@ use crate::limits::COMPACT_MAX;
 use crate::members::Cluster;
 use crate::mvcc::Chunk;
 use crate::raft;
-use crate::state::Checkpoint;
+use crate::storage::state::Checkpoint;
 use crate::types::{Index, Instant, NodeId, Term};
 use crate::view::View;
 use alloc::string::String;

@@ -17,7 +17,7 @@
 
 use super::config::Restored;
 use crate::entry::{HardState, Write};
-use crate::state::Checkpoint;
+use crate::storage::state::Checkpoint;
 use crate::types::{NodeId, Term};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -4,7 +4,7 @@ use super::outbox::OutputQueue;
 use super::state::StateMachine;
 use crate::output::Output;
 use crate::raft::Raft;
-use crate::spill::SpillBatch;
+use crate::storage::spill::SpillBatch;
 use alloc::boxed::Box;
 
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use crate::entry::Entry;
 use crate::limits::{
     FOLLOWER_WAIT_MAX, LONE_LOG_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE,
 };
-use crate::spill::SpillBatch;
+use crate::storage::spill::SpillBatch;
 use crate::types::{Index, Instant, NodeId};
 use alloc::vec::Vec;
 use bytes::Bytes;

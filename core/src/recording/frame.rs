@@ -80,7 +80,7 @@ impl FrameWriter {
     pub fn head(&mut self, payload: &[u8]) -> [u8; HEAD] {
         assert!(payload.len() <= FRAME_MAX, "a frame is bounded");
         let len = (payload.len() as u32).to_le_bytes();
-        self.chain = crate::wal::checksum(self.chain, &[&len, payload]);
+        self.chain = crate::storage::wal::checksum(self.chain, &[&len, payload]);
         let mut head = [0; HEAD];
         head[..4].copy_from_slice(&len);
         head[4..].copy_from_slice(&self.chain.to_le_bytes());
@@ -129,7 +129,7 @@ fn next<'a>(rest: &mut &'a [u8], chain: &mut u32) -> Option<&'a [u8]> {
     let (crc, behind) = behind.split_first_chunk::<4>()?;
     let size = usize::try_from(u32::from_le_bytes(*len)).ok().filter(|size| *size <= FRAME_MAX)?;
     let (payload, behind) = behind.split_at_checked(size)?;
-    let found = crate::wal::checksum(*chain, &[len, payload]);
+    let found = crate::storage::wal::checksum(*chain, &[len, payload]);
     if found != u32::from_le_bytes(*crc) {
         return None;
     }

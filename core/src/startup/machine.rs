@@ -1,26 +1,25 @@
 //! The decisions. Each one plans the actions up to the next question; a failure drops the rest of the plan.
 
 use super::StartAction::{
-    Announce, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect, Install, Quarantine,
-    Read, Record, Refuse, Run, Unquarantine, Wait, Warn,
+    self, Announce, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect, Install,
+    Quarantine, Read, Record, Refuse, Run, Unquarantine, Wait, Warn,
 };
 use super::StartPhase::{
-    Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
+    self, Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
 };
 use super::backoff::Backoff;
 use super::restore::manual_restore_wait;
 use super::{
     AskedPeer, BackupListing, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past,
-    RestorePolicy, StartAction, StartEvent, StartPhase, StartRefusal, StartStage, StateSource,
-    TRANSITIONS, Vacancy,
+    RestorePolicy, StartEvent, StartRefusal, StartStage, StateSource, TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Founding, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
+    self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
     ahead_of_own_log, best_survivor, has_replacement, has_rival, is_misplaced, may_restore_copy,
     wait_for_leader,
 };
-use crate::disk::REPAIR_ADVICE;
 use crate::rng::Rng;
+use crate::storage::disk::REPAIR_ADVICE;
 use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -78,7 +77,7 @@ pub struct StartMachine {
     member: FoundMember,
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
-    agreement: Option<Founding>,
+    agreement: Option<Bootstrap>,
     backoff: Backoff,
 }
 

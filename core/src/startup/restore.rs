@@ -2,7 +2,7 @@
 //! operator has named. Where more than one could be meant, they wait.
 
 use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
-use crate::autopilot::{Founding, MemberStage, Peers, Survey, Wait, revision_bump};
+use crate::autopilot::{Bootstrap, MemberStage, Peers, Survey, Wait, revision_bump};
 use crate::members::Cluster;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeSet;
@@ -156,7 +156,7 @@ impl RestorePolicy {
     /// The backup to begin with, or none; otherwise what the members wait for.
     pub(super) fn choose(
         &self,
-        agreement: &Founding,
+        agreement: &Bootstrap,
         listing: BackupListing,
     ) -> Result<Option<Backup>, String> {
         let owner = ArchiveOwner { name: self.name.clone(), ..ArchiveOwner::default() };

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::autopilot::{MemberStage, Report, Running, Survey};
-use crate::disk::REPAIR_ADVICE;
 use crate::members::{Cluster, Member};
+use crate::storage::disk::REPAIR_ADVICE;
 use crate::types::{Index, NodeId, Term};
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -4,8 +4,8 @@ use crate::disk::{Dice, Disk, Runner};
 use crate::model::{entry, options, payload};
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveLine, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, CheckpointFolder,
-    RunName, SnapshotInfo, TaskResult, cluster_folder, decode_run, run_with,
+    ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, CheckpointFolder, RunName,
+    SnapshotInfo, TaskResult, Timeline, cluster_folder, decode_run, run_with,
 };
 use keel_core::disk::{File, Lane};
 use keel_core::entry::{HardState, Write};
@@ -301,11 +301,11 @@ impl ObjectMap {
     }
 
     /// The lines, and the whole checkpoints of each.
-    pub(crate) fn lines(&self) -> BTreeMap<ArchiveLine, Vec<CheckpointFolder>> {
+    pub(crate) fn lines(&self) -> BTreeMap<Timeline, Vec<CheckpointFolder>> {
         let mut lines: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, _) in self.below(&cluster_folder(CLUSTER)) {
             let mut parts = name.split('/');
-            let line = parts.next().and_then(ArchiveLine::parse).expect("the name of a line");
+            let line = parts.next().and_then(Timeline::parse).expect("the name of a line");
             let folder = parts.next().and_then(CheckpointFolder::parse);
             let checkpoints = lines.entry(line).or_default();
             checkpoints.extend(folder.filter(|_| parts.next() == Some("manifest")));
@@ -314,7 +314,7 @@ impl ObjectMap {
     }
 
     /// Checks that a line has all entries of a log from a checkpoint on. Returns the last one.
-    pub(crate) fn check_entries(&self, line: ArchiveLine, from: Index, log: &MemberLog) -> Index {
+    pub(crate) fn check_entries(&self, line: Timeline, from: Index, log: &MemberLog) -> Index {
         let folder = line.log_folder(CLUSTER);
         let runs: Vec<_> =
             self.below(&folder).iter().filter_map(|it| RunName::parse(&it.0)).collect();

@@ -3,11 +3,11 @@
 use crate::lone_member::{ME, World, config};
 use bytes::Bytes;
 use keel_core::auth::{ROOT, Request, Token};
-use keel_core::autopilot::Declaration;
+use keel_core::autopilot::DesiredMembership;
 use keel_core::command::{AlarmAction, AlarmKind, Command, Put};
 use keel_core::limits::NAME_BYTES_MAX;
 use keel_core::mvcc::Chunk;
-use keel_core::node::{Boot, Config, still, with_declaration};
+use keel_core::node::{Boot, Config, still, with_desired_membership};
 use keel_core::raft::{Change, ChangeStep};
 use keel_core::state::codec::{decode_auth, encode_auth};
 use keel_core::{Entry, Input, Mark, NodeId, Payload, Refusal, Reply};
@@ -178,10 +178,15 @@ fn the_only_voter_is_not_removed_even_without_the_strict_check() {
 #[expect(deprecated)]
 fn the_desired_membership_stays_readable_through_auth() {
     let mut world = World::start(config());
-    let desired = Declaration { peers: ["http://a".into()].into(), ..Declaration::default() };
+    let desired =
+        DesiredMembership { peers: ["http://a".into()].into(), ..DesiredMembership::default() };
     let (ticket, steps) = (world.ticket(), vec![ChangeStep::AddLearner(NodeId(2))]);
     let change = Arc::new(Change { ticket, steps, ..Change::default() });
-    world.step(Input::Reconfigure { ticket, bytes: with_declaration(&[], &desired), change });
+    world.step(Input::Reconfigure {
+        ticket,
+        bytes: with_desired_membership(&[], &desired),
+        change,
+    });
     world.ask(auth(Request::AddRole { role: "role".into() })).expect("it is new");
     world.crash();
     let view = world.node.view();

@@ -3,7 +3,7 @@
 use crate::disk::DiskFailure;
 use bytes::Bytes;
 use keel_core::disk::Lane;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use std::fmt;
 
 /// Work that blocks on the disk.

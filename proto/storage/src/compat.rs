@@ -4,7 +4,7 @@ use crate::disk::MapDisk;
 use crate::{DataDir, EtcdDir, LockWait, claim_etcd_files};
 use keel_core::Planner;
 use keel_core::planner::FileOptions;
-use keel_core::way_back::EtcdFile::Marker;
+use keel_core::rollback::EtcdFile::Marker;
 use keel_host::disk::{CommitMethod, Disk, install};
 use keel_host::{Failure, Logger};
 use keel_wire::files::import::Imported;
@@ -26,7 +26,7 @@ pub async fn import_etcd_files(
     take_over_etcd_files(dir, logs, wait, logger, false).await
 }
 
-/// Waits until no etcd uses a data directory, and checks that its files may be taken. With `way_back`, or if that
+/// Waits until no etcd uses a data directory, and checks that its files may be taken. With `rollback`, or if that
 /// is open already, they stay where they are, and the server imports them. Otherwise they are imported here; if that
 /// is interrupted, the server repeats it.
 ///
@@ -38,11 +38,11 @@ pub async fn take_over_etcd_files(
     logs: Option<&Path>,
     wait: LockWait,
     logger: &Logger,
-    way_back: bool,
+    rollback: bool,
 ) -> Result<(), Failure> {
     claim_etcd_files(dir, logs, wait, logger)?;
     let etcds = EtcdDir::of(dir, logs);
-    if way_back || etcds.path_of(Marker).exists() || !etcds.is_there() {
+    if rollback || etcds.path_of(Marker).exists() || !etcds.is_there() {
         return Ok(());
     }
     let mut disk = MapDisk::open(DataDir::borrowed(dir, logs), CommitMethod::Pwrite)?;

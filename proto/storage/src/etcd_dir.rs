@@ -4,7 +4,7 @@ use crate::data_dir::{LOCK_FILE, Layout, is_stand_in_file};
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_host::Failure;
 use keel_host::reader::EtcdCopy;
 use keel_wire::files::Spill;
@@ -56,8 +56,15 @@ impl EtcdDir {
 
     /// Whether a member of ours keeps these files current, or did until an etcd took over. They decide then.
     #[must_use]
-    pub fn is_way_back(&self) -> bool {
+    pub fn is_in_rollback_mode(&self) -> bool {
         self.path_of(EtcdFile::Marker).exists() && !is_stand_in_file(&self.database_path())
+    }
+
+    /// The released name of [`is_in_rollback_mode`](Self::is_in_rollback_mode).
+    #[must_use]
+    #[deprecated(note = "use `is_in_rollback_mode`")]
+    pub fn is_way_back(&self) -> bool {
+        self.is_in_rollback_mode()
     }
 
     pub(crate) fn path_of(&self, file: EtcdFile) -> PathBuf {

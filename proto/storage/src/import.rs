@@ -6,7 +6,7 @@ use crate::data_dir::{
     LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins, sync_dir,
 };
 use crate::etcd_dir::{EtcdDir, import_failure, list_dir};
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::{Failure, Logger};
 use keel_wire::files::names::file_name;

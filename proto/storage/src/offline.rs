@@ -173,10 +173,17 @@ impl StoppedDataDir {
         Layout { dir: &self.dir, logs: self.logs.as_deref() }
     }
 
-    /// etcd's files, if the way back to etcd is open. They decide then: the member's own may lag behind them.
+    /// etcd's files, in rollback mode. They decide then: the member's own may lag behind them.
     #[must_use]
+    pub fn rollback_files(&self) -> Option<EtcdDir> {
+        Some(EtcdDir::of(&self.dir, self.logs.as_deref())).filter(EtcdDir::is_in_rollback_mode)
+    }
+
+    /// The released name of [`rollback_files`](Self::rollback_files).
+    #[must_use]
+    #[deprecated(note = "use `rollback_files`")]
     pub fn way_back(&self) -> Option<EtcdDir> {
-        Some(EtcdDir::of(&self.dir, self.logs.as_deref())).filter(EtcdDir::is_way_back)
+        self.rollback_files()
     }
 
     /// Checks that the state and the log belong together, unless only a log was named.

@@ -6,8 +6,8 @@ use super::Violation;
 use super::committed::CommittedHistory;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat,
-    LineFork, LineSurvey, RunMerge, RunName, cluster_folder, decode_run, run_with,
+    ArchiveManifest, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat, RunMerge,
+    RunName, Timeline, TimelineFork, TimelineSurvey, cluster_folder, decode_run, run_with,
 };
 use keel_core::node::EntryReplay;
 use keel_core::{Batch, Index, Instant, NodeId};
@@ -23,22 +23,22 @@ type Objects<'a> = BTreeMap<CheckpointObject, &'a Bytes>;
 
 /// The objects of a line.
 #[derive(Default)]
-struct LineObjects<'a> {
+struct TimelineObjects<'a> {
     checkpoints: BTreeMap<CheckpointFolder, Objects<'a>>,
     runs: BTreeMap<RunName, &'a Bytes>,
     heartbeat: Option<Heartbeat>,
 }
 
-impl<'a> LineObjects<'a> {
+impl<'a> TimelineObjects<'a> {
     /// Adds the object with this name in the line's folder.
     fn add(&mut self, name: &str, bytes: &'a Bytes) -> Option<()> {
         match name.split_once('/')? {
             ("log", run) => drop(self.runs.insert(RunName::parse(run)?, bytes)),
-            ("heartbeat", name) if LineFork::parse(name).is_some() => {}
+            ("heartbeat", name) if TimelineFork::parse(name).is_some() => {}
             ("heartbeat", name) => {
                 self.heartbeat = self.heartbeat.max(Some(Heartbeat::parse(name)?))
             }
-            ("follows", line) => drop(ArchiveLine::parse(line)?),
+            ("follows", line) => drop(Timeline::parse(line)?),
             (_, object) if CheckpointSize::parse(object).is_some() => {}
             (folder, object) => {
                 let checkpoint =
@@ -78,25 +78,25 @@ pub(crate) fn violation(what: impl Into<String>) -> Violation {
 }
 
 /// The line of an object, and its name in the line's folder.
-pub(crate) fn place(name: &str, cluster: u64) -> Option<(ArchiveLine, &str)> {
+pub(crate) fn place(name: &str, cluster: u64) -> Option<(Timeline, &str)> {
     let (line, name) = name.strip_prefix(&cluster_folder(cluster))?.split_once('/')?;
-    Some((ArchiveLine::parse(line)?, name))
+    Some((Timeline::parse(line)?, name))
 }
 
 /// The heartbeat that an object is, and its line.
-pub(crate) fn heartbeat_of(name: &str, cluster: u64) -> Option<(ArchiveLine, Heartbeat)> {
+pub(crate) fn heartbeat_of(name: &str, cluster: u64) -> Option<(Timeline, Heartbeat)> {
     let (line, name) = place(name, cluster)?;
     Some((line, Heartbeat::parse(name.strip_prefix("heartbeat/")?)?))
 }
 
 /// The run that an object is, and its line.
-pub(crate) fn run_of(name: &str, cluster: u64) -> Option<(ArchiveLine, RunName)> {
+pub(crate) fn run_of(name: &str, cluster: u64) -> Option<(Timeline, RunName)> {
     let (line, name) = place(name, cluster)?;
     Some((line, RunName::parse(name.strip_prefix("log/")?)?))
 }
 
 /// The checkpoint in whose folder an object is, and its line.
-pub(crate) fn checkpoint_of(name: &str, cluster: u64) -> Option<(ArchiveLine, CheckpointFolder)> {
+pub(crate) fn checkpoint_of(name: &str, cluster: u64) -> Option<(Timeline, CheckpointFolder)> {
     let (line, name) = place(name, cluster)?;
     Some((line, CheckpointFolder::parse(name.split_once('/')?.0)?))
 }
@@ -105,7 +105,7 @@ pub(crate) fn checkpoint_of(name: &str, cluster: u64) -> Option<(ArchiveLine, Ch
 pub(crate) fn is_whole(
     objects: &BTreeMap<String, Bytes>,
     cluster: u64,
-    (line, folder): (ArchiveLine, CheckpointFolder),
+    (line, folder): (Timeline, CheckpointFolder),
 ) -> bool {
     lines(objects, cluster)
         .is_ok_and(|all| all.get(&line).is_some_and(|it| it.whole().contains(&folder)))
@@ -116,8 +116,8 @@ pub(crate) fn is_whole(
 pub(crate) fn check_deletion(
     objects: &BTreeMap<String, Bytes>,
     cluster: u64,
-    (line, folder): (ArchiveLine, CheckpointFolder),
-    fit: &BTreeSet<(ArchiveLine, CheckpointFolder)>,
+    (line, folder): (Timeline, CheckpointFolder),
+    fit: &BTreeSet<(Timeline, CheckpointFolder)>,
     before: u64,
 ) -> Result<(), Violation> {
     let found = lines(objects, cluster)?.remove(&line).unwrap_or_default();
@@ -134,7 +134,7 @@ pub(crate) fn check_deletion(
 pub(crate) fn check_unforked(
     copied: &BTreeMap<String, (u64, Bytes)>,
     cluster: u64,
-    line: ArchiveLine,
+    line: Timeline,
     heartbeat: &Heartbeat,
 ) -> Result<(), Violation> {
     let earlier = copied.iter().filter(|(_, (date, _))| *date < heartbeat.time);
@@ -152,7 +152,7 @@ pub(crate) fn check_forks(
     copied: &BTreeMap<String, (u64, Bytes)>,
     cluster: u64,
 ) -> Result<(), Violation> {
-    for (line, LineObjects { mut runs, .. }) in lines(objects, cluster)? {
+    for (line, TimelineObjects { mut runs, .. }) in lines(objects, cluster)? {
         let copies =
             copied.iter().filter_map(|(name, (_, bytes))| Some((run_of(name, cluster)?, bytes)));
         let copies: Vec<_> =
@@ -184,8 +184,8 @@ pub(crate) fn check_forks(
 fn lines(
     objects: &BTreeMap<String, Bytes>,
     cluster: u64,
-) -> Result<BTreeMap<ArchiveLine, LineObjects<'_>>, Violation> {
-    let mut lines: BTreeMap<ArchiveLine, LineObjects<'_>> = BTreeMap::new();
+) -> Result<BTreeMap<Timeline, TimelineObjects<'_>>, Violation> {
+    let mut lines: BTreeMap<Timeline, TimelineObjects<'_>> = BTreeMap::new();
     for (name, bytes) in objects {
         let added = place(name, cluster)
             .and_then(|(line, name)| lines.entry(line).or_default().add(name, bytes));
@@ -204,7 +204,7 @@ pub(crate) fn newest_restorable(objects: &BTreeMap<String, Bytes>, cluster: u64)
 pub(crate) fn check_heartbeat(
     objects: &BTreeMap<String, Bytes>,
     cluster: u64,
-    line: ArchiveLine,
+    line: Timeline,
     heartbeat: &Heartbeat,
     applied: Index,
 ) -> Result<(), Violation> {
@@ -234,7 +234,7 @@ pub(crate) fn check_verdict(
         };
         let reach = whole.last().map(|folder| found.reach(folder.index));
         let runs: Vec<RunName> = found.runs.keys().rev().copied().collect();
-        let survey = LineSurvey::new(&whole, &runs, found.heartbeat.as_ref(), last);
+        let survey = TimelineSurvey::new(&whole, &runs, found.heartbeat.as_ref(), last);
         if (survey.is_sound(), survey.newest.map(|(last, _)| last)) != (is_sound, reach) {
             return Err(violation(format!(
                 "{line} restores {reach:?}, but its survey is {survey:?}"

@@ -215,7 +215,7 @@ impl Ledger {
     pub fn on_view(&mut self, at: usize, id: NodeId, view: &View) -> Result<News, Violation> {
         let mut news = match self.position(view.cluster.id) {
             Some(cluster) => self.on_progress(cluster, view)?,
-            None => vec![self.on_founding(at, view)?],
+            None => vec![self.on_bootstrap(at, view)?],
         };
         let volume = &mut self.volumes[at];
         if volume.member.replace((view.cluster.id, id)).is_none() && self.lost.contains(&id) {
@@ -225,7 +225,7 @@ impl Ledger {
         Ok(news)
     }
 
-    fn on_founding(
+    fn on_bootstrap(
         &mut self,
         at: usize,
         view: &View,

@@ -4,7 +4,7 @@
 
 use super::Violation;
 use bytes::Bytes;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_core::{Index, RawEntry};
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::names::file_name;

@@ -15,8 +15,8 @@ use crate::member::CLUSTER;
 use crate::scenario::Knobs;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveEvent, ArchiveLine, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask,
-    CheckpointFolder, EntryGap, Heartbeat, SnapshotInfo, TaskResult,
+    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, CheckpointFolder,
+    EntryGap, Heartbeat, SnapshotInfo, TaskResult, Timeline,
 };
 use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
@@ -46,7 +46,7 @@ pub(super) struct SharedArchive {
     /// The last entry that any member had applied, by the dates at which an archiver asked for that.
     applied: BTreeMap<u64, Index>,
     /// The checkpoints that were older than the retention and whole when they were listed.
-    fit: BTreeSet<(ArchiveLine, CheckpointFolder)>,
+    fit: BTreeSet<(Timeline, CheckpointFolder)>,
 }
 
 impl SharedArchive {

@@ -7,7 +7,7 @@ use crate::member::CLUSTER;
 use crate::random::Random;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveLine, ArchiveTask, CheckpointFolder, CheckpointObject, RunMark, RunName, TaskResult,
+    ArchiveTask, CheckpointFolder, CheckpointObject, RunMark, RunName, TaskResult, Timeline,
     encode_run,
 };
 use keel_core::entry::{EntryKind, RawEntry};
@@ -53,7 +53,7 @@ pub(super) struct ObjectStore {
     /// Whether an object was lost, or not stored although the store seemed to have it.
     pub(super) has_lost: bool,
     /// The line that the other cluster writes, and its last entry.
-    stranger: Option<(ArchiveLine, Index)>,
+    stranger: Option<(Timeline, Index)>,
     pub(super) random: Random,
 }
 
@@ -225,8 +225,8 @@ impl ObjectStore {
         self.stranger = Some((line, last));
     }
 
-    fn begin_strangers_line(&mut self, date: u64) -> (ArchiveLine, Index) {
-        let (line, index) = (ArchiveLine { begun: date, member: STRANGER }, Index(3));
+    fn begin_strangers_line(&mut self, date: u64) -> (Timeline, Index) {
+        let (line, index) = (Timeline { begun: date, member: STRANGER }, Index(3));
         let folder =
             CheckpointFolder { index, term: Term(2), revision: 1, time: date, member: STRANGER };
         for object in [CheckpointObject::Piece(0), CheckpointObject::Manifest] {

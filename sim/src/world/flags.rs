@@ -9,7 +9,7 @@ use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
-use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen, WayBackSetting};
+use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen, RollbackSetting};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
 use std::net::SocketAddr;
@@ -32,18 +32,18 @@ impl Machine {
         let knobs = &context.knobs;
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
-        let (way_back, autopilot) = (self.way_back(knobs), self.autopilot.borrow().clone());
+        let (way_back, autopilot) = (self.rollback(knobs), self.autopilot.borrow().clone());
         let usual = Config { way_back, autopilot, ..self.usual_config(context) };
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
     }
 
-    fn way_back(&self, knobs: &Knobs) -> Option<WayBackSetting> {
+    fn rollback(&self, knobs: &Knobs) -> Option<RollbackSetting> {
         let stream = format!("way back {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
         if random.happens(knobs.rollback) {
             return Some("3.7".parse().expect("it is a version"));
         }
-        random.happens(knobs.rollback / 3).then_some(WayBackSetting::Off)
+        random.happens(knobs.rollback / 3).then_some(RollbackSetting::Off)
     }
 
     fn usual_config(&self, context: &RunContext) -> Config {

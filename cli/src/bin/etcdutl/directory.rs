@@ -36,7 +36,7 @@ impl MemberData {
             Ok(own) => own.passed_over.as_ref().map(|damage| describe(stopped, damage)),
             Err(failure) => Some(failure.to_string()),
         };
-        let mut data = match stopped.way_back().map(|dir| dir.copy()).transpose()? {
+        let mut data = match stopped.rollback_files().map(|dir| dir.copy()).transpose()? {
             None => MemberData::recovered(own?)?,
             Some(etcds) => match etcds.reconcile(own.as_ref())? {
                 Reconciled::Import(hard) => {

@@ -79,8 +79,9 @@ fn newest_sound(
 ) -> Result<(Arc<Checkpoint>, Index), ExitError> {
     let Salvaged { recovered: mut own, last_known, damage } = stopped.salvage(&mut *warn)?;
     damage.iter().for_each(|damage| warn(describe(stopped, damage)));
-    let etcds =
-        stopped.way_back().and_then(|dir| dir.copy().map_err(|why| warn(why.to_string())).ok());
+    let etcds = stopped
+        .rollback_files()
+        .and_then(|dir| dir.copy().map_err(|why| warn(why.to_string())).ok());
     let Some(etcds) = etcds else { return Ok((MemberData::recovered(own)?.state, last_known)) };
     let reconciled = etcds.reconcile(Ok(&own));
     match &reconciled {

@@ -96,7 +96,7 @@ impl Source {
     pub(super) fn log(&self, common: &Common) -> Result<LogEntries, ExitError> {
         match self {
             Source::Database(_) => Err(ExitError::new("a database file contains no log")),
-            Source::Keel(stopped) => match stopped.way_back() {
+            Source::Keel(stopped) => match stopped.rollback_files() {
                 Some(etcds) if has_whole_log(common, stopped, &etcds)? => {
                     Source::Etcd(etcds).log(common)
                 }
@@ -215,7 +215,7 @@ fn open_stopped(
 ) -> Result<Option<StoppedDataDir>, ExitError> {
     let Some(stopped) = StoppedDataDir::open(dir, logs, common.patience)? else { return Ok(None) };
     let database = EtcdDir::of(dir, logs).database_path();
-    if stopped.way_back().is_none() && database.is_file() && !is_stand_in_file(&database) {
+    if stopped.rollback_files().is_none() && database.is_file() && !is_stand_in_file(&database) {
         let text = "reading only keel's files; the directory also has etcd's, which may be newer";
         common.logger.warn(text, &[("path", database.display().to_string().into())]);
     }

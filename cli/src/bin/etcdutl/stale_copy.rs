@@ -21,7 +21,8 @@ impl Staleness {
     pub(super) fn of(path: &Path, database: &[u8]) -> Option<Staleness> {
         let path = std::path::absolute(path).ok()?;
         let dir = data_dir_of(&path)?;
-        let etcds = Some(EtcdDir::of(dir, None)).filter(EtcdDir::is_way_back)?.copy().ok()?;
+        let etcds =
+            Some(EtcdDir::of(dir, None)).filter(EtcdDir::is_in_rollback_mode)?.copy().ok()?;
         etcds.last_log_file()?;
         let index = Backend::open(database).ok()?.index().ok()?;
         let entries = etcds.log.last().0.0.saturating_sub(index.0);

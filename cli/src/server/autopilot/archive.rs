@@ -2,7 +2,7 @@
 
 use super::source::RestoreSource;
 use crate::server::settings::Settings;
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::Timeline;
 use keel_core::startup::{ArchivedCluster, Backup, BackupPlace};
 use keel_core::state::Checkpoint;
 use keel_host::{BoxedTask, Logger};
@@ -140,7 +140,7 @@ impl StoredBackups {
         &self,
         url: &str,
         cluster: u64,
-        line: Option<ArchiveLine>,
+        line: Option<Timeline>,
         moment: Moment,
     ) -> Result<Arc<Checkpoint>, ExitError> {
         let catalog = Catalog { store: self.store(url)?, cluster };

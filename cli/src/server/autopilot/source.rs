@@ -1,10 +1,10 @@
 //! The value of `--autopilot-restore-from`: `LOCATION[?OPTION=VALUE&...]`.
 
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::Timeline;
 use keel_core::startup::{RestorePoint, RestoreRequest};
 use keel_storage::object_storage::StorageUrl;
-use keel_tools::archive::lines::parse_line;
 use keel_tools::archive::moment::{Moment, parse_time};
+use keel_tools::archive::timelines::parse_timeline;
 use std::collections::BTreeSet;
 
 /// A snapshot, or a point in an archive.
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(super) struct RestoreSource {
     pub(super) url: String,
     pub(super) request: RestoreRequest,
-    pub(super) line: Option<ArchiveLine>,
+    pub(super) line: Option<Timeline>,
 }
 
 impl RestoreSource {
@@ -59,7 +59,7 @@ impl RestoreSource {
                 request.cluster = Some(id.map_err(|_| "a cluster's id is hexadecimal")?);
             }
             "deployment" => request.deployment = Some(value.to_owned()),
-            "line" => self.line = Some(parse_line(value)?),
+            "line" => self.line = Some(parse_timeline(value)?),
             // It changes the text, and so the receipt.
             "attempt" => {}
             _ => return Err("use at, revision, deployment, cluster, line or attempt".into()),

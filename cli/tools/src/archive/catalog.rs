@@ -1,13 +1,13 @@
 //! What an archive contains, by the names of its objects.
 
-use super::lines::parse_line;
+use super::timelines::parse_timeline;
 use crate::connection::public_servers;
 use crate::exit::ExitError;
 use clap::Args;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLabel, ArchiveLine, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat,
-    LineFork, RunName, cluster_folder,
+    ArchiveLabel, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat, RunName, Timeline,
+    TimelineFork, cluster_folder,
 };
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
@@ -48,8 +48,8 @@ pub struct ArchivePart {
     #[arg(long, value_parser = hexadecimal)]
     pub cluster: Option<ClusterId>,
     /// Timeline of the archive, as `etcdutl archive status` names it
-    #[arg(long, value_parser = parse_line)]
-    pub line: Option<ArchiveLine>,
+    #[arg(long, value_parser = parse_timeline)]
+    pub line: Option<Timeline>,
 }
 
 impl ArchivePart {
@@ -142,15 +142,15 @@ impl Catalog {
     }
 
     /// Its lines, oldest first.
-    pub async fn lines(&self) -> Result<Vec<ArchiveLine>, ExitError> {
+    pub async fn lines(&self) -> Result<Vec<Timeline>, ExitError> {
         let names = self.store.folders(&cluster_folder(self.cluster)).await?;
-        let mut lines: Vec<_> = names.iter().filter_map(|name| ArchiveLine::parse(name)).collect();
+        let mut lines: Vec<_> = names.iter().filter_map(|name| Timeline::parse(name)).collect();
         lines.sort_unstable();
         Ok(lines)
     }
 
     /// The checkpoints of a line, oldest first.
-    pub async fn checkpoints(&self, line: ArchiveLine) -> Result<Vec<CheckpointFolder>, ExitError> {
+    pub async fn checkpoints(&self, line: Timeline) -> Result<Vec<CheckpointFolder>, ExitError> {
         let names = self.store.folders(&line.folder(self.cluster)).await?;
         let mut folders: Vec<_> =
             names.iter().filter_map(|name| CheckpointFolder::parse(name)).collect();
@@ -161,7 +161,7 @@ impl Catalog {
     /// What is in the folder of a checkpoint.
     pub async fn contents(
         &self,
-        line: ArchiveLine,
+        line: Timeline,
         folder: &CheckpointFolder,
     ) -> Result<CheckpointContents, ExitError> {
         let mut contents = CheckpointContents::default();
@@ -185,7 +185,7 @@ impl Catalog {
     /// at the latest.
     pub async fn runs(
         &self,
-        line: ArchiveLine,
+        line: Timeline,
         after: Index,
         until: Option<Index>,
     ) -> Result<Vec<(RunName, u64)>, ExitError> {
@@ -197,16 +197,16 @@ impl Catalog {
     }
 
     /// The newest heartbeat of a line.
-    pub async fn heartbeat(&self, line: ArchiveLine) -> Result<Option<Heartbeat>, ExitError> {
+    pub async fn heartbeat(&self, line: Timeline) -> Result<Option<Heartbeat>, ExitError> {
         Ok(Heartbeat::all(&self.newest_heartbeats(line).await?).pop())
     }
 
     /// The first fork that a writer has marked in a line.
-    pub async fn fork(&self, line: ArchiveLine) -> Result<Option<LineFork>, ExitError> {
-        Ok(LineFork::all(&self.newest_heartbeats(line).await?).min())
+    pub async fn fork(&self, line: Timeline) -> Result<Option<TimelineFork>, ExitError> {
+        Ok(TimelineFork::all(&self.newest_heartbeats(line).await?).min())
     }
 
-    async fn newest_heartbeats(&self, line: ArchiveLine) -> Result<Vec<(String, u64)>, ExitError> {
+    async fn newest_heartbeats(&self, line: Timeline) -> Result<Vec<(String, u64)>, ExitError> {
         let folder = line.heartbeat_folder(self.cluster);
         let mut listing = self.store.listing(&folder, "", "");
         while self.store.read_page(&folder, &mut listing).await? && !listing.is_resumable() {}
@@ -214,7 +214,7 @@ impl Catalog {
     }
 
     /// The name of a checkpoint's folder.
-    pub fn folder(&self, line: ArchiveLine, folder: &CheckpointFolder) -> String {
+    pub fn folder(&self, line: Timeline, folder: &CheckpointFolder) -> String {
         format!("{}{folder}/", line.folder(self.cluster))
     }
 }

@@ -1,14 +1,20 @@
 //! Reads the continuous archive of a cluster.
 //!
 //! ```text
-//!   Catalog (lists names) ─► Moment, LineChoice ─► Recovery: checkpoint, then entries ─► state
+//!   Catalog (lists names) ─► Moment, TimelineChoice ─► Recovery: checkpoint, then entries ─► state
 //! ```
 
 pub mod catalog;
-pub mod lines;
 pub mod moment;
 pub mod recover;
 mod replay;
 mod runs;
+pub mod timelines;
 
 pub use replay::{AppliedEntry, MomentReader, Position};
+
+/// The released names of [`timelines`].
+#[deprecated(note = "use `timelines`")]
+pub mod lines {
+    pub use super::timelines::{TimelineChoice as LineChoice, parse_timeline as parse_line};
+}

@@ -1,10 +1,10 @@
 //! Finds the checkpoint from which a moment is recovered, and reads it.
 
 use super::catalog::Catalog;
-use super::lines::LineChoice;
 use super::moment::{Moment, shown};
 use super::replay::{MomentReader, Position};
-use super::runs::LineRuns;
+use super::runs::TimelineRuns;
+use super::timelines::TimelineChoice;
 use crate::database_file::split_hash;
 use crate::decryption::{is_key_error, undecryptable};
 use crate::exit::ExitError;
@@ -12,7 +12,7 @@ use crate::progress;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject};
+use keel_core::archive::{ArchiveManifest, CheckpointFolder, CheckpointObject, Timeline};
 use keel_core::node::EntryReplay;
 use keel_host::Logger;
 use keel_storage::offline::spill;
@@ -40,7 +40,7 @@ pub struct Recovery<'a> {
     /// Logs damage that another checkpoint makes up for.
     pub logger: &'a Logger,
     /// The line to read; by default the newest one that reaches the moment.
-    pub line: Option<ArchiveLine>,
+    pub line: Option<Timeline>,
     /// Keeps what is not on the heap.
     pub spill: Box<dyn Spill + 'a>,
 }
@@ -57,7 +57,7 @@ impl<'a> Recovery<'a> {
 
     /// The state at a moment.
     pub async fn recover(&mut self, moment: Moment) -> Result<Position, ExitError> {
-        let (choice, logger) = (LineChoice::of(self.catalog, self.line).await?, self.logger);
+        let (choice, logger) = (TimelineChoice::of(self.catalog, self.line).await?, self.logger);
         let mut begins = None;
         for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
@@ -85,7 +85,7 @@ impl<'a> Recovery<'a> {
         moment: Moment,
         start: Start,
     ) -> Result<MomentReader<'_>, ExitError> {
-        let choice = LineChoice::of(self.catalog, self.line).await?;
+        let choice = TimelineChoice::of(self.catalog, self.line).await?;
         let mut begins = None;
         for &line in choice.lines.iter().rev() {
             let folders = self.catalog.checkpoints(line).await?;
@@ -118,7 +118,7 @@ impl<'a> Recovery<'a> {
     /// Opens a line at a whole checkpoint; `None` if there is none before the moment.
     pub async fn open_line(
         &mut self,
-        line: ArchiveLine,
+        line: Timeline,
         mut folders: Vec<CheckpointFolder>,
         moment: Moment,
         start: Start,
@@ -143,7 +143,7 @@ impl<'a> Recovery<'a> {
             match self.checkpoint(line, folder).await {
                 Ok(replay) => {
                     let entries = (folder.index, until);
-                    let runs = LineRuns::list(self.catalog, line, entries, moment).await?;
+                    let runs = TimelineRuns::list(self.catalog, line, entries, moment).await?;
                     let position = Position { replay, line, time: folder.time };
                     let (moment, spill) = ((moment, later.is_empty()), &mut *self.spill);
                     return Ok(Some(MomentReader::new(runs, position, moment, spill)));
@@ -170,7 +170,7 @@ impl<'a> Recovery<'a> {
     async fn with_advice(
         &self,
         error: &ExitError,
-        line: ArchiveLine,
+        line: Timeline,
         later: &[CheckpointFolder],
     ) -> Result<ExitError, ExitError> {
         for folder in later {
@@ -187,7 +187,7 @@ impl<'a> Recovery<'a> {
     /// Reads a checkpoint.
     async fn checkpoint(
         &mut self,
-        line: ArchiveLine,
+        line: Timeline,
         folder: &CheckpointFolder,
     ) -> Result<EntryReplay, ExitError> {
         // What was read of a damaged checkpoint must not become the beginning of this one.
@@ -321,7 +321,7 @@ pub(super) fn nearest(error: &ExitError, time: u64, revision: i64) -> ExitError 
 }
 
 /// What to say of a line whose runs differ from an entry on.
-pub fn forked(line: ArchiveLine, entry: Index) -> ExitError {
+pub fn forked(line: Timeline, entry: Index) -> ExitError {
     ExitError::new(format!(
         "timeline {line} has two histories from entry {} on, because a copy of the cluster has \
          written to it",

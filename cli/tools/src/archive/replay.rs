@@ -2,12 +2,12 @@
 
 use super::moment::{Moment, shown};
 use super::recover::nearest;
-use super::runs::LineRuns;
+use super::runs::TimelineRuns;
 use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use crate::progress;
 use indicatif::ProgressBar;
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::Timeline;
 use keel_core::entry::Payload;
 use keel_core::node::EntryReplay;
 use keel_core::wal::LoggedEntry;
@@ -21,7 +21,7 @@ pub struct Position {
     /// The state, to which further entries can be applied.
     pub replay: EntryReplay,
     /// The line that it is of.
-    pub line: ArchiveLine,
+    pub line: Timeline,
     /// The time of the last entry, in milliseconds since 1970.
     pub time: u64,
 }
@@ -38,7 +38,7 @@ pub struct AppliedEntry {
 
 /// Reads the entries up to a moment.
 pub struct MomentReader<'a> {
-    runs: LineRuns<'a>,
+    runs: TimelineRuns<'a>,
     /// The state after the last entry.
     pub position: Position,
     moment: Moment,
@@ -53,7 +53,7 @@ pub struct MomentReader<'a> {
 impl<'a> MomentReader<'a> {
     /// `is_last` says that no checkpoint of the line comes after the moment.
     pub(super) fn new(
-        runs: LineRuns<'a>,
+        runs: TimelineRuns<'a>,
         position: Position,
         (moment, is_last): (Moment, bool),
         spill: &'a mut dyn Spill,

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLine, RunMerge, RunName, decode_run, run_before, run_with};
+use keel_core::archive::{RunMerge, RunName, Timeline, decode_run, run_before, run_with};
 use keel_core::wal::LoggedEntry;
 use std::collections::VecDeque;
 
@@ -25,9 +25,9 @@ type SizedRun = (RunName, u64);
 type FetchedRun = Result<Vec<LoggedEntry>, ExitError>;
 
 /// The runs of a line from a checkpoint to a moment.
-pub(super) struct LineRuns<'a> {
+pub(super) struct TimelineRuns<'a> {
     catalog: &'a Catalog,
-    line: ArchiveLine,
+    line: Timeline,
     /// The last entry that the moment may include.
     pub(super) last: Index,
     /// The time of the newest entry of any run.
@@ -43,14 +43,14 @@ pub(super) struct LineRuns<'a> {
     unread: Vec<(Index, ExitError)>,
 }
 
-impl<'a> LineRuns<'a> {
+impl<'a> TimelineRuns<'a> {
     /// Lists the runs from the entry `checkpoint` on. `until` is the entry of a checkpoint after the moment.
     pub(super) async fn list(
         catalog: &'a Catalog,
-        line: ArchiveLine,
+        line: Timeline,
         (checkpoint, until): (Index, Option<Index>),
         moment: Moment,
-    ) -> Result<LineRuns<'a>, ExitError> {
+    ) -> Result<TimelineRuns<'a>, ExitError> {
         let fork = catalog.fork(line).await?;
         if let Some(fork) = fork.filter(|fork| fork.first <= checkpoint) {
             return Err(forked(line, fork.first));
@@ -74,7 +74,7 @@ impl<'a> LineRuns<'a> {
                 last_at(catalog, line, names, (checkpoint, end), time).await?
             }
         };
-        Ok(LineRuns {
+        Ok(TimelineRuns {
             catalog,
             line,
             last,
@@ -142,7 +142,7 @@ impl Catalog {
     /// The entries of a run.
     pub(super) async fn run(
         &self,
-        line: ArchiveLine,
+        line: Timeline,
         run: &RunName,
     ) -> Result<Vec<LoggedEntry>, ExitError> {
         let name = format!("{}{run}", line.log_folder(self.cluster));
@@ -155,7 +155,7 @@ impl Catalog {
 /// then that one: nobody knows its time.
 async fn last_at(
     catalog: &Catalog,
-    line: ArchiveLine,
+    line: Timeline,
     mut runs: Vec<RunName>,
     (checkpoint, end): (Index, Index),
     time: u64,

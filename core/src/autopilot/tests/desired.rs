@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn of_size(size: u64) -> Declaration {
-    Declaration { peers: peers(size), ..Declaration::default() }
+fn of_size(size: u64) -> DesiredMembership {
+    DesiredMembership { peers: peers(size), ..DesiredMembership::default() }
 }
 
 /// A survey in which each place declares a size, or is silent for 0.

@@ -2,7 +2,7 @@
 
 use super::StateMachine;
 use crate::auth::{Auth, AuthReply, Request, Token};
-use crate::autopilot::Declaration;
+use crate::autopilot::DesiredMembership;
 use crate::command::{AlarmAction, AlarmKind, Command, Refusal, Reply};
 use crate::entry::Proposal;
 use crate::node::outbox::OutputQueue;
@@ -190,7 +190,7 @@ impl StateMachine {
     }
 
     /// Applies a valid membership change, and the desired membership that it may carry.
-    pub(crate) fn change_members(&mut self, change: &Change, desired: Option<Declaration>) {
+    pub(crate) fn change_members(&mut self, change: &Change, desired: Option<DesiredMembership>) {
         Arc::make_mut(&mut self.cluster).apply_change(change);
         if desired.is_some() {
             Arc::make_mut(&mut self.auth).carry_membership(desired);

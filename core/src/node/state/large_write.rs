@@ -10,7 +10,7 @@ use crate::lease::Lessor;
 use crate::limits::SMALL_REQUEST_KEYS;
 use crate::mvcc::{Chunk, LargeWrite, OmittedEvents};
 use crate::node::checkpoints::ChangedBytes;
-use crate::spill::SpillBatch;
+use crate::storage::spill::SpillBatch;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -15,7 +15,7 @@ use crate::members::Cluster;
 use crate::mvcc::{Chunk, Compaction, Operations, ReadAhead, Store};
 use crate::output::{Batch, Output};
 use crate::raft::Configuration;
-use crate::state::Checkpoint;
+use crate::storage::state::Checkpoint;
 use crate::types::{Index, Term};
 use crate::view::View;
 use alarms::Alarms;

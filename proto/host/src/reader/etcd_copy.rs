@@ -4,7 +4,7 @@ use crate::{Failure, REPAIR_ADVICE};
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
 use keel_core::members::{Cluster, minor};
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_core::{Config, Index, NodeId, Term};
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, check_fit, import_stream};

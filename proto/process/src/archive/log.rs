@@ -1,6 +1,6 @@
 //! What the server's log says about the archive.
 
-use keel_core::archive::{ArchiveEvent, ArchiveLine, ArchiveNote, EntryGap};
+use keel_core::archive::{ArchiveEvent, ArchiveNote, EntryGap, Timeline};
 use keel_host::Logger;
 use serde_json::Value;
 
@@ -113,7 +113,7 @@ impl ArchiveLog {
         }
     }
 
-    fn entries(&self, line: ArchiveLine, entries: EntryGap) -> [(&'static str, Value); 4] {
+    fn entries(&self, line: Timeline, entries: EntryGap) -> [(&'static str, Value); 4] {
         let (first, last) = (entries.first.0.into(), entries.last.0.into());
         [
             self.url(),

@@ -4,7 +4,7 @@ use super::{CallerIdentity, ServiceContext};
 use crate::node::LeaderResponse;
 use crate::telemetry::audit::CallRecord;
 use http::StatusCode;
-use keel_core::autopilot::{Declaration, Peers};
+use keel_core::autopilot::{DesiredMembership, Peers};
 use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
 use keel_core::{NodeId, Refusal, Reply};
@@ -108,7 +108,7 @@ impl ServiceContext {
     fn refuse_eviction(&self, id: NodeId, urls: &[String]) -> Result<(), Status> {
         let view = self.handle.latest();
         let member = view.cluster.members.get(&id).filter(|_| self.autopilot.is_some());
-        let listed = Declaration::of_members(&view.cluster, &Peers::new());
+        let listed = DesiredMembership::of_members(&view.cluster, &Peers::new());
         let desired = view.desired_membership().unwrap_or(&listed);
         match member.and_then(|it| desired.lost_by_update(it, urls)) {
             None => Ok(()),

@@ -6,7 +6,9 @@ use super::archive::ArchiveWriter;
 pub use super::autopilot::backups::Backups;
 pub use super::autopilot::config::{ArchiveReader, AutopilotConfig};
 pub use super::autopilot::root_password::RootPassword;
-pub use super::way_back::{EtcdVersion, WayBackSetting};
+#[deprecated(note = "use `RollbackSetting`")]
+pub use super::way_back::RollbackSetting as WayBackSetting;
+pub use super::way_back::{EtcdVersion, RollbackSetting};
 use crate::api::Access;
 use crate::identity::Authentication;
 pub use crate::telemetry::audit::AuditLevel;
@@ -54,7 +56,7 @@ pub struct Config {
     /// The autopilot, which then decides how a member without data starts (`--autopilot-peers`).
     pub autopilot: Option<AutopilotConfig>,
     /// Opens or closes the way back to etcd; `None` leaves it as the directory has it (`--way-back`).
-    pub way_back: Option<WayBackSetting>,
+    pub way_back: Option<RollbackSetting>,
     /// Whether memory stays resident once it was used (`--memory-mlock`).
     pub stay_resident: bool,
     /// When the hashes of members are compared.

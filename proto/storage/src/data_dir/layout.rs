@@ -14,7 +14,7 @@ use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
 use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
 use crate::EtcdDir;
 use keel_core::disk::File;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::{Failure, REPAIR_ADVICE};
 use std::fs;
@@ -151,7 +151,7 @@ impl Layout<'_> {
         Err(match state.log_dir.clone().filter(holds_own) {
             Some(there) => LayoutError::LogElsewhere { dir, here: logs, there },
             None if segments.is_empty() => LayoutError::LogMissing { dir, logs },
-            None if log_id.is_some() && !self.may_own_log() && self.way_back_marker().exists() => {
+            None if log_id.is_some() && !self.may_own_log() && self.rollback_marker().exists() => {
                 LayoutError::ForeignEtcdLog { dir, logs }
             }
             None => LayoutError::ForeignLog { dir, logs },
@@ -185,7 +185,7 @@ impl Layout<'_> {
             // In rollback mode, etcd's log would stay behind.
             let is_movable = state.stage == DirStage::Used
                 && inside.check().is_ok()
-                && !EtcdDir::of(self.dir, None).is_way_back();
+                && !EtcdDir::of(self.dir, None).is_in_rollback_mode();
             let Some(original) = original.ok().filter(|_| is_movable) else { return Ok(changes) };
             changes.extend(
                 begun.insert(DirIdentity { stage: DirStage::Restoring, ..original }).write(logs),
@@ -287,7 +287,7 @@ impl Layout<'_> {
             changes.extend(identity.write(&self.state_home()));
             identity
         });
-        if !EtcdDir::of(self.dir, self.logs).is_way_back() {
+        if !EtcdDir::of(self.dir, self.logs).is_in_rollback_mode() {
             changes.extend(self.missing_stand_ins());
         }
         let log = DirIdentity::read(&self.log_home()).ok().flatten();
@@ -315,7 +315,7 @@ impl Layout<'_> {
     }
 
     /// The file that says that the way back to etcd is open.
-    pub(crate) fn way_back_marker(self) -> PathBuf {
+    pub(crate) fn rollback_marker(self) -> PathBuf {
         EtcdDir::of(self.dir, self.logs).path_of(EtcdFile::Marker)
     }
 

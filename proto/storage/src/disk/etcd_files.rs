@@ -8,7 +8,7 @@ use crate::mapped::map_part;
 use crate::portable::private_file;
 use bytes::Bytes;
 use keel_core::disk::Lane;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::{DiskJob, EtcdFiles};
 use keel_wire::files::names::{file_name, parse_file_name};

@@ -1,7 +1,7 @@
 //! The names of etcd's files, and of the marker beside them.
 
 use super::wal;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_core::{Index, Term};
 
 const DATABASE: &str = "db";

@@ -15,7 +15,7 @@ pub(super) const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 const HAS_LEADER: &str = "etcd_server_has_leader";
 const ARCHIVE_AGE: &str = "keel_archive_restorable_age_seconds";
 /// By etcd's version: whether the cluster can go back to it.
-const WAY_BACK: &str = "keel_way_back_open{";
+const ROLLBACK: &str = "keel_way_back_open{";
 /// Calls by method and result.
 const HANDLED: &str = "grpc_server_handled_total{";
 
@@ -47,7 +47,7 @@ impl MetricsPage {
                     *metrics.calls.entry(format!("/{service}/{method}")).or_default() +=
                         value as u64;
                 }
-            } else if let Some(labels) = name.strip_prefix(WAY_BACK) {
+            } else if let Some(labels) = name.strip_prefix(ROLLBACK) {
                 let version = label(labels, "etcd_version");
                 metrics.ways_back.extend(version.map(|version| (version.to_owned(), value == 1.0)));
             } else if let Some(known) = METRICS.iter().find(|known| **known == name) {
@@ -103,9 +103,9 @@ impl Safeguards {
             false => String::from("archive has no recovery point"),
         });
         let versions = crate::fields::plain(self.ways_back.join(", ").as_bytes());
-        let way_back =
+        let rollback =
             (!versions.is_empty()).then(|| format!("rollback to etcd {versions} is enabled"));
-        archive.into_iter().chain(way_back).collect()
+        archive.into_iter().chain(rollback).collect()
     }
 
     /// Adds those that there are to an object. An age that is not finite becomes null.
@@ -155,7 +155,7 @@ mod tests {
     fn safeguards_are_what_all_members_say() {
         let member = |age: &str, open: u8| {
             MetricsPage::parse(&format!(
-                "{ARCHIVE_AGE} {age}\n{WAY_BACK}etcd_version=\"3.6\"}} {open}\n"
+                "{ARCHIVE_AGE} {age}\n{ROLLBACK}etcd_version=\"3.6\"}} {open}\n"
             ))
         };
         for (members, expected) in [

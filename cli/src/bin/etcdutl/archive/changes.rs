@@ -7,9 +7,9 @@ use super::moment::{Millis, parse_time, shown};
 use super::walk::{Walk, WalkStep, shown_user};
 use clap::Args;
 use keel_core::LeaseId;
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::Timeline;
 use keel_core::mvcc::{KvView, record};
-use keel_tools::archive::lines::parse_line;
+use keel_tools::archive::timelines::parse_timeline;
 use keel_tools::archive::{AppliedEntry, Position};
 use keel_tools::exit::ExitError;
 use keel_tools::formats::quoted;
@@ -34,8 +34,8 @@ pub(in super::super) struct Changes {
     #[arg(long, value_parser = parse_time)]
     until: Option<Millis>,
     /// Timeline of the archive; by default all
-    #[arg(long, value_parser = parse_line)]
-    line: Option<ArchiveLine>,
+    #[arg(long, value_parser = parse_timeline)]
+    line: Option<Timeline>,
     /// List only deletions
     #[arg(long)]
     deleted: bool,
@@ -43,8 +43,8 @@ pub(in super::super) struct Changes {
 
 /// A moment as `put-back` takes it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct LineRevision {
-    line: ArchiveLine,
+struct TimelineRevision {
+    line: Timeline,
     revision: i64,
 }
 
@@ -58,13 +58,13 @@ struct KeyChange<'a> {
     /// `None` if it is not in the log, but a difference between two lines.
     revision: Option<i64>,
     /// The last moment with the old value.
-    before: LineRevision,
+    before: TimelineRevision,
 }
 
 /// Changes that follow the same moment.
 #[derive(Clone, Copy)]
 struct ChangeGroup {
-    before: LineRevision,
+    before: TimelineRevision,
     time: u64,
     keys: u64,
 }
@@ -79,9 +79,9 @@ struct ChangeList<'a> {
     args: &'a Changes,
     output: ChangeOutput,
     /// The line that is being read.
-    line: Option<ArchiveLine>,
+    line: Option<Timeline>,
     /// The keys at the end of the line before it.
-    former: Option<(ArchiveLine, KvView)>,
+    former: Option<(Timeline, KvView)>,
     deleted: u64,
     changed: u64,
     first_change: Option<ChangeGroup>,
@@ -135,7 +135,7 @@ impl ChangeList<'_> {
         self.line = Some(state.line);
         let Some((line, former)) = self.former.take() else { return Ok(()) };
         let (now, before) =
-            (state.replay.view().kv, LineRevision { line, revision: former.revision() });
+            (state.replay.view().kv, TimelineRevision { line, revision: former.revision() });
         let prefix = self.args.prefix.as_bytes();
         let below = keys(prefix.to_vec().into(), behind_prefix(prefix).into());
         let mut records = LiveKeys::new(&former, below, 0);
@@ -172,7 +172,7 @@ impl ChangeList<'_> {
                 time: entry.time,
                 user: entry.user.as_deref(),
                 revision: Some(event.revision.main),
-                before: LineRevision { line, revision: event.revision.main - 1 },
+                before: TimelineRevision { line, revision: event.revision.main - 1 },
             })?;
         }
         Ok(())
@@ -267,9 +267,9 @@ impl KeyChange<'_> {
 }
 
 /// The command that puts the keys back as they were at a moment.
-fn put_back_command(common: &Common, args: &Changes, at: LineRevision) -> String {
+fn put_back_command(common: &Common, args: &Changes, at: TimelineRevision) -> String {
     let (url, prefix) = (shell_word(&args.archive.url), shell_word(&args.prefix));
-    let LineRevision { line, revision } = at;
+    let TimelineRevision { line, revision } = at;
     let mut command =
         format!("etcdctl put-back {url} {prefix} --prefix --line={line} --revision={revision}");
     command.extend(args.archive.cluster.map(|cluster| format!(" --cluster={cluster}")));

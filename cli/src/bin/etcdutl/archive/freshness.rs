@@ -2,7 +2,7 @@
 
 use super::moment::shown;
 use keel_core::Index;
-use keel_core::archive::{ArchiveLabel, ArchiveLine, CheckpointFolder};
+use keel_core::archive::{ArchiveLabel, CheckpointFolder, Timeline};
 use keel_host::logger::go_duration;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use std::time::Duration;
 
 /// A line from which something can be restored.
 #[derive(Clone, Debug)]
-pub(super) struct RestorableLine {
-    pub(super) line: ArchiveLine,
+pub(super) struct RestorableTimeline {
+    pub(super) line: Timeline,
     /// The earlier lines of its cluster, as far as it names them.
-    pub(super) follows: Vec<ArchiveLine>,
+    pub(super) follows: Vec<Timeline>,
     /// Its oldest whole checkpoint.
     pub(super) first: CheckpointFolder,
     /// Its last entry that can be restored, and its newest moment, in milliseconds since 1970.
@@ -26,7 +26,7 @@ pub(super) struct RestorableLine {
 pub(super) struct RestorableCluster {
     pub(super) labels: BTreeSet<ArchiveLabel>,
     /// Oldest first.
-    pub(super) lines: Vec<RestorableLine>,
+    pub(super) lines: Vec<RestorableTimeline>,
 }
 
 impl RestorableCluster {
@@ -40,8 +40,8 @@ impl RestorableCluster {
 }
 
 /// Describes the times between the lines of a cluster, oldest first, that none of them holds.
-pub(super) fn holes(lines: &[RestorableLine]) -> Vec<String> {
-    let hole = |(at, later): (usize, &RestorableLine)| {
+pub(super) fn holes(lines: &[RestorableTimeline]) -> Vec<String> {
+    let hole = |(at, later): (usize, &RestorableTimeline)| {
         let earlier = lines[..at].iter().max_by_key(|it| it.until)?;
         let is_joined = later.follows.contains(&earlier.line) && earlier.last >= later.first.index;
         (!is_joined && earlier.until < later.first.time).then(|| {
@@ -57,10 +57,10 @@ pub(super) fn holes(lines: &[RestorableLine]) -> Vec<String> {
 
 /// The newest line, and those that were still written when it began and that no line follows: they belong
 /// to other clusters with the same id.
-pub(super) fn current(lines: &[RestorableLine]) -> Vec<&RestorableLine> {
+pub(super) fn current(lines: &[RestorableTimeline]) -> Vec<&RestorableTimeline> {
     let Some(newest) = lines.last() else { return Vec::new() };
     let is_followed = |line| lines.iter().any(|other| other.follows.contains(line));
-    let is_rival = |it: &&RestorableLine| it.until > newest.line.begun;
+    let is_rival = |it: &&RestorableTimeline| it.until > newest.line.begun;
     lines
         .iter()
         .filter(|it| it.line == newest.line || is_rival(it) && !is_followed(&it.line))
@@ -69,11 +69,11 @@ pub(super) fn current(lines: &[RestorableLine]) -> Vec<&RestorableLine> {
 
 /// Why the [`current`] lines of a cluster are too old, if any of them is. They were read during `read`.
 pub(super) fn staleness(
-    current: &[&RestorableLine],
+    current: &[&RestorableTimeline],
     read: Range<u64>,
     max_age: Duration,
 ) -> Option<String> {
-    let distance = |it: &RestorableLine| {
+    let distance = |it: &RestorableTimeline| {
         let (behind, ahead) =
             (read.start.saturating_sub(it.until), it.until.saturating_sub(read.end));
         Duration::from_millis(behind.max(ahead))
@@ -102,10 +102,10 @@ mod tests {
     use keel_core::{NodeId, Term};
 
     /// A line from one time to another, in which an entry has the index of its time.
-    fn line(begun: u64, until: u64, follows: &[&RestorableLine]) -> RestorableLine {
+    fn line(begun: u64, until: u64, follows: &[&RestorableTimeline]) -> RestorableTimeline {
         let (index, member) = (Index(begun), NodeId(1));
-        RestorableLine {
-            line: ArchiveLine { begun, member },
+        RestorableTimeline {
+            line: Timeline { begun, member },
             follows: follows.iter().map(|it| it.line).collect(),
             first: CheckpointFolder { index, term: Term(1), revision: 1, time: begun, member },
             last: Index(until),
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_living_cluster_does_not_hide_that_its_twin_is_no_longer_archived() {
-        let stale = |lines: &[RestorableLine]| {
+        let stale = |lines: &[RestorableTimeline]| {
             staleness(&current(lines), 1000..1000, Duration::from_millis(100))
         };
         let old = line(0, 500, &[]);
@@ -154,7 +154,7 @@ mod tests {
     fn a_hole_is_a_time_that_no_line_holds() {
         let old = line(0, 500, &[]);
         assert_eq!(holes(&[old.clone(), line(600, 700, &[&old])]).len(), 1);
-        let filled = RestorableLine { last: Index(600), ..old.clone() };
+        let filled = RestorableTimeline { last: Index(600), ..old.clone() };
         assert_eq!(holes(&[filled.clone(), line(600, 700, &[&old])]).len(), 0);
         assert_eq!(
             holes(&[filled, line(600, 700, &[])]).len(),

@@ -5,9 +5,9 @@ use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
 use clap::Args;
 use jiff::Timestamp;
-use keel_core::archive::{ArchiveLine, ArchiveSweep, ArchiveTask, CheckpointObject, TaskResult};
+use keel_core::archive::{ArchiveSweep, ArchiveTask, CheckpointObject, TaskResult, Timeline};
 use keel_host::Logger;
-use keel_tools::archive::lines::LineChoice;
+use keel_tools::archive::timelines::TimelineChoice;
 use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
@@ -93,8 +93,8 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
 
 /// The line with a whole checkpoint that was written last. A newer one may never get one. Other lines may go
 /// only if this one can be restored.
-async fn newest_restorable(catalog: &Catalog, logger: &Logger) -> Result<ArchiveLine, ExitError> {
-    for line in LineChoice::of(catalog, None).await?.newest_first() {
+async fn newest_restorable(catalog: &Catalog, logger: &Logger) -> Result<Timeline, ExitError> {
+    for line in TimelineChoice::of(catalog, None).await?.newest_first() {
         let mut was_whole = false;
         for folder in catalog.checkpoints(line).await? {
             if is_usable(catalog, logger, &catalog.folder(line, &folder)).await? {

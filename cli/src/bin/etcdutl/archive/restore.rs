@@ -6,8 +6,8 @@ use super::catalog::ArchiveArgs;
 use super::moment::{Moment, MomentArgs, shown};
 use super::recover::Recovery;
 use clap::Args;
-use keel_core::archive::ArchiveLine;
-use keel_tools::archive::lines::parse_line;
+use keel_core::archive::Timeline;
+use keel_tools::archive::timelines::parse_timeline;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
 use keel_wire::files::Spill;
@@ -22,8 +22,8 @@ pub(in super::super) struct ArchiveRestore {
     #[command(flatten)]
     moment: MomentArgs,
     /// Timeline of the archive; by default the newest one that reaches the point in time
-    #[arg(long, value_parser = parse_line)]
-    line: Option<ArchiveLine>,
+    #[arg(long, value_parser = parse_timeline)]
+    line: Option<Timeline>,
     #[command(flatten)]
     member: NewMemberArgs,
 }

@@ -6,7 +6,7 @@ use super::moment::{Moment, shown};
 use super::recover::Recovery;
 use clap::Args;
 use keel_core::Index;
-use keel_core::archive::{ArchiveLabel, ArchiveLine, CheckpointFolder};
+use keel_core::archive::{ArchiveLabel, CheckpointFolder, Timeline};
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{human, table};
 use keel_tools::listing::Page;
@@ -39,8 +39,8 @@ pub(in super::super) struct ArchiveStatus {
 }
 
 /// What is known about a line.
-struct LineStatus {
-    line: ArchiveLine,
+struct TimelineStatus {
+    line: Timeline,
     /// The oldest and the newest whole checkpoint.
     whole: Option<(CheckpointFolder, CheckpointFolder)>,
     /// The time of the newest entry, and its revision if that is known.
@@ -61,7 +61,7 @@ pub(super) async fn run(common: &Common, args: &ArchiveStatus) -> Result<(), Exi
     for catalog in common.catalogs(&args.archive).await? {
         let mut lines = Vec::new();
         for line in catalog.lines().await? {
-            let mut status = LineStatus::list(&catalog, line).await?;
+            let mut status = TimelineStatus::list(&catalog, line).await?;
             status.find_last_revision(common, &catalog, args.exact).await?;
             lines.push(status);
         }
@@ -71,8 +71,8 @@ pub(super) async fn run(common: &Common, args: &ArchiveStatus) -> Result<(), Exi
     }
     let mut page = Page::new();
     if json {
-        let cluster = |(id, name, lines): &(String, Option<String>, Vec<LineStatus>)| {
-            let lines: Vec<_> = lines.iter().map(LineStatus::json).collect();
+        let cluster = |(id, name, lines): &(String, Option<String>, Vec<TimelineStatus>)| {
+            let lines: Vec<_> = lines.iter().map(TimelineStatus::json).collect();
             json!({ "cluster": id, "deployment": name, "lines": lines })
         };
         page.line(json!({ "clusters": clusters.iter().map(cluster).collect::<Vec<_>>() }))?;
@@ -89,10 +89,10 @@ pub(super) async fn run(common: &Common, args: &ArchiveStatus) -> Result<(), Exi
     page.turn()
 }
 
-impl LineStatus {
+impl TimelineStatus {
     /// What the names of a line's objects tell.
-    async fn list(catalog: &Catalog, line: ArchiveLine) -> Result<LineStatus, ExitError> {
-        let mut status = LineStatus {
+    async fn list(catalog: &Catalog, line: Timeline) -> Result<TimelineStatus, ExitError> {
+        let mut status = TimelineStatus {
             line,
             whole: None,
             to: 0,

@@ -4,7 +4,7 @@
 
 use super::super::common::Common;
 use super::catalog::{ArchiveArgs, Catalog};
-use super::freshness::{RestorableCluster, RestorableLine, current, holes, staleness};
+use super::freshness::{RestorableCluster, RestorableTimeline, current, holes, staleness};
 use super::moment::{Moment, shown};
 use super::recover::{Recovery, Start, damaged, forked};
 use clap::Args;
@@ -12,8 +12,8 @@ use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use keel_core::Index;
 use keel_core::archive::{
-    ArchiveLine, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, LineSurvey,
-    RunMerge, RunName, decode_run, entry_gaps,
+    ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunMerge, RunName, Timeline,
+    TimelineSurvey, decode_run, entry_gaps,
 };
 use keel_core::wal::LoggedEntry;
 use keel_tools::command_line;
@@ -47,7 +47,7 @@ pub(in super::super) struct Verify {
 #[derive(Default)]
 struct Findings {
     /// The lines of the cluster that is being read.
-    lines: Vec<RestorableLine>,
+    lines: Vec<RestorableTimeline>,
     /// The newest restorable moment of the cluster that is furthest behind, in milliseconds since 1970.
     until: Option<u64>,
     /// Why that is too old.
@@ -103,7 +103,7 @@ pub(super) async fn run(common: &Common, verify: &Verify) -> Result<(), ExitErro
 }
 
 impl Verify {
-    async fn lines(&self, catalog: &Catalog) -> Result<Vec<ArchiveLine>, ExitError> {
+    async fn lines(&self, catalog: &Catalog) -> Result<Vec<Timeline>, ExitError> {
         let mut lines = catalog.lines().await?;
         if let Some(wanted) = &self.line {
             lines.retain(|line| line.to_string().eq_ignore_ascii_case(wanted.trim()));
@@ -124,7 +124,7 @@ impl Findings {
     async fn read_line(
         &mut self,
         catalog: &Catalog,
-        line: ArchiveLine,
+        line: Timeline,
     ) -> Result<Vec<Whole>, ExitError> {
         let mut heartbeat = catalog.heartbeat(line).await?;
         let (mut whole, mut runs) = (self.read_checkpoints(catalog, line).await?, Runs::new());
@@ -157,7 +157,7 @@ impl Findings {
     async fn read_checkpoints(
         &mut self,
         catalog: &Catalog,
-        line: ArchiveLine,
+        line: Timeline,
     ) -> Result<Vec<Whole>, ExitError> {
         let mut whole = Vec::new();
         for folder in catalog.checkpoints(line).await? {
@@ -195,7 +195,7 @@ impl Findings {
     async fn read_runs(
         &mut self,
         catalog: &Catalog,
-        line: ArchiveLine,
+        line: Timeline,
         until: Option<Index>,
         runs: &mut Runs,
     ) -> Result<(), ExitError> {
@@ -225,8 +225,8 @@ impl Findings {
     async fn report(
         &mut self,
         catalog: &Catalog,
-        line: ArchiveLine,
-        found: &LineSurvey,
+        line: Timeline,
+        found: &TimelineSurvey,
         whole: &[Whole],
     ) -> Result<(), ExitError> {
         let lacks = |first: Index, last: Index| {
@@ -239,8 +239,8 @@ impl Findings {
         if let Some(((last, until), first)) = found.newest.zip(whole.first().map(|it| it.folder)) {
             let links =
                 catalog.store.objects(&line.follows_folder(catalog.cluster), "", "").await?;
-            let follows = ArchiveLine::all(links.iter().map(|(name, _)| name));
-            self.lines.push(RestorableLine { line, follows, first, last, until });
+            let follows = Timeline::all(links.iter().map(|(name, _)| name));
+            self.lines.push(RestorableTimeline { line, follows, first, last, until });
         }
         Ok(())
     }
@@ -309,7 +309,7 @@ impl Findings {
         &mut self,
         common: &Common,
         catalog: &Catalog,
-        line: ArchiveLine,
+        line: Timeline,
         whole: &[Whole],
     ) -> Result<(), ExitError> {
         let step = whole.len().div_ceil(SAMPLES).max(1);
@@ -383,7 +383,7 @@ fn now() -> u64 {
 /// The entries of a run, or its damage; `None` if it is no longer there. A store that fails says nothing about it.
 async fn read_run(
     catalog: &Catalog,
-    line: ArchiveLine,
+    line: Timeline,
     run: &RunName,
 ) -> Result<Option<Result<Vec<LoggedEntry>, ExitError>>, ExitError> {
     let name = format!("{}{run}", line.log_folder(catalog.cluster));
@@ -398,7 +398,7 @@ async fn read_run(
 }
 
 /// Describes the time of which a line has runs, but no checkpoint before them.
-fn before_first(line: ArchiveLine, first: &CheckpointFolder, runs: &[RunName]) -> Option<String> {
+fn before_first(line: Timeline, first: &CheckpointFolder, runs: &[RunName]) -> Option<String> {
     // A line begins with some entries that are older than it.
     let run = runs.iter().find(|run| run.last < first.index && run.earliest > line.begun)?;
     let (from, to) = (shown(run.earliest), shown(first.time));
@@ -407,7 +407,7 @@ fn before_first(line: ArchiveLine, first: &CheckpointFolder, runs: &[RunName]) -
 
 async fn still_whole(
     catalog: &Catalog,
-    line: ArchiveLine,
+    line: Timeline,
     checkpoints: Vec<Whole>,
 ) -> Result<Vec<Whole>, ExitError> {
     let mut whole = Vec::new();
@@ -423,9 +423,14 @@ fn good(runs: &Runs) -> Vec<RunName> {
     runs.iter().filter(|(_, is_good)| **is_good).map(|(run, _)| *run).collect()
 }
 
-fn survey(whole: &[Whole], runs: &Runs, heartbeat: Option<&Heartbeat>, end: Index) -> LineSurvey {
+fn survey(
+    whole: &[Whole],
+    runs: &Runs,
+    heartbeat: Option<&Heartbeat>,
+    end: Index,
+) -> TimelineSurvey {
     let folders: Vec<_> = whole.iter().map(|it| it.folder).collect();
-    LineSurvey::new(&folders, &good(runs), heartbeat, end)
+    TimelineSurvey::new(&folders, &good(runs), heartbeat, end)
 }
 
 /// Compares a restored state with the hash in a manifest.

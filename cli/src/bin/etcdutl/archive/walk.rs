@@ -5,8 +5,8 @@ use super::super::common::Common;
 use super::catalog::ArchiveArgs;
 use super::moment::{Millis, Moment};
 use super::recover::{Recovery, Start};
-use keel_core::archive::ArchiveLine;
-use keel_tools::archive::lines::LineChoice;
+use keel_core::archive::Timeline;
+use keel_tools::archive::timelines::TimelineChoice;
 use keel_tools::archive::{AppliedEntry, Position};
 use keel_tools::exit::ExitError;
 
@@ -14,7 +14,7 @@ use keel_tools::exit::ExitError;
 pub(crate) struct Walk {
     pub(crate) archive: ArchiveArgs,
     /// By default all lines.
-    pub(crate) line: Option<ArchiveLine>,
+    pub(crate) line: Option<Timeline>,
     /// The walk begins at the checkpoint before this time.
     pub(crate) since: Option<Millis>,
     pub(crate) until: Option<Millis>,
@@ -41,7 +41,7 @@ impl Walk {
             return Err(ExitError::arguments("--since is later than the end that is asked for"));
         }
         let catalog = common.catalog(&self.archive).await?;
-        let choice = LineChoice::of(&catalog, self.line).await?;
+        let choice = TimelineChoice::of(&catalog, self.line).await?;
         let (mut lines, mut begins) = (Vec::new(), None);
         for &line in choice.lines.iter().rev() {
             let folders = catalog.checkpoints(line).await?;

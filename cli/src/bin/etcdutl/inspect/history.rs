@@ -5,7 +5,7 @@ use crate::archive::{Millis, Walk, WalkStep, parse_time, shown_user};
 use crate::common::Common;
 use clap::Args;
 use keel_core::LeaseId;
-use keel_core::archive::ArchiveLine;
+use keel_core::archive::Timeline;
 use keel_core::mvcc::{KvView, Stored, record};
 use keel_tools::archive::moment;
 use keel_tools::exit::ExitError;
@@ -35,7 +35,7 @@ pub(crate) struct History {
 
 /// What an archive knows about a version.
 struct VersionOrigin<'a> {
-    line: ArchiveLine,
+    line: Timeline,
     /// `None` for a version that is older than the checkpoint that was read.
     time: Option<u64>,
     user: Option<&'a str>,

@@ -29,7 +29,9 @@ pub(super) use running::PilotEnd;
 
 use super::Config;
 use config::AutopilotConfig;
-use keel_core::autopilot::{Autopilot, Declaration, MemberSettings, Peers, RecoveryWatch, Survey};
+use keel_core::autopilot::{
+    Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey,
+};
 use keel_core::members::Cluster;
 use keel_host::{Host, Logger, Time};
 use keel_wire::messages::autopilot::DetailedPage;
@@ -94,15 +96,15 @@ impl Pilot {
     }
 
     /// A member whose flags could not be resolved declares what its state has, and so changes nothing.
-    fn follow_state(&self, cluster: &Cluster, committed: Option<&Declaration>) {
+    fn follow_state(&self, cluster: &Cluster, committed: Option<&DesiredMembership>) {
         if self.settings.peers.is_empty() {
-            let listed = || Declaration::of_members(cluster, &Peers::new());
+            let listed = || DesiredMembership::of_members(cluster, &Peers::new());
             self.exchange.declare(committed.cloned().unwrap_or_else(listed).peers);
         }
     }
 
     /// Asks all other members once.
-    async fn survey(&mut self, committed: Option<&Declaration>) -> Survey {
+    async fn survey(&mut self, committed: Option<&DesiredMembership>) -> Survey {
         let mut survey = self.surveyor.ask_all(committed).await;
         let now = self.host.time().now();
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
@@ -115,7 +117,7 @@ impl Pilot {
     }
 
     /// Tells peers and operators what this member is doing, or waiting for; nothing if all is well.
-    fn show(&self, survey: &Survey, committed: Option<&Declaration>, activity: String) {
+    fn show(&self, survey: &Survey, committed: Option<&DesiredMembership>, activity: String) {
         if self.exchange.set_activity(&activity) && !activity.is_empty() {
             self.logger.info("autopilot", &[("activity", activity.as_str().into())]);
         }

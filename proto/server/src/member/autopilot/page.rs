@@ -2,7 +2,7 @@
 
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    Declaration, Health, MemberStage, Peers, Report, Survey, Wait, best_survivor,
+    DesiredMembership, Health, MemberStage, Peers, Report, Survey, Wait, best_survivor,
 };
 use keel_core::members::Member;
 use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub(super) fn page(
     survey: &Survey,
     health: &Health,
-    committed: Option<&Declaration>,
+    committed: Option<&DesiredMembership>,
     activities: &BTreeMap<String, String>,
     sicknesses: &BTreeMap<String, String>,
 ) -> StatusPage {

@@ -9,7 +9,7 @@ use keel_core::autopilot::{
     wait_for_leader,
 };
 use keel_core::members::{Cluster, Member};
-use keel_core::node::with_declaration;
+use keel_core::node::with_desired_membership;
 use keel_core::raft::ChangeStep;
 use keel_core::rng::Rng;
 use keel_core::startup::{StartStage, Vacancy};
@@ -203,7 +203,9 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
         Step::Remove(id, _) => (ChangeStep::Remove(*id), String::new()),
     };
     let make = |ticket| match (convert::change(ticket, change, &context), &step) {
-        ((bytes, change), Step::Declare(declared)) => (with_declaration(&bytes, declared), change),
+        ((bytes, change), Step::Declare(declared)) => {
+            (with_desired_membership(&bytes, declared), change)
+        }
         (encoded, _) => encoded,
     };
     handle.reconfigure(make).await.map(drop)

@@ -7,8 +7,8 @@ use crate::member::peer_reports::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::autopilot::{
-    Declaration, Deployment, MemberSettings, MemberStage, PeerSettings, Peers, Report, Running,
-    Survey,
+    Deployment, DesiredMembership, MemberSettings, MemberStage, PeerSettings, Peers, Report,
+    Running, Survey,
 };
 use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
@@ -78,7 +78,7 @@ impl Surveyor {
         &self.sicknesses
     }
 
-    pub(super) async fn ask_all(&mut self, committed: Option<&Declaration>) -> Survey {
+    pub(super) async fn ask_all(&mut self, committed: Option<&DesiredMembership>) -> Survey {
         let (exchange, urls) = (Rc::clone(&self.exchange), self.urls(committed));
         let mut kept = std::mem::take(&mut self.connections);
         let asks = urls.into_iter().map(|url| ask_peer(&exchange, kept.remove(&url), url));
@@ -120,7 +120,7 @@ impl Surveyor {
     }
 
     /// All others that are declared or listed, or have called.
-    fn urls(&self, committed: Option<&Declaration>) -> Peers {
+    fn urls(&self, committed: Option<&DesiredMembership>) -> Peers {
         let own = self.exchange.report();
         let mut urls = own.declared.clone();
         urls.extend(committed.into_iter().flat_map(|it| it.peers.iter().cloned()));

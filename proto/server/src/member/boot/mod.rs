@@ -9,11 +9,11 @@ use super::autopilot::{PeerHost, Pilot, label_files};
 use super::config::{AutopilotConfig, Config, InitialMembership};
 use super::failure::{AttemptError, Failure};
 use super::peers::{EarlyPorts, NoPorts};
-use super::way_back::{self, PendingImport, Reading, WayBack, has_etcd_files};
+use super::way_back::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
 use super::{join, peer_reports, repair};
 use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
-    CopyLabel, MemberStage, QuarantineReason, empty_state, founded, revision_bump, successor,
+    CopyLabel, MemberStage, QuarantineReason, empty_state, first_state, revision_bump, successor,
 };
 use keel_core::disk::File;
 use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
@@ -63,7 +63,7 @@ pub(super) async fn load(
     ports: &impl EarlyPorts,
     disk: &mut dyn AnyDisk,
     logger: &Logger,
-) -> Result<(InitialState, Option<WayBack>), Failure> {
+) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
     let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
     let mut machine = StartMachine::new(flags(config, pilot.is_some()), seed);
     let exchange = pilot.as_ref().map(|pilot| pilot.exchange());
@@ -352,7 +352,7 @@ impl Starter<'_> {
             ("revision", state.kv.revision().into()),
         ];
         self.logger.info("bootstrapping a cluster", &fields);
-        Ok((id, founded(&state, cluster, members)))
+        Ok((id, first_state(&state, cluster, members)))
     }
 
     /// Otherwise each start would quarantine another incomplete state.

@@ -3,7 +3,7 @@
 use crate::member::Corruption;
 use crate::member::config::{Config, InitialMembership};
 use crate::member::recovery::boot;
-use crate::member::way_back::{FoundWayBack, WayBack};
+use crate::member::way_back::{RollbackRunner, StoredRollback};
 use crate::peer::headers::PeerIdentity;
 use keel_core::members::Cluster;
 use keel_core::node::Restored;
@@ -34,13 +34,13 @@ pub(super) struct ReadMember {
     pub(super) owner: (u64, NodeId),
     pub(super) boot: Boot,
     planner: Planner,
-    pub(super) way_back: FoundWayBack,
+    pub(super) way_back: StoredRollback,
 }
 
 impl ReadMember {
     /// `owner` counts if the files name none.
     pub(super) fn new(
-        (planner, recovered, mut way_back): (Planner, Recovered, FoundWayBack),
+        (planner, recovered, mut way_back): (Planner, Recovered, StoredRollback),
         owner: (u64, NodeId),
         disk: &dyn AnyDisk,
         config: &Config,
@@ -104,7 +104,7 @@ impl ReadMember {
         voted_until: Term,
         disk: &dyn AnyDisk,
         logger: &Logger,
-    ) -> Result<(InitialState, Option<WayBack>), Failure> {
+    ) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
         let ReadMember { owner: (cluster_id, id), mut boot, planner, way_back } = self;
         let mut node_config = keel_core::Config { cluster_id, id, ..config.node.clone() };
         let way_back =

@@ -5,7 +5,7 @@ use super::shutdown::ShutdownPhase;
 use super::spill::PendingSpill;
 use crate::member::archive::ArchiveTurn;
 use crate::member::reception::Receptions;
-use crate::member::way_back::{EtcdCompletion, WayBack};
+use crate::member::way_back::{EtcdCompletion, RollbackRunner};
 use crate::member::{Notes, StatePublisher};
 use keel_core::disk::{DiskOp, Lane};
 use keel_core::mvcc::Chunk;
@@ -29,7 +29,7 @@ pub(in crate::member) struct MemberFiles<H, D> {
     /// Executes the planner's plans.
     disk: D,
     /// Comes before the planner in rollback mode.
-    way_back: Option<WayBack>,
+    way_back: Option<RollbackRunner>,
     /// Until when the member's own log waits for more writes meanwhile.
     own_log_due: Instant,
     /// The last write that the node knows to be durable.
@@ -66,7 +66,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         host: H,
         planner: Planner,
         disk: D,
-        way_back: Option<WayBack>,
+        way_back: Option<RollbackRunner>,
         archive: Option<(ArchiveTurn, u64)>,
         scrubber: Scrubber,
     ) -> Self {
@@ -92,7 +92,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         (&mut self.planner, &mut self.disk)
     }
 
-    pub(super) fn way_back(&mut self) -> Option<&mut WayBack> {
+    pub(super) fn way_back(&mut self) -> Option<&mut RollbackRunner> {
         self.way_back.as_mut()
     }
 
@@ -261,7 +261,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         tokio::select! {
             biased;
             end = self.disk.done() => FileEvent::Plan(end),
-            Some(end) = WayBack::done(&mut self.way_back) => FileEvent::EtcdFiles(end),
+            Some(end) = RollbackRunner::done(&mut self.way_back) => FileEvent::EtcdFiles(end),
             Some(copy) = self.spill.done() => FileEvent::Spill(copy),
         }
     }

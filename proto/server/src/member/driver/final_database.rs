@@ -6,7 +6,7 @@
 use super::Driver;
 use super::shutdown::{FINISH_MAX, ShutdownPhase};
 use crate::member::runtime::{DeadlineTimer, ServerRuntime};
-use crate::member::way_back::WayBack;
+use crate::member::way_back::RollbackRunner;
 use keel_core::Input;
 use keel_host::Failure;
 use keel_host::disk::Disk;
@@ -53,7 +53,7 @@ impl<H: ServerRuntime, D: Disk> Driver<H, D> {
         let status = self.node.status();
         if status.applied >= status.commit || self.files.is_settled() {
             self.shutdown.freeze();
-            self.files.way_back().into_iter().for_each(WayBack::finish);
+            self.files.way_back().into_iter().for_each(RollbackRunner::finish);
         }
     }
 }

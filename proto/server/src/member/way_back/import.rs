@@ -1,12 +1,12 @@
 //! Replaces the member's own files by what etcd's hold. Those count until the marker names their database.
 
 use super::direct_spill::spill_into;
-use super::marker::{EtcdVersion, Marker, WayBackSetting};
+use super::marker::{EtcdVersion, Marker, RollbackSetting};
 use crate::member::config::Config;
 use keel_core::disk::File;
 use keel_core::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
 use keel_core::planner::FileOptions;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_core::{HardState, Index, Planner, Write};
 use keel_host::disk::{AnyDisk, install};
 use keel_host::etcd_files::EtcdFiles;
@@ -53,7 +53,7 @@ impl PendingImport {
             return Err(failure);
         }
         if is_first
-            && config.way_back == Some(WayBackSetting::Off)
+            && config.way_back == Some(RollbackSetting::Off)
             && let Some(path) = files.back_up()?
         {
             logger.info("kept etcd's files as they were", &[("etcd-files", path.into())]);

@@ -1,19 +1,19 @@
 //! Rollback mode as members with the autopilot pass it on, by etcd's minor version.
 
-use super::marker::{EtcdVersion, Marker, WayBackSetting};
+use super::marker::{EtcdVersion, Marker, RollbackSetting};
 use super::settle::lowest_version;
-use super::start::FoundWayBack;
+use super::start::StoredRollback;
 use crate::member::config::Config;
 use keel_core::Boot;
 use keel_host::Failure;
 use keel_host::disk::AnyDisk;
 
-impl FoundWayBack {
+impl StoredRollback {
     /// The mode in which the member will run, also if rollback is suspended.
     pub(in crate::member) fn mode(&self, config: &Config, boot: &Boot) -> Option<u64> {
         let asked = match config.way_back {
-            Some(WayBackSetting::Off) => return None,
-            Some(WayBackSetting::To(version)) => Some(version),
+            Some(RollbackSetting::Off) => return None,
+            Some(RollbackSetting::To(version)) => Some(version),
             None => self.marker?.version,
         };
         Some(asked.into_iter().fold(lowest_version(boot), Ord::max).minor())

@@ -1,7 +1,7 @@
 //! The setting of the way back, and the file in which a directory keeps it.
 
 use keel_core::members::minor;
-use keel_core::way_back::EtcdFile;
+use keel_core::rollback::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::imported_database;
@@ -45,27 +45,29 @@ impl fmt::Display for EtcdVersion {
 
 /// What the operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WayBackSetting {
+pub enum RollbackSetting {
     /// No etcd starts on the directory.
     Off,
     /// This version does, and later ones.
     To(EtcdVersion),
 }
 
-impl FromStr for WayBackSetting {
+impl FromStr for RollbackSetting {
     type Err = &'static str;
 
     /// Takes `off`, or a version as operators write it: `3.6`, `v3.6.5`.
-    fn from_str(text: &str) -> Result<WayBackSetting, &'static str> {
+    fn from_str(text: &str) -> Result<RollbackSetting, &'static str> {
         let text = text.trim().to_ascii_lowercase();
         // YAML takes `off` for a truth value.
         if text == "off" || text == "false" {
-            return Ok(WayBackSetting::Off);
+            return Ok(RollbackSetting::Off);
         }
         let mut numbers = text.trim_start_matches('v').split('.').map(|number| number.parse().ok());
         let known = EtcdVersion::OLDEST..=EtcdVersion::NEWEST;
         match (numbers.next().flatten(), numbers.next().flatten().map(EtcdVersion)) {
-            (Some(3), Some(version)) if known.contains(&version) => Ok(WayBackSetting::To(version)),
+            (Some(3), Some(version)) if known.contains(&version) => {
+                Ok(RollbackSetting::To(version))
+            }
             _ => Err("it must be off, 3.5, 3.6 or 3.7"),
         }
     }
@@ -85,7 +87,7 @@ impl Marker {
         let text = String::from_utf8_lossy(&files.read(EtcdFile::Marker)?).into_owned();
         let value = |key| text.lines().find_map(|line| line.strip_prefix(key));
         let version = match value("version ").map(str::parse) {
-            Some(Ok(WayBackSetting::To(version))) => Some(version),
+            Some(Ok(RollbackSetting::To(version))) => Some(version),
             _ => None,
         };
         Ok(Marker { version, imported: imported_database(&text) })
@@ -109,10 +111,10 @@ mod tests {
 
     #[test]
     fn a_setting_is_read_as_operators_write_it() {
-        let to = |minor| Some(WayBackSetting::To(EtcdVersion(minor)));
+        let to = |minor| Some(RollbackSetting::To(EtcdVersion(minor)));
         for (text, setting) in [
-            ("off", Some(WayBackSetting::Off)),
-            ("OFF\r", Some(WayBackSetting::Off)),
+            ("off", Some(RollbackSetting::Off)),
+            ("OFF\r", Some(RollbackSetting::Off)),
             ("3.5", to(5)),
             ("v3.6.5-0", to(6)),
             ("3.4", None),

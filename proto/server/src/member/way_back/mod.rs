@@ -15,14 +15,14 @@ mod writer;
 
 pub(super) use import::PendingImport;
 pub(super) use inherit::inherit;
-pub use marker::{EtcdVersion, WayBackSetting};
-pub(super) use start::{FoundWayBack, Reading, has_etcd_files, recover};
+pub use marker::{EtcdVersion, RollbackSetting};
+pub(super) use start::{Reading, StoredRollback, has_etcd_files, recover};
 
 use super::StatePublisher;
 use crate::Metrics;
 use keel_core::disk::Lane;
 use keel_core::members::Cluster;
-use keel_core::way_back::{JobOutcome, Rollback, RollbackEvent};
+use keel_core::rollback::{JobOutcome, Rollback, RollbackEvent};
 use keel_core::{Instant, Mark, Planner};
 use keel_host::Logger;
 use keel_host::disk::DiskFailure;
@@ -38,7 +38,7 @@ use writer::EtcdWriter;
 pub(super) struct EtcdCompletion(Lane, Result<JobOutcome, DiskFailure>);
 
 /// The way back of a running member.
-pub(super) struct WayBack {
+pub(super) struct RollbackRunner {
     pub(super) rollback: Rollback,
     /// The version that the member reports to its peers.
     pub(super) version: EtcdVersion,
@@ -55,10 +55,10 @@ pub(super) struct WayBack {
     metrics: Option<Metrics>,
 }
 
-impl WayBack {
-    fn new(rollback: Rollback, writer: EtcdWriter, logger: &Logger) -> WayBack {
+impl RollbackRunner {
+    fn new(rollback: Rollback, writer: EtcdWriter, logger: &Logger) -> RollbackRunner {
         let (report, completions) = mpsc::unbounded_channel();
-        WayBack {
+        RollbackRunner {
             rollback,
             version: writer.version,
             writer: Arc::new(writer),
@@ -72,8 +72,8 @@ impl WayBack {
         }
     }
 
-    pub(super) fn with_metrics(self, metrics: &Metrics) -> WayBack {
-        WayBack { metrics: Some(metrics.clone()), ..self }
+    pub(super) fn with_metrics(self, metrics: &Metrics) -> RollbackRunner {
+        RollbackRunner { metrics: Some(metrics.clone()), ..self }
     }
 
     /// Submits the next job of each idle lane.
@@ -94,7 +94,7 @@ impl WayBack {
     }
 
     /// Waits for the next completion; dropping the future loses none.
-    pub(super) async fn done(this: &mut Option<WayBack>) -> Option<EtcdCompletion> {
+    pub(super) async fn done(this: &mut Option<RollbackRunner>) -> Option<EtcdCompletion> {
         this.as_mut()?.completions.recv().await
     }
 
@@ -133,7 +133,7 @@ impl WayBack {
             return;
         }
         let version = version.map(|version| version.to_string());
-        self.metrics.iter().for_each(|metrics| metrics.way_back_open(version.as_deref()));
+        self.metrics.iter().for_each(|metrics| metrics.rollback_version(version.as_deref()));
         if let Some(version) = version {
             let text = "rollback mode is enabled: etcd can start on this directory at any time";
             self.logger.info(text, &[("etcd-version", version.into())]);

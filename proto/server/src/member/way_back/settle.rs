@@ -1,21 +1,21 @@
 //! Enables, keeps or disables rollback at a start, once the member's own files are recovered.
 
-use super::WayBack;
-use super::marker::{EtcdVersion, Marker, WayBackSetting};
-use super::start::FoundWayBack;
+use super::RollbackRunner;
+use super::marker::{EtcdVersion, Marker, RollbackSetting};
+use super::start::StoredRollback;
 use super::writer::{EtcdWriter, clear};
 use crate::member::config::Config;
 use keel_core::command::Command;
 use keel_core::disk_budget::{DiskBudget, FreeSpace};
 use keel_core::node::still;
 use keel_core::planner::FileOptions;
-use keel_core::way_back::{EtcdFile, JobOutcome, Rollback, RollbackJob, opening};
+use keel_core::rollback::{EtcdFile, JobOutcome, Rollback, RollbackJob, opening};
 use keel_core::{Boot, NodeId, Payload};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::{Failure, FailureKind, Logger};
 use std::sync::{Arc, Mutex};
 
-impl FoundWayBack {
+impl StoredRollback {
     /// Keeps the way back as it is, or opens or closes it. `boot` is what the member's own files hold.
     pub(in crate::member) fn settle(
         self,
@@ -24,16 +24,16 @@ impl FoundWayBack {
         boot: &Boot,
         free_space: impl Fn() -> FreeSpace,
         logger: &Logger,
-    ) -> Result<Option<WayBack>, Failure> {
-        let FoundWayBack { files, marker, end, .. } = self;
+    ) -> Result<Option<RollbackRunner>, Failure> {
+        let StoredRollback { files, marker, end, .. } = self;
         let version = match (config.way_back, marker) {
-            (None | Some(WayBackSetting::Off), None) => return Ok(None),
-            (Some(WayBackSetting::Off), Some(_)) => {
+            (None | Some(RollbackSetting::Off), None) => return Ok(None),
+            (Some(RollbackSetting::Off), Some(_)) => {
                 return close(&*files.expect("a marker was read"), logger).map(|()| None);
             }
-            (Some(WayBackSetting::To(asked)), None) => check_version(asked, boot)?,
+            (Some(RollbackSetting::To(asked)), None) => check_version(asked, boot)?,
             // The setting may stay from a start as a new member, which did not know the cluster's version.
-            (Some(WayBackSetting::To(asked)), Some(_)) => check_version(asked, boot)
+            (Some(RollbackSetting::To(asked)), Some(_)) => check_version(asked, boot)
                 .unwrap_or_else(|why| {
                     logger.warn(
                         "rollback to that etcd version is not possible",
@@ -56,7 +56,7 @@ impl FoundWayBack {
             }
             None => open(&writer, &config.files, boot, free_space)?,
         };
-        Ok(Some(WayBack::new(rollback, writer, logger)))
+        Ok(Some(RollbackRunner::new(rollback, writer, logger)))
     }
 }
 

@@ -8,12 +8,12 @@
 //! ```
 
 use super::import::PendingImport;
-use super::marker::{Marker, WayBackSetting};
+use super::marker::{Marker, RollbackSetting};
 use crate::member::config::Config;
 use crate::member::recovery;
 use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered};
-use keel_core::way_back::{EtcdFile, EtcdFilesEnd};
+use keel_core::rollback::{EtcdFile, EtcdFilesEnd};
 use keel_core::{Mark, Planner, Write};
 use keel_host::disk::AnyDisk;
 use keel_host::etcd_files::EtcdFiles;
@@ -31,7 +31,7 @@ pub(in crate::member) fn has_etcd_files(disk: &dyn AnyDisk) -> Result<bool, Fail
 }
 
 /// The way back as a start has found it.
-pub(in crate::member) struct FoundWayBack {
+pub(in crate::member) struct StoredRollback {
     pub(super) files: Option<Arc<dyn EtcdFiles>>,
     pub(super) marker: Option<Marker>,
     /// Where etcd's files stand, if they count and are intact.
@@ -43,7 +43,7 @@ pub(in crate::member) struct FoundWayBack {
 /// What reading a directory leads to.
 pub(in crate::member) enum Reading {
     /// The member's own files have everything.
-    Ready(Box<(Planner, Recovered, FoundWayBack)>),
+    Ready(Box<(Planner, Recovered, StoredRollback)>),
     /// etcd's files have to replace them, after which the directory is read again. Nothing was written yet.
     NeedsImport(Box<PendingImport>),
 }
@@ -56,7 +56,7 @@ pub(in crate::member) async fn recover(
     logger: &Logger,
 ) -> Result<Reading, Failure> {
     let mut found =
-        FoundWayBack { files: disk.etcd_files(), marker: None, end: None, restored: None };
+        StoredRollback { files: disk.etcd_files(), marker: None, end: None, restored: None };
     if let Some(files) = found.files.clone() {
         let listed = files.list()?;
         found.marker =
@@ -110,7 +110,7 @@ impl EtcdStart<'_> {
         let is_intact = etcds.damage().next().is_none();
         let end = is_intact.then(|| self.resume(etcds)).transpose()?;
         let found =
-            FoundWayBack { files: Some(self.files), marker: Some(self.marker), end, restored };
+            StoredRollback { files: Some(self.files), marker: Some(self.marker), end, restored };
         Ok(Reading::Ready(Box::new((planner, own, found))))
     }
 
@@ -119,7 +119,7 @@ impl EtcdStart<'_> {
         let read = |file| Ok(files.read(file)?);
         let etcds = EtcdCopy::read(&config.data_dir, listed, &|file| files.path_of(file), &read)?;
         // Every start checks, since etcd 3.5 may have run in between.
-        if config.way_back != Some(WayBackSetting::Off) {
+        if config.way_back != Some(RollbackSetting::Off) {
             etcds.refuse_v2_data()?;
         }
         Ok(etcds)

@@ -2,8 +2,8 @@
 
 use super::marker::{EtcdVersion, Marker};
 use keel_core::mutant::{Mutation, is_active};
+use keel_core::rollback::{EtcdFile, EtcdOp, JobOutcome, RollbackJob, WriteLimits};
 use keel_core::state::Checkpoint;
-use keel_core::way_back::{EtcdFile, EtcdOp, JobOutcome, RollbackJob, WriteLimits};
 use keel_core::{Index, NodeId};
 use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::EtcdFiles;

@@ -13,7 +13,7 @@ pub(super) struct Checkpoints {
     received: Histogram,
     received_sync: Histogram,
     applying: IntGauge,
-    way_back: IntGaugeVec,
+    rollback: IntGaugeVec,
     rollback_suspended: IntGauge,
     rollback_lag: Gauge,
 }
@@ -62,7 +62,7 @@ impl Checkpoints {
                 "etcd_server_snapshot_apply_in_progress_total",
                 "1 while this member builds its state from the leader's snapshot."
             ),
-            way_back: metric!(
+            rollback: metric!(
                 registry,
                 IntGaugeVec,
                 "keel_way_back_open",
@@ -87,10 +87,10 @@ impl Checkpoints {
 
 impl super::Metrics {
     /// Says to which version of etcd the way back is open, if to any.
-    pub(crate) fn way_back_open(&self, version: Option<&str>) {
-        self.0.checkpoints.way_back.reset();
+    pub(crate) fn rollback_version(&self, version: Option<&str>) {
+        self.0.checkpoints.rollback.reset();
         if let Some(version) = version {
-            self.0.checkpoints.way_back.with_label_values(&[version]).set(1);
+            self.0.checkpoints.rollback.with_label_values(&[version]).set(1);
         }
     }
 

@@ -104,11 +104,11 @@ impl Files {
         // It carries the marker of the way back across the repair. Before the first import there is none yet.
         let database = EtcdDir::of(root, None).database_path();
         let is_etcds = database.exists() && !is_stand_in_file(&database);
-        let way_back = fs::read(self.dir.layout().way_back_marker())
+        let rollback = fs::read(self.dir.layout().rollback_marker())
             .unwrap_or_else(|_| if is_etcds { b"#\n".to_vec() } else { Vec::new() });
         let opened = private_file().write(true).create(true).truncate(false).open(&mark);
         let marked =
-            opened.and_then(|it| it.write_all_at(&way_back, 0).and_then(|()| it.sync_all()));
+            opened.and_then(|it| it.write_all_at(&rollback, 0).and_then(|()| it.sync_all()));
         marked.map_err(cannot("write", &mark))?;
         sync_dir(root)
     }
@@ -124,10 +124,10 @@ impl Files {
         let setting = fs::read(&mark).map_err(cannot("read", &mark))?;
         if !setting.is_empty() {
             // This start may have written one already, which would count as lost.
-            self.expected.forget(&self.dir.layout().way_back_marker());
+            self.expected.forget(&self.dir.layout().rollback_marker());
             // No rename: `member` may be another file system.
             make_all(&DirChange::replace(
-                self.dir.layout().way_back_marker(),
+                self.dir.layout().rollback_marker(),
                 String::from_utf8_lossy(&setting).into(),
             ))?;
         }

@@ -6,8 +6,8 @@ use crate::messages::pb::snappb;
 use crate::messages::raft as message;
 use crate::messages::v2_store;
 use bytes::Bytes;
+use keel_core::rollback::EtcdFile;
 use keel_core::state::Checkpoint;
-use keel_core::way_back::EtcdFile;
 use prost::Message;
 
 /// The file's name and content for a checkpoint.

@@ -3,7 +3,7 @@
 use super::{Snapshot, WalRecord, frame};
 use bytes::{Bytes, BytesMut};
 use keel_core::NodeId;
-use keel_core::way_back::EtcdRecord;
+use keel_core::rollback::EtcdRecord;
 
 /// Where the next record belongs in the last file of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,253 @@
+//! The plans of the way back, step by step.
+
+use super::*;
+use crate::command::AlarmKind;
+use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
+use crate::members::Cluster;
+use crate::mvcc::Store;
+use crate::node::Restored;
+use crate::output::Output;
+use crate::storage::disk::Lane;
+use crate::storage::planner::Recovered;
+use crate::storage::state::Checkpoint;
+use crate::types::{Index, Instant, Mark, NodeId, Term};
+use crate::view::View;
+use alloc::sync::Arc;
+use core::time::Duration;
+use std::format;
+use std::prelude::v1::*;
+
+fn state(index: u64, term: u64, lineage: u64) -> Arc<Checkpoint> {
+    let (leases, alarms, cluster, auth, config) = Default::default();
+    let (index, term, store) = (Index(index), Term(term), Store::new());
+    let state = Restored { index, term, store, leases, alarms, cluster, auth, config }.checkpoint();
+    Arc::new(Checkpoint { lineage, ..state })
+}
+
+fn view(index: u64) -> View {
+    let Checkpoint { kv, index, term, alarms, cluster, auth, .. } =
+        Arc::unwrap_or_clone(state(index, 1, 0));
+    View { kv, index, term, alarms, cluster, auth }
+}
+
+fn write(mark: u64, term: u64, commit: u64, indexes: core::ops::RangeInclusive<u64>) -> Output {
+    let term = Term(term);
+    let entries = indexes.map(|index| Entry { term, index: Index(index), payload: Payload::Empty });
+    let hard = Some(HardState { term, vote: NodeId(1), commit: Index(commit) });
+    Output::Persist {
+        mark: Mark(mark),
+        write: Write { hard, cut_from: None, entries: entries.collect() },
+    }
+}
+
+fn planner(options: RollbackOptions) -> RollbackPlanner {
+    RollbackPlanner::new(options, opening(state(0, 0, 0), HardState::default(), &[]).1)
+}
+
+/// Carries out all plans. Returns them, and what they make durable and release, in words.
+fn run(planner: &mut RollbackPlanner) -> Vec<String> {
+    let record = |record: &EtcdRecord| match record {
+        EtcdRecord::Entry(entry) => format!("e{}", entry.index.0),
+        EtcdRecord::State(hard) => format!("t{}c{}", hard.term.0, hard.commit.0),
+        EtcdRecord::Snapshot { index, .. } => format!("s{}", index.0),
+    };
+    let records = |all: &[EtcdRecord]| all.iter().map(record).collect::<Vec<_>>().join(" ");
+    let file = |file: &EtcdFile| match file {
+        EtcdFile::Log { sequence, index } => format!("log {sequence}-{}", index.0),
+        EtcdFile::Snap { index, .. } => format!("snap {}", index.0),
+        other => format!("{other:?}"),
+    };
+    let mut lines = Vec::new();
+    loop {
+        lines.extend(core::iter::from_fn(|| planner.release()).map(|output| match output {
+            Output::Persist { mark, .. } => format!("release write {}", mark.0),
+            _ => String::from("release checkpoint"),
+        }));
+        let next = [Lane::Log, Lane::Bulk].into_iter().find_map(|it| Some((it, planner.poll(it)?)));
+        let Some((lane, ops)) = next else { return lines };
+        lines.extend(ops.iter().map(|op| match op {
+            EtcdOp::BeginLog(log, all) => format!("begin {}: {}", file(log), records(all)),
+            EtcdOp::Append(all) => format!("append {}", records(all)),
+            EtcdOp::WriteDatabase(state) => format!("write database {}", state.index.0),
+            EtcdOp::UseDatabase(index) => format!("use database {}", index.0),
+            EtcdOp::Remove(it) => format!("remove {}", file(it)),
+        }));
+        lines.extend(planner.done(lane).map(|mark| format!("durable {}", mark.0)));
+    }
+}
+
+#[test]
+fn the_members_own_files_get_only_what_etcds_have() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.queue(write(1, 2, 0, 1..=2));
+    planner.queue(write(2, 2, 2, 3..=3));
+    planner.queue(Output::Store { mark: Mark(1), checkpoint: state(2, 2, 0) });
+    assert!(planner.release().is_none());
+    let released = ["release write 1", "release write 2", "release checkpoint"];
+    assert_eq!(
+        run(&mut planner),
+        [&["append t2c0 e1 e2 e3 t2c2", "durable 2"], &released[..]].concat()
+    );
+}
+
+#[test]
+fn a_received_snapshot_begins_a_file_and_holds_back_what_follows() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.queue(write(1, 2, 1, 1..=9));
+    run(&mut planner);
+    planner.queue(Output::Store { mark: Mark(1), checkpoint: state(7, 3, 1) });
+    planner.queue(write(2, 3, 7, 8..=8));
+    let expected = [
+        "write database 7",
+        "begin log 1-7: t3c7 s7",
+        "release checkpoint",
+        "append t3c7 e8 t3c7",
+        "durable 2",
+        "release write 2",
+        "use database 7",
+        "remove log 0-0",
+    ];
+    assert_eq!(run(&mut planner), expected);
+}
+
+#[test]
+fn a_new_database_follows_the_log_and_frees_the_files_before_it() {
+    let mut planner = planner(RollbackOptions { file_bytes: 200, ..RollbackOptions::default() });
+    planner.queue(write(1, 1, 0, 1..=5));
+    run(&mut planner);
+    planner.queue(write(2, 1, 5, 6..=7));
+    planner.write_database(state(6, 1, 0));
+    let expected = [
+        "begin log 1-6: t1c0",
+        "append e6 e7 t1c5",
+        "durable 2",
+        "release write 2",
+        "write database 6",
+        "append t1c6 s6",
+        "use database 6",
+        "remove log 0-0",
+    ];
+    assert_eq!(run(&mut planner), expected);
+}
+
+/// etcd would take the entries 5 to 9 of term 1 for the log after the database.
+#[test]
+fn a_database_at_the_end_of_the_log_leaves_replaced_entries_behind() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.queue(write(1, 1, 2, 1..=9));
+    planner.queue(write(2, 2, 4, 3..=4));
+    run(&mut planner);
+    planner.write_database(state(4, 2, 0));
+    let expected =
+        ["write database 4", "begin log 1-4: t2c4 s4", "use database 4", "remove log 0-0"];
+    assert_eq!(run(&mut planner), expected);
+}
+
+#[test]
+fn later_databases_need_no_new_file_and_may_keep_the_old_ones() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.keeps_logs = true;
+    let rounds = [
+        (1, 1..=2, "begin log 1-2: t1c2 s2"),
+        (1, 3..=4, "append t1c4 s4"),
+        (2, 5..=6, "begin log 2-6: t2c6 s6"),
+    ];
+    for (term, indexes, record) in rounds {
+        if term == 2 {
+            planner.queue(write(5, 1, 4, 5..=9));
+        }
+        let last = *indexes.end();
+        planner.queue(write(last, term, last, indexes));
+        run(&mut planner);
+        planner.write_database(state(last, term, 0));
+        let steps = run(&mut planner);
+        assert_eq!(steps[1], record);
+        assert!(!steps.iter().any(|step| step.starts_with("remove log")), "{steps:?}");
+    }
+}
+
+#[test]
+fn an_idle_log_gets_the_commit_index() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.queue(write(1, 1, 0, 1..=5));
+    run(&mut planner);
+    let due = planner.tick(Instant(0), Index(5)).expect("something is due");
+    assert!(run(&mut planner).is_empty());
+    planner.tick(due, Index(5));
+    assert_eq!(run(&mut planner), ["append t1c5"]);
+}
+
+#[test]
+fn the_database_is_due_by_bytes_entries_age_and_members() {
+    let usual = RollbackOptions::default();
+    let minute = Duration::from_secs(60);
+    let other = Arc::new(Cluster { version: "3.6.0".into(), ..Cluster::default() });
+    for (why, options, waits, cluster, is_due) in [
+        ("nothing", usual.clone(), 29 * minute, None, false),
+        ("age", usual.clone(), 30 * minute, None, true),
+        ("entries", RollbackOptions { entries_max: 500, ..usual.clone() }, minute, None, true),
+        ("bytes", RollbackOptions { file_bytes: 1, ..usual.clone() }, minute, None, true),
+        ("version", usual.clone(), minute, Some(other), true),
+    ] {
+        let mut planner = planner(options);
+        planner.queue(write(1, 1, 500, 1..=500));
+        run(&mut planner);
+        let view = View { cluster: cluster.unwrap_or_default(), ..view(500) };
+        planner.tick(Instant(0), view.index);
+        planner.tick(Instant(0).after(waits), view.index);
+        assert_eq!(planner.wants_database(&view), is_due, "{why}");
+        planner.postpone();
+        assert!(!planner.wants_database(&view), "{why}");
+    }
+}
+
+#[test]
+fn the_database_is_due_when_the_alarms_change() {
+    let alarms = Arc::new([(NodeId(1), AlarmKind::NoSpace)].into());
+    assert!(planner(RollbackOptions::default()).wants_database(&View { alarms, ..view(500) }));
+}
+
+#[test]
+fn own_files_catch_up_or_give_way_or_show_a_loss() {
+    // The terms of the entries after an index.
+    let entries = |after: u64, terms: &str| -> Vec<RawEntry> {
+        let entry = |(term, index): (u8, u64)| RawEntry {
+            term: Term((term - b'0').into()),
+            index: Index(index),
+            kind: EntryKind::Normal,
+            bytes: Default::default(),
+        };
+        terms.bytes().zip(after + 1..).map(entry).collect()
+    };
+    for (own, (database, term), etcds, expected) in [
+        ("111", (0, 0), "111", "0 entries"),
+        ("111", (0, 0), "11122", "2 entries"),
+        ("111", (0, 0), "12", "1 entries"),
+        ("111", (2, 1), "12", "1 entries"),
+        ("111", (4, 2), "2", "import"),
+        ("111", (2, 2), "", "import"),
+        ("111", (0, 0), "11", "lost"),
+    ] {
+        let (owner, hard) = ((7, NodeId(1)), HardState { term: Term(2), ..HardState::default() });
+        let (checkpoint, passed_over, unfinished) = Default::default();
+        let ours = Recovered {
+            owner: Some(owner),
+            hard,
+            checkpoint,
+            passed_over,
+            unfinished,
+            entries: entries(0, own),
+        };
+        let theirs = EtcdLog {
+            owner,
+            hard,
+            database: (Index(database), Term(term)),
+            entries: entries(database, etcds),
+        };
+        let found = match catch_up(&ours, &theirs) {
+            CatchUp::Write { entries, .. } => format!("{} entries", entries.len()),
+            other => format!("{other:?}").to_lowercase(),
+        };
+        assert_eq!(found, expected, "{own} beside {etcds} after {database}");
+    }
+}

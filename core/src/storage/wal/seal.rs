@@ -1,0 +1,73 @@
+//! Seals the end of an idle log, so that damage in its last batch is known as damage.
+//!
+//! Recovery takes a bad batch for an unfinished write, unless something behind it proves that it was
+//! synced. Under load the next batch does that. If none comes, the proof is written for its own sake:
+//! a batch without records, or the header of the next segment if there is no room for one. Where a
+//! write that only advanced the commit index is the proof already, that is synced.
+
+use super::record::batch_bytes;
+use super::{BatchInFlight, LogPlanner, OpenSegment};
+use crate::storage::disk::{DiskOp, File};
+use crate::types::Instant;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long the log is idle before it is sealed. A seal costs a sync, for which a write may have to
+/// wait, so a client that writes one value after the other should never meet one.
+const SEAL_DELAY: Duration = Duration::from_millis(200);
+
+/// Whether the disk holds a proof that the last synced batch was synced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Seal {
+    Present,
+    Missing {
+        /// The first time after that batch at which the planner was told the time.
+        idle_since: Option<Instant>,
+    },
+    /// The next plan writes it, unless a write comes first.
+    Due,
+}
+
+impl LogPlanner {
+    /// Takes the time. Returns when the seal will be due, if one is missing.
+    pub(crate) fn tick(&mut self, now: Instant) -> Option<Instant> {
+        let Seal::Missing { idle_since } = &mut self.seal else { return None };
+        if !self.flights.is_empty() || mutant!(NeverSealed) {
+            return None;
+        }
+        let due = idle_since.get_or_insert(now).after(SEAL_DELAY);
+        if due <= now {
+            self.seal = Seal::Due;
+        }
+        (due > now).then_some(due)
+    }
+
+    /// Makes a missing seal due at once.
+    pub(crate) fn seal(&mut self) {
+        if self.seal != Seal::Present {
+            self.seal = Seal::Due;
+        }
+    }
+
+    /// The operations that seal the log, if that is due.
+    pub(super) fn poll_seal(&mut self) -> Option<Vec<DiskOp>> {
+        let tail = self.tail.filter(|_| self.seal == Seal::Due)?;
+        let mut ops = Vec::new();
+        let mut synced = tail.offset;
+        if self.ends_with_commit {
+            synced += batch_bytes(0);
+            if synced > tail.len {
+                self.needs_segment = true;
+                return self.poll();
+            }
+            if mutant!(SealProvesNothing) {
+                self.tail = Some(OpenSegment { synced: 0, ..tail });
+            }
+            ops.push(self.append_batch(&[], self.time));
+        }
+        ops.push(DiskOp::Sync { file: File::Segment(tail.number) });
+        (self.seal, self.ends_with_commit) = (Seal::Present, false);
+        self.flights.push_back(BatchInFlight { mark: None, synced, restated: false });
+        Some(ops)
+    }
+}

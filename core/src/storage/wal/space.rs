@@ -1,0 +1,60 @@
+//! The log on a disk that is short of space.
+
+use super::record::{FIRST_BATCH, batch_bytes};
+use super::{LogPlanner, SpareSegment, round_up};
+use crate::limits::PAGE;
+use crate::storage::disk::File;
+use crate::storage::planner::layout::FileOptions;
+use alloc::vec::Vec;
+
+impl LogPlanner {
+    pub(crate) fn options(&self) -> &FileOptions {
+        &self.options
+    }
+
+    /// Sets the bytes that new segments may take.
+    pub(crate) fn set_room(&mut self, bytes: u64) {
+        self.room = bytes;
+        // Writes must not wait for a short segment while the long one takes them.
+        if self.shrinks && bytes < 2 * self.next_bytes(0) {
+            (self.shrinks, self.needs_segment) = (false, false);
+        }
+    }
+
+    /// Whether a segment for a batch with records of this size can begin now.
+    pub(super) fn can_begin_segment(&self, bytes: u64) -> bool {
+        let needed = round_up(FIRST_BATCH + batch_bytes(bytes), PAGE);
+        match self.spare {
+            SpareSegment::Creating(_) | SpareSegment::Removing => false,
+            SpareSegment::Ready(len) if len >= needed && !self.shrinks => true,
+            SpareSegment::Ready(_) | SpareSegment::None => needed <= self.room,
+        }
+    }
+
+    /// Releases the segments that the newest checkpoint covers. Those that an archive lacks go only from a full
+    /// disk.
+    pub(crate) fn shed(&mut self, is_disk_full: bool) -> Vec<File> {
+        let covered = self.stored.index;
+        let covered = if is_disk_full { covered } else { covered.min(self.hold.after) };
+        let successors = self.segments.iter().skip(1);
+        let count = successors
+            .take_while(|next| next.number <= self.durable_segment && next.first <= covered.next())
+            .count();
+        self.segments.drain(..count).map(|segment| File::Segment(segment.number)).collect()
+    }
+
+    /// The spare segment, for the bulk lane to remove, if that frees more than these bytes.
+    pub(crate) fn give_up_spare(&mut self, bytes: u64) -> Option<File> {
+        let tail = self.tail.filter(|tail| tail.number == self.durable_segment)?;
+        if !matches!(self.spare, SpareSegment::Ready(len) if len > bytes) {
+            return None;
+        }
+        self.spare = SpareSegment::Removing;
+        Some(File::Segment(tail.number + 1))
+    }
+
+    /// The bulk lane has removed the spare segment, or failed to create it.
+    pub(crate) fn spare_gone(&mut self) {
+        self.spare = SpareSegment::None;
+    }
+}
