@@ -32,8 +32,8 @@ pub use member::{
     Answer, BoxedService, ClientBudget, ClientShare, Config, DeadlineTimer, HeldBytes, HttpServer,
     InitialState, InputRecorder, Listener, Notes, OpenRecorder, Ready, RecordedNode, RunningServer,
     ServerParts, ServerRuntime, Shard, ShardResults, Socket, SocketFile, StatePublisher, Traffic,
-    archive, config, lifecycle_log, links, peers, recover, registry, serve_alone,
-    start_with_handover, startup,
+    archive, config, early_ports as startup, lifecycle_log, links, peers, recover, registry,
+    serve_alone, start_with_handover,
 };
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use member::{load_initial_state, start};

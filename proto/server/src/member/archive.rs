@@ -1,6 +1,5 @@
 //! The archive's place in the server: whose turn it is to write, what the log keeps for it, and its end.
 
-use super::config::{AutopilotConfig, Config, QUOTA_DEFAULT};
 use crate::{Handle, Metrics};
 use keel_core::archive::{ArchiveLabel, ArchiveOwner};
 use keel_core::command::{AlarmAction, Command};
@@ -90,6 +89,10 @@ struct SharedTurn {
 }
 
 impl ArchiveTurn {
+    pub(super) fn new(owner: ArchiveOwner) -> ArchiveTurn {
+        ArchiveTurn(Arc::new(SharedTurn { owner, ..SharedTurn::default() }))
+    }
+
     /// Whether it is this member's turn to write.
     #[must_use]
     pub fn writes(&self) -> bool {
@@ -121,8 +124,8 @@ impl ArchiveTurn {
 /// The end of the archive's thread, as the server sees it.
 #[derive(Debug)]
 pub(super) struct ArchiveEnd {
-    finish: Stop,
-    finished: Stop,
+    pub(super) finish: Stop,
+    pub(super) finished: Stop,
 }
 
 impl ArchiveEnd {
@@ -131,40 +134,6 @@ impl ArchiveEnd {
     pub(super) async fn finish(self, time: &impl Time) {
         self.finish.trigger();
         let _ = time.within(FINISH_MAX, self.finished.triggered()).await;
-    }
-}
-
-/// Starts the archive if there is one.
-pub(super) fn start_archive(
-    config: &Config,
-    handle: &Handle,
-    (cluster, member): (u64, NodeId),
-    logger: &Logger,
-    metrics: &Metrics,
-) -> Result<Option<(ArchiveTurn, ArchiveEnd)>, Failure> {
-    let Some(writer) = &config.archive else { return Ok(None) };
-    let owner = config.autopilot.as_ref().map(AutopilotConfig::archive_owner).unwrap_or_default();
-    let turn = ArchiveTurn(Arc::new(SharedTurn { owner, ..SharedTurn::default() }));
-    let (finish, finished) = (Stop::new(), Stop::new());
-    writer.start(ArchiveParts {
-        handle: handle.clone(),
-        turn: turn.clone(),
-        cluster,
-        member,
-        log_dir: config.wal_dir.clone().unwrap_or_else(|| config.data_dir.join("member/log")),
-        logger: logger.clone(),
-        metrics: metrics.clone(),
-        finish: finish.clone(),
-        finished: finished.clone(),
-    })?;
-    Ok(Some((turn, ArchiveEnd { finish, finished })))
-}
-
-/// The most bytes of the log that wait for the archive: as many as the store may have.
-pub(super) fn log_bytes_max(config: &Config) -> u64 {
-    match config.node.quota_bytes {
-        quota @ 1.. => quota.cast_unsigned(),
-        _ => QUOTA_DEFAULT.cast_unsigned(),
     }
 }
 

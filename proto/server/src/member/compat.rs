@@ -1,9 +1,10 @@
 //! Functions of released versions that have a successor.
 
-use super::{
-    Config, InputRecorder, RecordedNode, RunningServer, ServerParts, ServerRuntime, Shard,
-    start_with_handover,
-};
+use super::config::Config;
+use super::driver::recorder::{InputRecorder, RecordedNode};
+use super::listen::shard::Shard;
+use super::runtime::ServerRuntime;
+use super::startup::server::{RunningServer, ServerParts, start_with_handover};
 use keel_core::{Boot, Instant, Resources};
 use keel_host::Failure;
 use keel_host::disk::Disk;

@@ -1,69 +1,51 @@
-//! The server around the node, which is the same on every runtime: configuration, recovery, the
-//! driver's loop, links to the peers, listeners, and log lines for operators.
+//! The server around the node, which is the same on every runtime. Each module imports only those above it.
 //!
-//! ```text
-//!   Config ─► boot (recovery | import | join | repair) ─► engine ─► driver ─► core::Node
-//!                     │                                              │  │
-//!                     ▼                                              │  └─► links ─► Host
-//!                    Disk ◄──────────────────────────────────────────┘
-//! ```
+//! | module | content |
+//! |---|---|
+//! | `archive` | what the server shares with the archive's thread |
+//! | `config` | the settings |
+//! | `runtime`, `service` | what a runtime lends, and what answers at a port |
+//! | `storage` | the member's own files, before and after the driver runs |
+//! | `links` | connections to the peers |
+//! | `rollback` | etcd's files |
+//! | `autopilot` | reports of the members, and changes of the membership |
+//! | `monitor` | log lines, and periodic checks |
+//! | `listen` | shards and their ports |
+//! | `driver` | the loop around `keel_core::Node` |
+//! | `startup` | from a directory to a running server |
+//! | `compat` | functions of released versions |
 
 pub mod archive;
 mod autopilot;
-mod boot;
-mod certificate_expiry;
-mod client_budget;
-mod collector;
 mod compat;
 pub mod config;
-mod corruption;
-mod deferred;
-mod divergence;
 mod driver;
-mod engine;
-mod failure;
-mod health_log;
-mod heartbeats;
-mod http_server;
-mod hub;
-mod join;
-pub mod lifecycle_log;
 pub mod links;
-mod listener;
-mod memory_limit;
-mod notes;
-mod peer_reports;
-pub mod peers;
-mod publisher;
-mod read_batch;
-mod reception;
-mod recorder;
-mod recovery;
-pub mod registry;
-mod remote_service;
-mod repair;
+mod listen;
+mod monitor;
+mod rollback;
 mod runtime;
-mod shard;
-mod slow_log;
-mod start;
-pub mod startup;
-mod way_back;
-mod write_gate;
+mod service;
+mod startup;
+mod storage;
 
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use boot::{InitialState, load_initial_state};
-pub use client_budget::{ClientBudget, ClientShare, HeldBytes};
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::start;
 pub use config::Config;
-use corruption::Corruption;
-pub use http_server::{Answer, BoxedService, HttpServer, serve_alone};
+pub use config::traffic::Traffic;
+pub use driver::publisher::StatePublisher;
+pub use driver::recorder::{InputRecorder, OpenRecorder, RecordedNode};
 pub use keel_transport::socket_file::SocketFile;
-pub use listener::Traffic;
-pub use notes::Notes;
-pub use publisher::StatePublisher;
-pub use recorder::{InputRecorder, OpenRecorder, RecordedNode};
-pub use recovery::recover;
+pub use listen::client_budget::{ClientBudget, ClientShare, HeldBytes};
+pub use listen::http_server::{Answer, HttpServer, serve_alone};
+pub use listen::shard::{Ready, Shard, ShardResults};
+pub use listen::{early_ports, peers};
+pub use monitor::lifecycle_log;
+pub use monitor::notes::Notes;
 pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
-pub use shard::{Ready, Shard, ShardResults};
-pub use start::{RunningServer, ServerParts, start_with_handover};
+pub use service::BoxedService;
+#[allow(deprecated, reason = "programs that use it are told")]
+pub use startup::actions::{InitialState, load_initial_state};
+pub use startup::registry;
+pub use startup::server::{RunningServer, ServerParts, start_with_handover};
+pub use storage::recover;

@@ -5,7 +5,7 @@
 //! | memory in transit | large requests and sorted lists; stalled ones are ended | `memory`, `stall` |
 //! | memory for lasting state | nobody: the newcomer is refused | `caps` |
 //! | a shard's time | large reads, whose steps take turns between everything else | `turns` |
-//! | the log | writes beyond what the node allows in flight | `proto/server/src/member/write_gate.rs` |
+//! | the log | writes beyond what the node allows in flight | `proto/server/src/member/driver/write_gate.rs` |
 //!
 //! Those who wait are served by `queue`: fairly by user and connection, and by cost.
 

@@ -1,9 +1,9 @@
 //! When a member with the autopilot serves clients: once requested authentication is on, and until it is drained.
 
 use super::Pilot;
-use super::root_password::RootPassword;
 use crate::Services;
 use crate::api::ServiceContext;
+use crate::member::config::RootPassword;
 use keel_core::auth::ROOT;
 use keel_core::autopilot::{AuthSetupStep, MemberSettings};
 use keel_host::{Host, Logger, Stop, Time};

@@ -1,13 +1,13 @@
 //! The autopilot's side of the peer port: it gives this member's report, and notes who has asked from where.
 
 use super::PeerHost;
-use super::config::AutopilotConfig;
 use super::quarantine::Copies;
 use super::report::{REPORT_PATH, ReportJson};
 use super::survey::ask;
 use crate::Handle;
 use crate::api::{RequestBody, page_response};
-use crate::member::BoxedService;
+use crate::member::config::AutopilotConfig;
+use crate::member::service::BoxedService;
 use crate::peer::headers::{self, PeerIdentity};
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};

@@ -9,14 +9,11 @@
 //! ```
 
 mod addresses;
-pub(super) mod backups;
 mod client_gate;
-pub(super) mod config;
 mod exchange;
 mod page;
 mod quarantine;
 mod report;
-pub(super) mod root_password;
 mod running;
 mod start;
 mod survey;
@@ -27,8 +24,7 @@ pub(super) use exchange::Exchange;
 pub(super) use quarantine::label_files;
 pub(super) use running::PilotEnd;
 
-use super::Config;
-use config::AutopilotConfig;
+use super::config::{AutopilotConfig, Config};
 use keel_core::autopilot::{
     Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey,
 };

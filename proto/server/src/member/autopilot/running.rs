@@ -3,7 +3,7 @@
 use super::exchange::ReportSource;
 use super::{Exchange, Pilot, label_files};
 use crate::Handle;
-use crate::member::boot::record;
+use crate::member::storage::record;
 use keel_core::autopilot::{
     CopyLabel, QuarantineReason, Removal, Standing, Step, Survey, best_survivor, must_yield,
     wait_for_leader,

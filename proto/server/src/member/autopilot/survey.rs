@@ -1,9 +1,8 @@
 //! Asks the other members for their reports, all at once.
 
-use super::Exchange;
-use super::PeerHost;
 use super::report::{REPORT_PATH, ReportJson};
-use crate::member::peer_reports::{LIST_MAX, ask_on};
+use super::{Exchange, PeerHost};
+use crate::member::links::member_list::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::autopilot::{

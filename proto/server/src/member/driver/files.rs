@@ -1,12 +1,13 @@
 //! The driver's files: passes the planner's plans to the disk, and reports what is durable.
 
+use super::publisher::StatePublisher;
+use super::reception::Receptions;
 use super::scrub::Scrubber;
 use super::shutdown::ShutdownPhase;
 use super::spill::PendingSpill;
 use crate::member::archive::ArchiveTurn;
-use crate::member::reception::Receptions;
-use crate::member::way_back::{EtcdCompletion, RollbackRunner};
-use crate::member::{Notes, StatePublisher};
+use crate::member::monitor::notes::Notes;
+use crate::member::rollback::{EtcdCompletion, RollbackRunner};
 use keel_core::disk::{DiskOp, Lane};
 use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
@@ -29,7 +30,7 @@ pub(in crate::member) struct MemberFiles<H, D> {
     /// Executes the planner's plans.
     disk: D,
     /// Comes before the planner in rollback mode.
-    way_back: Option<RollbackRunner>,
+    rollback: Option<RollbackRunner>,
     /// Until when the member's own log waits for more writes meanwhile.
     own_log_due: Instant,
     /// The last write that the node knows to be durable.
@@ -66,7 +67,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         host: H,
         planner: Planner,
         disk: D,
-        way_back: Option<RollbackRunner>,
+        rollback: Option<RollbackRunner>,
         archive: Option<(ArchiveTurn, u64)>,
         scrubber: Scrubber,
     ) -> Self {
@@ -75,7 +76,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
             host,
             planner,
             disk,
-            way_back,
+            rollback,
             own_log_due: now,
             persisted: Mark(0),
             plans: 0,
@@ -92,8 +93,8 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         (&mut self.planner, &mut self.disk)
     }
 
-    pub(super) fn way_back(&mut self) -> Option<&mut RollbackRunner> {
-        self.way_back.as_mut()
+    pub(super) fn rollback(&mut self) -> Option<&mut RollbackRunner> {
+        self.rollback.as_mut()
     }
 
     pub(super) fn archive_turn(&self) -> Option<&ArchiveTurn> {
@@ -106,18 +107,18 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
 
     /// Whether nothing is in flight that the end of the process has to wait for.
     pub(super) fn is_settled(&self) -> bool {
-        self.plans == 0 && self.way_back.as_ref().is_none_or(|it| it.rollback.is_settled())
+        self.plans == 0 && self.rollback.as_ref().is_none_or(|it| it.machine.is_settled())
     }
 
     /// Whether anything is in flight, a database for etcd included.
     pub(super) fn is_busy(&self) -> bool {
-        self.plans > 0 || self.way_back.as_ref().is_some_and(|it| it.rollback.is_busy())
+        self.plans > 0 || self.rollback.as_ref().is_some_and(|it| it.machine.is_busy())
     }
 
     /// Takes an output that is about files.
     pub(super) fn write(&mut self, output: Output, notes: &mut Notes) {
-        match &mut self.way_back {
-            Some(way_back) => way_back.rollback.queue(output),
+        match &mut self.rollback {
+            Some(rollback) => rollback.machine.queue(output),
             None => self.plan(output, notes),
         }
     }
@@ -155,7 +156,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
             return Vec::new();
         }
         let store_bytes = node.view().kv.database_usage().in_use.cast_unsigned();
-        let claim = self.way_back.as_ref().map(|it| it.rollback.claim()).unwrap_or_default();
+        let claim = self.rollback.as_ref().map(|it| it.machine.claim()).unwrap_or_default();
         let inputs = self.planner.review_space(now, self.disk.free_space(), store_bytes, claim);
         if self.planner.is_disk_short() {
             self.disk.reclaim();
@@ -174,13 +175,13 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         publisher: &StatePublisher,
         notes: &mut Notes,
     ) -> Option<Instant> {
-        while let Some(output) = self.way_back.as_mut()?.rollback.release() {
+        while let Some(output) = self.rollback.as_mut()?.machine.release() {
             self.plan(output, notes);
         }
-        let (now, way_back) = (self.now(), self.way_back.as_mut()?);
-        let due = way_back.rollback.tick(now, node, &self.planner);
-        way_back.submit(now, &self.planner);
-        way_back.publish(publisher);
+        let (now, rollback) = (self.now(), self.rollback.as_mut()?);
+        let due = rollback.machine.tick(now, node, &self.planner);
+        rollback.submit(now, &self.planner);
+        rollback.publish(|version| publisher.set_database_version(version));
         due
     }
 
@@ -261,7 +262,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         tokio::select! {
             biased;
             end = self.disk.done() => FileEvent::Plan(end),
-            Some(end) = RollbackRunner::done(&mut self.way_back) => FileEvent::EtcdFiles(end),
+            Some(end) = RollbackRunner::done(&mut self.rollback) => FileEvent::EtcdFiles(end),
             Some(copy) = self.spill.done() => FileEvent::Spill(copy),
         }
     }
@@ -352,8 +353,8 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
         notes: &mut Notes,
     ) -> Result<Option<Mark>, Failure> {
         let now = self.now();
-        let way_back = self.way_back.as_mut().expect("it has submitted the operations");
-        let Some((mark, took)) = way_back.completed(now, end, &mut self.planner)? else {
+        let rollback = self.rollback.as_mut().expect("it has submitted the operations");
+        let Some((mark, took)) = rollback.completed(now, end, &mut self.planner)? else {
             return Ok(None);
         };
         notes.synced(took);
@@ -376,7 +377,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
 
     /// Whether commits wait for etcd's log, and not for the member's own.
     fn commits_in_etcd_log(&self) -> bool {
-        self.way_back.as_ref().is_some_and(|it| it.rollback.is_active())
+        self.rollback.as_ref().is_some_and(|it| it.machine.is_active())
     }
 
     fn now(&self) -> Instant {

@@ -5,8 +5,8 @@
 
 use super::Driver;
 use super::shutdown::{FINISH_MAX, ShutdownPhase};
+use crate::member::rollback::RollbackRunner;
 use crate::member::runtime::{DeadlineTimer, ServerRuntime};
-use crate::member::way_back::RollbackRunner;
 use keel_core::Input;
 use keel_host::Failure;
 use keel_host::disk::Disk;
@@ -36,7 +36,7 @@ impl<H: ServerRuntime, D: Disk> Driver<H, D> {
                 () = timer.due() => break,
             }
         }
-        self.files.way_back().into_iter().for_each(|it| it.log_end());
+        self.files.rollback().into_iter().for_each(|it| it.log_end());
         Ok(())
     }
 
@@ -53,7 +53,7 @@ impl<H: ServerRuntime, D: Disk> Driver<H, D> {
         let status = self.node.status();
         if status.applied >= status.commit || self.files.is_settled() {
             self.shutdown.freeze();
-            self.files.way_back().into_iter().for_each(RollbackRunner::finish);
+            self.files.rollback().into_iter().for_each(RollbackRunner::finish);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The services' requests, from their arrival at the driver to their replies.
 
 use super::BATCH_MAX;
-use crate::member::RecordedNode;
-use crate::member::write_gate::{Pipeline, WriteGate};
+use super::recorder::RecordedNode;
+use super::write_gate::{Pipeline, WriteGate};
 use crate::{DriverCall, PendingRequests};
 use keel_core::{Instant, Refusal, Reply, Ticket};
 use keel_host::Time;

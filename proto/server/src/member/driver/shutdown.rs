@@ -1,8 +1,8 @@
 //! Why and when the driver ends.
 
-use crate::member::Config;
+use crate::member::config::Config;
 use keel_core::autopilot::QuarantineReason;
-use keel_core::{Input, Instant, Order, Ticket};
+use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
 use keel_host::{Failure, FailureKind, Stop};
 use std::fmt::Display;
 use std::future::pending;
@@ -156,4 +156,15 @@ impl Shutdown {
     pub(super) fn take_failure(&mut self) -> Result<(), Failure> {
         self.failure.take().map_or(Ok(()), Err)
     }
+}
+
+/// The error for intact files that lack entries which this member has acknowledged: the disk lied
+/// about a sync, or an old copy is in their place.
+pub(super) fn log_lost(leader: NodeId, committed: Index, last: Index) -> Failure {
+    Failure::new(format!(
+        "this member has acknowledged entry {}, as the leader {leader} knows, but its log ends at \
+         {}: was an old copy of the data directory put in its place? Move the data directory away, \
+         and start the member with --self-repair to fetch its state from the other members",
+        committed.0, last.0
+    ))
 }

@@ -1,8 +1,8 @@
 //! The driver's part in receiving a snapshot.
 
 use super::Driver;
+use super::reception::ReceptionCall;
 use crate::member::links::{DatabaseImport, receive_database};
-use crate::member::reception::ReceptionCall;
 use crate::peer::DatabasePart;
 use crate::peer::snapshot::SnapshotAnnouncement;
 use keel_core::Instant;

@@ -15,6 +15,7 @@ mod forwarded;
 mod grpc;
 mod keep_alives;
 mod leader_requests;
+pub(super) mod member_list;
 mod pipeline;
 mod probe;
 mod reader_shards;

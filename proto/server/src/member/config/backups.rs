@@ -1,0 +1,100 @@
+//! Reads backups for a member that is about to bootstrap a cluster.
+
+use super::AutopilotConfig;
+use keel_core::archive::ArchiveOwner;
+use keel_core::startup::{ArchivedCluster, Backup, BackupListing, BackupPlace, RestorePolicy};
+use keel_core::state::Checkpoint;
+use keel_host::BoxedTask;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// The own archive and the named source. Its tasks run on any runtime and must not block. An error is one line
+/// for the operator; the call is repeated later.
+pub trait Backups: Debug + Send + Sync {
+    /// The clusters at a place; `None` if it is no archive.
+    fn list(&self, place: BackupPlace) -> BoxedTask<Result<Option<Vec<ArchivedCluster>>, String>>;
+
+    /// The newest state of the own archive, or the requested one of the source.
+    fn read(&self, backup: Backup) -> BoxedTask<Result<Arc<Checkpoint>, String>>;
+}
+
+impl AutopilotConfig {
+    /// What these settings add to the labels of the archive.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn archive_owner(&self) -> ArchiveOwner {
+        ArchiveOwner {
+            name: self.deployment.is_named().then(|| self.deployment.name().to_owned()),
+            receipt: self.restore_from.as_ref().map(|request| request.receipt),
+            declared: self.peers.clone(),
+        }
+    }
+
+    pub(in crate::member) fn restore_policy(&self) -> RestorePolicy {
+        let (name, request) = (self.archive_owner().name, self.restore_from.clone());
+        RestorePolicy { name, may_restore: self.may_restore, request }
+    }
+
+    pub(in crate::member) async fn list_backups(&self) -> Result<BackupListing, String> {
+        let backups = self.reader();
+        let list = async |place| backups.list(place).await.map_err(|why| unread(place, &why));
+        let own = list(BackupPlace::Own).await?.unwrap_or_default();
+        let source = match self.restore_from {
+            Some(_) => list(BackupPlace::Source).await,
+            None => Ok(None),
+        };
+        Ok(BackupListing { own, source })
+    }
+
+    /// A backup's state, with the receipt of the named source. The own archive is only read once that is done.
+    pub(in crate::member) async fn read_backup(
+        &self,
+        backup: Backup,
+    ) -> Result<Checkpoint, String> {
+        let state = self.reader().read(backup).await.map_err(|why| unread(backup.place, &why))?;
+        backup.verify(&state.cluster, &self.peers)?;
+        let mut state = Arc::unwrap_or_clone(state);
+        Arc::make_mut(&mut state.cluster).removed.extend(self.archive_owner().receipt);
+        Ok(state)
+    }
+
+    fn reader(&self) -> Arc<dyn Backups> {
+        self.backups.clone().unwrap_or_else(|| Arc::new(compat::OwnArchive(self.clone())))
+    }
+}
+
+fn unread(place: BackupPlace, why: &str) -> String {
+    match place {
+        BackupPlace::Own => format!("waiting for the archive: {why}"),
+        BackupPlace::Source => format!("waiting for --autopilot-restore-from: {why}"),
+    }
+}
+
+mod compat {
+    use super::{
+        Arc, ArchivedCluster, AutopilotConfig, Backup, BackupPlace, Backups, BoxedTask, Checkpoint,
+    };
+    use keel_core::archive::ArchiveLabel;
+    use keel_core::startup::ArchivedSpan;
+
+    /// Whatever an `ArchiveReader` holds is one cluster of this deployment.
+    #[derive(Debug)]
+    pub(super) struct OwnArchive(pub(super) AutopilotConfig);
+
+    impl Backups for OwnArchive {
+        fn list(&self, _: BackupPlace) -> BoxedTask<Result<Option<Vec<ArchivedCluster>>, String>> {
+            let labels = self.0.peers.iter().map(|url| ArchiveLabel::of_peer(url)).collect();
+            let span = Some(ArchivedSpan::default());
+            let cluster = ArchivedCluster { labels, span, ..ArchivedCluster::default() };
+            let archive = self.0.archive.clone();
+            Box::pin(async move {
+                let Some(archive) = archive else { return Ok(Some(Vec::new())) };
+                Ok(Some(Vec::from_iter(archive.holds_data().await?.then_some(cluster))))
+            })
+        }
+
+        fn read(&self, _: Backup) -> BoxedTask<Result<Arc<Checkpoint>, String>> {
+            self.0.archive.as_ref().expect("it has listed a cluster").newest_state()
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The password with which the autopilot creates the user root.
+
+use crate::identity::passwords::PASSWORD_BYTES_MAX;
+use keel_host::text::without_marks;
+use std::fmt;
+
+/// A password that can be hashed. Its `Debug` output hides it.
+#[derive(Clone)]
+pub struct RootPassword(String);
+
+impl RootPassword {
+    /// Checks a password.
+    ///
+    /// # Errors
+    ///
+    /// It is empty, too long, or not one line of text.
+    pub fn new(password: String) -> Result<RootPassword, String> {
+        if password.trim().is_empty() {
+            Err(String::from("the password must not be empty"))
+        } else if password.contains(['\n', '\r', '\0']) {
+            Err(String::from("the password must be one line of text"))
+        } else if password.len() > PASSWORD_BYTES_MAX {
+            Err(format!("the password must have at most {PASSWORD_BYTES_MAX} bytes"))
+        } else {
+            Ok(RootPassword(password))
+        }
+    }
+
+    /// Reads the content of a file, without a byte-order mark and final line breaks. Spaces count.
+    ///
+    /// # Errors
+    ///
+    /// As [`new`](RootPassword::new), or the file has an unknown encoding.
+    pub fn from_file_content(content: &[u8]) -> Result<RootPassword, String> {
+        let content = without_marks(content);
+        let text = str::from_utf8(&content).map_err(|_| "the password must be saved as UTF-8")?;
+        RootPassword::new(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    pub(in crate::member) fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for RootPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RootPassword").finish_non_exhaustive()
+    }
+}

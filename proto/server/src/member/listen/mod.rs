@@ -1,0 +1,11 @@
+//! The ports of a member, and the shards that serve their connections.
+
+pub(super) mod client_budget;
+pub mod early_ports;
+pub(super) mod http_server;
+mod hub;
+mod listener;
+pub mod peers;
+mod read_batch;
+mod remote_service;
+pub(super) mod shard;

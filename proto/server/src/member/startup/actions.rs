@@ -1,0 +1,460 @@
+//! Executes the actions of the start-up state machine, which is in `core/src/startup`.
+
+mod read;
+mod refusal;
+
+pub use read::InitialState;
+
+use super::failure::AttemptError;
+use super::{join, peer_reports, repair};
+use crate::member::autopilot::{PeerHost, Pilot, label_files};
+use crate::member::config::{AutopilotConfig, Config, InitialMembership};
+use crate::member::links::member_list;
+use crate::member::listen::peers::{EarlyPorts, NoPorts};
+use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
+use crate::member::storage::record;
+use futures_util::future::LocalBoxFuture;
+use keel_core::autopilot::{
+    CopyLabel, MemberStage, QuarantineReason, empty_state, first_state, revision_bump, successor,
+};
+use keel_core::disk::File;
+use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
+use keel_core::members::Cluster;
+use keel_core::planner::FileOptions;
+use keel_core::startup::{
+    DirContents, LogState, StartAction, StartEvent, StartFlags, StartMachine, StartPhase,
+    StartStage, StateSource,
+};
+use keel_core::state::Checkpoint;
+use keel_core::{Instant, NodeId, Planner, Term, Write};
+use keel_host::disk::{AnyDisk, Disk, install};
+use keel_host::{AnyHost, Failure, Host, Logger, Time};
+use keel_wire::files::restore::raised;
+use keel_wire::messages::convert::after_whole_log;
+use read::ReadMember;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two attempts at a repair.
+const REPAIR_PAUSE: Duration = Duration::from_secs(1);
+
+/// A member's first log write and checkpoint.
+pub(super) type FirstState = (Write, Arc<Checkpoint>);
+
+/// Reads the disk as a start does, without answering at the peer ports meanwhile.
+#[deprecated(note = "use `start`: with `--self-repair`, new members wait for each other's answers")]
+pub async fn load_initial_state<H: Host, D: Disk>(
+    config: &Config,
+    host: &H,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<InitialState, Failure> {
+    let host = PeerHost::new(AnyHost::of(host.clone()));
+    match load(config, &host, None, &NoPorts, disk, logger).await? {
+        (state, None) => Ok(state),
+        (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
+    }
+}
+
+/// Runs the machine to its end.
+pub(super) async fn load(
+    config: &Config,
+    host: &PeerHost,
+    pilot: Option<&mut Pilot>,
+    ports: &impl EarlyPorts,
+    disk: &mut dyn AnyDisk,
+    logger: &Logger,
+) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
+    let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
+    let mut machine = StartMachine::new(flags(config, pilot.is_some()), seed);
+    let exchange = pilot.as_ref().map(|pilot| pilot.exchange());
+    let mut starter = Starter { config, host, pilot, disk, logger, kept: Kept::default() };
+    let mut announced = None;
+    let voted_until = loop {
+        let service = announced.map(member_list::service).map(|service| match exchange.clone() {
+            Some(exchange) => exchange.before(service),
+            None => service,
+        });
+        let steps = starter.drive_boxed(&mut machine, announced);
+        let flow = match service {
+            Some(service) => ports.while_serving(config, logger, service, steps).await?,
+            None => steps.await,
+        };
+        match flow? {
+            ControlFlow::Continue(next) => announced = next,
+            ControlFlow::Break(term) => break term,
+        }
+    };
+    let Kept { member, introduced, .. } = starter.kept;
+    member.expect("a member is read before it runs").finish(
+        config,
+        introduced,
+        voted_until,
+        &*starter.disk,
+        logger,
+    )
+}
+
+fn flags(config: &Config, has_autopilot: bool) -> StartFlags {
+    let autopilot = config.autopilot.as_ref().filter(|_| has_autopilot);
+    StartFlags {
+        initial: peer_reports::initial_flags(config),
+        has_autopilot,
+        has_peers: match autopilot {
+            Some(it) => it.peers.iter().any(|url| !config.advertise_peer_urls.contains(url)),
+            None => config.cluster.members.len() > 1 || !config.repair_from.is_empty(),
+        },
+        may_repair: config.self_repair,
+        may_bootstrap_alone: autopilot.is_some_and(|it| it.may_found_alone),
+        restore: autopilot.map(AutopilotConfig::restore_policy).unwrap_or_default(),
+    }
+}
+
+struct Starter<'a> {
+    config: &'a Config,
+    host: &'a PeerHost,
+    pilot: Option<&'a mut Pilot>,
+    disk: &'a mut dyn AnyDisk,
+    logger: &'a Logger,
+    kept: Kept,
+}
+
+/// What one action leaves for a later one.
+#[derive(Default)]
+struct Kept {
+    /// This member's id in the existing cluster that it joins.
+    introduced: Option<(NodeId, Cluster)>,
+    import: Option<Box<PendingImport>>,
+    member: Option<ReadMember>,
+    fetched: Option<(NodeId, FirstState)>,
+    /// Whether that state is a peer's.
+    is_from_peer: bool,
+    /// What the files in place hold, if they were read.
+    label: CopyLabel,
+    /// Whether they have come from the quarantine.
+    is_copy: bool,
+    quarantine: String,
+    logged_wait: String,
+}
+
+impl Starter<'_> {
+    /// In a box, so that it is compiled here, and not in each runtime.
+    fn drive_boxed<'a>(
+        &'a mut self,
+        machine: &'a mut StartMachine,
+        announced: Option<LogState>,
+    ) -> LocalBoxFuture<'a, Result<ControlFlow<Term, Option<LogState>>, Failure>> {
+        Box::pin(self.drive(machine, announced))
+    }
+
+    /// Executes actions until the member runs, or its peer ports must say something else.
+    async fn drive(
+        &mut self,
+        machine: &mut StartMachine,
+        announced: Option<LogState>,
+    ) -> Result<ControlFlow<Term, Option<LogState>>, Failure> {
+        let (began, mut event) = (self.host.time().now(), StartEvent::Done);
+        loop {
+            let (phase, action) = machine.step(std::mem::replace(&mut event, StartEvent::Done));
+            self.disk.before_transition((phase, action.name()))?;
+            match action {
+                StartAction::Inspect => event = self.inspect().await?,
+                StartAction::Read => event = self.read().await.or_else(damage)?,
+                StartAction::Import => event = self.import().await.or_else(damage)?,
+                StartAction::Ask => {
+                    event = self.ask(phase, began).await;
+                    if let Some(copy) = self.pilot.as_ref().and_then(|it| it.take_requested_copy())
+                    {
+                        machine.request_copy(copy);
+                    }
+                }
+                StartAction::Enroll => event = self.enroll().await?,
+                StartAction::CheckArchive => event = self.check_archive().await,
+                StartAction::Fetch(source) => match self.fetch(source).await {
+                    Ok(fetched) => event = self.keep_if_it_fits(phase, fetched)?,
+                    Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
+                    Err(AttemptError::Permanent(failure)) => return Err(failure),
+                },
+                StartAction::Install => self.install(phase).await?,
+                StartAction::Record(stage) => record(self.disk, stage)?,
+                StartAction::Quarantine(reason) => self.quarantine(reason).await?,
+                StartAction::Unquarantine(None) => self.disk.take_back()?,
+                StartAction::Unquarantine(Some(copy)) => {
+                    // While it reads the copy, peers must not take it for empty.
+                    self.announce(MemberStage::Recovering);
+                    self.disk.take_back_copy(copy)?;
+                    self.kept.is_copy = true;
+                }
+                StartAction::Discard => self.disk.remove_own_files()?,
+                StartAction::Announce(stage) => {
+                    let next = stage.map(|stage| self.announce(stage));
+                    if next != announced {
+                        return Ok(ControlFlow::Continue(next));
+                    }
+                }
+                StartAction::Warn(text, field) => {
+                    self.logger.warn(text, field.map(|(name, it)| (name, it.into())).as_slice());
+                }
+                StartAction::Wait(reason) => self.wait(phase, reason).await,
+                StartAction::Run(voted_until) => return Ok(ControlFlow::Break(voted_until)),
+                StartAction::Refuse(why) => return Err(refusal::failure(why, self.config)),
+            }
+        }
+    }
+
+    async fn inspect(&mut self) -> Result<StartEvent, Failure> {
+        // Without the autopilot, version 0.2.0 ran beside the text and let it go stale.
+        let text = if self.pilot.is_some() { self.disk.autopilot_note()? } else { None };
+        let stage = StartStage::decode(text.as_deref(), self.disk.is_unsettled());
+        let stage = stage.ok_or_else(|| Failure::new(refusal::DAMAGED_RECORD))?;
+        if let Some(pilot) = &self.pilot {
+            pilot.load_copies(self.disk).await;
+        }
+        let files = self.disk.list()?;
+        let has_log = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
+        let contents = if has_log || has_etcd_files(self.disk)? {
+            DirContents::Member
+        } else {
+            match self.disk.check() {
+                Err(failure) if !failure.is_damage() => return Err(failure),
+                Ok(()) if files.is_empty() => DirContents::Empty,
+                Ok(()) | Err(_) => DirContents::Remnants,
+            }
+        };
+        let uses_flags = self.pilot.is_none() && self.config.initial != InitialMembership::Alone;
+        if uses_flags && (stage, contents) == (StartStage::Settled, DirContents::Empty) {
+            join::check_advertised(&self.host.runtime, self.config).await?;
+        }
+        Ok(StartEvent::Inspected { stage, contents, now: self.host.time().unix().as_secs() })
+    }
+
+    async fn read(&mut self) -> Result<StartEvent, Failure> {
+        let (config, logger) = (self.config, self.logger);
+        let (cluster, node) = match &self.kept.introduced {
+            Some((id, cluster)) => (cluster.id, *id),
+            None => (config.node.cluster_id, config.node.id),
+        };
+        let options = FileOptions { cluster, node, ..config.files };
+        let files = match rollback::recover(self.disk, options, config, logger).await? {
+            Reading::Ready(files) => *files,
+            Reading::NeedsImport(import) => {
+                self.kept.import = Some(import);
+                return Ok(StartEvent::NeedsImport);
+            }
+        };
+        let (_, recovered, _) = &files;
+        // It would pass for a new member, and become an empty cluster that replaces all others.
+        if self.kept.is_copy && recovered.checkpoint.is_none() && recovered.entries.is_empty() {
+            return Ok(StartEvent::Damaged(
+                "it holds no data: restore another copy or a backup".into(),
+            ));
+        }
+        let member = ReadMember::new(files, (cluster, node), self.disk, config, logger)?;
+        if let Some(pilot) = &self.pilot {
+            pilot.announce_rollback(member.rollback.mode(config, &member.boot));
+        }
+        (self.kept.label.cluster, self.kept.label.last) =
+            (member.owner.0, member.boot.last_entry());
+        member.compare_with_peers(&self.host.runtime, config, logger).await?;
+        Ok(StartEvent::Intact(self.kept.member.insert(member).summary()))
+    }
+
+    async fn import(&mut self) -> Result<StartEvent, Failure> {
+        let import = self.kept.import.take().expect("a read has asked for it");
+        import.run(self.disk, self.config, self.logger).await.map(|()| StartEvent::Done)
+    }
+
+    async fn ask(&mut self, phase: StartPhase, began: Instant) -> StartEvent {
+        let Some(pilot) = &mut self.pilot else {
+            return StartEvent::Reports(peer_reports::ask_all(self.host, self.config).await);
+        };
+        if let (StartPhase::Vetting, Some(member)) = (phase, &self.kept.member) {
+            pilot.announce_member(member.owner, &member.boot);
+        }
+        pilot.ask(began).await
+    }
+
+    async fn enroll(&mut self) -> Result<StartEvent, Failure> {
+        let (host, config) = (&self.host.runtime, self.config);
+        if config.initial == InitialMembership::New {
+            let entry = join::entry_in_new(host, config, self.logger).await;
+            return Ok(StartEvent::Enrolled(config.node.id, entry));
+        }
+        let (id, cluster) = self.kept.introduced.insert(join::existing(host, config).await?);
+        Ok(StartEvent::Enrolled(*id, cluster.members.get(id).cloned()))
+    }
+
+    async fn check_archive(&self) -> StartEvent {
+        self.autopilot().list_backups().await.map_or_else(StartEvent::Failed, StartEvent::Archive)
+    }
+
+    fn autopilot(&self) -> &AutopilotConfig {
+        self.config.autopilot.as_ref().expect("only the autopilot restores")
+    }
+
+    async fn fetch(&mut self, source: StateSource) -> Result<(NodeId, FirstState), AttemptError> {
+        let (host, config) = (self.host, self.config);
+        // Its memory is needed for the new state.
+        let former =
+            self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
+        self.kept.is_from_peer =
+            matches!(source, StateSource::Join { .. } | StateSource::Repair { .. });
+        let (id, cluster, members, state) = match source {
+            StateSource::Join { id, cluster, peer, url } => {
+                self.show(format!("joining, with the state of {url}"));
+                let state = repair::copy(host, self.disk, config, (cluster, id), peer, &url).await;
+                let unread = |why| format!("waiting for the state of {url}: {why}");
+                return Ok((id, state.map_err(unread)?));
+            }
+            StateSource::Repair { id, cluster } => {
+                self.show(format!("being repaired as member {id}"));
+                let state = repair::fetch(host, self.disk, config, id, &cluster).await;
+                return Ok((id, state.map_err(|why| format!("waiting to be repaired: {why}"))?));
+            }
+            StateSource::Bootstrap { id, cluster, members } => {
+                (id, cluster, members, empty_state())
+            }
+            StateSource::Restore { id, cluster, members, backup } => {
+                self.show(String::from("restoring a backup"));
+                let state = self.autopilot().read_backup(backup).await?;
+                let bump = backup.bump(state.kv.revision());
+                (id, cluster, members, bumped(self.disk, &state, bump).await?)
+            }
+            StateSource::Recover { id, cluster } => {
+                let ReadMember { boot, owner, .. } = former.expect("the survivor was read");
+                let mut state = Checkpoint::clone(&after_whole_log(&boot, owner.1));
+                if self.kept.is_copy {
+                    // It also succeeds the clusters that came after it.
+                    let later = self.pilot.iter().flat_map(|pilot| pilot.known_clusters());
+                    Arc::make_mut(&mut state.cluster).removed.extend(later);
+                }
+                self.kept.label.successor = cluster;
+                let bump = revision_bump(state.kv.revision(), self.reached_revision());
+                let state = bumped(self.disk, &state, bump).await;
+                let members = successor(id, &config.advertise_peer_urls[0]);
+                (id, cluster, members, state.map_err(Failure::new)?)
+            }
+        };
+        let fields = [
+            ("cluster-id", NodeId(cluster).to_string().into()),
+            ("members", members.len().into()),
+            ("revision", state.kv.revision().into()),
+        ];
+        self.logger.info("bootstrapping a cluster", &fields);
+        Ok((id, first_state(&state, cluster, members)))
+    }
+
+    /// Otherwise each start would quarantine another incomplete state.
+    fn keep_if_it_fits(
+        &mut self,
+        phase: StartPhase,
+        fetched: (NodeId, FirstState),
+    ) -> Result<StartEvent, Failure> {
+        let (_, (_, state)) = &fetched;
+        let demand = Demand::state(state.kv.usage().in_use.cast_unsigned());
+        let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
+        let Err(shortfall) = budget.admit(SpacePriority::Data, demand) else {
+            self.kept.fetched = Some(fetched);
+            return Ok(StartEvent::Done);
+        };
+        let at = self.config.data_dir.display();
+        // The free space would mislead: it grows when the fetched copy is dropped.
+        let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
+        let why = format!(
+            "{at}: cannot write the member's new state: free another {missing} MiB of disk space"
+        );
+        match phase {
+            // Only a process that runs can delete its copies for the operator.
+            StartPhase::Vacant => {
+                Ok(StartEvent::Failed(format!("{why}; see `etcdctl autopilot quarantine list`")))
+            }
+            _ => Err(Failure::new(why)),
+        }
+    }
+
+    async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
+        let (node, (write, state)) = self.kept.fetched.take().expect("a state was fetched");
+        let aside = self.kept.quarantine.as_str();
+        let mut fields = vec![("index", state.index.0.into())];
+        fields.extend((phase == StartPhase::Repairing).then(|| ("damaged-data", aside.into())));
+        let options = FileOptions { cluster: state.cluster.id, node, ..self.config.files };
+        let heir = self.pilot.as_ref().filter(|_| self.config.way_back.is_none());
+        let rollback = heir.and_then(|pilot| pilot.inherited_rollback(phase, &state.cluster));
+        install(self.disk, Planner::create(options), write, Some(state)).await?;
+        if let Some(minor) = rollback {
+            rollback::inherit(self.disk, minor)?;
+        }
+        if self.kept.is_from_peer {
+            self.logger.info("fetched the state from the other members", &fields);
+        }
+        Ok(())
+    }
+
+    async fn quarantine(&mut self, reason: Option<QuarantineReason>) -> Result<(), Failure> {
+        let label = std::mem::take(&mut self.kept.label);
+        if let Some(reason) = reason {
+            let reached = self.reached_revision();
+            label_files(self.disk, CopyLabel { reason, reached, ..label }, self.logger);
+        }
+        self.kept.member = None;
+        self.kept.quarantine = self.disk.set_aside()?;
+        if !self.kept.quarantine.is_empty() {
+            let fields = [("path", self.kept.quarantine.as_str().into())];
+            self.logger.warn("quarantined this member's files", &fields);
+        }
+        if let Some(pilot) = &self.pilot {
+            pilot.load_copies(self.disk).await;
+        }
+        Ok(())
+    }
+
+    fn reached_revision(&self) -> i64 {
+        self.pilot.as_ref().map_or(0, |pilot| pilot.reached_revision())
+    }
+
+    /// Returns what peers without the autopilot are told.
+    fn announce(&self, stage: MemberStage) -> LogState {
+        let is_empty = matches!(stage, MemberStage::Empty { .. });
+        if let Some(pilot) = &self.pilot {
+            pilot.announce(stage);
+        }
+        if is_empty { LogState::Empty } else { LogState::Repairing }
+    }
+
+    fn show(&self, activity: String) {
+        if let Some(pilot) = &self.pilot {
+            pilot.show_starting(activity);
+        }
+    }
+
+    async fn wait(&mut self, phase: StartPhase, reason: String) {
+        if let Some(pilot) = &self.pilot {
+            pilot.show_starting(reason);
+            return pilot.pause().await;
+        }
+        if phase == StartPhase::Repairing {
+            let fields = [("error", reason.into()), ("advice", refusal::STALLED_REPAIR.into())];
+            self.logger.warn("the other members cannot send their state yet", &fields);
+            return self.host.time().sleep(REPAIR_PAUSE).await;
+        }
+        if reason != self.kept.logged_wait {
+            let message = "the data directory is empty: waiting for all other members to tell \
+                           whether this one has run before; start them, or leave out \
+                           --self-repair if this member is new";
+            self.logger.warn(message, &[("waiting-for", reason.as_str().into())]);
+            self.kept.logged_wait = reason;
+        }
+        self.host.time().sleep(self.config.node.heartbeat).await;
+    }
+}
+
+/// Damage is for the machine to judge. Any other failure ends the start, and no file is replaced.
+fn damage(failure: Failure) -> Result<StartEvent, Failure> {
+    if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
+}
+
+async fn bumped(disk: &mut dyn AnyDisk, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
+    let bump = async { raised(state, by, &mut *disk.spill()?).await };
+    bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
+}

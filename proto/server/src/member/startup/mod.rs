@@ -1,0 +1,17 @@
+//! From a directory and flags to a running server.
+//!
+//! ```text
+//!   server ─► engine ─► actions (recovery | import | join | repair), as `core/src/startup` decides
+//!      │        └─► the driver
+//!      └─► the shards
+//! ```
+
+pub(super) mod actions;
+mod engine;
+mod failure;
+mod join;
+mod peer_reports;
+mod recovery;
+pub mod registry;
+mod repair;
+pub(super) mod server;

@@ -1,0 +1,119 @@
+//! Reads and writes a member's own files while no driver runs.
+
+use super::config::Config;
+use keel_core::disk::{Damage, File, Lane};
+use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
+use keel_core::startup::StartStage;
+use keel_core::{Index, NodeId, Planner};
+use keel_host::Failure;
+use keel_host::disk::{AnyDisk, Disk, DiskFailure, damaged, damaged_at};
+use std::io;
+use std::path::Path;
+
+/// Reads everything that the planner needs, and executes the plans that must precede all others.
+/// `options` names the owner of new files; a directory with an owner keeps it.
+pub async fn recover<D: Disk>(
+    disk: &mut D,
+    options: FileOptions,
+    dir: &Path,
+) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_files(disk, options, dir)?;
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+/// The same for a member, whose archive may lack any entry of the log.
+pub(super) async fn recover_member(
+    disk: &mut dyn AnyDisk,
+    options: FileOptions,
+    config: &Config,
+) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_member(disk, options, config)?;
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
+}
+
+/// The part of that which writes nothing.
+pub(super) fn read_member(
+    disk: &mut dyn AnyDisk,
+    options: FileOptions,
+    config: &Config,
+) -> Result<(Planner, Recovered), Failure> {
+    let (mut planner, recovered) = read_files(disk, options, &config.data_dir)?;
+    if config.archive.is_some() {
+        planner.hold_log(Index(0), config.unarchived_bytes_max());
+    }
+    Ok((planner, recovered))
+}
+
+/// What is intact in damaged files.
+pub(super) fn salvage_member(disk: &mut dyn AnyDisk) -> Result<Recovered, Failure> {
+    let files = disk.list()?.into_iter();
+    let readable = files.filter_map(|(file, len)| Some((file, disk.read(file, 0..len).ok()?)));
+    Ok(salvage(&readable.collect()).recovered)
+}
+
+fn read_files(
+    disk: &mut dyn AnyDisk,
+    mut options: FileOptions,
+    dir: &Path,
+) -> Result<(Planner, Recovered), Failure> {
+    disk.check()?;
+    let files = disk.list()?;
+    if files.iter().any(|(file, _)| matches!(file, File::Segment(_))) {
+        (options.cluster, options.node) = (0, NodeId::NONE);
+    }
+    let mut recovery = Recovery::new(options, files.clone());
+    while let Some(wanted) = recovery.wants() {
+        let found = files.iter().find(|(file, _)| *file == wanted);
+        let (_, len) = *found.expect("recovery only requests listed files");
+        let bytes = disk.read(wanted, 0..len).map_err(unread)?;
+        recovery.feed(wanted, bytes).map_err(|damage| refusal(disk, dir, &damage))?;
+    }
+    let (mut planner, recovered) =
+        recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
+    planner.set_free_space(disk.free_bytes());
+    Ok((planner, recovered))
+}
+
+/// Executes the plans of the log's lane, before the driver runs.
+pub(super) async fn write_log(
+    disk: &mut dyn AnyDisk,
+    planner: &mut Planner,
+) -> Result<(), Failure> {
+    while let Some(plan) = planner.poll(Lane::Log) {
+        disk.submit(plan);
+        let end = disk.done_boxed().await;
+        end.result?;
+        planner.done(end.plan);
+    }
+    Ok(())
+}
+
+/// The error for a damaged file, which may lie outside the data directory.
+fn refusal(disk: &dyn AnyDisk, dir: &Path, damage: &Damage) -> Failure {
+    match disk.path_of(damage.file) {
+        Some(path) => damaged_at(&path, damage),
+        None => damaged(dir, damage),
+    }
+}
+
+/// The error for a file that could not be read.
+fn unread(failure: DiskFailure) -> Failure {
+    match failure.source.kind() {
+        io::ErrorKind::InvalidData => Failure::damage(failure.to_string()),
+        _ => failure.into(),
+    }
+}
+
+/// Replaces the stage record, durably.
+pub(super) fn record(disk: &mut dyn AnyDisk, stage: StartStage) -> Result<(), Failure> {
+    if stage == StartStage::Settled && disk.is_unsettled() {
+        disk.settled()?;
+    }
+    let text = stage.encode();
+    if text.is_some() || disk.autopilot_note()?.is_some() {
+        disk.set_autopilot_note(text.as_deref())?;
+    }
+    Ok(())
+}
