@@ -21,6 +21,8 @@ pub mod reader;
 #[cfg(unix)]
 pub mod signals;
 mod stop;
+#[doc(hidden)]
+pub mod storage;
 mod yielding;
 
 #[doc(hidden)]

@@ -39,10 +39,15 @@ use job_thread::JobThread;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
-use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane, SpillJob, UncachedRead};
+use keel_core::startup::Transition;
+use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
+use keel_host::storage::{
+    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, Storage,
+    UncachedRead,
+};
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::Spill;
 use map::MappedFile;
@@ -142,21 +147,15 @@ impl Drop for MapDisk {
     }
 }
 
-impl Disk for MapDisk {
+impl Storage for MapDisk {}
+
+impl storage::Disk for MapDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         self.files.list()
     }
 
-    fn check(&self) -> Result<(), Failure> {
-        self.files.check()
-    }
-
     fn path_of(&self, file: File) -> Option<PathBuf> {
         Some(self.files.dir().path_of(&file.name()))
-    }
-
-    fn free_bytes(&self) -> u64 {
-        self.free_space().least()
     }
 
     fn free_space(&self) -> FreeSpace {
@@ -171,10 +170,6 @@ impl Disk for MapDisk {
                 drop(running);
             }));
         }
-    }
-
-    fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {
-        Some(map::read_ahead)
     }
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
@@ -204,6 +199,10 @@ impl Disk for MapDisk {
         read
     }
 
+    fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {
+        Some(map::read_ahead)
+    }
+
     fn submit(&mut self, plan: Plan) {
         for op in &plan.ops {
             if let DiskOp::Remove { file } = op {
@@ -220,6 +219,10 @@ impl Disk for MapDisk {
         self.log.submit(plan.id, Ok(plan.ops));
     }
 
+    fn done(&mut self) -> NextCompletion<'_> {
+        Box::pin(poll_fn(|cx| self.poll_done(cx)))
+    }
+
     fn writes_on_submit(&self) -> bool {
         false
     }
@@ -228,13 +231,8 @@ impl Disk for MapDisk {
         self.log.overlaps_commits()
     }
 
-    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
-        self.spills.start(
-            Arc::downgrade(&self.files),
-            self.files.dir().path().join(MEMBER_DIR),
-            job,
-        );
-        Box::pin(std::future::ready(()))
+    fn queued(&self) -> Duration {
+        cores::core_wait_time()
     }
 
     fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
@@ -245,6 +243,17 @@ impl Disk for MapDisk {
         spill_threads::budgeted_spill(Arc::downgrade(&self.files), dir, 0)
     }
 
+    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
+        self.spills.start(
+            Arc::downgrade(&self.files),
+            self.files.dir().path().join(MEMBER_DIR),
+            job,
+        );
+        Box::pin(std::future::ready(()))
+    }
+}
+
+impl Directory for MapDisk {
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         assert_eq!(self.log_plans_in_flight, 0, "a disk at work is not set aside");
         self.files.unmap_tail();
@@ -253,24 +262,12 @@ impl Disk for MapDisk {
         self.files.set_aside()
     }
 
-    fn take_back(&mut self) -> Result<(), DiskFailure> {
-        self.files.take_back(None)
-    }
-
-    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
-        self.files.take_back(Some(number))
+    fn take_back(&mut self, copy: Option<u32>) -> Result<(), DiskFailure> {
+        self.files.take_back(copy)
     }
 
     fn quarantine(&self) -> Option<Arc<dyn Quarantine>> {
         Some(Arc::new(self.files.quarantine()))
-    }
-
-    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
-        self.files.dir().autopilot_note()
-    }
-
-    fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
-        self.files.dir().set_autopilot_note(text)
     }
 
     fn etcd_files(&self) -> Option<Arc<dyn EtcdFiles>> {
@@ -283,7 +280,15 @@ impl Disk for MapDisk {
         self.mapped.clear();
         self.files.remove_all()
     }
+}
 
+impl Identity for MapDisk {
+    fn check(&self) -> Result<(), Failure> {
+        self.files.check()
+    }
+}
+
+impl StageRecord for MapDisk {
     fn is_unsettled(&self) -> bool {
         self.files.is_unsettled()
     }
@@ -292,12 +297,18 @@ impl Disk for MapDisk {
         self.files.settled()
     }
 
-    fn queued(&self) -> Duration {
-        cores::core_wait_time()
+    fn autopilot_note(&self) -> Result<Option<String>, DiskFailure> {
+        self.files.dir().autopilot_note()
     }
 
-    async fn done(&mut self) -> Completion {
-        poll_fn(|cx| self.poll_done(cx)).await
+    fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
+        self.files.dir().set_autopilot_note(text)
+    }
+}
+
+impl Failpoints for MapDisk {
+    fn before_transition(&mut self, _: Transition) -> Result<(), DiskFailure> {
+        Ok(())
     }
 }
 

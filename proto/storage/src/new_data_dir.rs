@@ -92,7 +92,7 @@ impl NewDataDir {
             self.writer.files()?.carry_out_all(&plan.ops)?;
             planner.done(plan.id);
         }
-        keel_host::disk::check_complete(&planner)?;
+        keel_host::storage::check_complete(&planner)?;
         planner.seal();
         if let Some(plan) = planner.poll(Lane::Log) {
             self.writer.files()?.carry_out_all(&plan.ops)?;

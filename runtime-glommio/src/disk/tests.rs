@@ -3,7 +3,8 @@
 use super::*;
 use keel_core::Plan;
 use keel_core::limits::PAGE;
-use keel_host::disk::{CommitMethod, Disk};
+use keel_host::disk::CommitMethod;
+use keel_host::storage::Disk;
 use keel_runtime_testing::skipped;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;

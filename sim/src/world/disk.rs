@@ -11,15 +11,23 @@ use crate::invariants::Violation;
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::disk_budget::FreeSpace;
+use keel_core::mvcc::ReadAhead;
 use keel_core::startup::Transition;
-use keel_host::disk::UncachedRead;
+use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
-use keel_storage::disk::{Completion, Disk, DiskFailure};
+use keel_host::storage::{
+    Directory, Disk, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, Storage,
+    UncachedRead,
+};
+use keel_host::{BoxedTask, Failure};
+use keel_wire::files::{MemorySpill, Spill};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,6 +165,31 @@ impl WorldDisk {
             panic!("{what}");
         }
     }
+
+    async fn next_completion(&mut self) -> Completion {
+        self.count_call();
+        loop {
+            let lanes = [(self.log.due, Lane::Log), (self.bulk.due, Lane::Bulk)];
+            let next = lanes.into_iter().filter_map(|(due, lane)| Some((due?, lane)));
+            let Some((due, lane)) = next.min_by_key(|(due, _)| *due) else {
+                return std::future::pending().await;
+            };
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
+            if self.is_hung(lane) {
+                self.work(lane).due = Some(Instant::now() + HUNG_DISK_POLL);
+                continue;
+            }
+            if self.machine.count_disk_op() {
+                // The power fails during this operation, which is never completed.
+                return std::future::pending().await;
+            }
+            if let Some(end) = self.step(lane) {
+                return end;
+            }
+        }
+    }
 }
 
 fn carry_out(context: &RunContext, machine: &Machine, op: &DiskOp) -> Result<(), DiskFailure> {
@@ -190,10 +223,22 @@ fn name(op: &DiskOp) -> String {
     file.name()
 }
 
+impl Storage for WorldDisk {}
+
 impl Disk for WorldDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         Ok(self.machine.device.borrow().list())
     }
+
+    fn path_of(&self, _: File) -> Option<PathBuf> {
+        None
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        FreeSpace::shared(self.machine.device.borrow().free_bytes())
+    }
+
+    fn reclaim(&self) {}
 
     fn read(&mut self, file: File, part: Range<u64>) -> Result<Bytes, DiskFailure> {
         // A start reads whole files, and a running member the chunks that it has stored.
@@ -214,6 +259,10 @@ impl Disk for WorldDisk {
         let (done, read) = tokio::sync::oneshot::channel();
         let _ = done.send(self.read_device(file, part));
         read
+    }
+
+    fn read_ahead(&self) -> Option<ReadAhead> {
+        None
     }
 
     fn submit(&mut self, plan: Plan) {
@@ -243,24 +292,47 @@ impl Disk for WorldDisk {
         self.begin(lane);
     }
 
+    fn done(&mut self) -> NextCompletion<'_> {
+        Box::pin(self.next_completion())
+    }
+
+    fn writes_on_submit(&self) -> bool {
+        true
+    }
+
     fn overlaps_commits(&self) -> bool {
         // A third of the members stand for tokio.
         self.machine.at as u64 % 3 != self.context.knobs.seed % 3
     }
 
+    fn queued(&self) -> Duration {
+        // Every other member simulates a busy machine, on which it waits for a core half of the
+        // time.
+        if self.machine.at % 2 == 1 { self.began.elapsed() / 2 } else { Duration::ZERO }
+    }
+
+    fn spill(&mut self) -> io::Result<Box<dyn Spill>> {
+        Ok(Box::new(MemorySpill::default()))
+    }
+
+    fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
+        job(self.spill())
+    }
+}
+
+impl Directory for WorldDisk {
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         self.machine.device.borrow_mut().set_aside();
         self.machine.unsettled.set(true);
         Ok(String::from("aside"))
     }
 
-    fn take_back(&mut self) -> Result<(), DiskFailure> {
-        self.machine.device.borrow_mut().take_back();
-        Ok(())
-    }
-
-    fn take_back_copy(&mut self, number: u32) -> Result<(), DiskFailure> {
-        self.machine.device.borrow_mut().take_back_copy(number);
+    fn take_back(&mut self, copy: Option<u32>) -> Result<(), DiskFailure> {
+        let mut device = self.machine.device.borrow_mut();
+        match copy {
+            Some(number) => device.take_back_copy(number),
+            None => device.take_back(),
+        }
         Ok(())
     }
 
@@ -281,11 +353,16 @@ impl Disk for WorldDisk {
         device.remove_own_files();
         Ok(())
     }
+}
 
-    fn free_bytes(&self) -> u64 {
-        self.machine.device.borrow().free_bytes()
+impl Identity for WorldDisk {
+    fn check(&self) -> Result<(), Failure> {
+        // The device has only numbered files, which are all the member's.
+        Ok(())
     }
+}
 
+impl StageRecord for WorldDisk {
     fn is_unsettled(&self) -> bool {
         self.machine.unsettled.get()
     }
@@ -312,7 +389,9 @@ impl Disk for WorldDisk {
         }
         Ok(())
     }
+}
 
+impl Failpoints for WorldDisk {
     fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure> {
         let mut probe = self.context.start_probe.borrow_mut();
         if !probe.as_mut().is_some_and(|kills| kills(&self.machine, transition)) {
@@ -321,36 +400,5 @@ impl Disk for WorldDisk {
         self.context.log_event(&format!("{} gets to {transition:?}", self.machine.name()));
         self.machine.tripped.set(true);
         Err(keel_host::disk::after_a_failure())
-    }
-
-    fn queued(&self) -> Duration {
-        // Every other member simulates a busy machine, on which it waits for a core half of the
-        // time.
-        if self.machine.at % 2 == 1 { self.began.elapsed() / 2 } else { Duration::ZERO }
-    }
-
-    async fn done(&mut self) -> Completion {
-        self.count_call();
-        loop {
-            let lanes = [(self.log.due, Lane::Log), (self.bulk.due, Lane::Bulk)];
-            let next = lanes.into_iter().filter_map(|(due, lane)| Some((due?, lane)));
-            let Some((due, lane)) = next.min_by_key(|(due, _)| *due) else {
-                return std::future::pending().await;
-            };
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
-            if self.is_hung(lane) {
-                self.work(lane).due = Some(Instant::now() + HUNG_DISK_POLL);
-                continue;
-            }
-            if self.machine.count_disk_op() {
-                // The power fails during this operation, which is never completed.
-                return std::future::pending().await;
-            }
-            if let Some(end) = self.step(lane) {
-                return end;
-            }
-        }
     }
 }

@@ -1,13 +1,19 @@
 //! Functions of released versions that have a successor.
 
+use super::autopilot::PeerHost;
 use super::config::Config;
 use super::driver::recorder::{InputRecorder, RecordedNode};
+use super::listen::peers::NoPorts;
 use super::listen::shard::Shard;
 use super::runtime::ServerRuntime;
+use super::startup::actions::{InitialState, load};
 use super::startup::server::{RunningServer, ServerParts, start_with_handover};
-use keel_core::{Boot, Instant, Resources};
-use keel_host::Failure;
-use keel_host::disk::Disk;
+use super::storage::{read_files, write_log};
+use keel_core::planner::{FileOptions, Recovered};
+use keel_core::{Boot, Instant, Planner, Resources};
+use keel_host::disk::{Disk, Released};
+use keel_host::{AnyHost, Failure, Host, Logger};
+use std::path::Path;
 use std::sync::Arc;
 
 /// [`start_with_handover`] without a handover.
@@ -18,6 +24,34 @@ pub async fn start<R: ServerRuntime, D: Disk>(
     place: impl Fn(Shard<R>) -> Result<(), Failure>,
 ) -> Result<RunningServer<R, D>, Failure> {
     start_with_handover(config, parts, None, place).await
+}
+
+/// Reads the disk as a start does, without answering at the peer ports meanwhile.
+#[deprecated(note = "use `start`: with `--self-repair`, new members wait for each other's answers")]
+pub async fn load_initial_state<H: Host, D: Disk>(
+    config: &Config,
+    host: &H,
+    disk: &mut D,
+    logger: &Logger,
+) -> Result<InitialState, Failure> {
+    let host = PeerHost::new(AnyHost::of(host.clone()));
+    match load(config, &host, None, &NoPorts, &mut Released(disk), logger).await? {
+        (state, None) => Ok(state),
+        (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
+    }
+}
+
+/// Reads everything that the planner needs, and executes the plans that must precede all others.
+/// `options` names the owner of new files; a directory with an owner keeps it.
+pub async fn recover<D: Disk>(
+    disk: &mut D,
+    options: FileOptions,
+    dir: &Path,
+) -> Result<(Planner, Recovered), Failure> {
+    let disk = &mut Released(disk);
+    let (mut planner, recovered) = read_files(disk, options, dir)?;
+    write_log(disk, &mut planner).await?;
+    Ok((planner, recovered))
 }
 
 impl RecordedNode {

@@ -30,7 +30,7 @@ mod startup;
 mod storage;
 
 #[allow(deprecated, reason = "programs that use it are told")]
-pub use compat::start;
+pub use compat::{load_initial_state, recover, start};
 pub use config::Config;
 pub use config::traffic::Traffic;
 pub use driver::publisher::StatePublisher;
@@ -44,8 +44,6 @@ pub use monitor::lifecycle_log;
 pub use monitor::notes::Notes;
 pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use service::BoxedService;
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use startup::actions::{InitialState, load_initial_state};
+pub use startup::actions::InitialState;
 pub use startup::registry;
 pub use startup::server::{RunningServer, ServerParts, start_with_handover};
-pub use storage::recover;

@@ -6,25 +6,15 @@ use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::startup::StartStage;
 use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
-use keel_host::disk::{AnyDisk, Disk, DiskFailure, damaged, damaged_at};
+use keel_host::disk::{DiskFailure, damaged, damaged_at};
+use keel_host::storage::{Disk, StageRecord, Storage};
 use std::io;
 use std::path::Path;
 
-/// Reads everything that the planner needs, and executes the plans that must precede all others.
-/// `options` names the owner of new files; a directory with an owner keeps it.
-pub async fn recover<D: Disk>(
-    disk: &mut D,
-    options: FileOptions,
-    dir: &Path,
-) -> Result<(Planner, Recovered), Failure> {
-    let (mut planner, recovered) = read_files(disk, options, dir)?;
-    write_log(disk, &mut planner).await?;
-    Ok((planner, recovered))
-}
-
-/// The same for a member, whose archive may lack any entry of the log.
+/// Reads everything that the planner needs, and executes the plans that must precede all others. It keeps
+/// the whole log if there is an archive, which may lack any entry.
 pub(super) async fn recover_member(
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Storage,
     options: FileOptions,
     config: &Config,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -35,7 +25,7 @@ pub(super) async fn recover_member(
 
 /// The part of that which writes nothing.
 pub(super) fn read_member(
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Storage,
     options: FileOptions,
     config: &Config,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -47,14 +37,15 @@ pub(super) fn read_member(
 }
 
 /// What is intact in damaged files.
-pub(super) fn salvage_member(disk: &mut dyn AnyDisk) -> Result<Recovered, Failure> {
+pub(super) fn salvage_member(disk: &mut dyn Disk) -> Result<Recovered, Failure> {
     let files = disk.list()?.into_iter();
     let readable = files.filter_map(|(file, len)| Some((file, disk.read(file, 0..len).ok()?)));
     Ok(salvage(&readable.collect()).recovered)
 }
 
-fn read_files(
-    disk: &mut dyn AnyDisk,
+/// `options` names the owner of new files; a directory with an owner keeps it.
+pub(super) fn read_files(
+    disk: &mut dyn Storage,
     mut options: FileOptions,
     dir: &Path,
 ) -> Result<(Planner, Recovered), Failure> {
@@ -72,18 +63,15 @@ fn read_files(
     }
     let (mut planner, recovered) =
         recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
-    planner.set_free_space(disk.free_bytes());
+    planner.set_free_space(disk.free_space().least());
     Ok((planner, recovered))
 }
 
 /// Executes the plans of the log's lane, before the driver runs.
-pub(super) async fn write_log(
-    disk: &mut dyn AnyDisk,
-    planner: &mut Planner,
-) -> Result<(), Failure> {
+pub(super) async fn write_log(disk: &mut dyn Disk, planner: &mut Planner) -> Result<(), Failure> {
     while let Some(plan) = planner.poll(Lane::Log) {
         disk.submit(plan);
-        let end = disk.done_boxed().await;
+        let end = disk.done().await;
         end.result?;
         planner.done(end.plan);
     }
@@ -91,7 +79,7 @@ pub(super) async fn write_log(
 }
 
 /// The error for a damaged file, which may lie outside the data directory.
-fn refusal(disk: &dyn AnyDisk, dir: &Path, damage: &Damage) -> Failure {
+fn refusal(disk: &dyn Disk, dir: &Path, damage: &Damage) -> Failure {
     match disk.path_of(damage.file) {
         Some(path) => damaged_at(&path, damage),
         None => damaged(dir, damage),
@@ -107,7 +95,7 @@ fn unread(failure: DiskFailure) -> Failure {
 }
 
 /// Replaces the stage record, durably.
-pub(super) fn record(disk: &mut dyn AnyDisk, stage: StartStage) -> Result<(), Failure> {
+pub(super) fn record(disk: &mut dyn StageRecord, stage: StartStage) -> Result<(), Failure> {
     if stage == StartStage::Settled && disk.is_unsettled() {
         disk.settled()?;
     }

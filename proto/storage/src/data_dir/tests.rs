@@ -10,6 +10,7 @@ use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::planner::FileOptions;
 use keel_core::{HardState, Index, NodeId, Term, Write};
 use keel_host::disk::CommitMethod;
+use keel_host::storage;
 use keel_runtime_testing::disk_suite::{lock, must};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -374,7 +375,7 @@ fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log()
     let logs = home.path().join("logs");
     let member = TestMember::create(home.path().join("data"), Some(logs.clone()));
     let mut disk = member.start();
-    let quarantine = disk.quarantine().expect("it has one");
+    let quarantine = storage::Directory::quarantine(&disk).expect("it has one");
     let list = || {
         let copies = quarantine.list().blocking_recv().expect("it ends").expect("it can be listed");
         copies.into_iter().map(|it| (it.number, it.label)).collect::<Vec<_>>()
@@ -390,7 +391,7 @@ fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log()
         .expect("it is there");
     assert_eq!(list(), [(1, Some("first".into())), (4, None)]);
     assert!(!logs.join("damaged-2").exists() && !logs.join("damaged-3").exists());
-    disk.take_back_copy(1).expect("it can be moved");
+    storage::Directory::take_back(&mut disk, Some(1)).expect("it can be moved");
     disk.settled().expect("it was unsettled");
     drop(disk);
     assert_eq!(member.read_offline(), VOTE);

@@ -5,7 +5,7 @@ use crate::mapped::create_spill;
 use bytes::Bytes;
 use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
 use keel_core::planner::FileOptions;
-use keel_host::disk::SpillJob;
+use keel_host::storage::SpillJob;
 use keel_wire::files::Spill;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};

@@ -14,7 +14,7 @@ use keel_core::raft::ChangeStep;
 use keel_core::rng::Rng;
 use keel_core::startup::{StartStage, Vacancy};
 use keel_core::{Index, NodeId, Order, Refusal, Term};
-use keel_host::disk::AnyDisk;
+use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
 use std::rc::Rc;
@@ -215,7 +215,7 @@ impl PilotEnd {
     /// Gives up files that are proven to be of no use, and asks the process for another start.
     pub(in crate::member) fn retire(
         self,
-        disk: &mut dyn AnyDisk,
+        disk: &mut dyn Storage,
         reason: QuarantineReason,
         last: (Term, Index),
     ) -> Result<(), Failure> {
@@ -236,7 +236,7 @@ impl PilotEnd {
     /// Tells the next start of a recovery: another member's, or one that an operator wants of this one.
     pub(in crate::member) fn finish(
         self,
-        disk: &mut dyn AnyDisk,
+        disk: &mut dyn Storage,
         last: (Term, Index),
     ) -> Result<(), Failure> {
         if self.exchange.is_replaced.get() {

@@ -13,7 +13,8 @@ use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
 use keel_core::wal::GroupCommit;
 use keel_core::{Input, Instant, Mark, Node, Output, Plan, Planner, SpillBatch};
-use keel_host::disk::{Completion, Disk};
+use keel_host::disk::Completion;
+use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Time};
 use std::io;
 use std::time::Duration;
@@ -23,12 +24,12 @@ use std::time::Duration;
 const OWN_LOG_DELAY: Duration = Duration::from_millis(50);
 
 /// The member's files, and etcd's in rollback mode.
-pub(in crate::member) struct MemberFiles<H, D> {
+pub(in crate::member) struct MemberFiles<H> {
     host: H,
     /// Decides the bytes on the disk and their order.
     planner: Planner,
     /// Executes the planner's plans.
-    disk: D,
+    disk: Box<dyn Storage>,
     /// Comes before the planner in rollback mode.
     rollback: Option<RollbackRunner>,
     /// Until when the member's own log waits for more writes meanwhile.
@@ -62,11 +63,11 @@ pub(super) struct FileProgress {
     pub(super) persisted: Option<Mark>,
 }
 
-impl<H: Host, D: Disk> MemberFiles<H, D> {
+impl<H: Host> MemberFiles<H> {
     pub(in crate::member) fn new(
         host: H,
         planner: Planner,
-        disk: D,
+        disk: Box<dyn Storage>,
         rollback: Option<RollbackRunner>,
         archive: Option<(ArchiveTurn, u64)>,
         scrubber: Scrubber,
@@ -89,8 +90,8 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
     }
 
     /// For files that come and go without the node: a snapshot's, and those that the autopilot retires.
-    pub(super) fn planner_and_disk(&mut self) -> (&mut Planner, &mut D) {
-        (&mut self.planner, &mut self.disk)
+    pub(super) fn planner_and_disk(&mut self) -> (&mut Planner, &mut dyn Storage) {
+        (&mut self.planner, &mut *self.disk)
     }
 
     pub(super) fn rollback(&mut self) -> Option<&mut RollbackRunner> {
@@ -147,7 +148,7 @@ impl<H: Host, D: Disk> MemberFiles<H, D> {
 
     /// Continues the scrub. Returns whether it has found a damaged file.
     pub(super) fn scrub(&mut self, now: Instant) -> bool {
-        self.scrubber.poll(now, &mut self.planner, &mut self.disk)
+        self.scrubber.poll(now, &mut self.planner, &mut *self.disk)
     }
 
     /// Measures the free space, if that is due. Returns what the node should know of it.

@@ -9,13 +9,12 @@ use crate::member::rollback::RollbackRunner;
 use crate::member::runtime::{DeadlineTimer, ServerRuntime};
 use keel_core::Input;
 use keel_host::Failure;
-use keel_host::disk::Disk;
 use std::time::Duration;
 
 /// A disk that writes less in a second is taken to hang.
 const BYTES_PER_SECOND_MIN: u64 = 5_000_000;
 
-impl<H: ServerRuntime, D: Disk> Driver<H, D> {
+impl<H: ServerRuntime> Driver<H> {
     pub(super) async fn write_final_database(&mut self) -> Result<(), Failure> {
         let store_bytes = self.node.view().kv.usage().in_use.cast_unsigned();
         let patience = FINISH_MAX + Duration::from_secs(store_bytes / BYTES_PER_SECOND_MIN);

@@ -36,7 +36,6 @@ use files::FileEvent;
 use keel_core::autopilot::QuarantineReason;
 use keel_core::raft::Body;
 use keel_core::{Index, Input, Instant, NodeId, Note, Output, Term};
-use keel_host::disk::Disk;
 use keel_host::{Failure, Host, Time};
 use publisher::StatePublisher;
 use reception::{ReceptionCall, Receptions};
@@ -55,10 +54,10 @@ const BATCH_MAX: usize = 1024;
 const TURNS_PER_YIELD: usize = 16;
 
 /// The state of the loop.
-pub(super) struct Driver<H, D> {
+pub(super) struct Driver<H> {
     /// Makes all decisions.
     node: RecordedNode,
-    files: MemberFiles<H, D>,
+    files: MemberFiles<H>,
     requests: ServiceRequests,
     links: PeerLinks<PeerHost<H>>,
     peer_inputs: mpsc::Receiver<PeerInput>,
@@ -92,11 +91,11 @@ enum WakeReason {
     Finish,
 }
 
-impl<H: Host, D: Disk> Driver<H, D> {
+impl<H: Host> Driver<H> {
     pub(super) fn new(
         config: &Config,
         node: RecordedNode,
-        files: MemberFiles<H, D>,
+        files: MemberFiles<H>,
         (requests, publisher): (ServiceRequests, StatePublisher),
         (links, peer_inputs): (PeerLinks<PeerHost<H>>, mpsc::Receiver<PeerInput>),
         (notes, health_log): (Notes, HealthLog),

@@ -4,7 +4,7 @@ use crate::Metrics;
 use keel_core::disk::Damage;
 use keel_core::{Instant, Planner};
 use keel_host::Logger;
-use keel_host::disk::{Disk, UncachedRead};
+use keel_host::storage::{Disk, UncachedRead};
 use std::io;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -24,7 +24,7 @@ impl Scrubber {
         &mut self,
         now: Instant,
         planner: &mut Planner,
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
     ) -> bool {
         let Some(read) = &mut self.read else {
             self.read =

@@ -7,11 +7,10 @@ use crate::peer::DatabasePart;
 use crate::peer::snapshot::SnapshotAnnouncement;
 use keel_core::Instant;
 use keel_core::state::StateDecoder;
-use keel_host::disk::Disk;
 use keel_host::{Failure, Host};
 use tokio::sync::{mpsc, oneshot};
 
-impl<H: Host, D: Disk> Driver<H, D> {
+impl<H: Host> Driver<H> {
     /// Starts the task for the form that the first piece shows.
     pub(super) fn receive_snapshot(
         &mut self,

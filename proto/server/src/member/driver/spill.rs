@@ -1,7 +1,7 @@
 //! The driver's part in a spill: a thread copies the batch to a temporary file, and maps that.
 
 use keel_core::SpillBatch;
-use keel_host::disk::SpillJob;
+use keel_host::storage::SpillJob;
 use keel_wire::files::Spill;
 use keel_wire::messages::convert::decode_entry;
 use std::io;

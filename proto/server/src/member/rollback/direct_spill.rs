@@ -7,7 +7,7 @@ use keel_core::mvcc::Chunk;
 use keel_core::planner::Placed;
 use keel_core::{Plan, Planner};
 use keel_host::Failure;
-use keel_host::disk::AnyDisk;
+use keel_host::storage::Disk;
 use keel_wire::files::Spill;
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -23,7 +23,7 @@ struct DirectSpill {
 
 /// Runs an import, whose chunks become those of the planner's first checkpoint.
 pub(super) async fn spill_into<T>(
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     planner: &mut Planner,
     import: impl AsyncFnOnce(&mut dyn Spill) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
@@ -41,7 +41,7 @@ pub(super) async fn spill_into<T>(
         }
         let (ops, placed) = planner.store_ahead(spill.unwritten.take());
         disk.submit(Plan { id: 0, lane: Lane::Bulk, ops });
-        disk.done_boxed().await.result?;
+        disk.done().await.result?;
         for Placed { number, version, file, at, len } in placed {
             let bytes = disk.read(file, at..at + len)?;
             spill.written.borrow_mut().push(Chunk { number, version, bytes });

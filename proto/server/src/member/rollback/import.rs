@@ -8,9 +8,9 @@ use keel_core::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
 use keel_core::planner::FileOptions;
 use keel_core::rollback::EtcdFile;
 use keel_core::{HardState, Index, Planner, Write};
-use keel_host::disk::{AnyDisk, install};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::EtcdCopy;
+use keel_host::storage::{Storage, install};
 use keel_host::{Failure, Logger};
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::Backend;
@@ -33,7 +33,7 @@ pub(in crate::member) struct PendingImport {
 impl PendingImport {
     pub(in crate::member) async fn run(
         self,
-        disk: &mut dyn AnyDisk,
+        disk: &mut dyn Storage,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {
@@ -62,7 +62,7 @@ impl PendingImport {
         Ok(Marker { version, imported }.write(files)?)
     }
 
-    fn check_room(&self, disk: &mut dyn AnyDisk, dir: &str) -> Result<(), Failure> {
+    fn check_room(&self, disk: &mut dyn Storage, dir: &str) -> Result<(), Failure> {
         let database = self.etcds.database.as_ref();
         // Damage is for the import to name.
         let backend = database.and_then(|it| Backend::open(&it.bytes).ok());
@@ -93,7 +93,7 @@ impl PendingImport {
 
     async fn write(
         &self,
-        disk: &mut dyn AnyDisk,
+        disk: &mut dyn Storage,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), Failure> {

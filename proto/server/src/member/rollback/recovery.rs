@@ -15,16 +15,16 @@ use keel_core::node::Restored;
 use keel_core::planner::{FileOptions, Recovered};
 use keel_core::rollback::{EtcdFile, EtcdFilesEnd};
 use keel_core::{Mark, Planner, Write};
-use keel_host::disk::AnyDisk;
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::{EtcdCopy, EtcdDatabase, LogRest, Reconciled};
+use keel_host::storage::Storage;
 use keel_host::{Failure, Logger};
 use keel_wire::files::import::decode;
 use keel_wire::files::wal::WalTail;
 use std::sync::Arc;
 
 /// Whether a disk has a member in etcd's files.
-pub(in crate::member) fn has_etcd_files(disk: &dyn AnyDisk) -> Result<bool, Failure> {
+pub(in crate::member) fn has_etcd_files(disk: &dyn Storage) -> Result<bool, Failure> {
     let Some(files) = disk.etcd_files() else { return Ok(false) };
     let listed = files.list()?;
     Ok(listed.contains(&EtcdFile::Database) || listed.contains(&EtcdFile::Marker))
@@ -50,7 +50,7 @@ pub(in crate::member) enum Reading {
 
 /// Recovers the member's own files, after they have caught up with etcd's if those count.
 pub(in crate::member) async fn recover(
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Storage,
     options: FileOptions,
     config: &Config,
     logger: &Logger,
@@ -80,7 +80,7 @@ struct EtcdStart<'a> {
 }
 
 impl EtcdStart<'_> {
-    async fn run(self, disk: &mut dyn AnyDisk, options: FileOptions) -> Result<Reading, Failure> {
+    async fn run(self, disk: &mut dyn Storage, options: FileOptions) -> Result<Reading, Failure> {
         let mut etcds = self.read()?;
         let own = storage::read_member(disk, options.clone(), self.config);
         let rest = match etcds.reconcile(own.as_ref().map(|(_, own)| own))? {

@@ -10,7 +10,7 @@ use super::{join, peer_reports, repair};
 use crate::member::autopilot::{PeerHost, Pilot, label_files};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
-use crate::member::listen::peers::{EarlyPorts, NoPorts};
+use crate::member::listen::peers::EarlyPorts;
 use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
 use crate::member::storage::record;
 use futures_util::future::LocalBoxFuture;
@@ -27,8 +27,8 @@ use keel_core::startup::{
 };
 use keel_core::state::Checkpoint;
 use keel_core::{Instant, NodeId, Planner, Term, Write};
-use keel_host::disk::{AnyDisk, Disk, install};
-use keel_host::{AnyHost, Failure, Host, Logger, Time};
+use keel_host::storage::{Storage, install};
+use keel_host::{Failure, Host, Logger, Time};
 use keel_wire::files::restore::raised;
 use keel_wire::messages::convert::after_whole_log;
 use read::ReadMember;
@@ -42,28 +42,13 @@ const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 /// A member's first log write and checkpoint.
 pub(super) type FirstState = (Write, Arc<Checkpoint>);
 
-/// Reads the disk as a start does, without answering at the peer ports meanwhile.
-#[deprecated(note = "use `start`: with `--self-repair`, new members wait for each other's answers")]
-pub async fn load_initial_state<H: Host, D: Disk>(
-    config: &Config,
-    host: &H,
-    disk: &mut D,
-    logger: &Logger,
-) -> Result<InitialState, Failure> {
-    let host = PeerHost::new(AnyHost::of(host.clone()));
-    match load(config, &host, None, &NoPorts, disk, logger).await? {
-        (state, None) => Ok(state),
-        (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
-    }
-}
-
 /// Runs the machine to its end.
-pub(super) async fn load(
+pub(in crate::member) async fn load(
     config: &Config,
     host: &PeerHost,
     pilot: Option<&mut Pilot>,
     ports: &impl EarlyPorts,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Storage,
     logger: &Logger,
 ) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
     let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
@@ -115,7 +100,7 @@ struct Starter<'a> {
     config: &'a Config,
     host: &'a PeerHost,
     pilot: Option<&'a mut Pilot>,
-    disk: &'a mut dyn AnyDisk,
+    disk: &'a mut dyn Storage,
     logger: &'a Logger,
     kept: Kept,
 }
@@ -179,11 +164,11 @@ impl Starter<'_> {
                 StartAction::Install => self.install(phase).await?,
                 StartAction::Record(stage) => record(self.disk, stage)?,
                 StartAction::Quarantine(reason) => self.quarantine(reason).await?,
-                StartAction::Unquarantine(None) => self.disk.take_back()?,
+                StartAction::Unquarantine(None) => self.disk.take_back(None)?,
                 StartAction::Unquarantine(Some(copy)) => {
                     // While it reads the copy, peers must not take it for empty.
                     self.announce(MemberStage::Recovering);
-                    self.disk.take_back_copy(copy)?;
+                    self.disk.take_back(Some(copy))?;
                     self.kept.is_copy = true;
                 }
                 StartAction::Discard => self.disk.remove_own_files()?,
@@ -454,7 +439,7 @@ fn damage(failure: Failure) -> Result<StartEvent, Failure> {
     if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
 }
 
-async fn bumped(disk: &mut dyn AnyDisk, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
+async fn bumped(disk: &mut dyn Storage, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
     let bump = async { raised(state, by, &mut *disk.spill()?).await };
     bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
 }

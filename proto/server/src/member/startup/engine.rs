@@ -23,7 +23,7 @@ use crate::{Handle, HubHandle, MemberInfo, Metrics, PublishedState, Timing};
 use keel_core::auth::Tokens;
 use keel_core::mvcc::Usage;
 use keel_core::{Input, NodeId, Resources, Ticket};
-use keel_host::disk::Disk;
+use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_transport::balancer::has_dedicated_driver;
 use std::sync::Arc;
@@ -57,22 +57,22 @@ impl Engine {
     ///
     /// The disk's data is unusable, or this member does not fit the cluster.
     #[expect(clippy::too_many_arguments, reason = "each is a part of the server")]
-    pub(super) async fn make<H: ServerRuntime, D: Disk>(
+    pub(super) async fn make<H: ServerRuntime>(
         config: &Config,
         (host, pilot): (PeerHost<H>, Option<&mut Pilot>),
-        mut disk: D,
+        mut disk: Box<dyn Storage>,
         seed: u64,
         logger: &Logger,
         metrics: Metrics,
         hubs: Vec<HubHandle>,
         stop: Stop,
         recorder: OpenRecorder<'_>,
-    ) -> Result<(Engine, PeerServices, Driver<H, D>), Failure> {
+    ) -> Result<(Engine, PeerServices, Driver<H>), Failure> {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
         let any_host = host.erased();
-        let load = actions::load(config, &any_host, pilot, &host.runtime, &mut disk, logger);
+        let load = actions::load(config, &any_host, pilot, &host.runtime, &mut *disk, logger);
         let (state, rollback) = Box::pin(load).await?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
             state;

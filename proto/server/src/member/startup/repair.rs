@@ -13,7 +13,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::startup::{ListReport, LogState};
 use keel_core::{Index, NodeId, Term};
-use keel_host::disk::AnyDisk;
+use keel_host::storage::Disk;
 use keel_host::{Host, Time, http1};
 use keel_wire::files::Spill;
 use keel_wire::files::restore::snapshot;
@@ -31,7 +31,7 @@ const PAGE_MAX: usize = 1024 * 1024;
 /// The state that a peer has applied. That is enough for a member that has never run.
 pub(super) async fn copy<H: Host>(
     host: &H,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     config: &Config,
     (cluster, member): (u64, NodeId),
     peer: NodeId,
@@ -47,7 +47,7 @@ pub(super) async fn copy<H: Host>(
 /// One attempt to get a state after a newly committed entry, and then every other voter's term.
 pub(super) async fn fetch<H: Host>(
     host: &H,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     config: &Config,
     me: NodeId,
     remote: &Cluster,
@@ -78,7 +78,7 @@ pub(super) async fn fetch<H: Host>(
 /// The state of the first voter that gives it. The error is that of the first one.
 async fn fetch_from_any<H: Host>(
     (to_peers, to_clients): (&H, &H),
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     me: &PeerIdentity,
     remote: &Cluster,
 ) -> Result<Restored, String> {
@@ -123,7 +123,7 @@ async fn fetch_term<H: Host>(host: &H, member: &Member) -> Option<Term> {
 /// as a client: so it may be an etcd or an earlier release.
 async fn fetch_snapshot<H: Host>(
     host: &H,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     cluster: u64,
     id: NodeId,
     url: &str,

@@ -20,9 +20,10 @@ use crate::member::monitor::memory_limit;
 use crate::member::runtime::ServerRuntime;
 use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
-use keel_host::disk::Disk;
+use keel_host::disk::{Disk, into_storage};
 use keel_host::{AnyHost, Failure, Logger, Stop};
 use keel_transport::balancer::shares;
+use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -56,7 +57,7 @@ pub struct RunningServer<R, D> {
     /// Sends requests to the server without a connection.
     pub handle: Handle,
     stop: Stop,
-    driver: Driver<R, D>,
+    driver: Driver<R>,
     /// Tells the driver to write its last checkpoint and end.
     finish: Stop,
     /// The results of the shards.
@@ -68,6 +69,8 @@ pub struct RunningServer<R, D> {
     audit: AuditLog,
     autopilot: Option<PilotEnd>,
     host: R,
+    /// Released programs name the type of their disk.
+    disk: PhantomData<D>,
 }
 
 /// Starts a server on this thread, which becomes shard 0's; `place` gives every further shard a
@@ -92,7 +95,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let engine = Engine::make(
         config,
         (peer_host.clone(), pilot.as_mut()),
-        disk,
+        into_storage(disk),
         seed,
         &logger,
         metrics.clone(),
@@ -177,6 +180,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         audit,
         autopilot,
         host,
+        disk: PhantomData,
     })
 }
 

@@ -10,7 +10,7 @@ use keel_core::node::Restored;
 use keel_core::planner::Recovered;
 use keel_core::startup::FoundMember;
 use keel_core::{Boot, HardState, NodeId, Planner, Term};
-use keel_host::disk::AnyDisk;
+use keel_host::storage::Disk;
 use keel_host::{AnyHost, Failure, Logger, REPAIR_ADVICE};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::messages::convert::{force_new_cluster, is_removed};
@@ -42,7 +42,7 @@ impl ReadMember {
     pub(super) fn new(
         (planner, recovered, mut rollback): (Planner, Recovered, StoredRollback),
         owner: (u64, NodeId),
-        disk: &dyn AnyDisk,
+        disk: &dyn Disk,
         config: &Config,
         logger: &Logger,
     ) -> Result<ReadMember, Failure> {
@@ -102,7 +102,7 @@ impl ReadMember {
         config: &Config,
         introduced: Option<(NodeId, Cluster)>,
         voted_until: Term,
-        disk: &dyn AnyDisk,
+        disk: &dyn Disk,
         logger: &Logger,
     ) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
         let ReadMember { owner: (cluster_id, id), mut boot, planner, rollback } = self;

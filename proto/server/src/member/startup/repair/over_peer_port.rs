@@ -9,8 +9,8 @@ use hyper::body::Incoming;
 use keel_core::NodeId;
 use keel_core::node::Restored;
 use keel_core::state::ReceivedChunk;
-use keel_host::disk::AnyDisk;
 use keel_host::http1::{Connection, read_response_body};
+use keel_host::storage::Disk;
 use keel_host::{Host, Time};
 use std::error::Error;
 use std::future::ready;
@@ -29,7 +29,7 @@ pub(super) struct FetchError {
 /// The state at a path of a peer; `None` from an etcd or an earlier release.
 pub(super) async fn fetch<H: Host>(
     host: &H,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     me: &PeerIdentity,
     peer: NodeId,
     (url, path): (&str, &str),
@@ -51,7 +51,7 @@ pub(super) async fn fetch<H: Host>(
 
 async fn receive(
     time: &impl Time,
-    disk: &mut dyn AnyDisk,
+    disk: &mut dyn Disk,
     response: Response<Incoming>,
 ) -> Result<Restored, Box<dyn Error>> {
     const SILENT: &str = "it stopped sending";
