@@ -15,8 +15,8 @@ pub fn identities(paths: &[PathBuf]) -> Result<Identities, ExitError> {
 }
 
 /// The error for an object or a file that cannot be decrypted.
-pub(crate) fn undecryptable(name: &str, why: Undecryptable) -> ExitError {
-    let error = ExitError::new(format!("{name} {why}"));
+pub(crate) fn undecryptable(name: &str, identities: &Identities, why: Undecryptable) -> ExitError {
+    let error = ExitError::new(format!("{name} {}", identities.explain(why)));
     match why {
         Undecryptable::NoIdentity | Undecryptable::WrongIdentity => error.with_code(NO_KEY),
         Undecryptable::UnknownFormat | Undecryptable::Damaged => error,

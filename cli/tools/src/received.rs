@@ -71,16 +71,18 @@ fn decrypt(
     let binary =
         encrypted.strip_prefix(ARMOR_BEGIN).map(|it| unarmor(name, it, dir)).transpose()?;
     let encrypted = binary.as_deref().unwrap_or(encrypted);
-    let plain = identities.reader(encrypted).map_err(|why| undecryptable(name, why))?;
+    let plain = identities.reader(encrypted).map_err(|why| undecryptable(name, identities, why))?;
     let bar = progress::bytes(encrypted.len() as u64);
-    let copied = copy(bar.wrap_read(plain), dir, |_| undecryptable(name, Undecryptable::Damaged));
+    let copied = copy(bar.wrap_read(plain), dir, |_| {
+        undecryptable(name, identities, Undecryptable::Damaged)
+    });
     bar.finish_and_clear();
     copied
 }
 
 /// Decodes what follows the armor's first line. The decryption authenticates the result.
 fn unarmor(name: &str, text: &[u8], dir: &Path) -> Result<Bytes, ExitError> {
-    let damaged = || undecryptable(name, Undecryptable::Damaged);
+    let damaged = || ExitError::new(format!("{name} {}", Undecryptable::Damaged));
     let text = text.trim_ascii_end().strip_suffix(ARMOR_END).ok_or_else(damaged)?;
     let (mut file, mut piece) = (spill(dir).map_err(no_room(dir))?, Vec::new());
     for line in text.split(u8::is_ascii_whitespace) {

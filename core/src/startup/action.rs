@@ -63,11 +63,25 @@ pub enum StateSource {
     Repair { id: NodeId, cluster: Cluster },
 }
 
+/// Why a member cannot use its files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileDamage {
+    pub cause: String,
+    /// Whether a refusal tells the operator how to repair the member. Some causes name another way out.
+    pub advises_repair: bool,
+}
+
+impl From<&str> for FileDamage {
+    fn from(cause: &str) -> FileDamage {
+        FileDamage { cause: cause.into(), advises_repair: false }
+    }
+}
+
 /// Why a member does not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
     /// Its files are damaged, and it may not or cannot be repaired.
-    Damaged(String),
+    Damaged(FileDamage),
     /// A repair was interrupted, and may not be resumed.
     RepairUnfinished,
     /// It has lost its directory, and may not be repaired.
@@ -96,7 +110,7 @@ pub enum StartEvent {
     /// etcd's files count, and the member's own do not have their state.
     NeedsImport,
     /// The files do not hold what was written.
-    Damaged(String),
+    Damaged(FileDamage),
     /// The answers to etcd's request for the member list.
     Reports(Vec<AskedPeer>),
     /// The autopilots' reports, and whether every peer that knows this member has had time to call it.

@@ -10,8 +10,9 @@ use super::StartPhase::{
 use super::backoff::Backoff;
 use super::restore::manual_restore_wait;
 use super::{
-    AskedPeer, BackupListing, DirContents, Evidence, FoundMember, InitialFlags, InitialMode, Past,
-    RestorePolicy, StartEvent, StartRefusal, StartStage, StateSource, TRANSITIONS, Vacancy,
+    AskedPeer, BackupListing, DirContents, Evidence, FileDamage, FoundMember, InitialFlags,
+    InitialMode, Past, RestorePolicy, StartEvent, StartRefusal, StartStage, StateSource,
+    TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
     self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
@@ -19,7 +20,6 @@ use crate::autopilot::{
     wait_for_leader,
 };
 use crate::rng::Rng;
-use crate::storage::disk::REPAIR_ADVICE;
 use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -123,7 +123,7 @@ impl StartMachine {
             StartEvent::Intact(member) => self.on_intact(member),
             StartEvent::NeedsImport if self.has_imported => self.on_damage(UNREADABLE.into()),
             StartEvent::NeedsImport => self.enter(Opening, [Import, Read]),
-            StartEvent::Damaged(why) => self.on_damage(why),
+            StartEvent::Damaged(damage) => self.on_damage(damage),
             StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
             StartEvent::Reports(peers) => self.repair_from(&peers),
             StartEvent::Surveyed { survey, has_listened } => self.on_survey(&survey, has_listened),
@@ -356,18 +356,16 @@ impl StartMachine {
         self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);
     }
 
-    fn on_damage(&mut self, why: String) {
-        // Only a refusal leaves the repair to the operator.
-        let cause = why.replace(&format!("; {REPAIR_ADVICE}"), "");
+    fn on_damage(&mut self, damage: FileDamage) {
         if self.holds_copy() {
-            self.warn("the quarantined copy cannot be restored", "error", &cause);
+            self.warn("the quarantined copy cannot be restored", "error", &damage.cause);
             return self.retire(Some(QuarantineReason::Damaged));
         }
         if self.may_repair() {
-            self.warn("this member's data is damaged", "error", &cause);
+            self.warn("this member's data is damaged", "error", &damage.cause);
         }
-        self.defect = Some((QuarantineReason::Damaged, cause));
-        self.repair_or(StartRefusal::Damaged(why));
+        self.defect = Some((QuarantineReason::Damaged, damage.cause.clone()));
+        self.repair_or(StartRefusal::Damaged(damage));
     }
 
     /// At most once in a start: a disk that damages what it gets would fill up with quarantined copies.

@@ -22,8 +22,8 @@ mod stage;
 mod tests;
 
 pub use action::{
-    DirContents, FoundMember, StartAction, StartEvent, StartPhase, StartRefusal, StateSource,
-    TRANSITIONS, Transition,
+    DirContents, FileDamage, FoundMember, StartAction, StartEvent, StartPhase, StartRefusal,
+    StateSource, TRANSITIONS, Transition,
 };
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
 pub(crate) use evidence::{Evidence, Past};

@@ -112,7 +112,9 @@ fn directory(words: &str) -> StartEvent {
 fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent {
     match (action, words) {
         (_, "fails") => StartEvent::Failed(String::new()),
-        (_, "damaged") => StartEvent::Damaged(format!("a bad sector; {REPAIR_ADVICE}")),
+        (_, "damaged") => {
+            StartEvent::Damaged(FileDamage { cause: "a bad sector".into(), advises_repair: true })
+        }
         (StartAction::Inspect, _) => directory(words),
         (StartAction::Read, "etcd's") => StartEvent::NeedsImport,
         (StartAction::Read, _) => StartEvent::Intact(FoundMember {
@@ -139,7 +141,8 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
 }
 
 fn advises_repair(action: &StartAction) -> bool {
-    format!("{action:?}").contains(REPAIR_ADVICE)
+    matches!(action, StartAction::Refuse(StartRefusal::Damaged(it)) if it.advises_repair)
+        || format!("{action:?}").contains(REPAIR_ADVICE)
 }
 
 /// Checks lines of the form `FLAGS | ACTION(WHAT IT FINDS), ...`, which leave out warnings and announcements.
@@ -189,7 +192,8 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         new      | inspect(member), read(etcd's), import, read(intact), run
         new      | inspect(member), read(etcd's), import, read(etcd's), refuse(Damaged)
         new      | inspect(member), read(damaged), refuse(Damaged)
-        new      | inspect(member), read(damaged), refuse(a bad sector; start it with --self-repair)
+        new      | inspect(member), read(damaged), refuse(a bad sector)
+        new      | inspect(member), read(damaged), refuse(advises_repair: true)
         new      | inspect(member repairing), refuse(RepairUnfinished)
         new      | inspect(empty), enroll(without1), read(intact), run
         existing | inspect(empty), enroll(served2), read(intact), run

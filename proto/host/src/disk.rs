@@ -102,7 +102,7 @@ pub fn after_a_failure() -> DiskFailure {
 
 /// A failed operation. It prints as one line for the operator.
 #[derive(Debug, Error)]
-#[error("cannot {action} {path}: {source}; {}", self.advice())]
+#[error("{}; {}", self.cause(), self.advice())]
 pub struct DiskFailure {
     /// The operation.
     pub action: &'static str,
@@ -124,6 +124,20 @@ impl DiskFailure {
     pub fn removed(path: &Path) -> DiskFailure {
         let source = io::Error::new(io::ErrorKind::NotFound, "it was removed while the member ran");
         DiskFailure { action: "find", path: path.display().to_string(), source }
+    }
+
+    /// The failure of a read, which is damage if the device has lost the data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_read_failure(self) -> Failure {
+        match self.source.kind() {
+            io::ErrorKind::InvalidData => Failure::repairable(self.cause()),
+            _ => self.into(),
+        }
+    }
+
+    fn cause(&self) -> String {
+        format!("cannot {} {}: {}", self.action, self.path, self.source)
     }
 
     /// Whether the file system or a quota had no space left.
@@ -175,5 +189,5 @@ pub fn damaged(dir: &Path, damage: &Damage) -> Failure {
 #[must_use]
 pub fn damaged_at(path: &Path, damage: &Damage) -> Failure {
     let Damage { at, why, .. } = damage;
-    Failure::damage(format!("{}: damaged at offset {at}: {why}; {REPAIR_ADVICE}", path.display()))
+    Failure::repairable(format!("{}: damaged at offset {at}: {why}", path.display()))
 }

@@ -1,5 +1,7 @@
 //! Why the server has ended: one line for the operator.
 
+use keel_core::startup::FileDamage;
+use std::fmt;
 use thiserror::Error;
 
 /// The exit code if this machine cannot run the server as it is configured: `EX_CONFIG` of
@@ -11,10 +13,24 @@ pub const REPAIR_ADVICE: &str = keel_core::disk::REPAIR_ADVICE;
 
 /// An error that prints as one line, which names the flag, file or address and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{line}")]
 pub struct Failure {
     line: String,
     kind: FailureKind,
+    /// Whether [`REPAIR_ADVICE`] follows the line. A member that repairs itself logs the line alone.
+    advises_repair: bool,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.line)?;
+        if self.advises_repair { write!(f, "; {REPAIR_ADVICE}") } else { Ok(()) }
+    }
+}
+
+impl From<FileDamage> for Failure {
+    fn from(FileDamage { cause, advises_repair }: FileDamage) -> Failure {
+        Failure { advises_repair, ..Failure::damage(cause) }
+    }
 }
 
 /// What a program can tell a [`Failure`] by.
@@ -45,7 +61,7 @@ impl Failure {
     pub fn new(line: impl Into<String>) -> Failure {
         let line = line.into();
         debug_assert!(!line.contains('\n'), "an operator's error is one line");
-        Failure { line, kind: FailureKind::Other }
+        Failure { line, kind: FailureKind::Other, advises_repair: false }
     }
 
     /// The same line, of this kind.
@@ -64,6 +80,22 @@ impl Failure {
     #[must_use]
     pub fn damage(line: impl Into<String>) -> Failure {
         Failure::new(line).with_kind(FailureKind::Damage)
+    }
+
+    /// Damage with this cause, and the advice to repair the member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repairable(cause: impl Into<String>) -> Failure {
+        Failure { advises_repair: true, ..Failure::damage(cause) }
+    }
+
+    /// The damage that it reports, or else itself.
+    #[doc(hidden)]
+    pub fn into_damage(self) -> Result<FileDamage, Failure> {
+        if !self.is_damage() {
+            return Err(self);
+        }
+        Ok(FileDamage { cause: self.line, advises_repair: self.advises_repair })
     }
 
     /// This machine does not support what was configured.
@@ -92,5 +124,19 @@ impl Failure {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         self.kind == FailureKind::Damage
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_to_repair_is_in_a_refusal_but_not_in_its_cause() {
+        let damage = Failure::repairable("a bad sector").into_damage().expect("it is damage");
+        assert_eq!(damage.cause, "a bad sector");
+        let refusal = Failure::from(damage).to_string();
+        assert!(refusal.starts_with("a bad sector; start it with --self-repair"), "{refusal}");
+        assert!(Failure::new("no access").into_damage().is_err());
     }
 }

@@ -187,26 +187,49 @@ impl Write for Outlet {
     }
 }
 
+/// The flag by which the tools take files with secret keys.
+const IDENTITY_FLAG: &str = "--identity";
+
 /// Why bytes cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("{}", self.text(IDENTITY_FLAG))]
 pub enum Undecryptable {
     /// No secret key was given.
-    #[error("is encrypted: name the file with its secret key by --identity")]
     NoIdentity,
     /// None of the secret keys fits.
-    #[error("is encrypted to another key: add the file with that secret key by --identity")]
     WrongIdentity,
     /// They are of a later version of age.
-    #[error("is encrypted in a format that this program does not know")]
     UnknownFormat,
     /// They are not what was encrypted.
-    #[error("is damaged: its encrypted bytes were changed or truncated")]
     Damaged,
+}
+
+impl Undecryptable {
+    fn text(self, flag: &str) -> String {
+        match self {
+            Undecryptable::NoIdentity => {
+                format!("is encrypted: name the file with its secret key by {flag}")
+            }
+            Undecryptable::WrongIdentity => {
+                format!("is encrypted to another key: add the file with that secret key by {flag}")
+            }
+            Undecryptable::UnknownFormat => {
+                "is encrypted in a format that this program does not know".into()
+            }
+            Undecryptable::Damaged => {
+                "is damaged: its encrypted bytes were changed or truncated".into()
+            }
+        }
+    }
 }
 
 /// Secret keys; by default none.
 #[derive(Clone, Default)]
-pub struct Identities(Arc<[Box<dyn Identity + Send + Sync>]>);
+pub struct Identities {
+    keys: Arc<[Box<dyn Identity + Send + Sync>]>,
+    /// The flag that names their files, unless it is [`IDENTITY_FLAG`].
+    flag: Option<&'static str>,
+}
 
 impl Identities {
     /// Reads files as `age-keygen` writes them, each with any number of keys.
@@ -222,7 +245,21 @@ impl Identities {
             }
             keys.extend(read_keys(path, identity)?);
         }
-        Ok(Identities(keys.into()))
+        Ok(Identities { keys: keys.into(), flag: None })
+    }
+
+    /// The same keys, for a program that takes their files by this flag.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn named_by(self, flag: &'static str) -> Identities {
+        Identities { flag: Some(flag), ..self }
+    }
+
+    /// An error of these keys as the rest of a sentence, with the flag of this program.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn explain(&self, why: Undecryptable) -> String {
+        why.text(self.flag.unwrap_or(IDENTITY_FLAG))
     }
 
     /// Begins to decrypt. A read fails where the bytes are damaged.
@@ -231,10 +268,10 @@ impl Identities {
     ///
     /// Why the header cannot be decrypted.
     pub fn reader<R: BufRead>(&self, encrypted: R) -> Result<impl Read + use<R>, Undecryptable> {
-        if self.0.is_empty() {
+        if self.keys.is_empty() {
             return Err(Undecryptable::NoIdentity);
         }
-        let keys = self.0.iter().map(|key| key.as_ref() as &dyn Identity);
+        let keys = self.keys.iter().map(|key| key.as_ref() as &dyn Identity);
         let reader = Decryptor::new_buffered(encrypted).and_then(|header| header.decrypt(keys));
         reader.map_err(|error| match error {
             DecryptError::NoMatchingKeys => Undecryptable::WrongIdentity,
@@ -265,7 +302,7 @@ impl Identities {
 
 impl fmt::Debug for Identities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identities({})", self.0.len())
+        write!(f, "Identities({})", self.keys.len())
     }
 }
 
@@ -382,5 +419,14 @@ mod tests {
             let error = error.expect("it is wrong").to_string();
             assert!(error.contains(part) && !error.contains(&secret[20..40]), "{error}");
         }
+    }
+
+    #[test]
+    fn an_error_names_the_flag_of_its_program() {
+        let (tools, why) = (Identities::default(), Undecryptable::NoIdentity);
+        assert!(tools.explain(why).ends_with("by --identity"));
+        assert!(
+            tools.named_by("--archive-identity").explain(why).ends_with("by --archive-identity")
+        );
     }
 }

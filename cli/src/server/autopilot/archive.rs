@@ -85,7 +85,8 @@ impl StoredBackups {
         let files = settings.text(flag!("archive-identity")).split([',', '\n']);
         let files: Vec<PathBuf> = files.map(|file| file.trim().into()).collect();
         let identities = Identities::read(&files)
-            .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?;
+            .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?
+            .named_by("--archive-identity");
         let (data_dir, logger) = (settings.data_dir(), logger.clone());
         Ok(Some(StoredBackups { url, source, identities, data_dir, logger }))
     }
@@ -107,7 +108,7 @@ impl StoredBackups {
         Box::pin(async move {
             thread.map_err(|error| format!("cannot start a thread: {error}"))?;
             let result = result.await.map_err(|_| "the thread that reads the backup has ended")?;
-            result.map_err(|error| with_server_flags(&error.line))
+            result.map_err(|error| with_option_syntax(error.line))
         })
     }
 
@@ -191,9 +192,8 @@ impl StoredBackups {
     }
 }
 
-/// The readers' errors are written for etcdutl.
-fn with_server_flags(line: &str) -> String {
-    let line = line.replace("by --identity", "by --archive-identity");
+/// The readers' errors name flags of etcdutl, which the server takes as options of the source.
+fn with_option_syntax(line: String) -> String {
     match [" --at", " --line", " --revision"].iter().any(|flag| line.contains(flag)) {
         true => line + " (as an option: --autopilot-restore-from='URL?OPTION=VALUE')",
         false => line,

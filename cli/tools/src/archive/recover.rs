@@ -239,7 +239,8 @@ impl Catalog {
     }
 
     async fn decrypt(&self, name: &str, stored: Bytes) -> Result<Bytes, ExitError> {
-        self.store.identities().decrypt(stored).await.map_err(|why| undecryptable(name, why))
+        let identities = self.store.identities();
+        identities.decrypt(stored).await.map_err(|why| undecryptable(name, identities, why))
     }
 
     async fn stored(&self, name: &str) -> Result<Bytes, ExitError> {

@@ -1,6 +1,6 @@
 //! etcd's files in a data directory: what they hold, and what is damaged.
 
-use crate::{Failure, REPAIR_ADVICE};
+use crate::Failure;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
 use keel_core::members::{Cluster, minor};
@@ -118,14 +118,15 @@ impl EtcdCopy {
         copy.check_snap(path_of);
         match copy.newest_database(path_of) {
             Ok(database) => copy.add_database(database)?,
-            Err(damage) => copy.damage.push(damage),
+            Err((file, why)) => copy.damage.push(format!("{}: {why}", path_of(file))),
         }
         Ok(copy)
     }
 
     fn check_log(&mut self, path_of: &dyn Fn(EtcdFile) -> String) {
         let any = EtcdFile::Log { sequence: 0, index: Index(0) };
-        let home = path_of(any).replace(&file_name(any), "");
+        let path = path_of(any);
+        let home = path.strip_suffix(&file_name(any)).unwrap_or(&path);
         self.damage.extend(self.log.damage().iter().map(|damage| format!("{home}{damage}")));
         let home = home.trim_end_matches('/');
         if self.last_log_file().is_none() {
@@ -150,12 +151,12 @@ impl EtcdCopy {
     fn newest_database(
         &self,
         path_of: &dyn Fn(EtcdFile) -> String,
-    ) -> Result<EtcdDatabase, String> {
+    ) -> Result<EtcdDatabase, (EtcdFile, FileError)> {
         let (id, _) = self.log.owner().unwrap_or_default();
         let open = |file| {
             let bytes = self.files.get(&file).cloned().ok_or(FileError::from("it is missing"));
             let opened = bytes.and_then(|bytes| EtcdDatabase::open(file, path_of(file), bytes, id));
-            opened.map_err(|why| format!("{}: {why}", path_of(file)))
+            opened.map_err(|why| (file, why))
         };
         let (database, snapshot) = (open(EtcdFile::Database)?, self.log.snapshot().index);
         let waiting = EtcdFile::NewDatabase(snapshot);
@@ -250,7 +251,6 @@ impl EtcdCopy {
 
     /// The error that names all damage in these files, and `more`.
     pub(super) fn refusal(&self, more: Option<&str>) -> Failure {
-        let advice = Some(REPAIR_ADVICE).filter(|it| more.is_none_or(|more| !more.ends_with(it)));
-        Failure::damage(self.damage().chain(more).chain(advice).collect::<Vec<_>>().join("; "))
+        Failure::repairable(self.damage().chain(more).collect::<Vec<_>>().join("; "))
     }
 }

@@ -11,8 +11,10 @@ use keel_core::rollback::{
 };
 use keel_core::state::Checkpoint;
 use keel_core::{Entry, HardState, Index, RawEntry};
+use keel_wire::files::FileError;
 use keel_wire::files::bbolt::{Backend, Damage};
 use keel_wire::files::import::decode;
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// How to get a state that has all that the member has acknowledged.
@@ -58,10 +60,9 @@ impl EtcdCopy {
         let own = match own {
             Ok(own) if own.owner.is_some() => own,
             Ok(_) => return self.import_if_intact(hard, None),
-            Err(why) if why.is_damage() => {
-                return self.import_if_intact(hard, Some(&why.to_string()));
+            Err(why) => {
+                return self.import_if_intact(hard, Some(&why.clone().into_damage()?.cause));
             }
-            Err(why) => return Err(why.clone()),
         };
         if !self.log.is_end_intact() || hard.commit > self.log.last().0 {
             return Err(self.refusal(None));
@@ -122,17 +123,17 @@ impl EtcdCopy {
     /// Compares the database with the nearest state that the member's own files give.
     fn compare_results(&self, own: &Recovered, shared: Index) -> Result<(), Failure> {
         let Some(database) = &self.database else { return Ok(()) };
-        let damaged = |path: &str, why: String| self.refusal(Some(&format!("{path}: {why}")));
+        let damaged = |path: &str, why: &dyn Display| self.refusal(Some(&format!("{path}: {why}")));
         let stored = own.checkpoint.clone().map(Restored::of).transpose();
-        let stored = stored.map_err(|why| damaged(&self.dir, why.into()))?;
+        let stored = stored.map_err(|why| damaged(&self.dir, &why))?;
         // An import follows, so no entry is left out, whatever memory it takes.
         let state = replay(own, stored, shared.min(database.last.0), |replay, entry| {
             replay.advance(entry);
             true
         });
-        let state = state.map_err(|why| damaged(&self.dir, why))?;
+        let state = state.map_err(|why| damaged(&self.dir, &why))?;
         let found = compare_database(&state, &database.bytes);
-        let found = found.map_err(|why| damaged(&database.path, why.to_string()))?;
+        let found = found.map_err(|why| damaged(&database.path, &why))?;
         found.map_or(Ok(()), |divergence| Err(self.diverged(divergence)))
     }
 
@@ -177,7 +178,7 @@ fn replay(
     mut stored: Option<Restored>,
     until: Index,
     apply: fn(&mut EntryReplay, Entry) -> bool,
-) -> Result<Arc<Checkpoint>, String> {
+) -> Result<Arc<Checkpoint>, FileError> {
     // A replay would copy the keys of all leases.
     if let Some(reached) = stored.take_if(|stored| stored.index >= until) {
         return Ok(Arc::new(reached.checkpoint()));

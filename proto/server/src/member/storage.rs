@@ -8,7 +8,6 @@ use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};
 use keel_host::storage::{Disk, StageRecord, Storage};
-use std::io;
 use std::path::Path;
 
 /// Reads everything that the planner needs, and executes the plans that must precede all others. It keeps
@@ -58,7 +57,7 @@ pub(super) fn read_files(
     while let Some(wanted) = recovery.wants() {
         let found = files.iter().find(|(file, _)| *file == wanted);
         let (_, len) = *found.expect("recovery only requests listed files");
-        let bytes = disk.read(wanted, 0..len).map_err(unread)?;
+        let bytes = disk.read(wanted, 0..len).map_err(DiskFailure::into_read_failure)?;
         recovery.feed(wanted, bytes).map_err(|damage| refusal(disk, dir, &damage))?;
     }
     let (mut planner, recovered) =
@@ -83,14 +82,6 @@ fn refusal(disk: &dyn Disk, dir: &Path, damage: &Damage) -> Failure {
     match disk.path_of(damage.file) {
         Some(path) => damaged_at(&path, damage),
         None => damaged(dir, damage),
-    }
-}
-
-/// The error for a file that could not be read.
-fn unread(failure: DiskFailure) -> Failure {
-    match failure.source.kind() {
-        io::ErrorKind::InvalidData => Failure::damage(failure.to_string()),
-        _ => failure.into(),
     }
 }
 

@@ -15,8 +15,8 @@ use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
 use crate::EtcdDir;
 use keel_core::disk::File;
 use keel_core::rollback::EtcdFile;
+use keel_host::Failure;
 use keel_host::disk::DiskFailure;
-use keel_host::{Failure, REPAIR_ADVICE};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ impl From<LayoutError> for Failure {
             LayoutError::RestoreInterrupted(_) | LayoutError::LogOfFormat1Missing { .. } => {
                 Failure::damage(error.to_string())
             }
-            _ if error.is_damage() => Failure::damage(format!("{error}; {REPAIR_ADVICE}")),
+            _ if error.is_damage() => Failure::repairable(error.to_string()),
             _ => Failure::new(error.to_string()),
         }
     }

@@ -167,10 +167,13 @@ impl ReceptionTask {
 }
 
 /// Decodes a state, for raft or for a start. `store` begins to write a batch, and yields it as it lies on the disk.
-pub(in crate::member) async fn receive_state<F: Future<Output = Result<Vec<Chunk>, String>>>(
-    mut next_piece: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
+pub(in crate::member) async fn receive_state<
+    E: From<&'static str>,
+    F: Future<Output = Result<Vec<Chunk>, E>>,
+>(
+    mut next_piece: impl AsyncFnMut() -> Result<Option<Bytes>, E>,
     mut store: impl FnMut(Vec<ReceivedChunk>) -> F,
-) -> Result<(StateDecoder, Vec<Chunk>), String> {
+) -> Result<(StateDecoder, Vec<Chunk>), E> {
     let mut decoder = StateDecoder::default();
     let (mut batch, mut writing, mut stored) = (Vec::new(), VecDeque::new(), Vec::new());
     while let Some(bytes) = next_piece().await? {

@@ -13,7 +13,7 @@ use keel_core::node::still_for_check;
 use keel_core::{Boot, NodeId};
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::logger::Logger;
-use keel_host::{AnyHost, Failure, Host, REPAIR_ADVICE, Time};
+use keel_host::{AnyHost, Failure, Host, Time};
 use std::io;
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Corruption {
         );
         let all = state.cluster.voters().count();
         if corruption::is_outvoted(mine, all, &voters) || boot.is_corrupt(me) {
-            return Err(Failure::damage(format!("{found}; {REPAIR_ADVICE}")));
+            return Err(Failure::repairable(found));
         }
         let at = config.data_dir.join("member");
         Err(Failure::new(format!(

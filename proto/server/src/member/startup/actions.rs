@@ -304,7 +304,8 @@ impl Starter<'_> {
                 self.show(String::from("restoring a backup"));
                 let state = self.autopilot().read_backup(backup).await?;
                 let bump = backup.bump(state.kv.revision());
-                (id, cluster, members, bumped(self.disk, &state, bump).await?)
+                let state = bumped(self.disk, &state, bump).await;
+                (id, cluster, members, state.map_err(AttemptError::transient)?)
             }
             StateSource::Recover { id, cluster } => {
                 let ReadMember { boot, owner, .. } = former.expect("the survivor was read");
@@ -318,7 +319,7 @@ impl Starter<'_> {
                 let bump = revision_bump(state.kv.revision(), self.reached_revision());
                 let state = bumped(self.disk, &state, bump).await;
                 let members = successor(id, &config.advertise_peer_urls[0]);
-                (id, cluster, members, state.map_err(Failure::new)?)
+                (id, cluster, members, state?)
             }
         };
         let fields = [
@@ -436,10 +437,14 @@ impl Starter<'_> {
 
 /// Damage is for the machine to judge. Any other failure ends the start, and no file is replaced.
 fn damage(failure: Failure) -> Result<StartEvent, Failure> {
-    if failure.is_damage() { Ok(StartEvent::Damaged(failure.to_string())) } else { Err(failure) }
+    failure.into_damage().map(StartEvent::Damaged)
 }
 
-async fn bumped(disk: &mut dyn Storage, state: &Checkpoint, by: u64) -> Result<Checkpoint, String> {
+async fn bumped(
+    disk: &mut dyn Storage,
+    state: &Checkpoint,
+    by: u64,
+) -> Result<Checkpoint, Failure> {
     let bump = async { raised(state, by, &mut *disk.spill()?).await };
-    bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
+    bump.await.map_err(|why| Failure::new(format!("cannot raise the revision: {why}")))
 }

@@ -1,6 +1,7 @@
 //! Why a step of the server has failed.
 
 use keel_host::Failure;
+use std::fmt::Display;
 use std::io;
 use thiserror::Error;
 use tonic::Status;
@@ -14,6 +15,12 @@ pub(super) enum AttemptError {
     /// No retry will succeed.
     #[error(transparent)]
     Permanent(#[from] Failure),
+}
+
+impl AttemptError {
+    pub(super) fn transient(why: impl Display) -> AttemptError {
+        AttemptError::Transient(why.to_string())
+    }
 }
 
 impl From<String> for AttemptError {

@@ -6,7 +6,7 @@ use keel_core::entry::HardState;
 use keel_core::mvcc::ReadAhead;
 use keel_core::node::Restored;
 use keel_core::planner::Recovered;
-use keel_host::{Failure, REPAIR_ADVICE};
+use keel_host::Failure;
 use keel_wire::messages::bootstrap;
 use keel_wire::messages::convert::decode_entry;
 
@@ -39,8 +39,8 @@ pub(super) fn boot(
     let entries = recovered.entries.iter().cloned().map(|raw| {
         let (index, term) = (raw.index.0, raw.term.0);
         decode_entry(raw).map_err(|why| {
-            Failure::damage(format!(
-                "{at}: entry {index} of term {term} in the log is not etcd's: {why}; {REPAIR_ADVICE}"
+            Failure::repairable(format!(
+                "{at}: entry {index} of term {term} in the log is not etcd's: {why}"
             ))
         })
     });
@@ -48,7 +48,6 @@ pub(super) fn boot(
     if restored.is_some() {
         return Ok(Boot { hard: recovered.hard, checkpoint: restored, entries, unwritten: None });
     }
-    Boot::recovered_with(recovered, entries, read_ahead).map_err(|why| {
-        Failure::damage(format!("{at}: the state is damaged: {why}; {REPAIR_ADVICE}"))
-    })
+    Boot::recovered_with(recovered, entries, read_ahead)
+        .map_err(|why| Failure::repairable(format!("{at}: the state is damaged: {why}")))
 }

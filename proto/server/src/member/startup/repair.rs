@@ -1,5 +1,6 @@
 //! Takes a lost state from the other members (core/src/node/repair.rs explains why that is safe).
 
+mod error;
 mod over_peer_port;
 
 use super::actions::FirstState;
@@ -9,6 +10,7 @@ use crate::member::config::Config;
 use crate::member::links::GrpcConnection;
 use crate::peer::headers::PeerIdentity;
 use crate::peer::snapshot::{copy_path, repair_path};
+use error::FetchError;
 use keel_core::members::{Cluster, Member};
 use keel_core::node::{Named, Restored, repaired};
 use keel_core::startup::{ListReport, LogState};
@@ -20,7 +22,6 @@ use keel_wire::files::restore::snapshot;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls;
 use pb::maintenance_client::MaintenanceClient;
-use std::io;
 use std::time::Duration;
 
 /// The timeout of a request.
@@ -36,10 +37,10 @@ pub(super) async fn copy<H: Host>(
     (cluster, member): (u64, NodeId),
     peer: NodeId,
     url: &str,
-) -> Result<FirstState, String> {
+) -> Result<FirstState, FetchError> {
     let me = PeerIdentity { cluster, member, peer_urls: config.advertise_peer_urls.clone().into() };
     let state = over_peer_port::fetch(host, disk, &me, peer, (url, &copy_path())).await;
-    let state = state.map_err(|why| why.text)?.ok_or("it runs another version")?;
+    let state = state?.ok_or(FetchError::OtherVersion)?;
     // It has never voted, so it needs nobody's term.
     Ok(repaired(member, state, &Named::default())?)
 }
@@ -51,7 +52,7 @@ pub(super) async fn fetch<H: Host>(
     config: &Config,
     me: NodeId,
     remote: &Cluster,
-) -> Result<FirstState, String> {
+) -> Result<FirstState, FetchError> {
     let to_clients = &host.clone().with_tls(config.tls.to_clients.clone());
     let identity = PeerIdentity {
         cluster: remote.id,
@@ -69,8 +70,7 @@ pub(super) async fn fetch<H: Host>(
             Some(ListReport { log: Some(LogState::Empty | LogState::Repairing), .. }) => continue,
             Some(ListReport { log: None, .. }) | None => fetch_term(to_clients, member).await,
         };
-        let why = || format!("member {id} does not report its term: start it, or remove it");
-        named.hear(term.ok_or_else(why)?);
+        named.hear(term.ok_or(FetchError::NoTerm(id))?);
     }
     Ok(repaired(me, state, &named)?)
 }
@@ -81,7 +81,7 @@ async fn fetch_from_any<H: Host>(
     disk: &mut dyn Disk,
     me: &PeerIdentity,
     remote: &Cluster,
-) -> Result<Restored, String> {
+) -> Result<Restored, FetchError> {
     let mut first_error = None;
     let voters = remote.members.iter().filter(|(id, member)| **id != me.member && !member.learner);
     for (id, member) in voters {
@@ -91,19 +91,20 @@ async fn fetch_from_any<H: Host>(
                 Ok(Some(state)) => return Ok(state),
                 Ok(None) => {}
                 Err(why) => {
-                    is_ours |= why.has_answered;
-                    first_error.get_or_insert(format!("{url}: {}", why.text));
+                    // One that knows the request would refuse a client, too.
+                    is_ours |= !matches!(why, FetchError::Unreachable(_));
+                    first_error.get_or_insert(why.at(url));
                 }
             }
         }
         for url in member.client_urls.iter().filter(|_| !is_ours) {
             match fetch_snapshot(to_clients, disk, remote.id, *id, url).await {
                 Ok(state) => return Ok(state),
-                Err(why) => drop(first_error.get_or_insert(format!("{url}: {why}"))),
+                Err(why) => drop(first_error.get_or_insert(why.at(url))),
             }
         }
     }
-    Err(first_error.unwrap_or_else(|| String::from("no other member serves clients")))
+    Err(first_error.unwrap_or(FetchError::NoSource))
 }
 
 /// Requests the current term of a member that does not report it at its peer port.
@@ -127,39 +128,37 @@ async fn fetch_snapshot<H: Host>(
     cluster: u64,
     id: NodeId,
     url: &str,
-) -> Result<Restored, String> {
-    let message_of = |error: tonic::Status| error.message().to_owned();
+) -> Result<Restored, FetchError> {
     let grpc = host.time().within(REPAIR_REQUEST_TIMEOUT, GrpcConnection::open(host, url)).await;
-    let grpc = grpc.map_err(|_| "no answer")?.map_err(|error| error.to_string())?;
-    let origin = urls::origin(url).parse().map_err(|_| "not a URL")?;
+    let grpc = grpc.map_err(|_| FetchError::NoAnswer)??;
+    let origin = urls::origin(url).parse().map_err(|_| FetchError::InvalidUrl)?;
     let mut client = MaintenanceClient::with_origin(grpc, origin);
     // A request for alarms goes through the log and changes nothing: it is a new entry that a
     // majority commits.
     let ask = client.alarm(pb::AlarmRequest::default());
     let alarms =
-        host.time().within(REPAIR_REQUEST_TIMEOUT, ask).await.map_err(|_| "no majority answers")?;
+        host.time().within(REPAIR_REQUEST_TIMEOUT, ask).await.map_err(|_| FetchError::NoQuorum)?;
     let corrupt = pb::AlarmMember { member_id: id.0, alarm: pb::AlarmType::Corrupt.into() };
-    if alarms.map_err(message_of)?.into_inner().alarms.contains(&corrupt) {
-        return Err(String::from("the cluster found its state corrupt"));
+    if alarms?.into_inner().alarms.contains(&corrupt) {
+        return Err(FetchError::Corrupt);
     }
     let status = host
         .time()
         .within(REPAIR_REQUEST_TIMEOUT, client.status(pb::StatusRequest::default()))
         .await;
-    let committed = status.map_err(|_| "no answer")?.map_err(message_of)?.into_inner().raft_index;
-    let mut spill = disk.spill().map_err(|error| error.to_string())?;
+    let committed = status.map_err(|_| FetchError::NoAnswer)??.into_inner().raft_index;
+    let mut spill = disk.spill()?;
     let pieces = client.snapshot(pb::SnapshotRequest::default());
     let pieces = host
         .time()
         .within(REPAIR_REQUEST_TIMEOUT, pieces)
         .await
-        .map_err(|_| "no answer")?
-        .map_err(message_of)?;
+        .map_err(|_| FetchError::NoAnswer)??;
     receive(host, pieces.into_inner(), &mut *spill).await?;
-    let file = spill.share().map_err(|error: io::Error| error.to_string())?;
-    let state = snapshot(cluster, &file, &mut *spill).await.map_err(|error| error.to_string())?;
+    let file = spill.share()?;
+    let state = snapshot(cluster, &file, &mut *spill).await?;
     if state.index < Index(committed) {
-        return Err(format!("its state ends at {}, before {committed}", state.index.0));
+        return Err(FetchError::Behind { end: state.index, committed: Index(committed) });
     }
     Ok(state)
 }
@@ -168,16 +167,16 @@ async fn receive<H: Host>(
     host: &H,
     mut pieces: tonic::Streaming<pb::SnapshotResponse>,
     spill: &mut dyn Spill,
-) -> Result<(), String> {
+) -> Result<(), FetchError> {
     loop {
         let piece = host
             .time()
             .within(REPAIR_REQUEST_TIMEOUT, pieces.message())
             .await
-            .map_err(|_| "it stopped sending")?;
-        let Some(piece) = piece.map_err(|error| error.message().to_owned())? else {
+            .map_err(|_| FetchError::Stalled)?;
+        let Some(piece) = piece? else {
             return Ok(());
         };
-        spill.append(&piece.blob).map_err(|error| error.to_string())?;
+        spill.append(&piece.blob)?;
     }
 }

@@ -11,7 +11,7 @@ use keel_core::planner::Recovered;
 use keel_core::startup::FoundMember;
 use keel_core::{Boot, HardState, NodeId, Planner, Term};
 use keel_host::storage::Disk;
-use keel_host::{AnyHost, Failure, Logger, REPAIR_ADVICE};
+use keel_host::{AnyHost, Failure, Logger};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::messages::convert::{force_new_cluster, is_removed};
 use std::collections::BTreeSet;
@@ -139,8 +139,8 @@ fn mend_voters(state: &mut Restored, config: &Config, logger: &Logger) -> Result
     }
     if mended.voters.is_empty() {
         let at = config.data_dir.display();
-        return Err(Failure::damage(format!(
-            "{at}: the list of members has none of raft's voters; {REPAIR_ADVICE}"
+        return Err(Failure::repairable(format!(
+            "{at}: the list of members has none of raft's voters"
         )));
     }
     let ids = |ids: &BTreeSet<NodeId>| ids.iter().map(NodeId::to_string).collect::<Vec<_>>();

@@ -16,7 +16,7 @@ pub(super) const STALLED_REPAIR: &str = "start all other voters; if half or more
 pub(super) fn failure(refusal: StartRefusal, config: &Config) -> Failure {
     let at = config.data_dir.display();
     match refusal {
-        StartRefusal::Damaged(line) => Failure::damage(line),
+        StartRefusal::Damaged(damage) => damage.into(),
         StartRefusal::RepairUnfinished => {
             Failure::new(format!("{at}: a repair was interrupted; {REPAIR_ADVICE}"))
         }
