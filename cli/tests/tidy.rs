@@ -14,7 +14,7 @@ struct Source {
     path: String,
     /// The whole text.
     text: String,
-    /// Without tests: the lines before the file's `#[cfg(test)] mod`.
+    /// The same without its tests.
     shipped: String,
 }
 
@@ -49,22 +49,31 @@ fn read(path: PathBuf) -> Source {
     let relative = path.strip_prefix(root()).expect("below the root");
     let path = relative.to_string_lossy().replace('\\', "/");
     let in_tests = path.contains("/tests/") || path.contains("/benches/");
-    let shipped = if in_tests || path.ends_with("/tests.rs") {
-        String::new()
-    } else {
-        let mut shipped = String::new();
-        let mut lines = text.lines().peekable();
-        while let Some(line) = lines.next() {
-            let module = lines.peek().is_some_and(|next| next.starts_with("mod "));
-            if line == "#[cfg(test)]" && module {
-                break;
-            }
-            shipped.push_str(line);
-            shipped.push('\n');
-        }
-        shipped
-    };
+    let is_test = in_tests || path.ends_with("/tests.rs");
+    let shipped = if is_test { String::new() } else { without_tests(&text) };
     Source { path, text, shipped }
+}
+
+/// A text in which the lines of each `#[cfg(test)] mod … { … }` are empty.
+fn without_tests(text: &str) -> String {
+    let (mut previous, mut in_tests) = ("", false);
+    let mut shipped = String::new();
+    for line in text.lines() {
+        in_tests |= previous == "#[cfg(test)]" && line.starts_with("mod ") && line.ends_with('{');
+        shipped.extend([if in_tests { "" } else { line }, "\n"]);
+        in_tests &= line != "}";
+        previous = line;
+    }
+    shipped
+}
+
+#[test]
+fn the_rules_see_the_code_after_a_module_of_tests() {
+    for tests in ["mod tests;", "mod tests {\n    fn hidden() {\n    }\n}"] {
+        let shipped = without_tests(&format!("#[cfg(test)]\n{tests}\nfn seen() {{}}\n"));
+        let functions: Vec<_> = lines_with(&shipped, "fn ").collect();
+        assert_eq!(functions, [(tests.lines().count() + 2, "fn seen() {}")], "after {tests}");
+    }
 }
 
 /// The lines of code that contain `what`; comments do not count.
@@ -340,6 +349,59 @@ fn the_modules_of_the_server_import_one_way() {
         }
     }
     refuse(&complaints);
+}
+
+/// The modules of `member`, in the same way.
+const MEMBER_MODULES: [&str; 13] = [
+    "archive",
+    "config",
+    "runtime",
+    "service",
+    "storage",
+    "links",
+    "rollback",
+    "autopilot",
+    "monitor",
+    "listen",
+    "driver",
+    "startup",
+    "compat",
+];
+
+/// Each import names a module that comes before, and no re-export, which could hide where an item stands.
+#[test]
+fn the_modules_of_a_member_import_one_way() {
+    let library = fs::read_to_string(root().join("proto/server/src/lib.rs")).expect("it is there");
+    let re_exported: Vec<_> = names_after(&library, "pub use member::").collect();
+    let mut complaints = Vec::new();
+    for source in sources() {
+        let path = source.path.strip_prefix("proto/server/src/member/");
+        let Some(path) = path.filter(|path| *path != "mod.rs") else { continue };
+        let modules: Vec<_> =
+            path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
+        let place = MEMBER_MODULES.iter().position(|module| *module == modules[0]);
+        let allowed = &MEMBER_MODULES[..=place.expect("each module has its place in the order")];
+        let code: String = lines_with(&source.shipped, "").map(|(_, line)| line).collect();
+        let member = "super::".repeat(modules.len());
+        let indirect = names_after(&code, "crate::").filter(|name| re_exported.contains(name));
+        let named = names_after(&code, "crate::member::").chain(names_after(&code, &member));
+        let upwards = named.chain(indirect).filter(|name| !allowed.contains(name));
+        complaints.extend(upwards.map(|name| format!("{} imports {name}", source.path)));
+    }
+    refuse(&complaints);
+}
+
+/// The name that follows each `prefix` of a path, or the names in the braces there.
+fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    code.split(prefix).skip(1).flat_map(|rest| {
+        let paths = match rest.strip_prefix('{').and_then(|list| list.split_once('}')) {
+            Some((list, _)) => list.split(',').collect(),
+            None => vec![rest],
+        };
+        let first =
+            |path: &'a str| path.trim().split(|c: char| !c.is_alphanumeric() && c != '_').next();
+        paths.into_iter().filter_map(first).filter(|name| !name.is_empty())
+    })
 }
 
 #[test]
