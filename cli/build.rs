@@ -1,4 +1,4 @@
-//! What depends on the system that the programs are built for.
+//! What depends on the system and the profile that the programs are built for.
 
 use std::env;
 
@@ -9,6 +9,10 @@ fn main() {
     println!("cargo::rustc-check-cfg=cfg(has_glommio)");
     if os == "linux" && cfg!(feature = "glommio") {
         println!("cargo::rustc-cfg=has_glommio");
+    }
+    println!("cargo::rustc-check-cfg=cfg(unoptimised)");
+    if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-cfg=unoptimised");
     }
     if os == "macos" {
         link_without_sdk();

@@ -1,9 +1,10 @@
 //! The rules for this code base, as tests.
 
 use keel_cli::server::{flags, gates};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Code that nobody writes or reads.
 const GENERATED: &str = "cli/tests/api/frozen";
@@ -249,6 +250,24 @@ fn the_core_has_few_dependencies_and_no_runtime_needs_the_other() {
     assert!(entry.contains("#![no_std]") && entry.contains("#![forbid(unsafe_code)]"));
     assert!(!read("runtime-tokio/Cargo.toml").contains("glommio"));
     assert!(!read("runtime-glommio/Cargo.toml").contains("runtime-tokio"));
+}
+
+/// Cargo compiles a dependency again, and all that needs it, if the tests add a feature to it. Such a feature
+/// belongs in `cli/tests/common/Cargo.toml`, which counts for the README's first command too.
+#[test]
+fn the_tests_and_the_programs_share_their_dependencies() {
+    let dependencies = |edges| -> BTreeSet<String> {
+        let mut tree = Command::new(env!("CARGO"));
+        tree.args(["tree", "--workspace", "--frozen", "--prefix=none", "--format={p} {f}", edges]);
+        let tree = tree.arg("--color=never").current_dir(root()).output().expect("cargo runs");
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+        let lines = String::from_utf8_lossy(&tree.stdout);
+        lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let (programs, tests) =
+        (dependencies("--edges=no-dev"), dependencies("--edges=normal,build,dev"));
+    let changed = programs.difference(&tests).map(|it| format!("the tests add features to {it}"));
+    refuse(&changed.collect::<Vec<_>>());
 }
 
 /// The proxies compile while the server does, and not again after a change to it.

@@ -1,7 +1,7 @@
 //! Three members in one process, without sockets, files or a clock: a put, the loss of the leader,
 //! and another put. Every run prints the same.
 //!
-//! `cargo run -p keel-core --example failover`
+//! `cargo run --example failover`
 
 use bytes::Bytes;
 use keel_core::command::{Put, Range};

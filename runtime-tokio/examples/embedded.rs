@@ -1,6 +1,6 @@
 //! A server inside a program. It serves any client of etcd until Enter is pressed.
 //!
-//! `cargo run -p keel-runtime-tokio --example embedded -- DATA-DIR [CERT.pem KEY.pem]`
+//! `cargo run --example embedded -- DATA-DIR [CERT.pem KEY.pem]`
 //!
 //! With a certificate and its key, clients connect with TLS.
 

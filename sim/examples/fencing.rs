@@ -1,4 +1,4 @@
-//! Finds a lost update in an application that trusts its lock: `cargo run -p keel-sim --example fencing`.
+//! Finds a lost update in an application that trusts its lock: `cargo run --example fencing`.
 //!
 //! Two workers add their names to a list, each while it holds a lock. The first one loses its connection
 //! for longer than its lease lives, and then writes as if the lock were still its own. The fix is a

@@ -41,6 +41,10 @@ use std::env::consts::{ARCH, OS};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+/// The README's first command builds quickly, and nobody should measure or deploy its result.
+const UNOPTIMISED: &str = "this build is unoptimised and many times slower; for real use, run \
+                           `cargo install --locked --path cli`";
+
 /// Runs the server until it is stopped.
 #[must_use]
 pub fn main() -> ExitCode {
@@ -86,6 +90,9 @@ fn serve_logged(
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
     lifecycle_log::beginning(logger, &config);
+    if cfg!(unoptimised) {
+        logger.warn(UNOPTIMISED, &[]);
+    }
     let program = OwnProgram::find();
     let pages = StartupThread::start(&config, logger)?;
     autopilot::complete(&settings, &mut config, logger)?;

@@ -4,7 +4,7 @@
 tutorial() {
   page=getting-started/tutorial
   # The programs are built already.
-  cargo() { [ "$*" = 'build --release -p keel-cli' ]; }
+  cargo() { [ "$*" = 'build --bin etcd --bin etcdctl --bin etcdutl' ]; }
   run Build
   run 'Start a cluster'
   run 'Write and read' '^blue$' '^red$'
