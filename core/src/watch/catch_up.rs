@@ -57,7 +57,9 @@ impl Hub {
             return self.begin_large_scan(lead, base);
         }
         assert!(index.match_events(&events, usize::MAX), "nothing exceeds this limit");
-        let withheld = self.send_events(&mut index, &events, HeaderRevision::OfStore);
+        let header =
+            if next > self.revision { HeaderRevision::OfStore } else { HeaderRevision::OfEvents };
+        let withheld = self.send_events(&mut index, &events, header);
         let withheld: BTreeMap<u32, i64> = withheld.into_iter().collect();
         for (from, slot) in members {
             let reached = withheld.get(&slot).copied().unwrap_or(from.max(next));

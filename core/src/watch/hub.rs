@@ -547,6 +547,7 @@ impl Hub {
     ) -> Option<i64> {
         let watcher = self.watchers.get_mut(slot);
         let stream = self.streams.get_mut(watcher.stream);
+        let newest = pieces.last().map(|piece| piece.last);
         for piece in pieces {
             if !piece.continues && !stream.has_credit() {
                 stream.pause();
@@ -558,8 +559,8 @@ impl Hub {
                 stream: stream.id,
                 id: watcher.id,
                 revision: match header {
-                    HeaderRevision::OfEvents => piece.last,
-                    HeaderRevision::OfStore => self.revision,
+                    HeaderRevision::OfStore if Some(piece.last) == newest => self.revision,
+                    HeaderRevision::OfStore | HeaderRevision::OfEvents => piece.last,
                 },
                 cost: piece.cost,
                 answer: WatchResponse::Events {
@@ -627,12 +628,13 @@ impl Hub {
     }
 }
 
-/// The revision in the header of responses with events.
+/// The revision in the header of responses with events. Some clients resume after it, so it never reaches a
+/// later revision that the watch has yet to get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderRevision {
-    /// For synced watches: the revision of the last event.
+    /// The revision of the last event.
     OfEvents,
-    /// For unsynced watches: the store's revision, which may be higher.
+    /// For events that complete a catch-up: the last of them come with the store's revision, as in etcd.
     OfStore,
 }
 

@@ -154,7 +154,7 @@ impl Hub {
                 stream.spend(ANSWER_COST);
                 watcher.eventful = true;
                 let (to, bound) = ((stream.id, watcher.id), self.config.fragment_bytes);
-                let stored = StoredDelivery::of_revision(to, self.revision, (events, size), bound);
+                let stored = StoredDelivery::of_revision(to, revision, (events, size), bound);
                 self.queue.push_back(QueuedResponse::Stored(Box::new(stored)));
             }
             self.advance(slot, revision, revision + 1);

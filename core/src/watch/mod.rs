@@ -133,8 +133,8 @@ pub struct Delivery {
     pub stream: StreamId,
     /// The watch's id; -1 for responses that concern no single watch.
     pub id: i64,
-    /// The store's revision, for the header; zero if the watch was canceled because of a
-    /// compaction.
+    /// The revision for the header; zero if the watch was canceled because of a compaction. With
+    /// events, the watch has all up to this revision once their last fragment is sent.
     pub revision: i64,
     /// The credit that it took from the stream. The driver returns it when the client has received
     /// the response.

@@ -30,7 +30,7 @@ pub struct StoredDelivery {
     pub stream: StreamId,
     /// The watch's id.
     pub id: i64,
-    /// The store's revision, for the header.
+    /// The revision for the header; see [`Delivery::revision`].
     pub revision: i64,
     /// As [`Delivery::cost`].
     pub cost: usize,

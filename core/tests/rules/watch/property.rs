@@ -304,6 +304,8 @@ impl World {
                 );
                 observed.open_fragment = fragment;
                 observed.events.extend(events.iter().map(|event| event.revision));
+                // A client may resume after the header's revision.
+                check_prefix(observed, &self.history, (!fragment).then_some(revision));
             }
         }
     }

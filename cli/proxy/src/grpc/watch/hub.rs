@@ -218,7 +218,12 @@ impl WatchHub {
             }
             (_, None) => on_progress(&watch, head),
         }
-        if watch.next.get() > header.revision {
+        // During a catch-up, keel's headers tell how far the watch is, not how far the member is.
+        let member_revision = match watch.phase.get() {
+            Phase::Created { at, .. } => at.max(header.revision),
+            Phase::Requested { .. } | Phase::Synced => header.revision,
+        };
+        if watch.next.get() > member_revision {
             watch.phase.set(Phase::Synced);
             if watch.subject.is_isolated && !head.created {
                 let shareable = Subject { is_isolated: false, ..Subject::clone(&watch.subject) };
