@@ -4,9 +4,10 @@ use crate::mvcc::KvView;
 use core::time::Duration;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
-const INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
-/// Renewals for age alone write at most so many bytes a second, and take one part in so many of the time.
-const BYTES_PER_SECOND: u64 = 2_000_000;
+const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Renewals for age alone write at most so many bytes a second, and take one part in so many of the time. They
+/// write the whole store however little has changed, and a rollback does not need them: etcd replays its log.
+const BYTES_PER_SECOND: u64 = 10_000;
 const TIME_SHARE: u32 = 10;
 
 /// What etcd's format adds to a record.
@@ -52,10 +53,20 @@ mod tests {
 
     #[test]
     fn the_interval_bounds_the_share_of_bytes_and_of_time() {
-        for (megabytes, took, seconds) in [(1, 0, 5), (100, 1, 50), (100, 9, 90), (8000, 60, 1800)]
+        for (kilobytes, took, seconds) in
+            [(30, 0, 5), (500, 1, 50), (500, 9, 90), (8_000_000, 60, 86_400)]
         {
             let cost = RenewalCost { took: Duration::from_secs(took), ..RenewalCost::UNKNOWN };
-            assert_eq!(cost.interval(megabytes * 1_000_000).as_secs(), seconds);
+            assert_eq!(cost.interval(kilobytes * 1000).as_secs(), seconds);
+        }
+    }
+
+    #[test]
+    fn age_alone_costs_at_most_a_gigabyte_or_one_database_a_day() {
+        for megabytes in [1, 20, 100, 2000, 8000] {
+            let interval = RenewalCost::UNKNOWN.interval(megabytes * 1_000_000);
+            let daily = megabytes * 86_400 / interval.as_secs();
+            assert!(daily <= megabytes.max(1000), "{daily} MB a day for {megabytes} MB");
         }
     }
 }
