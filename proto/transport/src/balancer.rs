@@ -19,6 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
 /// File descriptors that are not for clients, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
 
+/// File descriptors that a shard's executor and timers hold at most, on either runtime.
+const SHARD_DESCRIPTORS: usize = 8;
+
 /// The most connections of a listener, whatever the limit of file descriptors.
 const CONNECTIONS_MAX: u32 = 1 << 24;
 
@@ -262,7 +265,9 @@ pub fn shares<S>(
     descriptors: Option<u64>,
 ) -> Vec<Vec<ShardConnections<S>>> {
     let own = shards + usize::from(OWN_CONNECTIONS);
-    let common = Permits::new(connections(descriptors).saturating_sub(listeners * own));
+    // The reserve covers the first shard. Each further one also has a socket for every listener.
+    let held = shards.saturating_sub(1) * (SHARD_DESCRIPTORS + listeners);
+    let common = Permits::new(connections(descriptors).saturating_sub(held + listeners * own));
     let mut spreads: Vec<_> = (0..listeners)
         .map(|_| with_permits(shards, Permits::new(own), &common, listeners).into_iter())
         .collect();
@@ -364,6 +369,17 @@ mod tests {
         assert!(now(shard[0].limit.wait_until_empty()).is_none(), "some are still there");
         drop(others);
         now(shard[0].limit.wait_until_empty()).expect("nobody is left");
+    }
+
+    #[test]
+    fn clients_get_no_descriptor_that_a_shard_needs() {
+        for (shards, listeners, clients) in [(1, 2, 874), (2, 1, 865), (31, 2, 574), (64, 2, 244)] {
+            let all = shares::<u16>(shards, listeners, Some(1024));
+            let permits =
+                all[0].iter().flat_map(|it| std::iter::from_fn(|| now(it.limit.acquire_permit())));
+            let held: Vec<_> = permits.collect();
+            assert_eq!(held.len(), clients, "{shards} shards");
+        }
     }
 
     #[test]
