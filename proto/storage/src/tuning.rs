@@ -18,6 +18,7 @@ use memmap2::MmapRaw;
 use std::fs::File;
 use std::io::{self, ErrorKind, Seek};
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// What to do with a file's dirty pages.
 #[derive(Clone, Copy, Debug)]
@@ -34,14 +35,32 @@ pub(crate) struct ThreadBlocks {
     pub(crate) dirtied: usize,
 }
 
+impl ThreadBlocks {
+    pub(crate) const BYTES: usize = 512;
+
+    pub(crate) fn since(self, before: ThreadBlocks) -> ThreadBlocks {
+        ThreadBlocks {
+            read: self.read.wrapping_sub(before.read),
+            dirtied: self.dirtied.wrapping_sub(before.dirtied),
+        }
+    }
+}
+
 /// Those of this thread; zero if the kernel does not count them.
 pub(crate) fn thread_blocks() -> ThreadBlocks {
     os::thread_blocks().unwrap_or_default()
 }
 
-/// Sets the priority of this thread. With zero it keeps that of the process.
+/// Whether a seccomp filter may be in force. A process cannot ask what its filter allows, and systemd's kill it
+/// for any other call. So it then avoids those that usual units forbid: `mincore` and `setpriority`.
+pub(crate) fn may_be_filtered() -> bool {
+    static IS_FILTERED: LazyLock<bool> = LazyLock::new(|| os::has_seccomp_filter().unwrap_or(true));
+    *IS_FILTERED
+}
+
+/// Sets the priority of this thread. With zero, or under a seccomp filter, it keeps that of the process.
 pub fn set_thread_niceness(niceness: i32) {
-    if niceness != 0 {
+    if niceness != 0 && !may_be_filtered() {
         let _ = os::set_thread_niceness(niceness);
     }
 }

@@ -7,7 +7,7 @@
 
 use super::fault::NamedMapping;
 use crate::mapped::too_short;
-use crate::tuning::{self, thread_blocks};
+use crate::tuning::{self, ThreadBlocks, thread_blocks};
 use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -58,8 +58,12 @@ impl MappedTail {
         at + len as u64 <= file_len.min(self.mapping.map.len() as u64)
     }
 
-    /// Whether all pages of a batch are in memory, so that a copy would not wait for the device.
+    /// Whether all pages of a batch are in memory, so that a copy would not wait for the device. Where the
+    /// kernel must not be asked they are presumed to be, and the copy shows whether they were.
     pub(super) fn is_in_memory(&self, at: u64, len: usize) -> bool {
+        if tuning::may_be_filtered() {
+            return true;
+        }
         let (at, page) = (usize::try_from(at).expect("a segment fits in memory"), page_size());
         let (start, end) = (at - at % page, at + len);
         assert!(end <= self.mapping.map.len(), "a write past the end of {}", self.file.name());
@@ -83,9 +87,9 @@ impl MappedTail {
         let _ = self.handle.write_at(&[], 0);
     }
 
-    /// Copies pieces to offset `at`, one after the other. Returns the bytes that this has made dirty.
-    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<usize> {
-        let before = thread_blocks().dirtied;
+    /// Copies pieces to offset `at`, one after the other. Returns the blocks that this has read and made dirty.
+    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<ThreadBlocks> {
+        let before = thread_blocks();
         let start = usize::try_from(at).expect("a segment fits in memory");
         let mut at = start;
         for piece in pieces {
@@ -106,7 +110,7 @@ impl MappedTail {
         if cfg!(not(target_os = "linux")) {
             self.mapping.map.flush_range(start, at - start)?;
         }
-        Ok(thread_blocks().dirtied.wrapping_sub(before).wrapping_mul(512))
+        Ok(thread_blocks().since(before))
     }
 }
 

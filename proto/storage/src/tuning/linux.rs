@@ -26,6 +26,15 @@ pub(super) fn thread_blocks() -> io::Result<ThreadBlocks> {
     }
 }
 
+/// It reads a file, since the filter may forbid `prctl`.
+pub(super) fn has_seccomp_filter() -> io::Result<bool> {
+    let status = std::fs::read_to_string("/proc/thread-self/status")?;
+    Ok(status
+        .lines()
+        .filter_map(|line| line.strip_prefix("Seccomp:"))
+        .any(|mode| mode.trim() != "0"))
+}
+
 /// On other systems this call would apply to the whole process.
 pub(super) fn set_thread_niceness(niceness: i32) -> io::Result<()> {
     Ok(rustix::process::setpriority_process(None, niceness)?)

@@ -10,6 +10,10 @@ pub(super) fn thread_blocks() -> io::Result<ThreadBlocks> {
     Err(Unsupported.into())
 }
 
+pub(super) fn has_seccomp_filter() -> io::Result<bool> {
+    Err(Unsupported.into())
+}
+
 pub(super) fn set_thread_niceness(_: i32) -> io::Result<()> {
     Err(Unsupported.into())
 }

@@ -2,6 +2,7 @@
 
 use super::Files;
 use crate::disk::map::MappedTail;
+use crate::tuning::ThreadBlocks;
 use bytes::Bytes;
 use keel_core::disk::File;
 use keel_core::limits::PAGE;
@@ -34,8 +35,8 @@ impl Files {
         let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
         // A large batch would take a fault for each of its pages.
         let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
-            let dirtied = tail.write(at, pieces).map_err(|e| self.failure("write", file, e))?;
-            dirtied <= len + METADATA_BYTES
+            let blocks = tail.write(at, pieces).map_err(|e| self.failure("write", file, e))?;
+            blocks.read == 0 && blocks.dirtied <= (len + METADATA_BYTES) / ThreadBlocks::BYTES
         } else {
             self.write(file, at, pieces)?;
             is_fit
