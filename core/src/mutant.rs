@@ -340,4 +340,7 @@ mutants! {
     HandoverRenewsLeases: "A handover gives each lease its whole time to live again.",
     NoSpaceStays: "NOSPACE stays although every member has room again.",
     DisarmsManualAlarm: "The leader disarms a NOSPACE alarm that an operator has raised.",
+
+    // Moves to new hosts.
+    RestoresLiveArchive: "New hosts restore an archive that their deployment is still writing.",
 }

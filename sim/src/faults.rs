@@ -231,6 +231,7 @@ impl Faults {
             | Action::StartClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
+            | Action::StartNewHost
             | Action::ClockSpeed(..)
             | Action::SetDateBack(..)
             | Action::SetDateAhead(..) => {}

@@ -70,6 +70,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::PrunesUnproven
         | Mutation::RestoresAnyDeployment
         | Mutation::RestoresSourceAgain
+        | Mutation::RestoresLiveArchive
         | Mutation::ServesBeforeAuth
         | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,

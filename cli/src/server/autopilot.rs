@@ -72,6 +72,7 @@ pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, 
     config.deployment = deployment(settings);
     config.may_found_alone = settings.parsed(flag!("autopilot-found-alone"))?;
     config.may_restore = settings.parsed(flag!("autopilot-restore"))?;
+    config.archive_interval = settings.duration(flag!("archive-interval"))?;
     add_backups(settings, &mut config, &Logger::silent())?;
     Ok(Some(config))
 }

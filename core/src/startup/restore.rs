@@ -10,9 +10,14 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::time::Duration;
 
 /// By how many milliseconds the clocks of two members may differ.
 const CLOCK_SKEW: u64 = 5000;
+/// A cluster that runs writes a heartbeat every six archive intervals. It counts as lost after it has missed two,
+/// and this time has passed too, which allows for restarts and wrong clocks.
+const SILENCE_MARGIN: Duration = Duration::from_secs(3 * 60);
+const SILENT_INTERVALS: u32 = 12;
 /// How many candidates a message names.
 const NAMED_MAX: usize = 8;
 
@@ -25,6 +30,8 @@ pub struct RestorePolicy {
     pub may_restore: bool,
     /// `--autopilot-restore-from`.
     pub request: Option<RestoreRequest>,
+    /// `--archive-interval`.
+    pub archive_interval: Duration,
 }
 
 /// A source that is to be restored once.
@@ -75,6 +82,8 @@ pub struct BackupListing {
     pub own: Vec<ArchivedCluster>,
     /// Those of the named source, if it is an archive. A source that was restored may be gone.
     pub source: Result<Option<Vec<ArchivedCluster>>, String>,
+    /// The Unix time at which the listing began.
+    pub time: Duration,
 }
 
 /// Where a backup is.
@@ -96,6 +105,8 @@ pub struct Backup {
     reached: i64,
     /// Whether only its state can tell that it is this deployment's.
     is_presumed: bool,
+    /// Whether its cluster may still run, and no operator has named it.
+    may_be_live: bool,
 }
 
 impl Backup {
@@ -105,6 +116,10 @@ impl Backup {
         let address = |url: &String| url.replacen("https://", "http://", 1);
         let listed = archived.members.values().flat_map(|it| &it.peer_urls);
         let (its, ours) = (listed.map(address).collect(), declared.iter().map(address).collect());
+        // Labels also name the URLs that a cluster has left, and to which it may be moving back.
+        if self.may_be_live && BTreeSet::is_disjoint(&its, &ours) {
+            return Err(live_elsewhere(archived.id));
+        }
         if !self.is_presumed || is_resize(&its, &ours) {
             return Ok(());
         }
@@ -178,6 +193,7 @@ impl RestorePolicy {
                 cluster,
                 reached,
                 is_presumed: false,
+                may_be_live: false,
             }));
         }
         // With the opt-in the operator expects data, and may have moved to another name.
@@ -189,16 +205,29 @@ impl RestorePolicy {
             Ok(cluster) => (cluster, false),
             Err(wait) => (last_unlabelled(all, &me).ok_or(wait)?, true),
         };
+        let live = all.iter().find(|it| it.id == cluster && self.may_be_live(it, listing.time));
+        if live.is_some_and(|it| it.is_elsewhere(&me)) {
+            return Err(live_elsewhere(cluster));
+        }
         match (self.may_restore, &self.request) {
             (true, _) => Ok(Some(Backup {
                 place: BackupPlace::Own,
                 cluster: Some(cluster),
                 reached,
                 is_presumed,
+                may_be_live: live.is_some(),
             })),
             (false, Some(_)) => Err(RESTORED_BEFORE.into()),
             (false, None) => Err(Wait::RestoreConsent.to_string()),
         }
+    }
+
+    /// Whether a cluster has written so recently that it may still run. A restore would count it as removed, and
+    /// its members would give up their files for their own backup.
+    fn may_be_live(&self, cluster: &ArchivedCluster, now: Duration) -> bool {
+        let silence = self.archive_interval * SILENT_INTERVALS + SILENCE_MARGIN;
+        cluster.span.is_some_and(|span| now < Duration::from_millis(span.end) + silence)
+            && !mutant!(RestoresLiveArchive)
     }
 
     /// Without names, the URL names an archive if it holds one deployment, which no neighbour is known to have
@@ -227,6 +256,14 @@ const RESTORED_BEFORE: &str = "waiting for opt-in: --autopilot-restore-from was 
 const QUARANTINED: &str = "waiting for an operator: a member has quarantined files, which may be newer than \
     --autopilot-restore-from; to restore it, restart all members on empty data directories";
 
+fn live_elsewhere(cluster: u64) -> String {
+    format!(
+        "waiting for a named source, or for cluster {cluster:x} to call or stop archiving: it may still run at \
+         other peer URLs; to move it here, give its members the same --autopilot-peers; if it is lost, wait, \
+         or start with --autopilot-restore-from='URL?cluster={cluster:x}'"
+    )
+}
+
 impl ArchivedCluster {
     /// By its name; without one by its peer URLs, of which a resize adds or drops some.
     fn belongs_to(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
@@ -241,6 +278,12 @@ impl ArchivedCluster {
         let (its, theirs) = (names(&self.labels), names(owner));
         let is_named_otherwise = !its.is_empty() && !theirs.is_empty() && its.is_disjoint(&theirs);
         is_named_otherwise && peers(&self.labels).is_disjoint(&peers(owner))
+    }
+
+    /// Whether it is known to have none of the owner's peer URLs. It would call a member at one of its own.
+    fn is_elsewhere(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
+        let its = peers(&self.labels);
+        !its.is_empty() && its.is_disjoint(&peers(owner))
     }
 
     fn describe(&self) -> String {

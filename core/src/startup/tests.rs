@@ -134,7 +134,11 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
                 ..ArchivedCluster::default()
             };
             let own = Vec::from_iter((words == "data").then_some(cluster));
-            StartEvent::Archive(BackupListing { own, source: Ok(None) })
+            StartEvent::Archive(BackupListing {
+                own,
+                source: Ok(None),
+                time: core::time::Duration::MAX,
+            })
         }
         _ => panic!("{action:?} finds nothing"),
     }

@@ -209,6 +209,9 @@ actions! {
     StartTwin(of: Target) = "start-twin _", on AUTOPILOT;
     /// Start a neighbour that answers "410 Gone" at the peer port.
     StartWebServer = "start-web-server", on AUTOPILOT;
+    /// Start an empty neighbour with the deployment's own name and `--autopilot-restore`, as a move to new hosts
+    /// begins. It must not serve, so the archive has to be recent.
+    StartNewHost = "start-new-host", on AUTOPILOT;
     /// Do `change-address`, and restart the neighbour at this member's old address.
     ReuseAddress(of: Target) = "reuse-address _", on AUTOPILOT;
 }

@@ -115,6 +115,7 @@ impl Walk {
             | Action::StartClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
+            | Action::StartNewHost
             | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::Stop(_) => unreachable!("only whole servers stop gracefully"),

@@ -113,6 +113,7 @@ impl World {
             | Action::StartClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
+            | Action::StartNewHost
             | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),

@@ -60,18 +60,23 @@ fn check(table: &str) {
             ..RestoreRequest::new("source")
         });
         let name = value(flags, "name=").map(String::from);
-        let policy = RestorePolicy { name, may_restore: flags.contains("may"), request };
+        let archive_interval = Duration::from_secs(number(flags, "interval=").unwrap_or(10));
+        let policy =
+            RestorePolicy { name, may_restore: flags.contains("may"), request, archive_interval };
         let source = match source {
             "snapshot" => Ok(None),
             "gone" => Err("gone".into()),
             clusters => Ok(Some(archive(clusters))),
         };
-        let found = match policy.choose(&agreement, BackupListing { own: archive(own), source }) {
+        let time = Duration::from_secs(60 * number(flags, "now=").unwrap_or(1000));
+        let listing = BackupListing { own: archive(own), source, time };
+        let found = match policy.choose(&agreement, listing) {
             Ok(None) => "Bootstrap".into(),
             Ok(Some(it)) => {
                 let floor = it.bump(0) - REVISION_BUMP;
                 let proof = if it.is_presumed { "presumed" } else { "known" };
-                format!("{:?} {} above {floor} {proof}", it.place, it.cluster.unwrap_or(0))
+                let age = if it.may_be_live { "recent" } else { "settled" };
+                format!("{:?} {} above {floor} {proof} {age}", it.place, it.cluster.unwrap_or(0))
             }
             Err(wait) => wait,
         };
@@ -111,9 +116,50 @@ fn a_deployment_restores_only_its_own_archive() {
 }
 
 #[test]
+fn a_cluster_that_may_run_elsewhere_is_restored_only_by_name() {
+    check(
+        "
+        name=shop may now=15             | name=shop at=x                 |           | may still run
+        name=shop now=15                 | name=shop at=x                 |           | may still run
+        name=shop may now=9              | name=shop at=x                 |           | may still run
+        name=shop may now=19             | name=shop at=x                 |           | may still run
+        name=shop may now=20             | name=shop at=x                 |           | known settled
+        name=shop may now=29 interval=60 | name=shop at=x                 |           | may still run
+        name=shop may now=25             | name=shop at=a, name=shop at=x |           | cluster=2
+        name=shop may now=25             | name=shop at=x, name=bank at=y |           | Own 1
+        name=shop may now=15             | name=shop at=a+x               |           | known recent
+        may now=15                       | at=x copy                      |           | may still run
+        may now=15                       | released                       |           | known recent
+        name=shop may now=15             | name=shop at=x                 | name=shop | Source 1 above 15 known settled
+        ",
+    );
+}
+
+#[test]
+fn a_recent_backup_must_list_one_of_the_declared_peers() {
+    let backup = Backup {
+        place: BackupPlace::Own,
+        cluster: Some(1),
+        reached: 0,
+        is_presumed: false,
+        may_be_live: true,
+    };
+    let archived = Cluster { members: successor(NodeId(1), "http://a"), ..Cluster::default() };
+    for (declared, is_restored) in [("http://a http://b", true), ("http://b", false)] {
+        let peers = declared.split(' ').map(String::from).collect();
+        assert_eq!(backup.verify(&archived, &peers).is_ok(), is_restored, "{declared}");
+    }
+}
+
+#[test]
 fn a_presumed_backup_must_list_the_declared_peers() {
-    let backup =
-        Backup { place: BackupPlace::Own, cluster: Some(1), reached: 0, is_presumed: true };
+    let backup = Backup {
+        place: BackupPlace::Own,
+        cluster: Some(1),
+        reached: 0,
+        is_presumed: true,
+        may_be_live: false,
+    };
     let archived = Cluster { members: successor(NodeId(1), "http://a"), ..Cluster::default() };
     for (declared, is_own) in
         [("http://a", true), ("https://a https://b", true), ("http://b", false)]

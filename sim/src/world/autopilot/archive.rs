@@ -1,5 +1,6 @@
 //! Made-up backups: a bucket with a state that each cluster had a while ago, and snapshots.
 
+use crate::world::WORLD_EPOCH;
 use keel_core::autopilot::empty_state;
 use keel_core::startup::{ArchivedCluster, ArchivedSpan, Backup, BackupPlace, RestoreRequest};
 use keel_core::state::Checkpoint;
@@ -57,7 +58,8 @@ impl Archive {
         now: Instant,
         lag: Duration,
     ) -> bool {
-        let (mut bucket, id, end) = (self.lock(), view.cluster.id, now.0 / 1_000_000);
+        let end = now.after(WORLD_EPOCH).0 / 1_000_000;
+        let (mut bucket, id) = (self.lock(), view.cluster.id);
         let earlier = bucket.get(&id).and_then(|(cluster, _)| cluster.span);
         if lag.is_zero() || earlier.is_some_and(|it| Duration::from_millis(end - it.end) < lag) {
             return false;

@@ -134,7 +134,7 @@ impl Fleet<'_> {
     }
 
     fn carry_out(&mut self, action: &Action) {
-        use NeighbourKind::{CloneOf, Cluster, RestoredCopy, TwinOf, WebServer};
+        use NeighbourKind::{CloneOf, Cluster, NewHost, RestoredCopy, TwinOf, WebServer};
         self.note_fault(action);
         let ResolvedAction { these, those, .. } =
             ResolvedAction::new(action, |target| self.world.resolve_target(target));
@@ -165,6 +165,7 @@ impl Fleet<'_> {
             Action::StartNeighbour => once(self, &|it| it.deploy_neighbour(Cluster)),
             Action::StartRestoredCopy => once(self, &|it| it.deploy_neighbour(RestoredCopy)),
             Action::StartWebServer => once(self, &|it| it.deploy_neighbour(WebServer)),
+            Action::StartNewHost => once(self, &|it| it.deploy_neighbour(NewHost)),
             Action::StartClone(_) => each(self, &|it, at| it.deploy_neighbour(CloneOf(at))),
             Action::StartTwin(_) => each(self, &|it, at| it.deploy_neighbour(TwinOf(at))),
             Action::Heal => once(self, &Fleet::heal),
@@ -183,6 +184,7 @@ impl Fleet<'_> {
             | A::StartRestoredCopy
             | A::StartClone(_)
             | A::StartTwin(_)
+            | A::StartNewHost
             | A::StartWebServer => return,
             // The record of faults tells when these have ended.
             A::Pause(..) | A::SlowDisk(..) | A::HangDisk(_) | A::ThrottleCpu(..) => {}

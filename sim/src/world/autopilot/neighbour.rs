@@ -23,6 +23,7 @@ pub(super) enum NeighbourKind {
     CloneOf(usize),
     TwinOf(usize),
     WebServer,
+    NewHost,
 }
 
 pub(super) struct Neighbour {
@@ -85,7 +86,10 @@ impl Fleet<'_> {
             _ => (own.clone(), Peers::from([own])),
         };
         let mut autopilot = self.autopilot_config(peers, archive);
-        autopilot.deployment = Deployment::named(name);
+        match kind {
+            NeighbourKind::NewHost => autopilot.may_restore = true,
+            _ => autopilot.deployment = Deployment::named(name),
+        }
         autopilot.may_found_alone = !matches!(kind, NeighbourKind::TwinOf(_));
         machine.autopilot.replace(Some(autopilot));
         let (listen_client, advertise_peer_urls) =
@@ -102,6 +106,9 @@ impl Fleet<'_> {
             context.log_event(&format!("{NEIGHBOUR}: {activity}"));
         }
         let view = machine.handle.borrow().as_ref().map(Handle::latest);
+        if neighbour.kind == NeighbourKind::NewHost && view.is_some() {
+            return Err(stranger("a new host runs a second cluster of the deployment"));
+        }
         let is_clone = matches!(neighbour.kind, NeighbourKind::CloneOf(_));
         if let Some((view, config)) =
             view.zip(machine.autopilot.borrow().as_ref()).filter(|_| !is_clone)

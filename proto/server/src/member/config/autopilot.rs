@@ -9,6 +9,7 @@ use keel_core::state::Checkpoint;
 use keel_host::{BoxedTask, Stop};
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The settings of the autopilot. The member's own place is the first of its advertised peer URLs.
 #[derive(Clone, Debug)]
@@ -33,6 +34,9 @@ pub struct AutopilotConfig {
     /// `--autopilot-restore-from`.
     #[doc(hidden)]
     pub restore_from: Option<RestoreRequest>,
+    /// `--archive-interval`.
+    #[doc(hidden)]
+    pub archive_interval: Duration,
     /// Set when the server ends in order to be started again: it was removed, or is to recover its cluster.
     pub restart: Stop,
     /// What the page `/autopilot` and the metrics show.
@@ -52,6 +56,7 @@ impl AutopilotConfig {
             root_password: None,
             backups: None,
             restore_from: None,
+            archive_interval: Duration::ZERO,
             restart: Stop::new(),
             status: AutopilotStatus::default(),
         }

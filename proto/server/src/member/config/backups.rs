@@ -7,6 +7,7 @@ use keel_core::state::Checkpoint;
 use keel_host::BoxedTask;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The own archive and the named source. Its tasks run on any runtime and must not block. An error is one line
 /// for the operator; the call is repeated later.
@@ -32,10 +33,18 @@ impl AutopilotConfig {
 
     pub(in crate::member) fn restore_policy(&self) -> RestorePolicy {
         let (name, request) = (self.archive_owner().name, self.restore_from.clone());
-        RestorePolicy { name, may_restore: self.may_restore, request }
+        RestorePolicy {
+            name,
+            may_restore: self.may_restore,
+            request,
+            archive_interval: self.archive_interval,
+        }
     }
 
-    pub(in crate::member) async fn list_backups(&self) -> Result<BackupListing, String> {
+    pub(in crate::member) async fn list_backups(
+        &self,
+        time: Duration,
+    ) -> Result<BackupListing, String> {
         let backups = self.reader();
         let list = async |place| backups.list(place).await.map_err(|why| unread(place, &why));
         let own = list(BackupPlace::Own).await?.unwrap_or_default();
@@ -43,7 +52,7 @@ impl AutopilotConfig {
             Some(_) => list(BackupPlace::Source).await,
             None => Ok(None),
         };
-        Ok(BackupListing { own, source })
+        Ok(BackupListing { own, source, time })
     }
 
     /// A backup's state, with the receipt of the named source. The own archive is only read once that is done.

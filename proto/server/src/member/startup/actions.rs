@@ -271,7 +271,8 @@ impl Starter<'_> {
     }
 
     async fn check_archive(&self) -> StartEvent {
-        self.autopilot().list_backups().await.map_or_else(StartEvent::Failed, StartEvent::Archive)
+        let listing = self.autopilot().list_backups(self.host.time().unix()).await;
+        listing.map_or_else(StartEvent::Failed, StartEvent::Archive)
     }
 
     fn autopilot(&self) -> &AutopilotConfig {
