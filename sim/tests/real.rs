@@ -1,4 +1,4 @@
-//! What `keel-sim real` refuses without a server. The suite with servers is `cli/tests/real`: since both
+//! What `keel-sim real` refuses without a server. The suite with servers is `cli/tests/faults/real`: since both
 //! have one name, `cargo test --workspace --test real` builds all the programs that it needs.
 
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Checks that the sessions in `cli/tests/ctl` contain every command in every format.
+//! Checks that the sessions in `cli/tests/parity/ctl` contain every command in every format.
 
 use super::tree;
 use keel_testing::sessions::coverage::{Exception, leaves, missing};
@@ -12,7 +12,7 @@ const EXCEPTIONS: [Exception; 6] = [
     Exception {
         command: "autopilot",
         enough: 0,
-        reason: "it needs members that come and go, which `tests/cluster/autopilot.rs` has",
+        reason: "it needs members that come and go, which `tests/faults/cluster/autopilot.rs` has",
     },
     Exception {
         command: "check datascale",
@@ -44,7 +44,7 @@ const EXCEPTIONS: [Exception; 6] = [
 
 #[test]
 fn every_command_is_run_in_every_format() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ctl");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/ctl");
     let files = fs::read_dir(folder).expect("the sessions' folder is there");
     let read = |file: fs::DirEntry| fs::read_to_string(file.path()).expect("a session is text");
     let sessions: Vec<String> =

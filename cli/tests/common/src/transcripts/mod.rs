@@ -46,7 +46,7 @@ use std::path::{Path, PathBuf};
 
 /// Path of a transcript's file.
 fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("transcripts").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("parity").join("transcripts").join(name)
 }
 
 /// Makes each transcript a test, which calls a function with its name.

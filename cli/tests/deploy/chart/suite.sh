@@ -35,7 +35,7 @@
 # It needs Go, openssl and what ../kubeadm/node.sh needs. TOOLS and WORK are below target/chart unless they are set.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
-chart=$(realpath "$here/../../../deploy/keel") target=$(realpath -m "$here/../../../target/chart")
+chart=$(realpath "$here/../../../../deploy/keel") target=$(realpath -m "$here/../../../../target/chart")
 export TOOLS=${TOOLS:-$target/tools} WORK=${WORK:-$target/node}
 steps=(consent install resize rollback rollouts newest volumes two-of-five certificates worst-order recover archive drill
   snapshot released takeover)

@@ -51,7 +51,7 @@ fn the_tutorial_and_the_runbooks_work_as_printed() {
         return;
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_etcd")).parent().expect("a folder");
-    assert_succeeds(Command::new(root().join("cli/tests/manual/run.sh")).arg(programs));
+    assert_succeeds(Command::new(root().join("cli/tests/deploy/manual/run.sh")).arg(programs));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! etcdctl, command by command and format by format: it has to print what etcd's own prints.
 //!
-//! `tests/ctl/*.txt` contain the expected output, recorded from etcd 3.7.5:
+//! `tests/parity/ctl/*.txt` contain the expected output, recorded from etcd 3.7.5:
 //! `RECORD=<folder with etcd and etcdctl> cargo test -p keel-cli --test ctl` records it again.
 //! `SERVER=<etcd's server>` runs keel's etcdctl against that server: it shows whether a difference
 //! comes from the server or from the client. `common/src/sessions/mod.rs` describes
@@ -22,7 +22,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ctl")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/ctl")
 }
 
 /// Sessions of commands and flags that etcd's etcdctl lacks.
@@ -211,7 +211,7 @@ fn printed(tool: &str, line: &str, server: &Server, dir: &Path) -> String {
 /// What every tool shows of an object as an API server stores it. All types are in `src/kubernetes.rs`.
 #[test]
 fn objects_of_kubernetes_are_shown_as_yaml() {
-    let objects = include_str!("kubernetes/objects.txt").split("---\n");
+    let objects = include_str!("../kubernetes/objects.txt").split("---\n");
     let lease = objects.into_iter().find(|object| object.contains("kind: Lease"));
     let (yaml, stored) = lease.and_then(|lease| lease.split_once("\n...\n")).expect("it is there");
     let mut server = Server::start(&ours());

@@ -7,7 +7,7 @@
 # Without STORY, all run side by side, and then no block may be left that none has run.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
-root=$(realpath "$here/../../..")
+root=$(realpath "$here/../../../..")
 hosts=(etcd-0 etcd-1 etcd-2)
 
 fail() {
@@ -104,7 +104,7 @@ play() {
   root=$WORK
   cd "$WORK/admin"
   export PATH=$WORK/bin:$PATH TMPDIR=$WORK ETCDCTL_COMMAND_TIMEOUT=30s ETCDCTL_DIAL_TIMEOUT=30s
-  # shellcheck source=cli/tests/manual/stories.sh
+  # shellcheck source=cli/tests/deploy/manual/stories.sh
   source "$here/stories.sh"
   "$2"
   echo "--- ${SECONDS}s passed"
@@ -119,7 +119,7 @@ isolate() {
   return 1
 }
 
-# The chart's commands need Kubernetes: see cli/tests/chart/suite.sh.
+# The chart's commands need Kubernetes: see cli/tests/deploy/chart/suite.sh.
 check_coverage() {
   cd "$root/docs"
   for file in getting-started/tutorial.md guides/{production-cluster,backup}.md runbooks/*.md; do

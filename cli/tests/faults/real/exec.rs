@@ -17,7 +17,7 @@ fn the_example_fails_without_its_fencing_check() {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/examples/lock.py");
     let cases = [(None, 1, "two workers wrote at once"), (Some("--fenced"), 0, "are in order")];
     in_parallel(&cases, |(flag, code, message)| {
-        let sandbox = Sandbox::new(include_str!("../../../sim/examples/lock.txt"));
+        let sandbox = Sandbox::new(include_str!("../../../../sim/examples/lock.txt"));
         let mut exec = sandbox.command("exec");
         let output = sandbox.run(exec.args(["--", "python3", example]).args(flag), *code);
         assert!(output.as_ref().is_some_and(|it| it.contains(message)), "{output:?}");

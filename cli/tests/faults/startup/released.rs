@@ -52,7 +52,7 @@ fn without_endpoint(answer: &str) -> String {
 #[test]
 fn a_directory_of_a_released_version_opens_whole() {
     for (name, flags) in RELEASED {
-        let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/startup");
+        let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/faults/startup");
         let then = std::fs::read_to_string(here.join(format!("released-{name}.txt")));
         let then = then.expect("it is there");
         on_each_runtime(async |mut launch| {
@@ -77,7 +77,7 @@ fn a_directory_of_a_released_version_opens_whole() {
 #[test]
 fn another_members_log_is_refused_before_anything_is_converted() {
     let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/startup/released-9bed8332.tar.gz");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/faults/startup/released-9bed8332.tar.gz");
     on_each_runtime(async |mut launch| {
         let (data, logs) = (launch.dir.join("data"), launch.dir.join("logs"));
         launch.extra.push(format!("--wal-dir={}", logs.display()));

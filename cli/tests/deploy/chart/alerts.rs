@@ -57,7 +57,7 @@ fn unit_test(name: &str, case: &Value) -> Value {
 fn each_rule_passes_its_unit_tests() {
     let (Some(helm), Some(promtool)) = (Helm::find(), promtool()) else { return };
     let (rules, dir) = (rules(&helm), tempfile::tempdir().expect("a temporary directory"));
-    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chart/alerts.yaml");
+    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/deploy/chart/alerts.yaml");
     let table = fs::read_to_string(table).expect("it is there");
     for name in rules.iter().map(|rule| rule["alert"].as_str().expect("a name")) {
         assert!(table.contains(name), "no case fires {name}");

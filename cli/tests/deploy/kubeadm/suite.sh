@@ -15,7 +15,7 @@
 # node.sh says what it needs. TOOLS and WORK are below target/kubeadm unless they are set.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
-target=$(realpath -m "$here/../../../target/kubeadm")
+target=$(realpath -m "$here/../../../../target/kubeadm")
 export TOOLS=${TOOLS:-$target/tools} WORK=${WORK:-$target/node}
 manifest=/etc/kubernetes/manifests/etcd.yaml
 

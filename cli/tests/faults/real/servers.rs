@@ -34,9 +34,9 @@ fn keel_serves_through_faults_of_disks() {
 #[test]
 fn keel_rides_out_public_outages() {
     let outages = [
-        include_str!("../../../sim/scenarios/outages/one-link-to-leader-cut.txt"),
-        include_str!("../../../sim/scenarios/outages/one-disk-slow.txt"),
-        include_str!("../../../sim/scenarios/outages/member-cut-off-from-peers.txt"),
+        include_str!("../../../../sim/scenarios/outages/one-link-to-leader-cut.txt"),
+        include_str!("../../../../sim/scenarios/outages/one-disk-slow.txt"),
+        include_str!("../../../../sim/scenarios/outages/member-cut-off-from-peers.txt"),
     ];
     in_parallel(&outages, |outage| {
         let (faults, _) = outage.split_once("\nexpect ").expect("it has expectations");

@@ -22,7 +22,7 @@ fn what_starts_an_etcd_starts_ours() {
     }
     // Default data directories are relative. This test is alone in its process.
     std::env::set_current_dir(dir.path()).expect("the directory is there");
-    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/settings.txt");
+    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/settings.txt");
     let written = fs::read_to_string(&table).expect("the table is there");
     let (mut actual, mut unexpected, mut missing) = (String::new(), Vec::new(), false);
     for line in written.lines() {

@@ -30,7 +30,7 @@ struct Entry {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lines")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/lines")
 }
 
 fn read(text: &str) -> Vec<Entry> {

@@ -1,4 +1,4 @@
-//! Packets are lost beneath the kernel's TCP, which the relay of the scenarios in `cli/tests/real` only models.
+//! Packets are lost beneath the kernel's TCP, which the relay of the scenarios in `cli/tests/faults/real` only models.
 
 use crate::net::Net;
 use keel_load::cluster::{Cluster, leader};
