@@ -1,15 +1,13 @@
 //! A cluster whose members are processes.
 
-use super::http2::{Method, once};
-use super::process::{Launch, Server, Usage, free_addr};
+use super::deadline::Deadline;
+use super::process::{Launch, POLL_INTERVAL, Server, Usage};
+use super::rpc::call;
 use keel_wire::messages::pb::etcdserverpb as pb;
-use prost::Message;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Delay between two questions for the leader.
-const PAUSE: Duration = Duration::from_millis(5);
 /// Timeout for an election, after which the cluster counts as broken.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -43,34 +41,17 @@ impl Cluster {
         cpus: Option<&str>,
         extra: &[String],
     ) -> io::Result<Vec<Launch>> {
-        let addrs = || -> io::Result<_> { Ok((free_addr()?, free_addr()?)) };
-        let addrs: Vec<(String, String)> =
-            binaries.iter().map(|_| addrs()).collect::<Result<_, _>>()?;
-        let launches = binaries.iter().zip(addrs).enumerate();
-        let launch = |(nth, (binary, (client, peer))): (usize, (&PathBuf, _))| Launch {
-            name: format!("m{}", nth + 1),
-            binary: binary.clone(),
-            dir: dir.join(format!("m{}", nth + 1)),
-            cpus: cpus.map(str::to_owned),
-            client,
-            peer,
-            cluster: String::new(),
-            state: "new",
-            extra: extra.to_vec(),
-            under: Vec::new(),
+        let launch = |(binary, number): (&PathBuf, usize)| {
+            let launch = numbered_member(number, binary, dir)?.with_flags(extra);
+            Ok(Launch { cpus: cpus.map(str::to_owned), ..launch })
         };
-        Ok(launches.map(launch).collect())
+        binaries.iter().zip(1..).map(launch).collect()
     }
 
     /// Starts members from their descriptions, to which it adds `--initial-cluster`, and waits
     /// until all are healthy.
     pub async fn launch(dir: &Path, mut launches: Vec<Launch>) -> io::Result<Cluster> {
-        let all: Vec<String> =
-            launches.iter().map(|one| format!("{}={}", one.name, one.peer_url())).collect();
-        for launch in &mut launches {
-            launch.cluster = all.join(",");
-            std::fs::create_dir_all(&launch.dir)?;
-        }
+        set_initial_cluster(&mut launches);
         let extra = launches.first().map(|one| one.extra.clone()).unwrap_or_default();
         let started = launches.len();
         let members = launches.into_iter().map(Server::launch).collect::<Result<_, _>>()?;
@@ -90,30 +71,9 @@ impl Cluster {
     /// starts.
     pub fn newcomer(&mut self, binary: &Path) -> io::Result<Launch> {
         self.started += 1;
-        let name = format!("m{}", self.started);
-        let dir = self.dir.join(&name);
-        std::fs::create_dir_all(&dir)?;
-        let peer = free_addr()?;
-        let mut all: Vec<String> = self
-            .members
-            .iter()
-            .map(|one| format!("{}={}", one.name, one.launched().peer_url()))
-            .collect();
-        let mut launch = Launch {
-            name,
-            binary: binary.to_path_buf(),
-            dir,
-            cpus: None,
-            client: free_addr()?,
-            peer,
-            cluster: String::new(),
-            state: "existing",
-            extra: self.extra.clone(),
-            under: Vec::new(),
-        };
-        all.push(format!("{}={}", launch.name, launch.peer_url()));
-        launch.cluster = all.join(",");
-        Ok(launch)
+        let launch = numbered_member(self.started, binary, &self.dir)?.with_flags(&self.extra);
+        std::fs::create_dir_all(&launch.dir)?;
+        Ok(launch.joining(&self.members.iter().map(Server::launched).collect::<Vec<_>>()))
     }
 
     /// The client addresses of its members.
@@ -138,18 +98,39 @@ impl Cluster {
 
 /// The index of the member that leads.
 pub async fn leader(cluster: &Cluster) -> io::Result<usize> {
-    let begun = Instant::now();
-    let method = Method::new("/etcdserverpb.Maintenance/Status");
-    while begun.elapsed() < PATIENCE {
-        for (nth, member) in cluster.members.iter().enumerate() {
-            let Ok(answer) = once(&member.addr, &method, &[]).await else { continue };
-            let status = pb::StatusResponse::decode(answer).map_err(io::Error::other)?;
+    leader_among(&cluster.addrs()).await
+}
+
+/// Waits until the member at one of these addresses leads, and returns its index.
+#[doc(hidden)]
+pub async fn leader_among(addrs: &[String]) -> io::Result<usize> {
+    let deadline = Deadline::new(PATIENCE, POLL_INTERVAL);
+    loop {
+        for (nth, addr) in addrs.iter().enumerate() {
+            let Ok(status) = call(addr, &pb::StatusRequest {}).await else { continue };
             let me = status.header.unwrap_or_default().member_id;
             if status.leader != 0 && status.leader == me {
                 return Ok(nth);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        if !deadline.tick().await {
+            return Err(io::Error::other("the cluster has no leader"));
+        }
     }
-    Err(io::Error::other("the cluster has no leader"))
+}
+
+/// The member `m1`, `m2` and so on, on free ports and in its own directory below `dir`.
+#[doc(hidden)]
+pub fn numbered_member(number: usize, binary: &Path, dir: &Path) -> io::Result<Launch> {
+    let name = format!("m{number}");
+    Launch::on_free_ports(&name, binary, &dir.join(&name))
+}
+
+/// Gives each member an `--initial-cluster` that names them all.
+#[doc(hidden)]
+pub fn set_initial_cluster(launches: &mut [Launch]) {
+    let all = launches.iter().map(Launch::cluster_entry).collect::<Vec<_>>().join(",");
+    for launch in launches {
+        launch.cluster.clone_from(&all);
+    }
 }

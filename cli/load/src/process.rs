@@ -1,12 +1,19 @@
 //! A server process under load: started, pinned, measured and stopped.
 
+use super::child::{OwnedProcess, Signal};
+use super::deadline::Deadline;
 use super::ports::ClaimedPorts;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+/// How long a server may take to become healthy.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Short, because the benchmark measures starts and elections.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How to start a server.
 #[derive(Clone, Debug)]
@@ -34,22 +41,88 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// The only member of a new cluster, on free ports.
+    /// A member of a new cluster at these addresses, without `--initial-cluster`.
     #[doc(hidden)]
-    pub fn alone(binary: &Path, dir: &Path, extra: &[String]) -> io::Result<Launch> {
-        let (client, peer) = (free_addr()?, free_addr()?);
-        Ok(Launch {
-            name: String::from("bench"),
+    #[must_use]
+    pub fn at(name: &str, binary: &Path, dir: &Path, client: &str, peer: &str) -> Launch {
+        Launch {
+            name: name.to_owned(),
             binary: binary.to_path_buf(),
             dir: dir.to_path_buf(),
             cpus: None,
-            client,
-            cluster: format!("bench=http://{peer}"),
-            peer,
+            client: client.to_owned(),
+            peer: peer.to_owned(),
+            cluster: String::new(),
             state: "new",
-            extra: extra.to_vec(),
+            extra: Vec::new(),
             under: Vec::new(),
-        })
+        }
+    }
+
+    /// A member of a new cluster on free ports, without `--initial-cluster`.
+    #[doc(hidden)]
+    pub fn on_free_ports(name: &str, binary: &Path, dir: &Path) -> io::Result<Launch> {
+        Ok(Launch::at(name, binary, dir, &free_addr()?, &free_addr()?))
+    }
+
+    /// Makes it the only member of its cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn alone(self) -> Launch {
+        Launch { cluster: self.cluster_entry(), ..self }
+    }
+
+    /// Makes it join a running cluster of these members.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn joining(self, members: &[&Launch]) -> Launch {
+        let all = members.iter().copied().chain([&self]).map(Launch::cluster_entry);
+        Launch { cluster: all.collect::<Vec<_>>().join(","), state: "existing", ..self }
+    }
+
+    /// Adds flags. Of two with the same name, the later one counts.
+    #[doc(hidden)]
+    pub fn add_flags(&mut self, flags: &[impl AsRef<str>]) {
+        for flag in flags {
+            self.extra.push(flag.as_ref().to_owned());
+        }
+    }
+
+    /// Like [`add_flags`](Launch::add_flags), by value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_flags(mut self, flags: &[impl AsRef<str>]) -> Launch {
+        self.add_flags(flags);
+        self
+    }
+
+    /// Adds a command that runs the program, such as `env NAME=value`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wrapped_in(mut self, words: &[impl AsRef<str>]) -> Launch {
+        for word in words {
+            self.under.push(word.as_ref().to_owned());
+        }
+        self
+    }
+
+    /// Its data directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
+    /// The file with the output of its newest process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_file(&self) -> PathBuf {
+        self.dir.join("stderr")
+    }
+
+    /// Its entry in `--initial-cluster`.
+    pub(crate) fn cluster_entry(&self) -> String {
+        format!("{}={}", self.name, self.peer_url())
     }
 
     /// Its peer URL, with TLS if it has a certificate for peers.
@@ -66,7 +139,7 @@ impl Launch {
     #[doc(hidden)]
     #[must_use]
     pub fn command(&self) -> Command {
-        let Launch { name, binary, dir, cpus, client, cluster, state, extra, under, .. } = self;
+        let Launch { name, binary, cpus, client, cluster, state, extra, under, .. } = self;
         let (client, peer) = (format!("http://{client}"), self.peer_url());
         let mut words = under.clone();
         if let Some(cpus) = cpus {
@@ -85,7 +158,7 @@ impl Launch {
         command
             .args(["--name", name, "--log-level", "error"])
             .arg("--data-dir")
-            .arg(dir.join("data"))
+            .arg(self.data_dir())
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster-state", state])
@@ -102,7 +175,7 @@ pub struct Server {
     /// `host:port` for clients.
     pub addr: String,
     launch: Launch,
-    child: Child,
+    child: OwnedProcess,
 }
 
 /// The resources that a process has used so far.
@@ -150,7 +223,8 @@ impl Server {
         cpus: Option<&str>,
         extra: &[String],
     ) -> io::Result<Server> {
-        let launch = Launch { cpus: cpus.map(str::to_owned), ..Launch::alone(binary, dir, extra)? };
+        let mut launch = Launch::on_free_ports("bench", binary, dir)?.with_flags(extra).alone();
+        launch.cpus = cpus.map(str::to_owned);
         let mut server = Server::launch(launch)?;
         name.clone_into(&mut server.name);
         server.ready().await?;
@@ -180,9 +254,7 @@ impl Server {
 
     /// Kills it, as a power cut would, and waits until it is gone.
     pub fn kill(&mut self) -> io::Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
+        self.child.kill()
     }
 
     /// Starts it again on its directory after [`stop`](Server::stop) or [`kill`](Server::kill), and
@@ -209,16 +281,16 @@ impl Server {
         Ok(self.child.try_wait()?.is_some())
     }
 
-    /// What it wrote to standard error.
+    /// What it wrote to standard error and standard output.
     #[must_use]
     pub fn last_words(&self) -> String {
-        fs::read_to_string(self.launch.dir.join("stderr")).unwrap_or_default()
+        fs::read_to_string(self.launch.log_file()).unwrap_or_default()
     }
 
     /// Waits until it is healthy.
     pub async fn ready(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(120) {
+        let deadline = Deadline::new(START_TIMEOUT, POLL_INTERVAL);
+        loop {
             if let Some(status) = self.child.try_wait()? {
                 let log = self.last_words();
                 return Err(io::Error::other(format!("{} ended: {status}\n{log}", self.name)));
@@ -226,9 +298,26 @@ impl Server {
             if healthy(&self.addr).await.unwrap_or(false) {
                 return Ok(());
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            if !deadline.tick().await {
+                return Err(io::Error::other(format!(
+                    "{} is not healthy after two minutes",
+                    self.name
+                )));
+            }
         }
-        Err(io::Error::other(format!("{} is not healthy after two minutes", self.name)))
+    }
+
+    /// Its process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn process(&self) -> &OwnedProcess {
+        &self.child
+    }
+
+    /// Its exit status, if it has ended.
+    #[doc(hidden)]
+    pub fn exit_status(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.child.try_wait()
     }
 
     /// Its process id.
@@ -244,27 +333,20 @@ impl Server {
 
     /// Stops it gracefully and waits for its end.
     pub fn stop(&mut self) -> io::Result<()> {
-        self.signal("TERM")?;
-        self.child.wait()?;
-        Ok(())
+        self.child.signal(Signal::TERM);
+        self.child.wait_blocking().map(drop)
     }
 }
 
+/// The released type implements `Drop`. The field that owns the process does the work.
 impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already: then there is nothing to kill.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+    fn drop(&mut self) {}
 }
 
-fn spawn(launch: &Launch) -> io::Result<Child> {
-    launch
-        .command()
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(fs::File::create(launch.dir.join("stderr"))?)
-        .spawn()
+fn spawn(launch: &Launch) -> io::Result<OwnedProcess> {
+    fs::create_dir_all(&launch.dir)?;
+    let log = fs::File::create(launch.log_file())?;
+    OwnedProcess::spawn(launch.command().stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
 }
 
 /// A loopback address that is not in use, and was not returned before, in this process or in another one

@@ -3,7 +3,7 @@
 
 use super::access::{LoadRoutes, Route};
 use super::cluster::RealCluster;
-use super::host::process::OwnedProcess;
+use super::host::process::spawn_background;
 use super::host::scratch::ScratchDir;
 use keel_load::process::free_addr;
 use std::fs::{self, File};
@@ -43,7 +43,7 @@ impl GoClient {
         ]);
         go.current_dir(dir.path()).env("GOTMPDIR", work).env("GOWORK", "off");
         go.stdin(dir.guard()?).stderr(File::create(&log)?);
-        if !OwnedProcess::spawn(go)?.wait().await?.success() {
+        if !spawn_background(go)?.wait().await?.success() {
             let log = fs::read_to_string(log)?;
             return Err(io::Error::other(log.lines().last().unwrap_or("go build has failed")));
         }
@@ -57,7 +57,7 @@ impl GoClient {
             cluster.members.iter().map(|_| free_addr()).collect::<io::Result<Rc<[_]>>>()?;
         let mut command = Command::new(self.0.path().join("client"));
         command.args([&endpoints, &address]).args(&*sessions).stdin(Stdio::null());
-        let mut process = OwnedProcess::spawn(command)?;
+        let mut process = spawn_background(command)?;
         cluster.spawn(async move {
             Err(io::Error::other(format!("Go's client has ended ({})", process.wait().await?)))
         });

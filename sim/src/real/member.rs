@@ -2,7 +2,7 @@
 
 use super::RealRun;
 use super::host::freezer::{DiskLayer, FreezableDisk};
-use super::host::process::OwnedProcess;
+use super::host::process::spawn_background;
 use super::host::scratch::ScratchDir;
 use super::host::syncs::{self, SyncFault};
 use super::host::volumes::TmpfsVolume;
@@ -12,6 +12,7 @@ use super::support::Mechanism;
 use crate::faults::MemberFaults;
 use crate::member::name;
 use crate::random::Random;
+use keel_load::child::OwnedProcess;
 use keel_load::process::{Launch, Usage, free_addr};
 use rustix::process::Signal;
 use std::fs;
@@ -131,7 +132,7 @@ impl RealMember {
         }
         let (process, sync_faults) = match run.need_at(Mechanism::Syncs, self.at) {
             Some(_) => syncs::spawn(command, sync_fault(faults)).map(|(it, to)| (it, Some(to)))?,
-            None => (OwnedProcess::spawn(command)?, None),
+            None => (spawn_background(command)?, None),
         };
         self.exited = None;
         self.log.forget_error();
@@ -161,24 +162,20 @@ impl RealMember {
             }
         }
         extra.extend(run.flags.of(server.kind));
+        let (client, peer) = (&self.client.advertised, &self.peer.advertised);
         Launch {
-            name: name(self.at),
-            binary: server.path.clone(),
-            dir: self.dir.clone(),
-            cpus: None,
-            client: self.client.advertised.clone(),
-            peer: self.peer.advertised.clone(),
             cluster,
             state: if (self.at as u64) < knobs.members { "new" } else { "existing" },
             extra,
             under: self.volume.as_ref().map(TmpfsVolume::enter).unwrap_or_default(),
+            ..Launch::at(&name(self.at), &server.path, &self.dir, client, peer)
         }
     }
 
     /// A process cannot die while it waits for a frozen disk, so this thaws the disk until the next
     /// [`RealMember::apply_disk_faults`].
     pub(super) fn kill(&mut self) -> io::Result<()> {
-        if let Some(running) = &mut self.running {
+        if let Some(running) = &self.running {
             running.process.signal(Signal::KILL);
         }
         self.freezable.as_mut().map_or(Ok(()), FreezableDisk::thaw)?;

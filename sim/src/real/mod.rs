@@ -33,7 +33,7 @@ pub use server::{ExtraFlags, ServerSpec};
 
 use crate::{Availability, Scenario, Violation};
 use cluster::RealCluster;
-use host::process::OwnedProcess;
+use host::process::spawn_foreground;
 use std::io;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
@@ -102,7 +102,7 @@ impl RealRun {
         run.with_cluster(async move |cluster| {
             let endpoints = cluster.client_urls(cluster.voters());
             program.env("ETCD_ENDPOINTS", &endpoints).env("ETCDCTL_ENDPOINTS", &endpoints);
-            let mut program = OwnedProcess::spawn_foreground(program)?;
+            let mut program = spawn_foreground(program)?;
             cluster.start_clock();
             cluster.spawn(actions::play(Rc::clone(cluster)));
             let status = program.wait().await?;

@@ -5,17 +5,16 @@
 //! gets a process that runs whenever the core is idle, and yields at once.
 
 use crate::cores;
-use std::fs;
-use std::io;
-use std::process::{Child, Command};
-use std::thread;
+use keel_load::child::OwnedProcess;
+use std::process::Command;
+use std::{fs, io, thread};
 
 /// The kernel's number of that scheduling policy.
 const SCHED_IDLE: &str = "5";
 
 /// The processes that keep the cores busy, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Awake(Vec<Child>);
+pub(crate) struct Awake(Vec<OwnedProcess>);
 
 impl Awake {
     /// Starts one process on each core that this process may use, and waits until all have the idle
@@ -42,27 +41,20 @@ impl Awake {
 }
 
 /// Whether a process runs only on an idle core. The 41st field is the policy (proc(5)).
-fn gives_way(child: &Child) -> io::Result<bool> {
+fn gives_way(child: &OwnedProcess) -> io::Result<bool> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id()))?;
     let behind_the_name = stat.rsplit(") ").next().unwrap_or_default();
     Ok(behind_the_name.split(' ').nth(38) == Some(SCHED_IDLE))
 }
 
-impl Drop for Awake {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            // It also ends by itself once this process is gone.
-            let _ = child.kill().and_then(|()| child.wait());
-        }
-    }
-}
-
-fn idler(core: usize) -> io::Result<Child> {
+fn idler(core: usize) -> io::Result<OwnedProcess> {
     // It checks for its parent only now and then: a process in a system call cannot yield at once.
     let work = "while kill -0 $PPID; do i=0; while [ $i -lt 99999 ]; do i=$((i+1)); done; done \
                 2>/dev/null";
     let core = core.to_string();
-    Command::new("taskset").args(["-c", &core, "chrt", "--idle", "0", "sh", "-c", work]).spawn()
+    OwnedProcess::spawn(
+        Command::new("taskset").args(["-c", &core, "chrt", "--idle", "0", "sh", "-c", work]),
+    )
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -72,7 +64,7 @@ mod tests {
     #[test]
     fn every_core_has_somebody_who_gives_way_until_it_is_over() {
         let awake = Awake::keep().expect("the system has the tools");
-        let ids: Vec<u32> = awake.0.iter().map(Child::id).collect();
+        let ids: Vec<u32> = awake.0.iter().map(OwnedProcess::id).collect();
         assert_eq!(ids.len(), thread::available_parallelism().expect("there is a core").get());
         drop(awake);
         for id in ids {

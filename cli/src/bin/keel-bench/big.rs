@@ -3,15 +3,15 @@
 
 use super::rows::{Figure, put_request};
 use bytes::Bytes;
-use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::http2::{Conn, ConnectionEvent};
 use keel_load::process::Server;
+use keel_load::rpc::{Rpc, call};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 use tokio::runtime::Builder;
 
 const TXN: usize = 100;
@@ -59,7 +59,7 @@ fn key(number: usize) -> String {
 /// Puts every key once, not in the order of the keys.
 async fn load(addr: &str, keys: usize) -> io::Result<()> {
     use pb::request_op::Request;
-    let method = Method::new("/etcdserverpb.KV/Txn");
+    let method = pb::TxnRequest::method();
     let mut conn = Conn::connect(addr).await?;
     let mut flying = 0;
     let mut answered = 0;
@@ -101,9 +101,7 @@ async fn count(addr: &str, keys: usize) -> io::Result<()> {
         count_only: true,
         ..Default::default()
     };
-    let answer =
-        once(addr, &Method::new("/etcdserverpb.KV/Range"), &request.encode_to_vec()).await?;
-    let answer = pb::RangeResponse::decode(answer).map_err(io::Error::other)?;
+    let answer = call(addr, &request).await?;
     let expected = i64::try_from(keys).unwrap_or(i64::MAX);
     // The probes may have put a key of their own.
     if answer.count != expected && answer.count != expected + 1 {
@@ -113,13 +111,12 @@ async fn count(addr: &str, keys: usize) -> io::Result<()> {
 }
 
 async fn hash(addr: &str) -> io::Result<()> {
-    let request = pb::HashKvRequest::default().encode_to_vec();
-    once(addr, &Method::new("/etcdserverpb.Maintenance/HashKV"), &request).await.map(|_| ())
+    call(addr, &pb::HashKvRequest::default()).await.map(drop)
 }
 
 async fn snapshot(addr: &str) -> io::Result<()> {
     let mut conn = Conn::connect(addr).await?;
-    conn.call(&Method::new("/etcdserverpb.Maintenance/Snapshot"), &[]);
+    conn.call(&pb::SnapshotRequest::method(), &[]);
     let mut last = Bytes::new();
     while let ConnectionEvent::Message(_, message) = conn.next().await? {
         last = message;
@@ -133,12 +130,9 @@ async fn snapshot(addr: &str) -> io::Result<()> {
 
 async fn compact(addr: &str) -> io::Result<()> {
     let request = pb::RangeRequest { key: b"x".as_slice().into(), ..Default::default() };
-    let answer =
-        once(addr, &Method::new("/etcdserverpb.KV/Range"), &request.encode_to_vec()).await?;
-    let answer = pb::RangeResponse::decode(answer).map_err(io::Error::other)?;
+    let answer = call(addr, &request).await?;
     let revision = answer.header.unwrap_or_default().revision;
-    let request = pb::CompactionRequest { revision, physical: true }.encode_to_vec();
-    once(addr, &Method::new("/etcdserverpb.KV/Compact"), &request).await.map(|_| ())
+    call(addr, &pb::CompactionRequest { revision, physical: true }).await.map(drop)
 }
 
 /// Runs heavy work, with a put and a get every few milliseconds. Returns how long the work took, in
@@ -178,8 +172,7 @@ struct ProbeState {
 async fn probe(addr: &str, watch: &ProbeState) -> io::Result<()> {
     let put = put_request("/probe".to_owned(), 256).encode_to_vec();
     let get = pb::RangeRequest { key: "/probe".into(), ..Default::default() }.encode_to_vec();
-    let calls =
-        [(Method::new("/etcdserverpb.KV/Put"), put), (Method::new("/etcdserverpb.KV/Range"), get)];
+    let calls = [(pb::PutRequest::method(), put), (pb::RangeRequest::method(), get)];
     let mut conn = Conn::connect(addr).await?;
     while !watch.over.load(Relaxed) {
         for (method, message) in &calls {

@@ -2,8 +2,8 @@
 
 use super::rows::{Figure, put_request};
 use keel_load::cluster::{Cluster, leader};
-use keel_load::http2::{Method, once};
-use prost::Message;
+use keel_load::deadline::Deadline;
+use keel_load::rpc::call;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -19,19 +19,14 @@ pub(crate) async fn run(cluster: &mut Cluster) -> io::Result<Vec<Figure>> {
     let leader = leader(cluster).await?;
     let other = (leader + 1) % cluster.members.len();
     let addr = cluster.members[other].addr.clone();
-    let put = put_request(String::from("/bench/failover"), 16).encode_to_vec();
-    let method = Method::new("/etcdserverpb.KV/Put");
+    let put = put_request(String::from("/bench/failover"), 16);
     cluster.members[leader].kill()?;
     let begun = Instant::now();
-    loop {
-        let tried = tokio::time::timeout(ATTEMPT, once(&addr, &method, &put)).await;
-        if matches!(tried, Ok(Ok(_))) {
-            break;
-        }
-        if begun.elapsed() > PATIENCE {
+    let deadline = Deadline::new(PATIENCE, PAUSE);
+    while !matches!(tokio::time::timeout(ATTEMPT, call(&addr, &put)).await, Ok(Ok(_))) {
+        if !deadline.tick().await {
             return Err(io::Error::other("no new leader was elected"));
         }
-        tokio::time::sleep(PAUSE).await;
     }
     let took = begun.elapsed().as_secs_f64();
     cluster.members[leader].revive().await?;

@@ -6,9 +6,10 @@
 
 use super::meter::Meter;
 use super::rows::{Figure, Turn};
-use super::secure::{SecureMember, below, cost, kv, list, txn};
+use super::secure::{SecureMember, below, cost, list, timed, txn};
 use super::stats::Samples;
-use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::http2::{Conn, ConnectionEvent};
+use keel_load::rpc::{Rpc, call_on};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
@@ -143,12 +144,12 @@ impl<'a> ApiServer<'a> {
         for Resource { prefix, .. } in RESOURCES {
             self.listed = Some(list(&mut conn, prefix).await?.1);
             let count = pb::RangeRequest { count_only: true, ..below(prefix) };
-            conn.ask(&kv("Range"), &count.encode_to_vec()).await?;
+            conn.ask(&timed::<pb::RangeRequest>(), &count.encode_to_vec()).await?;
         }
         let took = begun.elapsed().as_secs_f64();
         if let Some(revision) = compacted {
             conn.ask(
-                &kv("Compact"),
+                &timed::<pb::CompactionRequest>(),
                 &pb::CompactionRequest { revision, physical: false }.encode_to_vec(),
             )
             .await?;
@@ -193,7 +194,8 @@ impl Writer {
         mut conn: Conn,
         mut permits: mpsc::UnboundedReceiver<OwnedSemaphorePermit>,
     ) -> io::Result<(Samples, Vec<i64>)> {
-        let (method, mut samples, mut flying) = (kv("Txn"), Samples::default(), BTreeMap::new());
+        let (method, mut samples, mut flying) =
+            (timed::<pb::TxnRequest>(), Samples::default(), BTreeMap::new());
         let oldest = (0..self.revisions.len()).min_by_key(|nth| self.revisions[*nth]).unwrap_or(0);
         loop {
             let event = tokio::select! {
@@ -250,9 +252,7 @@ fn failed() -> io::Error {
 }
 
 async fn grant(conn: &mut Conn) -> io::Result<i64> {
-    let request = pb::LeaseGrantRequest { ttl: 3600, id: 0 }.encode_to_vec();
-    let granted = conn.ask(&Method::new("/etcdserverpb.Lease/LeaseGrant"), &request).await?;
-    Ok(pb::LeaseGrantResponse::decode(granted)?.id)
+    Ok(call_on(conn, &pb::LeaseGrantRequest { ttl: 3600, id: 0 }).await?.id)
 }
 
 /// The watch of a resource.
@@ -264,7 +264,7 @@ struct ResourceWatch {
 impl ResourceWatch {
     async fn create(mut conn: Conn, prefix: &str) -> io::Result<ResourceWatch> {
         let pb::RangeRequest { key, range_end, .. } = below(prefix);
-        let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
+        let stream = conn.open(&pb::WatchRequest::method());
         let mut watcher = ResourceWatch { conn, stream };
         watcher.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key,

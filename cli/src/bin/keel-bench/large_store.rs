@@ -2,9 +2,10 @@
 
 use super::kubernetes::ApiServer;
 use super::rows::{Figure, Turn};
-use super::secure::{OBJECT_BYTES, SecureMember, below, cost, kv, list};
-use keel_load::http2::{Method, once};
+use super::secure::{OBJECT_BYTES, SecureMember, below, cost, list, timed};
+use keel_load::deadline::Deadline;
 use keel_load::process::Server;
+use keel_load::rpc::{call, call_on};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::cell::Cell;
@@ -29,25 +30,18 @@ pub(crate) async fn join(member: &mut SecureMember, megabytes: usize) -> io::Res
     let mut launch = member.cluster.newcomer(&binary)?;
     launch.extra.retain(|flag| !flag.starts_with("--listen-client-urls"));
     let add = pb::MemberAddRequest { peer_ur_ls: vec![launch.peer_url()], is_learner: true };
-    once(
-        &member.server().addr,
-        &Method::new("/etcdserverpb.Cluster/MemberAdd"),
-        &add.encode_to_vec(),
-    )
-    .await?;
+    call(&member.server().addr, &add).await?;
     let (begun, learner) = (Instant::now(), Server::launch(launch)?);
-    let count =
-        pb::RangeRequest { count_only: true, serializable: true, ..below(PODS) }.encode_to_vec();
-    while begun.elapsed() < PATIENCE {
-        if let Ok(counted) =
-            once(&learner.addr, &Method::new("/etcdserverpb.KV/Range"), &count).await
-            && usize::try_from(pb::RangeResponse::decode(counted)?.count) == Ok(keys)
-        {
-            return Ok(vec![filled, cost("join s", begun.elapsed().as_secs_f64())]);
+    let count = pb::RangeRequest { count_only: true, serializable: true, ..below(PODS) };
+    let has_all = |counted: pb::RangeResponse| usize::try_from(counted.count) == Ok(keys);
+    let deadline = Deadline::new(PATIENCE, Duration::from_millis(20));
+    while !call(&learner.addr, &count).await.is_ok_and(has_all) {
+        if !deadline.tick().await {
+            let log = learner.last_words();
+            return Err(io::Error::other(format!("the new member has not caught up\n{log}")));
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    Err(io::Error::other(format!("the new member has not caught up\n{}", learner.last_words())))
+    Ok(vec![filled, cost("join s", begun.elapsed().as_secs_f64())])
 }
 
 /// A list and a restart of a member that has less memory than its store takes.
@@ -80,13 +74,10 @@ pub(crate) async fn huge(
     let mut load = ApiServer::new(member);
     // The first compaction of the load may be for the current revision.
     let compact = pb::CompactionRequest { revision: before.revision - 1, physical: true };
-    let compaction = Method::new("/etcdserverpb.KV/Compact");
     let compacted = async {
         // A compaction of this size may outlast the server's timeout for requests.
         let begun = Instant::now();
-        while conn.ask(&compaction, &compact.encode_to_vec()).await.is_err()
-            && begun.elapsed() < PATIENCE
-        {
+        while call_on(&mut conn, &compact).await.is_err() && begun.elapsed() < PATIENCE {
             if is_compacted(member, megabytes).await? {
                 break;
             }
@@ -101,8 +92,9 @@ pub(crate) async fn huge(
         let mut request = pb::RangeRequest { limit: 10_000, ..below(PODS) };
         let mut found = 0;
         loop {
-            let page =
-                pb::RangeResponse::decode(conn.ask(&kv("Range"), &request.encode_to_vec()).await?)?;
+            let page = pb::RangeResponse::decode(
+                conn.ask(&timed::<pb::RangeRequest>(), &request.encode_to_vec()).await?,
+            )?;
             found += page.kvs.len();
             match page.kvs.last().filter(|_| page.more) {
                 Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
@@ -158,8 +150,7 @@ async fn beside(
 }
 
 async fn status(member: &SecureMember) -> io::Result<pb::StatusResponse> {
-    let status = Method::new("/etcdserverpb.Maintenance/Status");
-    Ok(pb::StatusResponse::decode(once(&member.server().addr, &status, &[]).await?)?)
+    call(&member.server().addr, &pb::StatusRequest {}).await
 }
 
 async fn header(member: &SecureMember) -> io::Result<pb::ResponseHeader> {

@@ -1,9 +1,10 @@
 //! The row `neighbour`: a polite client, which puts and gets every 10 ms, beside each kind of rude one.
 
 use super::rows::{Figure, put_request};
-use super::secure::{OBJECT_BYTES, SecureMember, below, cost, gather, kv, repeat, txn};
+use super::secure::{OBJECT_BYTES, SecureMember, below, cost, gather, repeat, timed, txn};
 use super::stats::Samples;
 use keel_load::http2::Method;
+use keel_load::rpc::Rpc;
 use keel_load::tls::SecurePort;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
@@ -44,49 +45,39 @@ fn rude_clients() -> [Rude; 5] {
     let result = pb::compare::CompareResult::Greater.into();
     let compare = vec![pb::Compare { key, range_end, result, ..Default::default() }; 128];
     let compares = pb::TxnRequest { compare, ..Default::default() };
-    let rude = |figures, connections, calls_each, name, message| Rude {
-        figures,
-        connections,
-        calls_each,
-        call: (kv(name), message),
-    };
+    let rude =
+        |figures, connections, calls_each, call| Rude { figures, connections, calls_each, call };
     [
-        rude(
-            ["p99 ms beside 200 sorted ranges", "heap MB beside them"],
-            10,
-            20,
-            "Range",
-            sorted.encode_to_vec(),
-        ),
+        rude(["p99 ms beside 200 sorted ranges", "heap MB beside them"], 10, 20, encoded(&sorted)),
         rude(
             ["p99 ms beside 50 writes that list", "heap MB beside those writes"],
             5,
             10,
-            "Txn",
-            lists.encode_to_vec(),
+            encoded(&lists),
         ),
         rude(
             ["p99 ms beside 4 times 128 long compares", "heap MB beside compares"],
             4,
             1,
-            "Txn",
-            compares.encode_to_vec(),
+            encoded(&compares),
         ),
         rude(
             ["p99 ms beside 200 puts of 1 MiB", "heap MB beside puts"],
             10,
             20,
-            "Put",
-            put_request("/rude".into(), 1 << 20).encode_to_vec(),
+            encoded(&put_request("/rude".into(), 1 << 20)),
         ),
         rude(
             ["p99 ms beside 40 lists of 120 MB", "heap MB beside lists"],
             40,
             1,
-            "Range",
-            below(PODS).encode_to_vec(),
+            encoded(&below(PODS)),
         ),
     ]
+}
+
+fn encoded<R: Rpc>(request: &R) -> (Method, Vec<u8>) {
+    (timed::<R>(), request.encode_to_vec())
 }
 
 pub(crate) async fn run(member: &SecureMember, span: Duration) -> io::Result<Vec<Figure>> {
@@ -124,8 +115,10 @@ pub(crate) async fn run(member: &SecureMember, span: Duration) -> io::Result<Vec
 /// A call that fails counts with the time that it took.
 async fn be_polite(port: &SecurePort, until: Instant) -> io::Result<Samples> {
     let get = pb::RangeRequest { key: "/polite".into(), ..Default::default() }.encode_to_vec();
-    let calls =
-        [(kv("Put"), put_request("/polite".into(), 256).encode_to_vec()), (kv("Range"), get)];
+    let calls = [
+        (timed::<pb::PutRequest>(), put_request("/polite".into(), 256).encode_to_vec()),
+        (timed::<pb::RangeRequest>(), get),
+    ];
     let (mut conn, mut samples) = (port.connect().await?, Samples::default());
     while Instant::now() < until || samples.count() == 0 {
         for (method, message) in &calls {

@@ -4,14 +4,14 @@ use super::calls::{Make, Push, closed_loop, ping_pong};
 use super::meter::Meter;
 use super::stats::Samples;
 use keel_load::cluster::Cluster;
-use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::http2::{Conn, ConnectionEvent};
+use keel_load::rpc::{Rpc, call};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use prost::encoding::decode_varint;
-use std::io;
 use std::rc::Rc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
@@ -109,7 +109,7 @@ async fn put(addrs: &[String], clients: usize, size: usize, turn: Turn) -> io::R
     let make: Make = Rc::new(move |number| {
         put_request(format!("/bench/{:08}", scatter(number) % 100_000), size).encode_to_vec()
     });
-    closed_loop(addrs, turn.push(clients), &Method::new("/etcdserverpb.KV/Put"), make).await
+    closed_loop(addrs, turn.push(clients), &pb::PutRequest::method(), make).await
 }
 
 async fn range(
@@ -119,12 +119,11 @@ async fn range(
     turn: Turn,
 ) -> io::Result<Samples> {
     let key = "/bench/one";
-    let put = put_request(key.to_owned(), 256).encode_to_vec();
-    once(&addrs[0], &Method::new("/etcdserverpb.KV/Put"), &put).await?;
+    call(&addrs[0], &put_request(key.to_owned(), 256)).await?;
     let request =
         pb::RangeRequest { key: key.into(), serializable, ..Default::default() }.encode_to_vec();
     let make: Make = Rc::new(move |_| request.clone());
-    closed_loop(addrs, turn.push(clients), &Method::new("/etcdserverpb.KV/Range"), make).await
+    closed_loop(addrs, turn.push(clients), &pb::RangeRequest::method(), make).await
 }
 
 /// Compares a key's version, then puts two keys or reads one.
@@ -149,7 +148,7 @@ async fn txn(addrs: &[String], clients: usize, turn: Turn) -> io::Result<Samples
         let failure = vec![op(Request::RequestRange(range))];
         pb::TxnRequest { compare: vec![compare], success, failure }.encode_to_vec()
     });
-    closed_loop(addrs, turn.push(clients), &Method::new("/etcdserverpb.KV/Txn"), make).await
+    closed_loop(addrs, turn.push(clients), &pb::TxnRequest::method(), make).await
 }
 
 /// Ten readers while 200 clients write: measures the latency of the reads.
@@ -184,23 +183,20 @@ async fn get(addrs: &[String], turn: Turn) -> io::Result<Samples> {
         pb::RangeRequest { key: "/bench/one".into(), ..Default::default() }.encode_to_vec();
     let make: Make = Rc::new(move |_| request.clone());
     let push = Push { clients: 10, conns: addrs.len(), span: turn.span, pace: None };
-    closed_loop(addrs, push, &Method::new("/etcdserverpb.KV/Range"), make).await
+    closed_loop(addrs, push, &pb::RangeRequest::method(), make).await
 }
 
 async fn keepalive(addrs: &[String], clients: usize, turn: Turn) -> io::Result<Samples> {
     let mut leases = Vec::new();
-    let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 }.encode_to_vec();
+    let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     for _ in 0..clients {
-        let answer =
-            once(&addrs[0], &Method::new("/etcdserverpb.Lease/LeaseGrant"), &grant).await?;
-        let granted = pb::LeaseGrantResponse::decode(answer).map_err(io::Error::other)?;
-        leases.push(granted.id);
+        leases.push(call(&addrs[0], &grant).await?.id);
     }
     let make: Make = Rc::new(move |number| {
         let id = leases[usize::try_from(number).unwrap_or(0) % leases.len()];
         pb::LeaseKeepAliveRequest { id }.encode_to_vec()
     });
-    let method = Method::new("/etcdserverpb.Lease/LeaseKeepAlive");
+    let method = pb::LeaseKeepAliveRequest::method();
     ping_pong(addrs, turn.push(clients), &method, make).await
 }
 
@@ -243,7 +239,7 @@ async fn watch(cluster: &Cluster, watchers: usize, turn: Turn) -> io::Result<Vec
         )),
     }
     .encode_to_vec();
-    let method = Method::new("/etcdserverpb.Watch/Watch");
+    let method = pb::WatchRequest::method();
     let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel::<EventCounter>();
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..conns {
@@ -284,7 +280,7 @@ async fn watch(cluster: &Cluster, watchers: usize, turn: Turn) -> io::Result<Vec
     wait_for(watchers, |counter| counter.answers).await?;
     let put = put_request("/bench/watched".to_owned(), 256).encode_to_vec();
     let mut writer = Conn::connect(&addrs[0]).await?;
-    let put_method = Method::new("/etcdserverpb.KV/Put");
+    let put_method = pb::PutRequest::method();
     let before = cluster.usage()?.cpu;
     let begun = Instant::now();
     let mut events = 0;

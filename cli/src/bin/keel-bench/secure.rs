@@ -5,6 +5,7 @@ use super::stats::Samples;
 use keel_load::cluster::{Cluster, leader};
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::process::Server;
+use keel_load::rpc::Rpc;
 use keel_load::tls::SecurePort;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -64,15 +65,15 @@ impl SecureMember {
             let puts = batch
                 .iter()
                 .map(|nth| pb::request_op::Request::RequestPut(put_request(key(nth), size)));
-            conn.ask(&kv("Txn"), &txn(puts).encode_to_vec()).await?;
+            conn.ask(&timed::<pb::TxnRequest>(), &txn(puts).encode_to_vec()).await?;
         }
         Ok(())
     }
 }
 
-/// A method of the service `KV`.
-pub(crate) fn kv(name: &str) -> Method {
-    Method::new(&format!("/etcdserverpb.KV/{name}")).within(DEADLINE)
+/// The method of a request, whose calls have a deadline.
+pub(crate) fn timed<R: Rpc>() -> Method {
+    R::method().within(DEADLINE)
 }
 
 pub(crate) fn txn(ops: impl IntoIterator<Item = pb::request_op::Request>) -> pb::TxnRequest {
@@ -90,8 +91,9 @@ pub(crate) fn below(prefix: &str) -> pb::RangeRequest {
 pub(crate) async fn list(conn: &mut Conn, prefix: &str) -> io::Result<(usize, i64)> {
     let (mut request, mut keys) = (pb::RangeRequest { limit: PAGE, ..below(prefix) }, 0);
     loop {
-        let page =
-            pb::RangeResponse::decode(conn.ask(&kv("Range"), &request.encode_to_vec()).await?)?;
+        let page = pb::RangeResponse::decode(
+            conn.ask(&timed::<pb::RangeRequest>(), &request.encode_to_vec()).await?,
+        )?;
         keys += page.kvs.len();
         if request.revision == 0 {
             request.revision = page.header.unwrap_or_default().revision;
@@ -149,7 +151,7 @@ pub(crate) async fn connections(member: &SecureMember, span: Duration) -> io::Re
         (member.server().usage()?.cpu, Instant::now() + span, JoinSet::new());
     for (nth, conn) in conns.into_iter().enumerate() {
         let put = put_request(format!("/bench/{nth}"), 256).encode_to_vec();
-        tasks.spawn_local(repeat(conn, (kv("Put"), put), 1, until));
+        tasks.spawn_local(repeat(conn, (timed::<pb::PutRequest>(), put), 1, until));
     }
     let mut samples = gather(tasks).await?;
     let (calls, cpu) = (samples.count() as f64, member.server().usage()?.cpu - before);

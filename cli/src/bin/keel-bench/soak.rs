@@ -2,8 +2,9 @@
 //! not grow.
 
 use super::rows::{Figure, put_request};
-use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::http2::{Conn, ConnectionEvent};
 use keel_load::process::{Server, Usage};
+use keel_load::rpc::Rpc;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::io;
@@ -91,16 +92,16 @@ fn figures(looks: &[Usage]) -> Option<Vec<Figure>> {
 async fn life(addr: &str, number: u32, until: Instant) -> io::Result<()> {
     let mut conn = Conn::connect(addr).await?;
     let grant = pb::LeaseGrantRequest { ttl: TTL, id: 0 }.encode_to_vec();
-    conn.call(&Method::new("/etcdserverpb.Lease/LeaseGrant"), &grant);
+    conn.call(&pb::LeaseGrantRequest::method(), &grant);
     let granted = message(&mut conn).await?.1;
     let lease = pb::LeaseGrantResponse::decode(granted).map_err(io::Error::other)?.id;
     let key = format!("/soak/{number:04}");
     let watch = pb::WatchCreateRequest { key: key.clone().into(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(watch));
-    let watching = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
+    let watching = conn.open(&pb::WatchRequest::method());
     conn.send(watching, &pb::WatchRequest { request_union }.encode_to_vec());
-    let keeping = conn.open(&Method::new("/etcdserverpb.Lease/LeaseKeepAlive"));
-    let put = Method::new("/etcdserverpb.KV/Put");
+    let keeping = conn.open(&pb::LeaseKeepAliveRequest::method());
+    let put = pb::PutRequest::method();
     let request = pb::PutRequest { lease, ..put_request(key, 256) }.encode_to_vec();
     let created = message(&mut conn).await?;
     assert_eq!(created.0, watching, "nothing else was asked");

@@ -6,8 +6,8 @@
 //! does all freezing, and thaws when its input ends, however this process has ended. It names the file
 //! systems by descriptors: a path that was unmounted meanwhile would mean one of the machine's own.
 
-use super::process::cannot_run;
 use super::scratch::ScratchDir;
+use keel_load::child::cannot_run;
 use std::io::{self, BufRead, BufReader, Lines, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

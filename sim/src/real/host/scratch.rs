@@ -3,7 +3,7 @@
 //! No destructor runs after SIGKILL or an aborting panic. So a second process removes the directory,
 //! as soon as all its users have closed a pipe.
 
-use super::process::cannot_run;
+use keel_load::child::cannot_run;
 use std::io::{self, PipeWriter};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,8 @@
 
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
-use super::process::OwnedProcess;
+use super::process::spawn_background;
+use keel_load::child::OwnedProcess;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use std::collections::VecDeque;
@@ -36,7 +37,7 @@ pub(crate) fn spawn(
     thread::Builder::new().name(String::from("syncs")).spawn(
         move || match SyncListener::install() {
             Ok(listener) => {
-                let _ = report.send(OwnedProcess::spawn(command));
+                let _ = report.send(spawn_background(command));
                 listener.serve(fault, &changes);
             }
             Err(error) => drop(report.send(Err(error))),

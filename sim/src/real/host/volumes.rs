@@ -1,8 +1,9 @@
 //! File systems whose size can change: each is a tmpfs in a user and mount namespace of its own. So it
 //! needs no privileges, nobody else sees it, and it vanishes with its last process.
 
-use super::process::{OwnedProcess, output_of};
+use super::process::{output_of, spawn_background};
 use super::scratch::ScratchDir;
+use keel_load::child::OwnedProcess;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -27,7 +28,7 @@ impl TmpfsVolume {
         let mut unshare = Command::new("unshare");
         unshare.args(["--map-root-user", "--mount", "sh", "-c", MOUNT, "keel-sim"]).arg(path);
         unshare.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-        let holder = OwnedProcess::spawn(unshare)?;
+        let holder = spawn_background(unshare)?;
         match BufReader::new(output).lines().next().transpose()? {
             Some(line) if line.is_empty() => Ok(TmpfsVolume { holder, path: path.canonicalize()? }),
             error => Err(io::Error::other(error.unwrap_or_default())),
