@@ -1,20 +1,21 @@
 //! The flight recorder of a server under load: its recording replays to the same state and stays
 //! within its size, and a failure of its disk does not affect clients.
 
-use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use keel_load::http2::{Conn, ConnectionEvent};
 use keel_sim::picture::{Incident, IncidentOptions};
 use keel_sim::recording::{Recording, ReplayEnd, ReplayedMember, Until, locate, replay_recording};
-use keel_testing::server::Server;
-use keel_testing::{block_on, ours, runtimes, skipped};
+use keel_testing::calls::{Rpc, ask, sized_put_request};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::server::{Server, alone};
+use keel_testing::tool::{Tool, ToolOutput};
+use keel_testing::wait::until;
+use keel_testing::{assert_contains, block_on, ours, runtimes, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-use tempfile::TempDir;
+use std::{fs, io};
 
 /// Number of concurrent puts.
 const AT_ONCE: usize = 50;
@@ -34,14 +35,12 @@ async fn push(server: &Server, count: usize) {
 
 /// Makes such puts until the server stops responding.
 async fn load(server: &Server, count: usize) -> io::Result<()> {
-    let method = Method::new("/etcdserverpb.KV/Put");
+    let method = pb::PutRequest::method();
     let mut conn = Conn::connect(server.endpoint()).await?;
     let (mut sent, mut ended, mut answers) = (0, 0, 0);
     while ended < count {
         while sent < count && sent - ended < AT_ONCE {
-            let (key, value) = (format!("key{:02}", sent % 100), vec![b'v'; 500]);
-            let (key, value) = (key.into(), value.into());
-            let put = pb::PutRequest { key, value, ..Default::default() };
+            let put = sized_put_request(&format!("key{:02}", sent % 100), 500);
             conn.call(&method, &put.encode_to_vec());
             sent += 1;
         }
@@ -53,22 +52,17 @@ async fn load(server: &Server, count: usize) -> io::Result<()> {
     if answers == count { Ok(()) } else { Err(io::Error::other("a put was refused")) }
 }
 
-async fn ask<A: Message + Default>(server: &Server, path: &str, request: &impl Message) -> A {
-    let answer = once(server.endpoint(), &Method::new(path), &request.encode_to_vec()).await;
-    A::decode(answer.expect("an answer")).expect("the answer's kind")
-}
-
 /// The server's revision and hash.
 async fn hash(server: &Server) -> (i64, u32) {
     let request = pb::HashKvRequest { revision: 0 };
-    let hash: pb::HashKvResponse = ask(server, "/etcdserverpb.Maintenance/HashKV", &request).await;
+    let hash = ask(server.endpoint(), &request).await;
     (hash.hash_revision, hash.hash)
 }
 
 async fn compact(server: &Server) {
     let (revision, _) = hash(server).await;
     let request = pb::CompactionRequest { revision, physical: true };
-    let _: pb::CompactionResponse = ask(server, "/etcdserverpb.KV/Compact", &request).await;
+    ask(server.endpoint(), &request).await;
 }
 
 fn relived(dir: &Path, until: Until) -> ReplayedMember {
@@ -78,12 +72,12 @@ fn relived(dir: &Path, until: Until) -> ReplayedMember {
 
 /// The replay's revision and hash.
 fn stands(life: &ReplayedMember) -> (i64, u32) {
-    let view = life.replay.as_ref().expect("it was born").node().view();
+    let view = life.replay.as_ref().expect("the replay has a member").node().view();
     (view.kv.revision(), view.kv.hash(0).expect("the newest revision is there").hash)
 }
 
 fn names(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir).expect("it can be listed");
+    let entries = fs::read_dir(dir).expect("the directory can be listed");
     let mut names: Vec<String> = entries
         .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
         .collect();
@@ -107,19 +101,19 @@ fn what_a_server_took_in_under_load_replays_to_its_state() {
 }
 
 async fn replays_to_its_state(runtime: &str) {
-    let dir = TempDir::new().expect("a temporary directory");
+    let dir = temp_dir();
     let mut server = recorded(dir.path(), &[runtime]);
     push(&server, 3000).await;
     compact(&server).await;
     let (revision, hash) = hash(&server).await;
-    assert!(server.stop(), "{}", server.log());
+    server.stop_cleanly();
 
     let life = relived(dir.path(), Until::default());
     assert_eq!((&life.end, life.torn, life.gaps.len()), (&ReplayEnd::Complete, 0, 0));
     assert_eq!(stands(&life), (revision, hash));
     assert!(life.compared > 10, "{} digests", life.compared);
 
-    let index = life.replay.as_ref().expect("it was born").node().view().index;
+    let index = life.replay.as_ref().expect("the replay has a member").node().view().index;
     let half = Until { revision: Some(revision / 2), ..Until::default() };
     let life = relived(dir.path(), half);
     assert_eq!(life.end, ReplayEnd::Reached);
@@ -127,19 +121,19 @@ async fn replays_to_its_state(runtime: &str) {
     assert!((revision / 2..revision).contains(&reached), "{reached} of {revision}");
     let half = Until { index: Some(index.0 / 2), ..Until::default() };
     let life = relived(dir.path(), half);
-    let view = life.replay.as_ref().expect("it was born").node().view();
+    let view = life.replay.as_ref().expect("the replay has a member").node().view();
     assert!((index.0 / 2..index.0).contains(&view.index.0), "{:?} of {index:?}", view.index);
-    let time = life.replay.as_ref().expect("it was born").now();
+    let time = life.replay.as_ref().expect("the replay has a member").now();
     let life = relived(dir.path(), Until { time: Some(time), ..Until::default() });
     assert_eq!(life.end, ReplayEnd::Reached);
-    assert!(life.replay.expect("it was born").now() <= time);
+    assert!(life.replay.expect("the replay has a member").now() <= time);
 }
 
 /// What a killed process has written is in the kernel; only its last write may be cut short.
 #[test]
 fn what_is_left_of_a_killed_server_replays() {
     block_on(async {
-        let dir = TempDir::new().expect("a temporary directory");
+        let dir = temp_dir();
         let mut server = recorded(dir.path(), &[]);
         push(&server, 3000).await;
         server.kill();
@@ -150,22 +144,20 @@ fn what_is_left_of_a_killed_server_replays() {
 
         let newest = dir.path().join(names(dir.path()).remove(0));
         let inputs = newest.with_extension("inputs");
-        let mut bytes = fs::read(&inputs).expect("the inputs");
+        let mut bytes = files::read(&inputs);
         bytes.truncate(bytes.len() * 2 / 3);
-        fs::write(&inputs, &bytes).expect("it can be written");
+        files::write(&inputs, &bytes);
         let life = relived(dir.path(), Until::default());
         assert_eq!(life.end, ReplayEnd::Complete);
         assert!(life.torn > 0, "what is torn is told");
         assert!((1..whole).contains(&stands(&life).0));
 
         // The next run keeps the recording of the killed one, for as long as it fits.
-        server.restart();
+        server.respawn().ready_blocking();
         let number = format!("{:016x}.state", 2);
-        while !dir.path().join(&number).exists() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        until("a second recording begins", async || dir.path().join(&number).exists()).await;
         let revision = hash(&server).await;
-        assert!(server.stop(), "{}", server.log());
+        server.stop_cleanly();
         assert!(inputs.exists(), "{:?}", names(dir.path()));
         let life = relived(dir.path(), Until::default());
         assert_eq!((&life.end, stands(&life)), (&ReplayEnd::Complete, revision));
@@ -181,21 +173,21 @@ async fn record_two_processes(dir: &Path) {
         let (key, value) = (format!("</script>{name}").into(), "a-secret-value".into());
         let put = pb::PutRequest { key, value, ..Default::default() };
         for _ in 0..3 {
-            let _: pb::PutResponse = ask(&server, "/etcdserverpb.KV/Put", &put).await;
+            ask(server.endpoint(), &put).await;
         }
         let password = String::from("a-password");
         let user = pb::AuthUserAddRequest { name: name.into(), password, ..Default::default() };
-        let _: pb::AuthUserAddResponse = ask(&server, "/etcdserverpb.Auth/UserAdd", &user).await;
-        assert!(server.stop(), "{}", server.log());
+        ask(server.endpoint(), &user).await;
+        server.stop_cleanly();
         if name == "first" {
-            server.restart();
+            server.respawn().ready_blocking();
         }
     }
 }
 
 #[test]
 fn a_replay_takes_the_process_that_had_the_revision() {
-    let dir = TempDir::new().expect("a temporary directory");
+    let dir = temp_dir();
     block_on(record_two_processes(dir.path()));
     let processes = Recording::processes(dir.path()).expect("there are recordings");
     for (revision, number) in [(2, 1), (4, 1), (5, 2), (7, 2)] {
@@ -206,12 +198,12 @@ fn a_replay_takes_the_process_that_had_the_revision() {
     let why = locate(&processes, None, Some(8), None).expect_err("it lies ahead");
     assert!(why.contains("02.state ends at") && why.contains("revision 7"), "{why}");
     let why = locate(&processes[1..], None, Some(2), None).expect_err("its process is gone");
-    assert!(why.contains("02.state goes on at"), "{why}");
+    assert_contains(&why, "02.state goes on at");
 }
 
 #[test]
 fn a_page_shows_all_processes_and_values_only_on_request() {
-    let dir = TempDir::new().expect("a temporary directory");
+    let dir = temp_dir();
     block_on(record_two_processes(dir.path()));
     let mut options = IncidentOptions::default();
     for show_values in [false, true] {
@@ -227,7 +219,7 @@ fn a_page_shows_all_processes_and_values_only_on_request() {
 #[test]
 fn a_recording_stays_within_its_size_and_goes_on() {
     block_on(async {
-        let dir = TempDir::new().expect("a temporary directory");
+        let dir = temp_dir();
         // A short log, so that a recorded state is small: it contains the log, too.
         let flags = ["--snapshot-count=200", "--snapshot-catchup-entries=50"];
         let mut server = recorded(dir.path(), &flags);
@@ -237,7 +229,7 @@ fn a_recording_stays_within_its_size_and_goes_on() {
             assert!(bytes(dir.path()) <= SIZE, "{:?}", names(dir.path()));
         }
         let expected = hash(&server).await;
-        assert!(server.stop(), "{}", server.log());
+        server.stop_cleanly();
         assert!(bytes(dir.path()) <= SIZE);
         assert!(!dir.path().join(format!("{:016x}.state", 1)).exists(), "the oldest went");
         let life = relived(dir.path(), Until::default());
@@ -256,26 +248,21 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
         return skipped("no mount namespace can be made here");
     }
     block_on(async {
-        let dir = TempDir::new().expect("a temporary directory");
-        let script = dir.path().join("etcd");
-        let small = dir.path().join("small");
-        fs::create_dir(&small).expect("a directory");
-        let (etcd, at) = (ours(), small.display());
-        let text = format!(
-            "#!/bin/sh\nexec unshare -m sh -c 'mount -t tmpfs -o size=2m none {at} && \
-             exec {} \"$@\"' etcd \"$@\"\n",
-            etcd.display()
-        );
-        fs::write(&script, text).expect("it can be written");
-        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it can be run");
-        let mut server = Server::start_with(&script, &[&format!("--recorder-dir={at}")]);
+        let dir = temp_dir();
+        let mount =
+            ["unshare", "-m", "sh", "-c", r#"mount -t tmpfs -o size=2m none "$0" && exec "$@""#];
+        let small = dir.path().join("small").display().to_string();
+        files::create_dir_all(&small);
+        let launch =
+            alone(&ours(), dir.path(), &[&format!("--recorder-dir={small}"), "--log-level=info"]);
+        let mut server = Server::launch(launch.wrapped_in(&mount).wrapped_in(&[small])).await;
         let stops = "the flight recorder has stopped; the server continues";
         while !server.log().contains(stops) {
             push(&server, 500).await;
         }
-        assert!(server.log().contains("No space left on device"), "{}", server.log());
+        assert_contains(&server.log(), "No space left on device");
         push(&server, 500).await;
-        assert!(server.stop(), "{}", server.log());
+        server.stop_cleanly();
     });
 }
 
@@ -283,21 +270,20 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
 fn what_cannot_be_recorded_is_reported_at_the_start() {
     let refused = |args: &[&str]| {
         let ports = ["client", "peer"].map(|it| format!("--listen-{it}-urls=http://127.0.0.1:0"));
-        let mut etcd = Command::new(ours());
-        etcd.args(ports).arg("--advertise-client-urls=http://127.0.0.1:0");
-        let output = etcd.args(args).output().expect("it can be started");
-        assert!(!output.status.success());
-        String::from_utf8_lossy(&output.stderr).into_owned()
+        Tool::ours("etcd")
+            .args(&ports)
+            .args("--advertise-client-urls=http://127.0.0.1:0")
+            .fails(args)
     };
     let line = refused(&["--recorder-size=100000000"]);
-    assert!(line.contains("--recorder-size requires --recorder-dir"), "{line}");
-    let dir = TempDir::new().expect("a temporary directory");
+    assert_contains(&line, "--recorder-size requires --recorder-dir");
+    let dir = temp_dir();
     let recorder = format!("--recorder-dir={}", dir.path().display());
     let line = refused(&[&recorder, "--recorder-size=5"]);
-    assert!(line.contains("at least 8388608 bytes"), "{line}");
+    assert_contains(&line, "at least 8388608 bytes");
     let line =
         refused(&["--recorder-dir=/dev/null/x", &format!("--data-dir={}/d", dir.path().display())]);
-    assert!(line.contains("--recorder-dir: cannot make /dev/null/x"), "{line}");
+    assert_contains(&line, "--recorder-dir: cannot make /dev/null/x");
 }
 
 /// A machine whose clock goes back by a second once a file exists.
@@ -319,18 +305,17 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 #[test]
 fn a_server_that_breaks_an_assertion_under_load_breaks_it_again_in_the_replay() {
     block_on(async {
-        let dir = TempDir::new().expect("a temporary directory");
+        let dir = temp_dir();
         let (source, library) = (dir.path().join("back.c"), dir.path().join("back.so"));
         let (from, script) = (dir.path().join("from"), dir.path().join("etcd"));
-        fs::write(&source, BACK).expect("it can be written");
+        files::write(&source, BACK);
         // Rust uses it as its linker, so it is installed.
         let mut compiler = Command::new("cc");
         compiler.arg(format!("-DFROM=\"{}\"", from.display())).args(["-shared", "-fPIC", "-o"]);
-        let made = compiler.arg(&library).arg(&source).output().expect("there is a C compiler");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        ToolOutput::of(compiler.arg(&library).arg(&source)).ok();
         let (etcd, library) = (ours(), library.display());
         let text = format!("#!/bin/sh\nLD_PRELOAD={library} exec {} \"$@\"\n", etcd.display());
-        fs::write(&script, text).expect("it can be written");
+        files::write(&script, text);
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it can be run");
 
         // The thread that reads the clock next notices it. If that is not the driver, whose inputs
@@ -338,7 +323,7 @@ fn a_server_that_breaks_an_assertion_under_load_breaks_it_again_in_the_replay() 
         let mut lives = 0;
         let life = loop {
             lives += 1;
-            let recorder = TempDir::new().expect("a temporary directory");
+            let recorder = temp_dir();
             let life = broken(&script, recorder.path(), &from).await;
             let words = match &life.end {
                 ReplayEnd::Panic { recorded: Some(words), .. }
@@ -353,7 +338,7 @@ fn a_server_that_breaks_an_assertion_under_load_breaks_it_again_in_the_replay() 
         let ReplayEnd::Panic { replayed, recorded, went_on: false } = &life.end else {
             panic!("{:?}", life.end);
         };
-        assert!(replayed.contains("time goes back from"), "{replayed}");
+        assert_contains(replayed, "time goes back from");
         assert_eq!(recorded.as_ref(), Some(replayed));
         assert!(life.is_true() && stands(&life).0 >= 1000);
     });
@@ -368,10 +353,10 @@ async fn broken(script: &Path, recorder: &Path, from: &Path) -> ReplayedMember {
         while revision < 1000 {
             (revision, _) = hash(&server).await;
         }
-        fs::write(from, "").expect("it can be written");
+        files::write(from, "");
     };
     let (cut_off, ()) = tokio::join!(load(&server, usize::MAX), fall);
-    assert!(cut_off.is_err() && !server.wait(), "{}", server.log());
-    fs::remove_file(from).expect("it was written");
+    assert!(cut_off.is_err() && !server.ended().await.success(), "expected a crash");
+    files::remove_file(from);
     relived(recorder, Until::default())
 }

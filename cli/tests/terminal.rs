@@ -1,13 +1,13 @@
 //! Where the tools print: a terminal, on which long work has a progress bar and passwords are
 //! hidden; a pipe, which gets no bar; and a pipe that was closed.
 
-use keel_testing::ours;
+use keel_testing::files::temp_dir;
 use keel_testing::server::Server;
 use keel_testing::terminal::{Terminal, terminate};
-use std::io::{BufRead, BufReader};
+use keel_testing::tool::ToolOutput;
+use keel_testing::{assert_contains, ours};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use tempfile::TempDir;
 
 const CTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 const UTL: &str = env!("CARGO_BIN_EXE_etcdutl");
@@ -59,9 +59,7 @@ const WORK: [Work; 6] = [
 /// A server with a key to mirror.
 fn server_with_a_key() -> Server {
     let server = Server::start(&ours());
-    let put = ["--endpoints", server.endpoint(), "put", "here/key", "value"];
-    let put = Command::new(CTL).args(put).output().expect("our own tool can be run");
-    assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
+    server.ctl().ok("put here/key value");
     server
 }
 
@@ -76,7 +74,7 @@ fn command(work: &Work, server: &Server, dir: &Path) -> Command {
 #[test]
 fn long_work_draws_a_bar_on_a_terminal() {
     let server = server_with_a_key();
-    let dir = TempDir::new().expect("a temporary directory can be made");
+    let dir = temp_dir();
     for work in WORK {
         let mut terminal = Terminal::start(command(&work, &server, dir.path()));
         for parts in [&BAR[..], &[work.beside]] {
@@ -101,7 +99,7 @@ fn long_work_draws_a_bar_on_a_terminal() {
 #[test]
 fn long_work_draws_nothing_into_a_pipe() {
     let server = server_with_a_key();
-    let dir = TempDir::new().expect("a temporary directory can be made");
+    let dir = temp_dir();
     for work in WORK {
         let mut command = command(&work, &server, dir.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -122,14 +120,8 @@ fn long_work_draws_nothing_into_a_pipe() {
 
 /// Waits until a key with this prefix was written.
 fn wait_for_a_key(server: &Server, prefix: &str) {
-    let mut watch = Command::new(CTL)
-        .args(["--endpoints", server.endpoint(), "watch", "--rev", "1", "--prefix", prefix])
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("our own tool can be started");
-    let first_line = BufReader::new(watch.stdout.take().expect("it was asked for")).lines().next();
-    assert!(matches!(first_line, Some(Ok(line)) if line == "PUT"), "no key below {prefix}");
-    watch.kill().and_then(|()| watch.wait()).expect("our own child can be ended");
+    let mut watch = server.ctl().spawn(&["watch", "--rev", "1", "--prefix", prefix]);
+    assert_eq!(watch.next_lines(1), ["PUT"], "expected a key below {prefix}");
 }
 
 #[test]
@@ -138,9 +130,7 @@ fn a_live_report_leaves_the_terminal_as_it_was() {
     let ends: [fn(&mut Terminal); 2] =
         [|terminal| terminal.terminate(), |terminal| terminal.press("q")];
     for end in ends {
-        let mut command = Command::new(CTL);
-        command.args(["--endpoints", server.endpoint(), "top", "--interval=100ms"]);
-        let mut terminal = Terminal::start(command);
+        let mut terminal = Terminal::start(server.ctl().command("top --interval=100ms"));
         assert!(terminal.wait_for(&["ENDPOINT"]), "it ends by itself");
         end(&mut terminal);
         let (drawn, status) = terminal.wait();
@@ -160,7 +150,7 @@ fn a_password_is_not_shown() {
         terminal.type_line(password);
     }
     let (drawn, _) = terminal.wait();
-    assert!(drawn.contains("given passwords are different"), "{drawn}");
+    assert_contains(&drawn, "given passwords are different");
     assert!(!typed.iter().any(|(_, password)| drawn.contains(password)), "{drawn}");
     assert!(drawn.contains(" echo "), "what is typed afterwards is not shown: {drawn}");
 }
@@ -171,9 +161,7 @@ fn a_reader_that_goes_away_is_no_failure_to_report() {
     for tool in [CTL, UTL, env!("CARGO_BIN_EXE_etcd")] {
         let (reader, writer) = std::io::pipe().expect("there is a pipe to be had");
         drop(reader);
-        let output = Command::new(tool).arg("--help").stdout(writer).output();
-        let output = output.expect("our own tool can be run");
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!((output.status.code(), stderr.as_ref()), (Some(141), ""), "{tool}");
+        let output = ToolOutput::of(Command::new(tool).arg("--help").stdout(writer));
+        assert_eq!((output.status.code(), output.stderr.as_str()), (Some(141), ""), "{tool}");
     }
 }

@@ -1,6 +1,7 @@
 //! Fetches clients from their languages' registries, and builds them once, in the target directory.
 
-use keel_testing::releases;
+use keel_testing::tool::ToolOutput;
+use keel_testing::{files, program, releases};
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -48,7 +49,7 @@ pub(crate) fn command(source: Source) -> Result<Command, Missing> {
         Source::Java => java(),
         Source::Python(file) => python().map(|dir| python_command(&dir, &[file])),
         Source::Rust => rust(),
-        Source::Ours => Ok(Command::new(env!("CARGO_BIN_EXE_etcdctl"))),
+        Source::Ours => Ok(Command::new(program("etcdctl"))),
         Source::Theirs => {
             let peers = releases::newest().ok_or("there is no etcdctl of etcd's")?;
             Ok(Command::new(&peers.etcdctl))
@@ -60,8 +61,8 @@ pub(crate) fn command(source: Source) -> Result<Command, Missing> {
 pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(folder);
     let mut sources = BTreeMap::new();
-    for entry in fs::read_dir(folder).expect("the program is there").flatten() {
-        let text = fs::read_to_string(entry.path()).expect("it is source code");
+    for entry in fs::read_dir(folder).expect("the directory can be listed").flatten() {
+        let text = files::read_to_string(entry.path());
         sources.insert(entry.file_name().display().to_string(), text);
     }
     let mut files = vec![("go.mod", "module client\n\ngo 1.24\n")];
@@ -69,7 +70,7 @@ pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
     let client = format!("go.etcd.io/etcd/client/v3@{version}");
     let dir = once("go", &client, &files, |dir| {
         fetched(releases::go_tool(dir).args(["get", &client]))?;
-        built(releases::go_tool(dir).args(["build", "-o", "client", "."]));
+        ToolOutput::of(releases::go_tool(dir).args(["build", "-o", "client", "."])).ok();
         Ok(())
     })?;
     Ok(dir.join("client"))
@@ -82,7 +83,7 @@ fn java() -> Result<Command, Missing> {
         let sources = JAVA.iter().map(|(file, _)| file).filter(|file| file.ends_with(".java"));
         let mut compile = Command::new("javac");
         compile.args(["-d", ".", "-cp", &libraries(dir)]).args(sources);
-        built(compile.current_dir(dir));
+        ToolOutput::of(compile.current_dir(dir)).ok();
         Ok(())
     })?;
     // It runs for a minute next to many other processes: a fast start matters, not peak speed.
@@ -93,7 +94,7 @@ fn java() -> Result<Command, Missing> {
 }
 
 fn libraries(dir: &Path) -> String {
-    fs::read_to_string(dir.join("libraries")).expect("maven has written it")
+    files::read_to_string(dir.join("libraries"))
 }
 
 fn python() -> Result<PathBuf, Missing> {
@@ -130,9 +131,9 @@ fn rust() -> Result<Command, Missing> {
         };
         fetched(cargo().arg("fetch"))?;
         // The built libraries are kept when only the program changes.
-        built(cargo().args(["build", "--target-dir", "../target"]));
+        ToolOutput::of(cargo().args(["build", "--target-dir", "../target"])).ok();
         let program = dir.join("../target/debug/client");
-        fs::copy(program, dir.join("client")).expect("the target directory can be written");
+        fs::copy(program, dir.join("client")).expect("the file can be copied");
         Ok(())
     })?;
     Ok(Command::new(dir.join("client")))
@@ -150,18 +151,18 @@ fn once(
     files.iter().for_each(|(_, text)| all.update(text.as_bytes()));
     let mut name = format!("{language}-");
     for byte in &all.finish().as_ref()[..6] {
-        write!(name, "{byte:02x}").expect("a string takes all");
+        write!(name, "{byte:02x}").expect("the server takes the request");
     }
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients").join(name);
-    fs::create_dir_all(&dir).expect("the target directory can be written");
+    files::create_dir_all(&dir);
     let turn = fs::File::create(dir.join("lock")).expect("the target directory can be written");
     turn.lock().expect("a file can be locked");
     if !dir.join("done").exists() {
         for (file, text) in files {
-            fs::write(dir.join(file), text).expect("the target directory can be written");
+            files::write(dir.join(file), text);
         }
         complete(&dir)?;
-        fs::write(dir.join("done"), "").expect("the target directory can be written");
+        files::write(dir.join("done"), "");
     }
     Ok(dir)
 }
@@ -183,11 +184,4 @@ fn fetched(command: &mut Command) -> Result<(), Missing> {
             Err(format!("{program} could not fetch what the client needs: {last}"))
         }
     }
-}
-
-/// Runs a command that can only fail because of a mistake in this test.
-fn built(command: &mut Command) {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let printed = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&printed));
 }

@@ -34,7 +34,7 @@ impl Seen {
         match words[..] {
             [key] if key.starts_with("w/") => self.events.push(key.to_owned()),
             ["lease", who, id] => {
-                self.leases.insert(who.to_owned(), id.parse().expect("a lease's number"));
+                self.leases.insert(who.to_owned(), id.parse().expect("a lease's id is a number"));
             }
             ["enter", what, who, ref value @ ..] => self.enter(what, who, &value.concat()),
             ["leave", what, _] => drop(self.inside.remove(what)),

@@ -3,10 +3,11 @@
 use crate::install::{self, Source};
 use crate::program::Program;
 use crate::{CLIENTS, Client, Fared};
-use keel_load::cluster::Cluster;
-use keel_load::process::Server;
-use keel_testing::calls::{POLL_INTERVAL, call, put_request, retry};
-use keel_testing::{block_on, members};
+use keel_testing::calls::{call, put, put_request, retry};
+use keel_testing::cluster::{Cluster, mix_runtimes};
+use keel_testing::files::temp_dir;
+use keel_testing::wait::{POLL_INTERVAL, such_that, within};
+use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use std::cell::{Cell, RefCell};
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// TTL of the holders' leases, in seconds.
 const TTL: u64 = 30;
@@ -74,12 +75,10 @@ fn skipped(why: &str) -> Fared {
 }
 
 async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static str, Fared> {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let mut cluster = start(dir.path()).await;
     let addrs = cluster.addrs();
-    let first: pb::PutResponse =
-        retry(&addrs[0], "/etcdserverpb.KV/Put", &put_request("first", "")).await;
-    let revision = first.header.expect("a header").revision + 1;
+    let revision = put(&addrs[0], "first", "").await + 1;
     let begin = |(client, command): (&'static Client, Command)| {
         let command = with_arguments(client, command, &addrs, revision);
         Taking { client, program: Program::start(command, client.name, dir.path()), turns: 0 }
@@ -88,11 +87,13 @@ async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static s
     let load = Load::begin(&addrs);
     settle(&all, |taking| taking.program.seen().events.is_empty()).await;
 
-    let rounds = std::env::var("KEEL_ROUNDS").map(|rounds| rounds.parse().expect("a number"));
+    let rounds =
+        std::env::var("KEEL_ROUNDS").map(|rounds| rounds.parse().expect("KEEL_ROUNDS is a number"));
     for _ in 0..rounds.unwrap_or(ROUNDS) {
         for member in &mut cluster.members {
             tokio::time::sleep(PAUSE).await;
-            restart(member).await;
+            member.terminate().await;
+            member.revive().await;
         }
     }
     all.iter_mut().for_each(|taking| taking.turns = taking.program.seen().turns());
@@ -111,18 +112,12 @@ async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static s
 /// `KEEL_SERVER`.
 async fn start(dir: &Path) -> Cluster {
     let other = std::env::var_os("KEEL_SERVER").map(PathBuf::from);
-    let binary = other.clone().unwrap_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_etcd")));
-    let mut launches = Cluster::plan(
-        dir,
-        &[binary.clone(), binary.clone(), binary],
-        None,
-        &PATIENT.map(String::from),
-    )
-    .expect("there are ports");
+    let binary = other.clone().unwrap_or_else(ours);
+    let mut launches = Cluster::plan(dir, &vec![binary; 3], &PATIENT);
     if other.is_none() {
-        members::mix_runtimes(launches.iter_mut());
+        mix_runtimes(launches.iter_mut());
     }
-    Cluster::launch(dir, launches).await.expect("the members start")
+    Cluster::launch(dir, launches).await
 }
 
 /// Adds the arguments to a client's command.
@@ -144,31 +139,21 @@ fn with_arguments(
 
 /// Waits until no client is late, or until the timeout.
 async fn settle(all: &[Taking], is_late: impl Fn(&Taking) -> bool) {
-    let begun = Instant::now();
     let waits = |taking: &Taking| {
         let turns = taking.program.seen().lacks(taking.turns, taking.client.turns);
         turns.is_some() || is_late(taking)
     };
-    while all.iter().any(waits) && begun.elapsed() < TIMEOUT {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Restarts a member as an operator does: asks it to stop, waits for its end, and starts it with
-/// the same flags.
-async fn restart(member: &mut Server) {
-    member.signal("TERM").expect("a signal can be sent");
-    while !member.has_ended().expect("our own child can be waited for") {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    member.revive().await.expect("it starts again");
+    // A client that is still late fails its own test, not the whole series.
+    let _ = within(TIMEOUT, async || !all.iter().any(waits)).await;
 }
 
 /// Waits until each lease was renewed, which increases its remaining time, or has ended.
 async fn renewals(all: &[Taking], addr: &str) {
     let leases = all.iter().flat_map(|taking| taking.program.seen().leases.clone().into_values());
     let mut left: BTreeMap<i64, i64> = leases.map(|id| (id, i64::MAX)).collect();
-    while !left.is_empty() {
+    let renewed = within(TIMEOUT, async || {
+        // The remaining time has whole seconds, so asking more often would only add load.
+        tokio::time::sleep(PAUSE / 2).await;
         for (id, before) in left.clone() {
             let now = time_to_live(addr, id).await.ttl;
             if (0..=before).contains(&now) {
@@ -177,13 +162,14 @@ async fn renewals(all: &[Taking], addr: &str) {
                 left.remove(&id);
             }
         }
-        tokio::time::sleep(PAUSE / 2).await;
-    }
+        such_that(left.clone(), BTreeMap::is_empty)
+    });
+    renewed.await.expect("each lease is renewed or ends");
 }
 
 async fn time_to_live(addr: &str, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    retry(addr, "/etcdserverpb.Lease/LeaseTimeToLive", &request).await
+    retry(addr, &request).await
 }
 
 /// What a client lost.
@@ -252,7 +238,7 @@ impl Load {
             keys_only: true,
             ..Default::default()
         };
-        let range: pb::RangeResponse = retry(addr, "/etcdserverpb.KV/Range", &request).await;
+        let range = retry(addr, &request).await;
         let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
         let written: Vec<String> = range.kvs.iter().map(|kv| text(&kv.key)).collect();
         for key in self.acknowledged.borrow().iter() {
@@ -272,8 +258,7 @@ async fn write(
 ) {
     while !ends.get() {
         let key = format!("w/{:06}", number.replace(number.get() + 1));
-        let put: Result<pb::PutResponse, _> =
-            call(&addrs[0], "/etcdserverpb.KV/Put", &put_request(&key, "written")).await;
+        let put = call(&addrs[0], &put_request(&key, "written")).await;
         match put {
             Ok(_) => acknowledged.borrow_mut().push(key),
             Err(_) => addrs.rotate_left(1),

@@ -5,17 +5,16 @@
 //! sets the seeds; most need optimised programs.
 
 use crate::install;
-use keel_load::http2::{Method, once};
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::TIMEOUT;
+use keel_testing::calls::call_within;
 use keel_testing::cgroup::MemoryCgroup;
 use keel_testing::proxy::Proxy;
+use keel_testing::server::{Server, alone};
+use keel_testing::tool::Tool;
+use keel_testing::wait::TIMEOUT;
 use keel_testing::{block_on, ours, releases, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use prost::Message;
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 use std::{env, fmt, io};
 
 /// Light enough for unoptimised programs on a busy machine.
@@ -100,20 +99,19 @@ impl Workload<'_> {
 
     async fn run(&self, binary: &Path) -> Result<(), Fault> {
         // The system's temporary directory may be in memory.
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))
+            .expect("the target directory can be written");
         let cgroup = self.cgroup();
-        let launch = Launch::alone(binary, dir.path(), &[]).expect("there are ports");
-        let launch = Launch { under: self.enter(&cgroup), ..launch };
-        let mut member = Server::launch(launch).expect("it can be started");
-        member.ready().await.expect("an empty member starts");
+        let mut member =
+            Server::launch(alone(binary, dir.path(), &[]).wrapped_in(&self.enter(&cgroup))).await;
         let served = match self.is_proxied {
-            true => self.generate_through_proxy(binary, &member.addr),
-            false => self.generate(&member.addr, &member.addr),
+            true => self.generate_through_proxy(binary, member.endpoint()),
+            false => self.generate(member.endpoint(), member.endpoint()),
         };
         check_oom("the member, under load,", &cgroup)?;
         let restarted = self.restart(&mut member).await;
         check_oom("the member, at its restart,", &cgroup)?;
-        let failed = |error| format!("restart after {served:?}: {error} {}", member.last_words());
+        let failed = |error| format!("restart after {served:?}: {error} {}", member.log());
         restarted.map_err(failed).map_err(Fault::Server)?;
         served
     }
@@ -121,34 +119,35 @@ impl Workload<'_> {
     fn generate_through_proxy(&self, binary: &Path, member: &str) -> Result<(), Fault> {
         let cgroup = self.cgroup();
         let words = self.enter(&cgroup);
-        let mut start = Command::new(&words[0]);
-        start.args(&words[1..]).arg(binary);
+        let start = Tool::new(&words[0]).args(&words[1..]).command(&[binary]);
         let proxy = Proxy::start_with(start, "grpc-proxy", member, &[]);
         let served = self.generate(&proxy.endpoint, member);
         check_oom("the proxy", &cgroup).and(served)
     }
 
     fn generate(&self, grpc: &str, http: &str) -> Result<(), Fault> {
-        let output = self.command().args(["-grpc", grpc, "-http", http]).output();
-        let output = output.expect("the generator runs");
-        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        let output = self.generator().run(&["-grpc", grpc, "-http", http]);
         match output.status.code() {
             Some(0) => Ok(()),
-            Some(NOT_SERVED) => Err(Fault::Client(error)),
-            _ => panic!("the generator ended with {}: {error}", output.status),
+            Some(NOT_SERVED) => Err(Fault::Client(output.stderr)),
+            _ => panic!("expected a verdict of the generator, but {output:?}"),
         }
     }
 
     async fn restart(&self, member: &mut Server) -> io::Result<()> {
         let before = hash(member, 0).await?;
-        if self.ends_with_kill { member.kill() } else { member.stop() }?;
-        member.revive().await?;
+        if self.ends_with_kill {
+            member.kill();
+        } else {
+            member.stop();
+        }
+        member.respawn().try_ready().await.map_err(io::Error::other)?;
         let after = hash(member, before.hash_revision).await?;
         if after.hash == before.hash { Ok(()) } else { Err(io::Error::other("the data differs")) }
     }
 
     fn cgroup(&self) -> MemoryCgroup {
-        MemoryCgroup::create(self.megabytes << 20).expect("one could be created before")
+        MemoryCgroup::create(self.megabytes << 20).expect("another cgroup can be created")
     }
 
     /// Go does not read a cgroup's limit. When it is told, etcd serves more and excuses less.
@@ -158,17 +157,15 @@ impl Workload<'_> {
     }
 
     /// Without addresses the generator prints its plan.
-    fn command(&self) -> Command {
-        let mut command = Command::new(self.generator);
-        command.args([format!("-seed={}", self.seed), format!("-megabytes={}", self.megabytes)]);
-        command
+    fn generator(&self) -> Tool {
+        Tool::new(self.generator)
+            .args(&format!("-seed={} -megabytes={}", self.seed, self.megabytes))
     }
 }
 
 impl fmt::Display for Workload<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plan = self.command().output().expect("the generator runs").stdout;
-        let plan = String::from_utf8_lossy(&plan);
+        let plan = self.generator().ok("");
         let route = if self.is_proxied { "proxy" } else { "direct" };
         let stop = if self.ends_with_kill { "SIGKILL" } else { "SIGTERM" };
         write!(f, "seed {}, {} MB, {route}, {stop}: {}", self.seed, self.megabytes, plan.trim())
@@ -185,8 +182,5 @@ fn check_oom(who: &str, cgroup: &MemoryCgroup) -> Result<(), Fault> {
 
 /// The hash of all keys and their history up to a revision; zero is the newest.
 async fn hash(member: &Server, revision: i64) -> io::Result<pb::HashKvResponse> {
-    let method = Method::new("/etcdserverpb.Maintenance/HashKV");
-    let request = pb::HashKvRequest { revision }.encode_to_vec();
-    let response = tokio::time::timeout(TIMEOUT, once(&member.addr, &method, &request)).await??;
-    pb::HashKvResponse::decode(response).map_err(io::Error::other)
+    call_within(TIMEOUT, member.endpoint(), &pb::HashKvRequest { revision }).await
 }

@@ -1,11 +1,13 @@
 //! Drives Chromium through its DevTools protocol.
 
 use futures_util::SinkExt;
+use keel_load::child::OwnedProcess;
+use keel_testing::files::temp_dir;
+use keel_testing::wait::{TIMEOUT, such_that, within};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -14,12 +16,9 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 /// A page in a browser of its own, which ends with it.
 pub(crate) struct Page {
-    browser: Child,
+    _browser: OwnedProcess,
     socket: WebSocketStream<TcpStream>,
     session: String,
     calls: u64,
@@ -31,7 +30,7 @@ pub(crate) fn installed() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     let mut files = std::env::split_paths(&path).map(|folder| folder.join("chromium"));
     let program = files.find(|file| file.is_file())?;
-    let profile = TempDir::new().expect("a temporary directory");
+    let profile = temp_dir();
     let browser = command(&program, &profile);
     // Where it may not do what it needs, it can hang.
     let mut probe = Command::new("timeout");
@@ -57,11 +56,12 @@ fn command(program: &Path, profile: &TempDir) -> Command {
 
 impl Page {
     pub(crate) async fn open(browser: &Path, url: &str) -> Page {
-        let profile = TempDir::new().expect("a temporary directory");
+        let profile = temp_dir();
         let mut command = command(browser, &profile);
         command.arg("--remote-debugging-port=0").stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut browser = command.spawn().expect("Chromium can be started");
-        let mut lines = BufReader::new(browser.stderr.take().expect("it is piped")).lines();
+        let mut browser = OwnedProcess::spawn(&mut command).expect("Chromium can be started");
+        let (.., stderr) = browser.take_pipes();
+        let mut lines = BufReader::new(stderr.expect("the output is piped")).lines();
         let address = lines.find_map(|line| {
             Some(line.expect("it is text").strip_prefix("DevTools listening on ")?.to_owned())
         });
@@ -70,7 +70,7 @@ impl Page {
         std::thread::spawn(move || lines.for_each(drop));
         let socket = connect(&address).await;
         let mut page =
-            Page { browser, socket, session: String::new(), calls: 0, _profile: profile };
+            Page { _browser: browser, socket, session: String::new(), calls: 0, _profile: profile };
         let target = page.call("Target.createTarget", json!({ "url": url })).await;
         let target = json!({ "targetId": target["targetId"], "flatten": true });
         let session = page.call("Target.attachToTarget", target).await;
@@ -84,9 +84,10 @@ impl Page {
         if !self.session.is_empty() {
             call["sessionId"] = self.session.clone().into();
         }
-        self.socket.send(Message::text(call.to_string())).await.expect("it is open");
+        self.socket.send(Message::text(call.to_string())).await.expect("the socket is open");
         loop {
-            let message = self.socket.next().await.expect("it answers").expect("it is open");
+            let message =
+                self.socket.next().await.expect("a response arrives").expect("the socket is open");
             let answer: Value = match message.to_text() {
                 Ok(text) if !text.is_empty() => serde_json::from_str(text).expect("JSON"),
                 _ => continue,
@@ -106,17 +107,11 @@ impl Page {
 
     /// Waits until an expression has a value.
     pub(crate) async fn until(&mut self, expression: &str, expected: impl Into<Value>) {
-        let (expected, end) = (expected.into(), Instant::now() + TIMEOUT);
-        loop {
-            let value = self.value(expression).await;
-            if value == expected {
-                return;
-            }
-            if Instant::now() > end {
-                let text = self.value("document.body.innerText").await;
-                panic!("{expression} is {value}, not {expected}, on the page:\n{text}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let expected = expected.into();
+        let poll = async || such_that(self.value(expression).await, |value| *value == expected);
+        if let Err(value) = within(TIMEOUT, poll).await {
+            let text = self.value("document.body.innerText").await;
+            panic!("{expression} is {value}, not {expected}, on the page:\n{text}");
         }
     }
 
@@ -145,24 +140,16 @@ impl Page {
 async fn connect(url: &str) -> WebSocketStream<TcpStream> {
     let rest = url.strip_prefix("ws://").expect("a WebSocket's URL");
     let (host, path) = rest.split_once('/').expect("it has a path");
-    let mut stream = TcpStream::connect(host).await.expect("it listens");
+    let mut stream = TcpStream::connect(host).await.expect("the port accepts connections");
     let head = format!(
         "GET /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     );
-    stream.write_all(head.as_bytes()).await.expect("it reads");
+    stream.write_all(head.as_bytes()).await.expect("the request can be sent");
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(stream.read_u8().await.expect("it answers"));
+        answer.push(stream.read_u8().await.expect("a response arrives"));
     }
     assert!(answer.starts_with(b"HTTP/1.1 101 "), "{}", String::from_utf8_lossy(&answer));
     WebSocketStream::from_raw_socket(stream, Role::Client, None).await
-}
-
-impl Drop for Page {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.browser.kill();
-        let _ = self.browser.wait();
-    }
 }

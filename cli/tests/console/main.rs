@@ -6,18 +6,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use browser::Page;
 use keel_testing::autopilot::Places;
-use keel_testing::calls::{put_request, retry};
+use keel_testing::calls::put;
 use keel_testing::server::Server;
+use keel_testing::tool::{RunningTool, etcdctl};
 use keel_testing::{block_on, ours, skipped};
-use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
 
 /// The console of a server. Ends when dropped.
 struct Console {
-    program: Child,
+    _program: RunningTool,
     url: String,
 }
 
@@ -27,20 +26,8 @@ impl Console {
     }
 
     fn at(endpoint: &str, flags: &[&str]) -> Console {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-            .args(["--endpoints", endpoint, "console"])
-            .args(flags)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("etcdctl can be started");
-        let mut url = String::new();
-        let output = program.stdout.take().expect("it is piped");
-        BufReader::new(output).read_line(&mut url).expect("it tells its address");
-        if url.is_empty() {
-            panic!("it has ended: {:?}", program.wait_with_output());
-        }
-        Console { program, url: url.trim_end().to_owned() }
+        let mut program = etcdctl(endpoint).args("console").spawn(flags);
+        Console { url: program.next_lines(1).remove(0), _program: program }
     }
 
     /// The address, and the secret.
@@ -53,14 +40,14 @@ impl Console {
     fn call(&self, path: &str, secret: &str, arguments: &Value) -> (u16, Value) {
         let (address, _) = self.parts();
         let body = arguments.to_string();
-        let mut stream = TcpStream::connect(address).expect("it listens");
+        let mut stream = TcpStream::connect(address).expect("the port accepts connections");
         write!(
             stream,
             "POST {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nAuthorization: Bearer \
              {secret}\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         )
-        .expect("it is open");
+        .expect("the socket is open");
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("text");
         let (head, body) = response.split_once("\r\n\r\n").expect("a response");
@@ -69,31 +56,14 @@ impl Console {
     }
 }
 
-impl Drop for Console {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.program.kill();
-        let _ = self.program.wait();
-    }
-}
-
-/// Runs etcdctl and returns what it prints.
-fn ctl(server: &Server, words: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.args(["--endpoints", server.endpoint()]).args(words);
-    let output = command.output().expect("etcdctl can be started");
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
-}
-
 fn read(server: &Server, key: &str) -> String {
-    ctl(server, &["get", "--print-value-only", key]).trim_end().to_owned()
+    server.ctl().ok(&["get", "--print-value-only", key]).trim_end().to_owned()
 }
 
 #[test]
 fn changes_need_the_secret_and_the_revision_that_was_seen() {
     let server = Server::start(&ours());
-    ctl(&server, &["put", "a", "1"]);
+    server.ctl().ok("put a 1");
     let console = Console::start(&server, &[]);
     let (_, secret) = console.parts();
     let put = |value: &str, revision: i64| json!({ "key": STANDARD.encode("a"), "value": STANDARD.encode(value), "revision": revision });
@@ -127,7 +97,7 @@ fn changes_need_the_secret_and_the_revision_that_was_seen() {
 fn a_read_only_console_changes_nothing_and_secrets_come_on_request() {
     let server = Server::start(&ours());
     for value in ["old", "new"] {
-        ctl(&server, &["put", "/db/password", value]);
+        server.ctl().ok(&["put", "/db/password", value]);
     }
     let console = Console::start(&server, &["--read-only"]);
     let (_, secret) = console.parts();
@@ -153,8 +123,7 @@ fn long_lists_go_on_without_a_gap() {
     let keys: Vec<String> = (1..=250).map(|length| "k".repeat(length)).collect();
     block_on(async {
         for key in &keys {
-            let put = put_request(key, "v");
-            let _: pb::PutResponse = retry(server.endpoint(), "/etcdserverpb.KV/Put", &put).await;
+            put(server.endpoint(), key, "v").await;
         }
     });
     let console = Console::start(&server, &[]);
@@ -224,7 +193,7 @@ fn the_page_tells_what_is_not_there_or_not_allowed() {
             "user grant-role ann reader",
             "auth enable",
         ] {
-            ctl(&server, &line.split(' ').collect::<Vec<_>>());
+            server.ctl().ok(line);
         }
         let console = Console::start(&server, &["--user", "ann:a"]);
         page.value(&format!("location = '{}'", console.url)).await;
@@ -254,7 +223,7 @@ fn a_person_looks_edits_and_deletes_in_a_browser() {
     };
     let server = Server::start(&ours());
     for (key, value) in [("/app/a/one", "x\ny"), ("/app/a/two", "2"), ("/app/token", "3")] {
-        ctl(&server, &["put", key, value]);
+        server.ctl().ok(&["put", key, value]);
     }
     let console = Console::start(&server, &[]);
     block_on(async {
@@ -287,7 +256,7 @@ async fn edit_and_delete(page: &mut Page, server: &Server) {
     page.click("Save…").await;
     page.until(difference, "  x\n- y\n+ z\n").await;
     // Somebody else is faster.
-    ctl(server, &["put", "/app/a/one", "w"]);
+    server.ctl().ok("put /app/a/one w");
     page.click("Change").await;
     page.until(&shows("notice", "Nothing was written"), true).await;
     assert_eq!(page.value(EDITOR).await, "x\nz");
@@ -308,12 +277,12 @@ async fn edit_and_delete(page: &mut Page, server: &Server) {
 
 async fn look_at_odd_keys(page: &mut Page, server: &Server) {
     let markup = "<img src=x onerror=\"document.title='run'\">";
-    let lease = ctl(server, &["lease", "grant", "600"]);
+    let lease = server.ctl().ok("lease grant 600");
     let lease = lease.split(' ').nth(1).expect("it names the id");
-    ctl(server, &["put", "--lease", lease, markup, markup]);
+    server.ctl().ok(&["put", "--lease", lease, markup, markup]);
     let alike = ["ke\u{301}y", "key", "key ", "key\\x20", "key\u{200b}", "key\u{202e}", "kéy"];
     for key in alike {
-        ctl(server, &["put", key, r#"{"id":12345678901234567890,"2":[],"1":"}"}"#]);
+        server.ctl().ok(&["put", key, r#"{"id":12345678901234567890,"2":[],"1":"}"}"#]);
     }
     page.value("document.getElementById('text').value = 'Y'").await;
     page.click("Search").await;

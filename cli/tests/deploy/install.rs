@@ -3,8 +3,10 @@
 //! With `KEEL_UNLOCKED=1` it does not read the lock file either. That compiles all dependencies again as soon as the
 //! registry has a newer version of a basic one.
 
+use keel_testing::files::{self, temp_dir};
 use keel_testing::runtimes;
 use keel_testing::server::Server;
+use keel_testing::tool::{Tool, ToolOutput};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +17,7 @@ const SOURCES: [&str; 8] =
 #[test]
 fn an_installed_server_puts_and_gets_on_each_runtime() {
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join("install");
-    let (repository, root) = (kept.join("repository"), tempfile::tempdir().expect("there is room"));
+    let (repository, root) = (kept.join("repository"), temp_dir());
     commit_sources(&repository);
     copy_built_dependencies(&kept.join("target/debug"));
     // Cargo looks for its configuration above the directory in which it runs.
@@ -29,17 +31,14 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     if std::env::var_os("KEEL_UNLOCKED").is_none() {
         install.arg("--locked");
     }
-    output_of(install.arg(format!("--git=file://{}", repository.display())));
+    ToolOutput::of(install.arg(format!("--git=file://{}", repository.display()))).ok();
 
     let programs = root.path().join("bin");
     for runtime in runtimes() {
         let server = Server::start_with(&programs.join("etcd"), &[runtime]);
-        let etcdctl = |args: &[&str]| {
-            let mut etcdctl = Command::new(programs.join("etcdctl"));
-            output_of(etcdctl.args(["--endpoints", server.endpoint()]).args(args))
-        };
-        assert_eq!(etcdctl(&["put", "greeting", "hello"]), "OK\n", "{runtime}");
-        assert_eq!(etcdctl(&["get", "greeting"]), "greeting\nhello\n", "{runtime}");
+        let etcdctl = Tool::new(programs.join("etcdctl")).endpoints(server.endpoint());
+        assert_eq!(etcdctl.ok("put greeting hello"), "OK\n", "{runtime}");
+        assert_eq!(etcdctl.ok("get greeting"), "greeting\nhello\n", "{runtime}");
     }
 }
 
@@ -47,12 +46,15 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
 fn commit_sources(repository: &Path) {
     // It is missing at the first run.
     let _ = fs::remove_dir_all(repository);
-    fs::create_dir_all(repository).expect("there is room");
+    files::create_dir_all(repository);
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    output_of(Command::new("cp").current_dir(workspace).arg("-R").args(SOURCES).arg(repository));
+    ToolOutput::of(
+        Command::new("cp").current_dir(workspace).arg("-R").args(SOURCES).arg(repository),
+    )
+    .ok();
     let author = ["-c", "user.name=test", "-c", "user.email=test@example.com"];
     for args in [&["init"][..], &["add", "."], &["commit", "--message=Sources", "--no-gpg-sign"]] {
-        output_of(Command::new("git").current_dir(repository).args(author).args(args));
+        ToolOutput::of(Command::new("git").current_dir(repository).args(author).args(args)).ok();
     }
 }
 
@@ -60,19 +62,13 @@ fn commit_sources(repository: &Path) {
 fn copy_built_dependencies(to: &Path) {
     let built = Path::new(env!("CARGO_BIN_EXE_etcd")).parent().expect("it is in a folder");
     for folder in [".fingerprint", "build", "deps"] {
-        fs::create_dir_all(to.join(folder)).expect("there is room");
+        files::create_dir_all(to.join(folder));
         let entries = fs::read_dir(built.join(folder)).expect("cargo has made it");
-        let paths = entries.map(|entry| entry.expect("it can be listed").path());
+        let paths = entries.map(|entry| entry.expect("the directory can be listed").path());
         let dependencies = paths.filter(|path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             !name.contains("keel") && (folder != "deps" || name.starts_with("lib"))
         });
-        output_of(Command::new("cp").arg("-pRu").args(dependencies).arg(to.join(folder)));
+        ToolOutput::of(Command::new("cp").arg("-pRu").args(dependencies).arg(to.join(folder))).ok();
     }
-}
-
-fn output_of(command: &mut Command) -> String {
-    let output = command.output().expect("it can be started");
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -8,7 +8,7 @@ use keel_host::disk::CommitMethod;
 use keel_runtime_glommio::ring_lane;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;
-use keel_testing::disk_suite as suite;
+use keel_testing::{disk_suite as suite, files};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -27,7 +27,7 @@ fn on_a_ring(test: impl Future<Output = ()>) {
 /// The bytes that this thread has read from devices. A read with `RWF_NOWAIT` would not tell what is
 /// cached: it begins to read ahead, and succeeds if the device is quick.
 fn read_from_devices() -> u64 {
-    let counters = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
+    let counters = files::read_to_string("/proc/thread-self/io");
     let bytes = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
     bytes.and_then(|bytes| bytes.parse().ok()).expect("it is a number")
 }
@@ -49,7 +49,7 @@ fn batches_are_durable_whole_and_in_no_cache() {
     const FILE: File = File::Segment(1);
     const PAGE: usize = 4096;
     // Not in the directory for temporary files, which may be in memory.
-    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
+    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the file can be created");
     let mut expected = vec![0; 64 * PAGE];
     on_a_ring(async {
         let mut disk = open(home.path(), CommitMethod::Pwrite);
@@ -70,6 +70,6 @@ fn batches_are_durable_whole_and_in_no_cache() {
         let before = read_from_devices();
         file.read_exact_at(&mut [0; PAGE], PAGE as u64).expect("it is that long");
         assert!(read_from_devices() > before, "the page cache has what was written");
-        assert!(std::fs::read(&path).expect("it is there") == expected, "the log differs");
+        assert!(files::read(&path) == expected, "the log differs");
     });
 }

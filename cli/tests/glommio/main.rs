@@ -40,8 +40,3 @@ fn play(transcript: &str) {
     let Some(flags) = flags() else { return };
     keel_testing::transcripts::play(transcript, flags, |server| (server.endpoint().to_owned(), ()));
 }
-
-/// The flag of a runtime, as [`keel_bench`] takes it.
-fn on(runtime: &str) -> Vec<String> {
-    vec![format!("--runtime={runtime}")]
-}

@@ -2,11 +2,13 @@
 //! anything else.
 
 use crate::flags;
-use keel_testing::ours;
+use keel_testing::files::temp_dir;
+use keel_testing::tool::ToolOutput;
+use keel_testing::{assert_contains, ours};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, apply_filter};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 /// `EX_CONFIG`, which is none of etcd's own exit codes.
 const UNAVAILABLE: i32 = 78;
@@ -37,7 +39,7 @@ fn command(under: &[&str], runtime: &str, dir: &Path) -> Command {
 
 /// Runs a server that ends by itself if a system call fails with `errno`, as in a container, whose
 /// profile may not know all of them.
-fn without(call: i64, errno: rustix::io::Errno, runtime: &'static str) -> Output {
+fn without(call: i64, errno: rustix::io::Errno, runtime: &'static str) -> ToolOutput {
     let errno = errno.raw_os_error().unsigned_abs();
     let denied = BTreeMap::from([(call, Vec::new())]);
     let arch = std::env::consts::ARCH.try_into().expect("an architecture that has filters");
@@ -46,15 +48,11 @@ fn without(call: i64, errno: rustix::io::Errno, runtime: &'static str) -> Output
     let filter: BpfProgram = filter.try_into().expect("a small filter");
     // A filter stays with the thread and its children.
     let body = move || {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         apply_filter(&filter).expect("whoever gives up new privileges may filter");
-        command(&[], runtime, dir.path()).output().expect("the server can be started")
+        ToolOutput::of(&mut command(&[], runtime, dir.path()))
     };
     std::thread::spawn(body).join().expect("the thread does not panic")
-}
-
-fn stderr_of(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
@@ -65,7 +63,7 @@ fn a_denied_ring_is_reported_in_a_line_that_names_what_to_change() {
     for (name, call) in CALLS {
         for errno in [rustix::io::Errno::PERM, rustix::io::Errno::NOSYS] {
             let output = without(call, errno, "glommio");
-            let stderr = stderr_of(&output);
+            let stderr = output.stderr;
             assert_eq!(output.status.code(), Some(UNAVAILABLE), "{name}: {stderr}");
             assert_eq!(stderr.lines().count(), 1, "{name}: {stderr}");
             for word in ["--runtime=glommio", "seccomp", name, "--runtime=tokio"] {
@@ -81,18 +79,12 @@ fn auto_takes_the_other_runtime_and_says_why() {
         return;
     }
     let output = without(CALLS[0].1, rustix::io::Errno::PERM, "auto");
-    let stderr = stderr_of(&output);
-    assert!(
-        stderr.contains(r#""runtime":"tokio","runtime-reason":"--runtime=glommio: "#),
-        "{stderr}"
-    );
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let output = command(&[], "auto", dir.path()).output().expect("the server can be started");
-    let stderr = stderr_of(&output);
-    assert!(
-        stderr.contains(r#""runtime":"glommio","runtime-reason":"io_uring is available""#),
-        "{stderr}"
-    );
+    let stderr = output.stderr;
+    assert_contains(&stderr, r#""runtime":"tokio","runtime-reason":"--runtime=glommio: "#);
+    let dir = temp_dir();
+    let output = ToolOutput::of(&mut command(&[], "auto", dir.path()));
+    let stderr = output.stderr;
+    assert_contains(&stderr, r#""runtime":"glommio","runtime-reason":"io_uring is available""#);
 }
 
 #[test]
@@ -100,11 +92,10 @@ fn a_low_limit_of_locked_memory_is_reported_in_a_line_that_names_what_to_change(
     if flags().is_none() {
         return;
     }
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let limited = ["sh", "-c", r#"ulimit -l 64 && exec "$0" "$@""#];
-    let output = command(&limited, "glommio", dir.path()).output();
-    let output = output.expect("the server can be started");
-    let stderr = stderr_of(&output);
+    let output = ToolOutput::of(&mut command(&limited, "glommio", dir.path()));
+    let stderr = output.stderr;
     assert_eq!(output.status.code(), Some(UNAVAILABLE), "{stderr}");
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
     assert!(stderr.contains("65536 bytes") && stderr.contains("ulimit -l"), "{stderr}");
@@ -113,8 +104,8 @@ fn a_low_limit_of_locked_memory_is_reported_in_a_line_that_names_what_to_change(
 
 #[test]
 fn a_runtime_that_is_none_is_refused() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let output = command(&[], "both", dir.path()).output().expect("the server can be started");
+    let dir = temp_dir();
+    let output = ToolOutput::of(&mut command(&[], "both", dir.path()));
     assert_eq!(output.status.code(), Some(1));
-    assert!(stderr_of(&output).contains("unknown runtime \"both\""), "{}", stderr_of(&output));
+    assert!(output.stderr.contains("unknown runtime \"both\""), "{}", output.stderr);
 }

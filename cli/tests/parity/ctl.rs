@@ -8,18 +8,18 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use keel_testing::calls::TIMEOUT;
-use keel_testing::server::{Server, http_get};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::server::{Server, free_addr};
 use keel_testing::sessions::{Runner, differences};
-use keel_testing::{ours, shells};
+use keel_testing::tool::{ToolOutput, etcdctl};
+use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::{assert_contains, ours, shells};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/ctl")
@@ -32,7 +32,7 @@ const OWN: [&str; 4] = ["ls", "put_back", "text", "usage"];
 fn run(name: &str) {
     let is_own = OWN.contains(&name);
     let path = folder().join(format!("{name}.txt"));
-    let text = fs::read_to_string(&path).expect("a session is text");
+    let text = files::read_to_string(&path);
     let record = std::env::var_os("RECORD").filter(|_| !is_own).map(PathBuf::from);
     let mut runner = match &record {
         Some(peers) => Runner::with_servers(&peers.join("etcd"), &peers.join("etcdctl"), &text),
@@ -44,7 +44,7 @@ fn run(name: &str) {
     };
     let output = runner.run(&text);
     if record.is_some() || is_own && std::env::var_os("REWRITE").is_some() {
-        fs::write(&path, output).expect("the session can be written");
+        files::write(&path, output);
     } else {
         let shown = differences(&text, &output);
         assert!(shown.is_empty(), "{} goes otherwise:\n{shown}", path.display());
@@ -168,11 +168,9 @@ fn completion_scripts_of_distributions_are_answered() {
              flag: strconv.ParseInt: parsing \"x\": invalid syntax",
         ),
     ] {
-        let asked = Command::new(ctl).arg("__complete").args(line.split(' ')).output();
-        let asked = asked.expect("our own tool can be run");
-        let stderr = String::from_utf8_lossy(&asked.stderr);
-        assert_eq!(stderr.lines().next(), Some(&*format!("[Debug] [Error] {why}")));
-        assert_eq!(asked.stdout, b":0\n", "{line}");
+        let asked = ToolOutput::of(Command::new(ctl).arg("__complete").args(line.split(' ')));
+        assert_eq!(asked.stderr.lines().next(), Some(&*format!("[Debug] [Error] {why}")));
+        assert_eq!(asked.stdout, ":0\n", "{line}");
     }
 }
 
@@ -182,30 +180,12 @@ fn completion_scripts_of_distributions_are_answered() {
 fn keys_and_values_need_not_be_text() {
     let server = Server::start(&ours());
     let ctl = |words: &[&[u8]]| {
-        let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        ctl.args(["--endpoints", server.endpoint()]);
-        let output = ctl.args(words.iter().map(|word| OsStr::from_bytes(word))).output();
-        output.expect("our own tool can be run").stdout
+        let words: Vec<_> = words.iter().map(|word| OsStr::from_bytes(word)).collect();
+        server.ctl().run(&words).bytes
     };
     assert_eq!(ctl(&[b"put", b"\xff", b"\xfe\x01"]), b"OK\n");
     assert_eq!(ctl(&[b"get", b"\xff"]), b"\xff\n\xfe\x01\n");
     assert_eq!(ctl(&[b"del", b"\xfe", b"--from-key"]), b"1\n");
-}
-
-const CTL: &str = env!("CARGO_BIN_EXE_etcdctl");
-const UTL: &str = env!("CARGO_BIN_EXE_etcdutl");
-
-fn command(tool: &str, line: &str, server: &Server, dir: &Path) -> Command {
-    let mut command = Command::new(tool);
-    command.args(line.split(' ')).current_dir(dir).env("ETCDCTL_ENDPOINTS", server.endpoint());
-    command
-}
-
-/// The output of a command that must succeed.
-fn printed(tool: &str, line: &str, server: &Server, dir: &Path) -> String {
-    let output = command(tool, line, server, dir).output().expect("our own tool can be run");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("it prints text")
 }
 
 /// What every tool shows of an object as an API server stores it. All types are in `src/kubernetes.rs`.
@@ -215,14 +195,9 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
     let lease = objects.into_iter().find(|object| object.contains("kind: Lease"));
     let (yaml, stored) = lease.and_then(|lease| lease.split_once("\n...\n")).expect("it is there");
     let mut server = Server::start(&ours());
-    let dir = tempfile::TempDir::new().expect("a temporary directory can be made");
-    let path = dir.path().join("lease");
     let stored = STANDARD.decode(stored.replace('\n', "")).expect("it is base64");
-    fs::write(&path, stored).expect("a file can be written");
-    let file = fs::File::open(path).expect("it was just written");
-    let put = command(CTL, "put /r/lease", &server, dir.path()).stdin(file).output();
-    assert!(put.expect("our own tool can be run").status.success());
-    let ctl = |line: &str| printed(CTL, line, &server, dir.path());
+    server.ctl().run_with_input("put /r/lease", &stored).ok();
+    let ctl = |line: &str| server.ctl().ok(line);
     ctl("put /r/text plain");
     for size in 1..=2 {
         let shop = r#"{"apiVersion":"example/v1","kind":"Shop","metadata":{"name":"a"},"size":"#;
@@ -234,28 +209,23 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
     assert_eq!(all, format!("/r/lease\n{current}\n/r/text\nplain\n"));
     let values = ctl("get /r/ --prefix --decode --print-value-only");
     assert_eq!(values, format!("{current}\n---\nplain\n"));
-    let mut watch = command(CTL, "watch /r/lease --rev 1 --decode", &server, dir.path());
-    let mut watch = watch.stdout(Stdio::piped()).spawn().expect("our own tool can be run");
-    let expected = format!("PUT\n/r/lease\n{current}");
-    let lines = BufReader::new(watch.stdout.take().expect("it was asked for")).lines();
-    let lines = lines.take(expected.lines().count()).map(|line| line.expect("it prints text"));
-    assert_eq!(lines.collect::<Vec<_>>(), expected.lines().collect::<Vec<_>>());
-    watch.kill().and_then(|()| watch.wait()).expect("our own child can be ended");
+    let expected: Vec<_> = ["PUT", "/r/lease"].into_iter().chain(current.lines()).collect();
+    let watched = server.ctl().spawn("watch /r/lease --rev 1 --decode").next_lines(expected.len());
+    assert_eq!(watched, expected);
     ctl("snapshot save s.db");
     let history = "inspect history s.db /r/lease --decode";
-    let history = printed(UTL, history, &server, dir.path());
+    let history = server.utl().ok(history);
     assert!(history.contains(&format!("  a Kubernetes object\n{yaml}\n")), "{history}");
-    let changes = printed(UTL, "inspect diff s.db --from 4 --decode", &server, dir.path());
+    let changes = server.utl().ok("inspect diff s.db --from 4 --decode");
     let expected = "~ \"/shop\" @4 -> @5\n@@ -2,4 +2,4 @@\n kind: Shop\n metadata:\n   name: a\n-size: 1\n\
                     +size: 2\nrevision 4 to 5: 0 keys added, 0 removed, 1 changed\n";
     assert_eq!(changes, expected);
     for line in ["get a --decode -w json", "get a --decode --hex", "watch a --decode -w fields"] {
-        let output = command(CTL, line, &server, dir.path()).output().expect("it can be run");
-        assert_eq!(output.status.code(), Some(128), "{line}");
+        server.ctl().run(line).exits_with(128);
     }
     server.stop();
     let log = format!("inspect log {} --decode", server.data_dir().display());
-    let log = printed(UTL, &log, &server, dir.path());
+    let log = server.utl().ok(&log);
     assert!(log.contains(&format!("\n\"/r/lease\"\n{yaml}\n")), "{log}");
 }
 
@@ -265,8 +235,7 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
 fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
     let etcd = std::env::var_os("SERVER").map_or_else(ours, PathBuf::from);
     let server = Server::start(&etcd);
-    let dir = tempfile::TempDir::new().expect("a temporary directory can be made");
-    let ctl = |line: &str| printed(CTL, line, &server, dir.path());
+    let ctl = |line: &str| server.ctl().ok(line);
     let same = |flags: &str| {
         ctl("snapshot save s.db");
         let json = |text: String| {
@@ -281,12 +250,12 @@ fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
         };
         let cluster = json(ctl(&format!("usage /r/ -w json {flags}")));
         let command = format!("inspect keys s.db --prefix /r/ -w json {flags}");
-        let snapshot = json(printed(UTL, &command, &server, dir.path()));
+        let snapshot = json(server.utl().ok(&command));
         assert_eq!(cluster, snapshot, "{flags}");
         cluster
     };
     for n in 0..40 {
-        ctl(&format!("put /r/{}/{}/{n} {}", n % 3, n % 4, "x".repeat(n)));
+        server.ctl().ok(&["put", &format!("/r/{}/{}/{n}", n % 3, n % 4), &"x".repeat(n)]);
     }
     ctl("put /other/a 1");
     for line in ["put /r/0/0/0 new", "del /r/1/1/1", "put /r/gone/a 1", "put /r/0/0/0 newer"] {
@@ -309,10 +278,8 @@ fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
 #[test]
 fn the_metrics_show_the_clients_version() {
     let server = Server::start(&ours());
-    let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    let put = ctl.args(["--endpoints", server.endpoint(), "put", "a", "b"]).output();
-    assert!(put.expect("our own tool can be run").status.success());
-    let metrics = http_get(server.endpoint(), "/metrics").expect("the server runs");
+    server.ctl().ok("put a b");
+    let metrics = server.page("/metrics");
     let calls = r#"etcd_server_client_requests_total{client_api_version="3.7",type="unary"} 1"#;
     assert!(metrics.lines().any(|line| line == calls), "{metrics}");
 }
@@ -362,12 +329,10 @@ a
 
 #[test]
 fn no_snapshot_is_waited_for_from_a_server_that_is_down() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut save = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    save.args(["--endpoints=127.0.0.1:1", "--dial-timeout=100ms", "snapshot", "save", "s.db"]);
-    let out = save.current_dir(&dir).output().expect("our own tool can be run");
-    let error = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.code() == Some(5) && error.contains("within --dial-timeout"), "{error}");
+    let dir = temp_dir();
+    let ctl = etcdctl(&free_addr()).in_dir(dir.path());
+    let output = ctl.run("--dial-timeout=100ms snapshot save s.db");
+    assert_contains(&output.exits_with(5).stderr, "within --dial-timeout");
     assert_eq!(fs::read_dir(&dir).expect("it is there").count(), 0);
 }
 
@@ -375,17 +340,15 @@ fn no_snapshot_is_waited_for_from_a_server_that_is_down() {
 #[test]
 fn a_snapshot_can_go_into_a_pipe() {
     let server = Server::start(&ours());
-    let dir = tempfile::TempDir::new().expect("a temporary directory can be made");
+    let dir = temp_dir();
     let save = |line: &str| {
         let mut shell = Command::new("sh");
         shell.args(["-c", line, env!("CARGO_BIN_EXE_etcdctl")]).current_dir(dir.path());
         shell.env("ETCDCTL_ENDPOINTS", server.endpoint());
-        let output = shell.output().expect("there is a shell");
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-        output.stdout
+        ToolOutput::of(&mut shell).exits_with(0).bytes.clone()
     };
     save(r#""$0" snapshot save whole.db"#);
-    let whole = fs::read(dir.path().join("whole.db")).expect("it was saved");
+    let whole = files::read(dir.path().join("whole.db"));
     for line in [
         r#""$0" snapshot save /dev/stdout"#,
         r#"{ echo; "$0" snapshot save /dev/fd/1; } > a.db; tail -c +2 a.db"#,
@@ -394,7 +357,7 @@ fn a_snapshot_can_go_into_a_pipe() {
         assert!(saved == whole, "{line}: {} bytes, not the {} saved", saved.len(), whole.len());
     }
     save(r#"mkfifo pipe; cat pipe > b.db & "$0" snapshot save pipe; wait; test -p pipe"#);
-    let piped = fs::read(dir.path().join("b.db")).expect("cat has written it");
+    let piped = files::read(dir.path().join("b.db"));
     assert!(piped == whole, "{} bytes, not the {} saved", piped.len(), whole.len());
     save(r#""$0" snapshot save /dev/null && test -c /dev/null"#);
 }
@@ -402,37 +365,22 @@ fn a_snapshot_can_go_into_a_pipe() {
 #[test]
 fn root_alone_learns_who_loads_a_server() {
     let server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
-    let ctl = |words: &str| {
-        let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        ctl.args(["--endpoints", server.endpoint()]).args(words.split(' '));
-        ctl
-    };
     for words in ["user add root:pw", "user grant-role root root", "user add ann:pw", "auth enable"]
     {
-        let done = ctl(words).output().expect("our own tool can be run");
-        assert!(done.status.success(), "{words}: {}", String::from_utf8_lossy(&done.stderr));
+        server.ctl().ok(words);
     }
     let top = |user: &str| -> Value {
         let words = format!("top --once --interval=500ms --write-out=json --text --user={user}:pw");
-        let done = ctl(&words).output().expect("our own tool can be run");
-        let stdout = String::from_utf8_lossy(&done.stdout);
-        serde_json::from_str(&stdout).unwrap_or_else(|_| panic!("{done:?}"))
+        let done = server.ctl().run(&words);
+        serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"))
     };
-    let mut load = ctl("--user=root:pw check perf --prefix=/registry/pods/x/y/");
-    let load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut load = load.expect("our own tool can be run");
-    let begun = Instant::now();
-    let seen = loop {
-        let seen = top("root");
-        if seen["prefixes"][0]["prefix"] == "/registry/pods/x/" {
-            break seen;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "nobody loads it: {seen}");
-    };
+    let _load = server.ctl().spawn("--user=root:pw check perf --prefix=/registry/pods/x/y/");
+    let seen = until_blocking("top shows the load", || {
+        such_that(top("root"), |seen| seen["prefixes"][0]["prefix"] == "/registry/pods/x/")
+    });
     assert_eq!(seen["clients"][0]["user"], "root", "{seen}");
     assert_eq!(seen["methods"][0]["method"], "/etcdserverpb.KV/Put", "{seen}");
     let seen = top("ann");
-    load.kill().and_then(|()| load.wait()).expect("our own child can be ended");
     let errors = seen["members"][0]["errors"].to_string();
     assert!(errors.contains("permission denied"), "{seen}");
     assert_eq!([&seen["clients"], &seen["prefixes"]], [&serde_json::json!([]); 2], "{seen}");

@@ -11,12 +11,12 @@
 //! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test -p keel-cli --test lines` writes the
 //! lines `etcd:` again, from etcd 3.7.5.
 
+use keel_testing::files::{self, temp_dir};
 use keel_testing::ours;
 use keel_testing::server::Server;
-use std::fs;
+use keel_testing::tool::ToolOutput;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use tempfile::TempDir;
+use std::process::{Command, Stdio};
 
 /// A command line with its results.
 #[derive(Default)]
@@ -76,15 +76,14 @@ impl Shell {
     fn start(tools: &Path) -> Shell {
         let server = Server::start(&tools.join("etcd"));
         let mut shell = Shell { tools: tools.to_path_buf(), server, snapshot: Vec::new() };
-        let dir = TempDir::new().expect("a temporary directory can be made");
+        let dir = temp_dir();
         let keys = "etcdctl put a 1 && etcdctl put b 2 && etcdctl snapshot save s.db";
-        let output = shell.output(dir.path(), keys);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        shell.snapshot = fs::read(dir.path().join("s.db")).expect("it was saved");
+        shell.output(dir.path(), keys).ok();
+        shell.snapshot = files::read(dir.path().join("s.db"));
         shell
     }
 
-    fn output(&self, dir: &Path, line: &str) -> Output {
+    fn output(&self, dir: &Path, line: &str) -> ToolOutput {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("sh");
         shell.args(["-c", line]).current_dir(dir).stdin(Stdio::null());
@@ -94,16 +93,15 @@ impl Shell {
         if !line.contains("--endpoints") {
             shell.env("ETCDCTL_ENDPOINTS", self.server.endpoint());
         }
-        shell.output().expect("there is a shell")
+        ToolOutput::of(&mut shell)
     }
 
     /// The exit code, and the first line that says what happened.
     fn result(&self, line: &str) -> String {
-        let dir = TempDir::new().expect("a temporary directory can be made");
-        fs::write(dir.path().join("s.db"), &self.snapshot).expect("a file can be written");
+        let dir = temp_dir();
+        files::write(dir.path().join("s.db"), &self.snapshot);
         let output = self.output(dir.path(), line);
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (out, err) = (text(&output.stdout), text(&output.stderr));
+        let (out, err) = (output.stdout, output.stderr);
         let code = output.status.code().expect("nobody ends it");
         // A log line is JSON or begins with the time.
         let is_log = |line: &&str| line.starts_with(['{', '2']) || line.trim().is_empty();
@@ -129,7 +127,7 @@ fn lines_are_read_as_etcds_tools_read_them() {
     let mut wrong = String::new();
     for name in ["etcd", "etcdctl", "etcdutl"] {
         let path = folder().join(format!("{name}.txt"));
-        let mut entries = read(&fs::read_to_string(&path).expect("a table is text"));
+        let mut entries = read(&files::read_to_string(&path));
         for entry in &mut entries {
             let result = shell.result(&entry.line);
             if record.is_some() {
@@ -145,7 +143,7 @@ fn lines_are_read_as_etcds_tools_read_them() {
             }
         }
         if record.is_some() {
-            fs::write(&path, written(&entries)).expect("a table can be written");
+            files::write(&path, written(&entries));
         }
     }
     assert!(wrong.is_empty(), "lines with another result:\n{wrong}");

@@ -2,10 +2,10 @@
 //! real etcd said to each line; no server is started here.
 
 use keel_cli::server::{Invocation, Settings, check};
+use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
 use keel_testing::skipped;
 use keel_tools::exit::ExitError;
-use std::fs;
 use std::path::Path;
 
 /// What the table has for a setting with which a server starts, and for one with which it does not.
@@ -16,14 +16,14 @@ const MISSING: &str = "## Where ours refuses what starts an etcd";
 
 #[test]
 fn what_starts_an_etcd_starts_ours() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    if let Err(why) = files(dir.path()) {
+    let dir = temp_dir();
+    if let Err(why) = make_files(dir.path()) {
         return skipped(why);
     }
     // Default data directories are relative. This test is alone in its process.
     std::env::set_current_dir(dir.path()).expect("the directory is there");
     let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/settings.txt");
-    let written = fs::read_to_string(&table).expect("the table is there");
+    let written = files::read_to_string(&table);
     let (mut actual, mut unexpected, mut missing) = (String::new(), Vec::new(), false);
     for line in written.lines() {
         missing |= line == MISSING;
@@ -43,14 +43,14 @@ fn what_starts_an_etcd_starts_ours() {
         actual.push_str(&format!("{etcd:8}{ours:8}{setting}\n"));
     }
     if std::env::var_os("REWRITE").is_some() {
-        fs::write(&table, &actual).expect("the table can be written");
+        files::write(&table, &actual);
     }
     assert!(unexpected.is_empty(), "etcd starts with these:\n{}", unexpected.join("\n"));
     assert!(actual == written, "REWRITE=1 writes the table anew");
 }
 
 /// The files that settings name.
-fn files(dir: &Path) -> Result<(), String> {
+fn make_files(dir: &Path) -> Result<(), String> {
     let new = "req -x509 -newkey rsa:2048 -nodes -days 30";
     openssl(dir, &format!("{new} -keyout ca.key -out ca.crt -subj /CN=ca"))?;
     let signed = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE";
@@ -68,7 +68,7 @@ fn ours(setting: &str, dir: &Path) -> Result<(), ExitError> {
             let escaped = [("\\n", "\n"), ("\\r", "\r"), ("\\t", "\t"), ("\\ufeff", "\u{feff}")];
             let text = text.strip_prefix(' ').unwrap_or(text).to_owned();
             let text = escaped.iter().fold(text, |text, (from, to)| text.replace(from, to));
-            fs::write(&file, text).expect("it can be written");
+            files::write(&file, text);
             (vec![format!("--config-file={}", file.display())], Vec::new())
         }
         None => words(&setting),

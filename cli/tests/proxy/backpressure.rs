@@ -1,13 +1,12 @@
 //! A slow watcher slows its stream at the member, and nobody else.
 
 use crate::client::{BUDGET_FLAG, MB, Watches, authorized, connect, metric, prefix, put};
-use crate::ctl_stdout;
-use keel_testing::calls::{put_request, wait_until};
+use keel_testing::calls::{ask, get_request, put_request};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
-use keel_testing::{block_on, ours};
+use keel_testing::wait::{such_that, until};
+use keel_testing::{assert_contains, block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use std::time::Duration;
 
@@ -18,7 +17,9 @@ const REQUESTS: &str =
     r#"grpc_server_msg_received_total{grpc_method="Watch",grpc_service="etcdserverpb"#;
 
 async fn reaches(server: &Server, series: &str, value: u64) {
-    wait_until(series, || metric(server.endpoint(), "/metrics", series) == value).await;
+    let has_it =
+        async || such_that(metric(server.endpoint(), "/metrics", series), |now| *now == value);
+    until(&format!("{series}is {value}"), has_it).await;
 }
 
 #[test]
@@ -28,7 +29,7 @@ fn unread_events_wait_at_the_member_on_the_one_stream_that_has_all_watches_of_a_
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let mut slow = Watches::of(&proxy.endpoint, prefix("a")).await;
         for nth in 1..50 {
-            slow.create(prefix(&nth.to_string())).await.expect("a watch");
+            slow.create(prefix(&nth.to_string())).await.expect("the watch is accepted");
         }
         for _ in 0..20 {
             put(server.endpoint(), "a", MB).await;
@@ -48,32 +49,31 @@ fn slow_watches_outlive_their_token() {
         let server = Server::start_with(&ours(), &["--bcrypt-cost=4", "--auth-token-ttl=5"]);
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         for words in ["user add root:p", "user grant-role root root", "auth enable"] {
-            ctl_stdout(server.endpoint(), words);
+            server.ctl().ok(words);
         }
-        let channel = connect(server.endpoint()).await;
-        let (mut kv, auth) = (KvClient::new(channel.clone()), AuthClient::new(channel));
-        let log_in = async || {
-            let request = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
-            auth.clone().authenticate(request).await.expect("a token").into_inner().token
-        };
+        let mut kv = KvClient::new(connect(server.endpoint()).await);
+        let root = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
+        let log_in = async || ask(server.endpoint(), &root).await.token;
         let old = log_in().await;
         let mut slow = Watches::open(&proxy.endpoint, Some(&old)).await;
         for _ in 0..4 {
-            slow.create(prefix("a")).await.expect("a watch");
+            slow.create(prefix("a")).await.expect("the watch is accepted");
         }
         let mut fast = Watches::open(&proxy.endpoint, Some(&old)).await;
-        fast.create(prefix("a")).await.expect("a watch");
-        let read = pb::RangeRequest { key: "a".into(), ..Default::default() };
+        fast.create(prefix("a")).await.expect("the watch is accepted");
+        let read = get_request("a");
         // Each use prolongs a token.
         while kv.range(authorized(read.clone(), Some(&old))).await.is_ok() {
             tokio::time::sleep(Duration::from_secs(7)).await;
         }
         let refusal = slow.create(prefix("a")).await.expect_err("the token has ended");
-        assert!(refusal.contains("invalid auth token"), "{refusal}");
+        assert_contains(&refusal, "invalid auth token");
 
         for revision in 2..5 {
             let new = log_in().await;
-            kv.put(authorized(put_request("a", &"v".repeat(MB)), Some(&new))).await.expect("a put");
+            kv.put(authorized(put_request("a", &"v".repeat(MB)), Some(&new)))
+                .await
+                .expect("the put succeeds");
             assert_eq!(fast.revisions(1).await, [revision]);
         }
         let mut revisions = slow.revisions(12).await;
@@ -117,13 +117,16 @@ fn the_other_watches_of_a_client_do_not_hold_up_one_who_shares_a_watch_with_it()
         for request in
             [prefix("own"), pb::WatchCreateRequest { start_revision: 999, ..prefix("future") }]
         {
-            slow.create(request).await.expect("a watch");
+            slow.create(request).await.expect("the watch is accepted");
         }
         for _ in 0..6 {
             put(server.endpoint(), "own", MB).await;
         }
         fast.request_progress();
-        assert_eq!(fast.next().await.expect("progress").header.map(|it| it.revision), Some(7));
+        assert_eq!(
+            fast.next().await.expect("the watch stream stays open").header.map(|it| it.revision),
+            Some(7)
+        );
         assert_eq!(slow.revisions(6).await, Vec::from_iter(2..8));
         drop(slow);
         reaches(&server, WATCHES, 1).await;
@@ -141,7 +144,7 @@ fn progress_neither_goes_back_nor_passes_an_event() {
         // A watch with fragments has another stream at the member.
         let mut client = Watches::of(&proxy.endpoint, prefix("a")).await;
         let idle = pb::WatchCreateRequest { fragment: true, progress_notify: true, ..prefix("b") };
-        client.create(idle).await.expect("a watch");
+        client.create(idle).await.expect("the watch is accepted");
         for _ in 1..LAST {
             client.request_progress();
             put(server.endpoint(), "a", 50_000).await;
@@ -149,8 +152,8 @@ fn progress_neither_goes_back_nor_passes_an_event() {
         let mut reached = [1, 1];
         while reached != [LAST; 2] {
             client.request_progress();
-            let response = client.next().await.expect("it is open");
-            let told = response.header.expect("a header").revision;
+            let response = client.next().await.expect("the watch stream stays open");
+            let told = response.header.expect("a response has a header").revision;
             for kv in response.events.iter().flat_map(|event| &event.kv) {
                 reached[0] += 1;
                 assert_eq!(kv.mod_revision, reached[0]);

@@ -1,10 +1,13 @@
 //! `etcd grpc-proxy start`: where clients do not see what the cluster itself would show.
 
-use crate::{ctl, ctl_stdout};
 use keel_testing::certificates::Authority;
-use keel_testing::ours;
+use keel_testing::files::temp_dir;
+use keel_testing::http::http_get;
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{Server, free_addr, http_get};
+use keel_testing::server::{Server, free_addr};
+use keel_testing::tool::{Tool, etcdctl};
+use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::{assert_contains, ours, strs};
 
 #[test]
 fn what_was_read_is_read_again_until_somebody_changes_it_here() {
@@ -12,29 +15,29 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
     let at = proxy.endpoint.as_str();
     let read =
-        |words: &str| ctl_stdout(at, &format!("get {words} --consistency=s --print-value-only"));
-    ctl_stdout(at, "put a 1");
+        |words: &str| etcdctl(at).ok(&format!("get {words} --consistency=s --print-value-only"));
+    etcdctl(at).ok("put a 1");
     assert_eq!([read("a"), read("a --prefix")], ["1\n", "1\n"]);
-    ctl_stdout(at, "put a 2");
+    etcdctl(at).ok("put a 2");
     assert_eq!([read("a"), read("a --prefix")], ["2\n", "2\n"], "it was forgotten");
 
     server.kill();
     assert_eq!([read("a"), read("a --prefix")], ["2\n", "2\n"], "nobody is asked");
-    let asked = ctl(at, "get a --command-timeout=1s");
+    let asked = etcdctl(at).run("get a --command-timeout=1s");
     assert!(!asked.status.success(), "only the cluster knows what is newest");
-    let health = http_get(at, "/health").expect("it has pages");
-    assert!(health.contains("{\"health\":\"false\",\"reason\":\"GET ERROR:"), "{health}");
-    let metrics = http_get(at, "/proxy/metrics").expect("it has pages");
-    assert!(metrics.contains("\netcd_grpc_proxy_cache_hits_total 2\n"), "{metrics}");
-    assert!(metrics.contains("\netcd_grpc_proxy_cache_keys_total 2\n"), "{metrics}");
+    let health = http_get(at, "/health").expect("the page is served");
+    assert_contains(&health, "{\"health\":\"false\",\"reason\":\"GET ERROR:");
+    let metrics = http_get(at, "/proxy/metrics").expect("the page is served");
+    assert_contains(&metrics, "\netcd_grpc_proxy_cache_hits_total 2\n");
+    assert_contains(&metrics, "\netcd_grpc_proxy_cache_keys_total 2\n");
 
-    server.restart();
-    assert_eq!(ctl_stdout(at, "get a --print-value-only"), "2\n", "it finds the cluster again");
+    server.respawn().ready_blocking();
+    assert_eq!(etcdctl(at).ok("get a --print-value-only"), "2\n", "it finds the cluster again");
     for page in ["/health", "/proxy/health"] {
-        let health = http_get(at, page).expect("it has pages");
+        let health = http_get(at, page).expect("the page is served");
         assert!(health.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{health}");
     }
-    let metrics = http_get(at, "/metrics").expect("it has pages");
+    let metrics = http_get(at, "/metrics").expect("the page is served");
     assert!(metrics.contains("\netcd_server_has_leader 1\n"), "the cluster's own: {metrics}");
 }
 
@@ -44,13 +47,13 @@ fn the_metrics_port_serves_no_keys() {
     let flag = format!("--metrics-addr=http://{metrics}");
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[&flag]);
     proxy.wait_for_log("started gRPC proxy");
-    ctl_stdout(&proxy.endpoint, "put secret 1");
+    etcdctl(&proxy.endpoint).ok("put secret 1");
     for words in ["get secret", "put secret 2"] {
-        assert!(!ctl(&metrics, words).status.success(), "{words}");
+        etcdctl(&metrics).fails(words);
     }
-    assert_eq!(ctl_stdout(&proxy.endpoint, "get secret --print-value-only"), "1\n");
-    let page = http_get(&metrics, "/metrics").expect("it has pages");
-    assert!(page.contains("\netcd_server_has_leader 1\n"), "{page}");
+    assert_eq!(etcdctl(&proxy.endpoint).ok("get secret --print-value-only"), "1\n");
+    let page = http_get(&metrics, "/metrics").expect("the page is served");
+    assert_contains(&page, "\netcd_server_has_leader 1\n");
 }
 
 #[test]
@@ -58,18 +61,18 @@ fn a_namespace_is_all_that_its_clients_see() {
     let server = Server::start(&ours());
     let inner = Proxy::start("grpc-proxy", server.endpoint(), &["--namespace=in/"]);
     let (inside, outside) = (inner.endpoint.as_str(), server.endpoint());
-    ctl_stdout(outside, "put b outside");
-    ctl_stdout(inside, "put a inside");
-    assert_eq!(ctl_stdout(inside, "get a --from-key"), "a\ninside\n");
-    assert_eq!(ctl_stdout(outside, "get a --from-key"), "b\noutside\nin/a\ninside\n");
-    let lease = ctl_stdout(inside, "lease grant 100");
-    let lease = lease.split(' ').nth(1).expect("an id");
-    ctl_stdout(inside, &format!("put c leased --lease={lease}"));
-    ctl_stdout(outside, &format!("put d leased --lease={lease}"));
-    let keys = ctl_stdout(inside, &format!("lease timetolive {lease} --keys"));
+    etcdctl(outside).ok("put b outside");
+    etcdctl(inside).ok("put a inside");
+    assert_eq!(etcdctl(inside).ok("get a --from-key"), "a\ninside\n");
+    assert_eq!(etcdctl(outside).ok("get a --from-key"), "b\noutside\nin/a\ninside\n");
+    let lease = etcdctl(inside).ok("lease grant 100");
+    let lease = lease.split(' ').nth(1).expect("the output has the lease's id");
+    etcdctl(inside).ok(&format!("put c leased --lease={lease}"));
+    etcdctl(outside).ok(&format!("put d leased --lease={lease}"));
+    let keys = etcdctl(inside).ok(&format!("lease timetolive {lease} --keys"));
     assert!(keys.ends_with("attached keys([c])\n"), "{keys}");
-    assert_eq!(ctl_stdout(inside, "del a --from-key"), "2\n");
-    assert_eq!(ctl_stdout(outside, "get a --from-key --keys-only"), "b\n\nd\n\n");
+    assert_eq!(etcdctl(inside).ok("del a --from-key"), "2\n");
+    assert_eq!(etcdctl(outside).ok("get a --from-key --keys-only"), "b\n\nd\n\n");
 }
 
 #[test]
@@ -79,7 +82,7 @@ fn proxies_with_a_prefix_are_the_members() {
     let one = Proxy::start("grpc-proxy", server.endpoint(), &flags);
     let two = Proxy::start("grpc-proxy", server.endpoint(), &flags);
     let listed = || {
-        let members = ctl_stdout(&one.endpoint, "member list");
+        let members = etcdctl(&one.endpoint).ok("member list");
         let mut urls: Vec<String> =
             members.lines().filter_map(|line| Some(line.split(", ").nth(4)?.to_owned())).collect();
         urls.sort();
@@ -91,11 +94,9 @@ fn proxies_with_a_prefix_are_the_members() {
     two.wait_for_log("registered session with lease");
     assert_eq!(listed(), both);
     drop(two);
-    let end = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while listed() != [one.endpoint.clone()] {
-        assert!(std::time::Instant::now() < end, "who is gone stays listed: {:?}", listed());
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    until_blocking("only the running proxy is listed", || {
+        such_that(listed(), |urls| *urls == [one.endpoint.as_str()])
+    });
 }
 
 /// The second server plays a member that lags behind the first.
@@ -103,14 +104,14 @@ fn proxies_with_a_prefix_are_the_members() {
 fn nobody_goes_back_where_reads_are_in_order() {
     let [new, old] = [(); 2].map(|()| Server::start(&ours()));
     for value in 0..3 {
-        ctl_stdout(new.endpoint(), &format!("put a {value}"));
+        new.ctl().ok(&format!("put a {value}"));
     }
     let endpoints = format!("{},{}", new.endpoint(), old.endpoint());
     let flags = ["--experimental-serializable-ordering"];
     let proxy = Proxy::start("grpc-proxy", &endpoints, &flags);
     proxy.wait_for_log("started gRPC proxy");
     let read =
-        |n: i32| ctl_stdout(&proxy.endpoint, &format!("get a --limit={n} --print-value-only"));
+        |n: i32| etcdctl(&proxy.endpoint).ok(&format!("get a --limit={n} --print-value-only"));
     let mut reads = (1..=8).map(read).skip_while(String::is_empty);
     assert!(reads.next().is_some(), "one of two was asked each time");
     assert!(reads.all(|value| value == "2\n"), "somebody went back");
@@ -118,48 +119,34 @@ fn nobody_goes_back_where_reads_are_in_order() {
 
 #[test]
 fn tls_is_spoken_on_both_sides() {
-    let dir = tempfile::tempdir().expect("there is room");
+    let dir = temp_dir();
     let authority = Authority::new(dir.path(), "authority");
     let [cert, key] = authority.sign("server", 1);
     let [named, named_key] = authority.sign("somebody", 2);
     let [nameless, nameless_key] = authority.sign_nameless("proxy", 3);
     let [client, peer] = [(); 2].map(|()| free_addr());
     let ca = authority.file();
-    let (listened, advertised) = (
-        format!("--listen-client-urls=https://{client}"),
-        format!("--advertise-client-urls=https://{client}"),
-    );
-    let flags = [
-        &listened,
-        &advertised,
-        &format!("--cert-file={cert}"),
-        &format!("--key-file={key}"),
-        &format!("--trusted-ca-file={ca}"),
-        "--client-cert-auth",
-    ];
-    let server = Server::start_at(&ours(), &flags, &client, &peer);
-    server.wait_until_listening();
-    let to_cluster = |cert: &str, key: &str| {
-        [format!("--cacert={ca}"), format!("--cert={cert}"), format!("--key={key}")]
-    };
     let for_clients = [
         format!("--cert-file={cert}"),
         format!("--key-file={key}"),
         format!("--trusted-ca-file={ca}"),
     ];
+    let urls = ["listen", "advertise"].map(|it| format!("--{it}-client-urls=https://{client}"));
+    let flags = [strs(&urls), strs(&for_clients), vec!["--client-cert-auth"]].concat();
+    let server = Server::spawn_at(&ours(), &flags, &client, &peer);
+    server.wait_until_listening();
+    let to_cluster = |cert: &str, key: &str| {
+        [format!("--cacert={ca}"), format!("--cert={cert}"), format!("--key={key}")]
+    };
     let all = [to_cluster(&nameless, &nameless_key), for_clients].concat();
-    let all: Vec<&str> = all.iter().map(String::as_str).collect();
-    let proxy = Proxy::start("grpc-proxy", &format!("https://{client}"), &all);
+    let proxy = Proxy::start("grpc-proxy", &format!("https://{client}"), &strs(&all));
     let at = format!("https://{}", proxy.endpoint);
     let shown = format!("--cacert={ca} --cert={named} --key={named_key}");
-    assert_eq!(ctl_stdout(&at, &format!("put a 1 --command-timeout=60s {shown}")), "OK\n");
-    let stranger = ctl(&at, &format!("put a 1 --cacert={ca} --command-timeout=1s"));
+    assert_eq!(etcdctl(&at).ok(&format!("put a 1 --command-timeout=60s {shown}")), "OK\n");
+    let stranger = etcdctl(&at).run(&format!("put a 1 --cacert={ca} --command-timeout=1s"));
     assert!(!stranger.status.success(), "who shows no certificate is not let in");
 
-    let mut refused = std::process::Command::new(ours());
-    refused.args(["grpc-proxy", "start"]).args(to_cluster(&named, &named_key));
-    let refused = refused.output().expect("our own program can be run");
-    let stderr = String::from_utf8_lossy(&refused.stderr);
+    let stderr = Tool::ours("etcd").args("grpc-proxy start").fails(&to_cluster(&named, &named_key));
     let line = format!("cert has non empty Common Name (somebody): {named}");
     assert_eq!(stderr.lines().last(), Some(line.as_str()), "all clients would be that user");
 }

@@ -11,7 +11,6 @@ mod upstream;
 mod watches;
 
 use keel_testing::proxy::Proxy;
-use std::process::{Command, Output};
 
 mod transcripts {
     keel_testing::transcripts!(super::play);
@@ -25,18 +24,4 @@ fn play(transcript: &str) {
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &transparent);
         (proxy.endpoint.clone(), proxy)
     });
-}
-
-/// The result of an etcdctl command at an endpoint.
-fn ctl(endpoint: &str, words: &str) -> Output {
-    let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    ctl.args(["--endpoints", endpoint]).args(words.split_whitespace());
-    ctl.output().expect("our own tool can be run")
-}
-
-/// The output of an etcdctl command that must succeed.
-fn ctl_stdout(endpoint: &str, words: &str) -> String {
-    let Output { status, stdout, stderr } = ctl(endpoint, words);
-    assert!(status.success(), "{words}: {}", String::from_utf8_lossy(&stderr));
-    String::from_utf8(stdout).expect("it is text")
 }

@@ -1,7 +1,6 @@
 //! What a proxy does not support is reported in one line, mostly etcd's.
 
-use keel_testing::ours;
-use std::process::Command;
+use keel_testing::tool::Tool;
 
 #[test]
 fn flags_that_make_no_sense_are_refused() {
@@ -42,10 +41,8 @@ fn flags_that_make_no_sense_are_refused() {
         ),
     ];
     for (words, line) in table {
-        let output = Command::new(ours()).args(words.split(' ')).output();
-        let output = output.expect("our own program can be run");
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(stderr.lines().last(), Some(line), "{words}");
+        let output = Tool::ours("etcd").run(words);
+        assert_eq!(output.stderr.lines().last(), Some(line), "{words}");
         assert_eq!(output.status.code(), Some(1), "{words}");
     }
 }

@@ -1,16 +1,15 @@
 //! Connections to a member that break or hang.
 
 use crate::client::{MB, Watches, connect, prefix, put};
-use crate::ctl_stdout;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use keel_testing::calls::TIMEOUT;
+use keel_testing::calls::{Rpc, range_request};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
+use keel_testing::wait::TIMEOUT;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::lease_client::LeaseClient;
-use prost::Message;
 use std::future::poll_fn;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -28,16 +27,20 @@ async fn filled() -> (Server, Proxy) {
     (server, proxy)
 }
 
-/// Calls a method of `KV`, and returns the response once it has begun.
-async fn begin(proxy: &Proxy, method: &str, message: impl Message) -> Body {
-    let len = u8::try_from(message.encoded_len()).expect("it is short");
+/// Makes a call, and returns the response once it has begun.
+async fn begin<R: Rpc>(proxy: &Proxy, message: R) -> Body {
+    let len = u8::try_from(message.encoded_len()).expect("the number fits its type");
     let framed = Bytes::from([vec![0, 0, 0, 0, len], message.encode_to_vec()].concat());
-    let request = http::Request::post(format!("/etcdserverpb.KV/{method}"))
+    let request = http::Request::post(R::PATH)
         .header("content-type", "application/grpc")
         .body(Body::new(Full::new(framed)));
     let mut channel = connect(&proxy.endpoint).await;
-    poll_fn(|cx| channel.poll_ready(cx)).await.expect("it is open");
-    channel.call(request.expect("it is valid")).await.expect("a response").into_body()
+    poll_fn(|cx| channel.poll_ready(cx)).await.expect("the connection stays open");
+    channel
+        .call(request.expect("the request is valid"))
+        .await
+        .expect("a response arrives")
+        .into_body()
 }
 
 /// Clients repeat any call whose stream is refused.
@@ -45,12 +48,11 @@ async fn begin(proxy: &Proxy, method: &str, message: impl Message) -> Body {
 fn a_cut_list_is_refused_and_a_cut_response_to_a_write_is_not() {
     block_on(async {
         let (mut server, proxy) = filled().await;
-        let range =
-            pb::RangeRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
-        let list = begin(&proxy, "Range", range).await;
+        let range = range_request("a", "b");
+        let list = begin(&proxy, range).await;
         let delete =
             pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
-        let deleted = begin(&proxy, "DeleteRange", delete).await;
+        let deleted = begin(&proxy, delete).await;
         server.kill();
         let reset = list.collect().await.map(drop).expect_err("the stream is reset");
         assert!(format!("{reset:?}").contains("REFUSED_STREAM"), "{reset:?}");
@@ -66,10 +68,9 @@ fn a_stream_that_breaks_between_fragments_ends_and_repeats_none() {
         let (mut server, proxy) = filled().await;
         let request = pb::WatchCreateRequest { fragment: true, prev_kv: true, ..prefix("a") };
         let mut client = Watches::of(&proxy.endpoint, request).await;
-        ctl_stdout(server.endpoint(), "del a b");
+        server.ctl().ok("del a b");
         let mut next = client.next().await;
-        server.kill();
-        server.restart();
+        server.revive().await;
         let mut keys = Vec::new();
         while let Ok(response) = next {
             assert!(response.fragment);
@@ -88,24 +89,22 @@ fn watches_resume_after_their_last_event_or_progress_and_tell_progress_without_a
         let mut idle = Watches::of(&proxy.endpoint, prefix("idle")).await;
         let mut progress = async || {
             idle.request_progress();
-            let response = idle.next().await.expect("it is open");
-            (response.watch_id, response.header.expect("a header").revision)
+            let response = idle.next().await.expect("the watch stream stays open");
+            (response.watch_id, response.header.expect("a response has a header").revision)
         };
         let history = pb::WatchCreateRequest { start_revision: 2, ..prefix("a") };
         let mut slow = Watches::of(&proxy.endpoint, history).await;
         let mut revisions = slow.revisions(1).await;
-        server.kill();
-        server.restart();
+        server.revive().await;
         revisions.extend(slow.revisions(8 - revisions.len()).await);
         assert_eq!(revisions, Vec::from_iter(2..10));
 
         for words in ["put b 1", "put b 2"] {
-            ctl_stdout(server.endpoint(), words);
+            server.ctl().ok(words);
         }
         assert_eq!(progress().await, (-1, 11));
-        ctl_stdout(server.endpoint(), "compact 11");
-        server.kill();
-        server.restart();
+        server.ctl().ok("compact 11");
+        server.revive().await;
         assert_eq!(progress().await, (-1, 11));
     });
 }
@@ -114,13 +113,16 @@ fn watches_resume_after_their_last_event_or_progress_and_tell_progress_without_a
 fn renewals_and_watches_go_on_while_the_connection_for_calls_hangs() {
     block_on(async {
         let server = Server::start(&ours());
-        let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let proxy =
-            Proxy::start("grpc-proxy", &relay.local_addr().expect("bound").to_string(), &[]);
+        let relay = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+        let proxy = Proxy::start(
+            "grpc-proxy",
+            &relay.local_addr().expect("the socket has an address").to_string(),
+            &[],
+        );
         let mut leases = LeaseClient::new(connect(&proxy.endpoint).await);
         let mut hanging = Vec::new();
         let grant = leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 });
-        relaying(&relay, &server, &mut hanging, grant).await.expect("a lease");
+        relaying(&relay, &server, &mut hanging, grant).await.expect("the lease is granted");
         let _watch =
             relaying(&relay, &server, &mut hanging, Watches::of(&proxy.endpoint, prefix("a")))
                 .await;
@@ -128,7 +130,8 @@ fn renewals_and_watches_go_on_while_the_connection_for_calls_hangs() {
             let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
             leases.lease_keep_alive(request).await?.into_inner().message().await
         };
-        let renewed = relaying(&relay, &server, &mut hanging, renewal).await.expect("a renewal");
+        let renewed =
+            relaying(&relay, &server, &mut hanging, renewal).await.expect("the lease is renewed");
         assert_eq!(renewed.map(|it| it.ttl), Some(600));
     });
 }
@@ -142,7 +145,7 @@ async fn relaying<T>(
 ) -> T {
     let forward = async {
         hanging.push([relay.accept().await?.0, TcpStream::connect(server.endpoint()).await?]);
-        let [proxy, member] = hanging.last_mut().expect("it was just added");
+        let [proxy, member] = hanging.last_mut().expect("the connection was just added");
         copy_bidirectional(proxy, member).await
     };
     tokio::select! {

@@ -1,50 +1,43 @@
 //! Watches through a proxy: many clients, one watch at the cluster.
 
-use crate::ctl_stdout;
-use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_testing::calls::{KeyWatch, Rpc, sized_put_request};
+use keel_testing::http::http_get;
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{Server, http_get};
+use keel_testing::server::Server;
+use keel_testing::tool::etcdctl;
 use keel_testing::transcripts::client::{Client, Stream};
+use keel_testing::wait::{TIMEOUT, until};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use prost::Message;
-use std::time::{Duration, Instant};
 
-const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Number of writes before the slow client reads.
 const PUTS: usize = 3000;
-/// Timeout for everything.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client that watches a key.
 struct Watcher(Stream);
 
 impl Watcher {
     async fn of(client: &Client, key: &str, start: i64) -> Watcher {
-        let stream = client.open(PATH);
-        let create = pb::WatchCreateRequest {
-            key: key.to_owned().into(),
-            start_revision: start,
-            ..Default::default()
-        };
-        let mut watcher = Watcher(stream);
-        watcher.say(RequestUnion::CreateRequest(create));
+        let mut watcher = Watcher(client.open(pb::WatchRequest::PATH));
+        watcher.say(create(key, start));
         assert!(watcher.receive().await.created);
         watcher
     }
 
     fn say(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) }.encode_to_vec();
-        let up = self.0.up.as_ref().expect("it may say more");
+        let up = self.0.up.as_ref().expect("the stream takes requests");
         up.send(request.into()).expect("the stream is open");
     }
 
     async fn receive(&mut self) -> pb::WatchResponse {
         let received = tokio::time::timeout(TIMEOUT, self.0.down.recv()).await;
-        let received = received.expect("something comes").expect("the stream is open");
-        pb::WatchResponse::decode(received.expect("nothing is wrong")).expect("an answer")
+        let received = received.expect("a response arrives in time").expect("the stream is open");
+        pb::WatchResponse::decode(received.expect("the stream has no error"))
+            .expect("the response has the type of its method")
     }
 }
 
@@ -70,54 +63,24 @@ trait WatchStream {
     }
 }
 
-/// A client that reads only on request; what it does not read fills the buffers in between.
-struct Slow(Conn);
-
-impl Slow {
-    async fn watch(endpoint: &str, key: &str) -> Slow {
-        let mut conn = Conn::connect(endpoint).await.expect("it takes connections");
-        let stream = conn.open(&Method::new(PATH));
-        let create = pb::WatchCreateRequest { key: key.to_owned().into(), ..Default::default() };
-        let union = Some(RequestUnion::CreateRequest(create));
-        conn.send(stream, &pb::WatchRequest { request_union: union }.encode_to_vec());
-        conn.flush().await.expect("it is open");
-        let mut slow = Slow(conn);
-        assert!(slow.receive().await.created);
-        slow
-    }
-
-    async fn receive(&mut self) -> pb::WatchResponse {
-        loop {
-            let received = tokio::time::timeout(TIMEOUT, self.0.next()).await;
-            if let ConnectionEvent::Message(_, message) =
-                received.expect("something comes").expect("it is open")
-            {
-                return pb::WatchResponse::decode(&message[..]).expect("an answer");
-            }
-        }
-    }
-}
-
-impl WatchStream for Slow {
+impl WatchStream for KeyWatch {
     async fn next(&mut self) -> pb::WatchResponse {
-        self.receive().await
+        self.next_response().await
     }
 }
 
 /// Waits until a page contains a line; clients that left are noticed after a while.
 async fn shows(endpoint: &str, page: &str, line: &str) {
-    let end = Instant::now() + TIMEOUT;
-    while !http_get(endpoint, page).is_some_and(|page| page.lines().any(|one| one == line)) {
-        assert!(Instant::now() < end, "{page} never shows {line}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let has_line = |page: String| page.lines().any(|one| one == line);
+    until(&format!("{page} shows {line}"), async || http_get(endpoint, page).is_some_and(has_line))
+        .await;
 }
 
 #[test]
 fn watchers_of_a_key_share_a_watch_and_each_receives_all_from_its_start() {
     let mut server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
-    let put = |value: i32| ctl_stdout(&proxy.endpoint, &format!("put a {value}"));
+    let put = |value: i32| etcdctl(&proxy.endpoint).ok(&format!("put a {value}"));
     // Revisions 2 to 4.
     (0..3).for_each(|value| drop(put(value)));
     block_on(async {
@@ -137,7 +100,7 @@ fn watchers_of_a_key_share_a_watch_and_each_receives_all_from_its_start() {
         shows(server.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total 1").await;
 
         // A member that restarts does not end a watch.
-        server.restart();
+        server.respawn().ready_blocking();
         put(5);
         for watcher in &mut watchers {
             assert_eq!(watcher.revisions(1).await, [7]);
@@ -158,15 +121,11 @@ fn who_reads_slowly_misses_nothing_and_keeps_nobody_waiting() {
     block_on(async {
         let quick = Client::connect(&proxy.endpoint).await;
         let mut quick = Watcher::of(&quick, "a", 0).await;
-        let mut slow = Slow::watch(&proxy.endpoint, "a").await;
-        let put = pb::PutRequest {
-            key: "a".into(),
-            value: vec![b'v'; 10_000].into(),
-            ..Default::default()
-        };
+        // It reads only on request, so what it does not read fills the buffers in between.
+        let mut slow = KeyWatch::create(&proxy.endpoint, "a").await;
         let writer = Client::connect(server.endpoint()).await;
         for _ in 0..PUTS {
-            writer.unary("/etcdserverpb.KV/Put", put.encode_to_vec()).await.expect("a put");
+            put(&writer, "a", 10_000).await;
         }
         let due: Vec<i64> = (2..).take(PUTS).collect();
         assert_eq!(quick.revisions(PUTS).await, due);
@@ -174,10 +133,9 @@ fn who_reads_slowly_misses_nothing_and_keeps_nobody_waiting() {
     });
 }
 
-async fn put(client: &Client, key: String, size: usize) {
-    let put =
-        pb::PutRequest { key: key.into(), value: vec![b'v'; size].into(), ..Default::default() };
-    client.unary("/etcdserverpb.KV/Put", put.encode_to_vec()).await.expect("a put");
+async fn put(client: &Client, key: &str, size: usize) {
+    let put = sized_put_request(key, size);
+    client.unary(pb::PutRequest::PATH, put.encode_to_vec()).await.expect("the put succeeds");
 }
 
 #[test]
@@ -190,7 +148,7 @@ fn more_watches_than_a_member_allows_streams_keep_no_call_waiting() {
         for nth in 0..12 {
             watchers.push(Watcher::of(&client, &nth.to_string(), 0).await);
         }
-        put(&client, "11".into(), 1).await;
+        put(&client, "11", 1).await;
         assert_eq!(watchers[11].revisions(1).await, [2]);
     });
 }
@@ -202,17 +160,15 @@ fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
     block_on(async {
         let client = Client::connect(&proxy.endpoint).await;
         for _ in 0..100 {
-            put(&client, "old".into(), 100_000).await;
+            put(&client, "old", 100_000).await;
         }
         let progress = || RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         // The cluster does not answer for a watch of the next revision.
         let mut asker = Watcher::of(&client, "quiet", 102).await;
         asker.say(progress());
-        put(&client, "x".into(), 1).await;
+        put(&client, "x", 1).await;
         let other = Watcher::of(&client, "quiet", 0).await;
-        let old =
-            pb::WatchCreateRequest { key: "old".into(), start_revision: 1, ..Default::default() };
-        asker.say(RequestUnion::CreateRequest(old));
+        asker.say(create("old", 1));
         let mut events = 0;
         while events < 100 {
             let answer = asker.receive().await;
@@ -238,7 +194,7 @@ fn a_shared_watch_is_told_no_progress_before_its_start_revision() {
         future.say(progress());
         current.say(progress());
         assert_eq!(current.receive().await.watch_id, -1);
-        put(&client, "key".into(), 1).await;
+        put(&client, "key", 1).await;
         assert_eq!(future.receive().await.events.len(), 1);
     });
 }
@@ -250,11 +206,10 @@ fn two_watches_that_each_fill_the_room_of_their_stream_both_go_on() {
     block_on(async {
         let client = Client::connect(&proxy.endpoint).await;
         for key in ["a", "b"].repeat(20) {
-            put(&client, key.into(), 300_000).await;
+            put(&client, key, 300_000).await;
         }
         let mut both = Watcher::of(&client, "a", 1).await;
-        let b = pb::WatchCreateRequest { key: "b".into(), start_revision: 1, ..Default::default() };
-        both.say(RequestUnion::CreateRequest(b));
+        both.say(create("b", 1));
         let mut revisions = both.revisions(40).await;
         revisions.sort_unstable();
         assert_eq!(revisions, (2..42).collect::<Vec<i64>>());
@@ -276,7 +231,7 @@ fn requests_are_answered_in_their_order_and_no_id_is_given_twice() {
         let server = Server::start(&ours());
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         let client = Client::connect(&proxy.endpoint).await;
-        let mut watcher = Watcher(client.open(PATH));
+        let mut watcher = Watcher(client.open(pb::WatchRequest::PATH));
         for watch_id in 0..5 {
             watcher.say(create("key", 0));
             watcher.say(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
@@ -294,9 +249,9 @@ fn creations_that_overlap_are_answered_in_order_wherever_they_are_decided() {
         let server = Server::start(&ours());
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         // The proxy does not know of revision 2.
-        crate::ctl_stdout(server.endpoint(), "put other value");
+        server.ctl().ok("put other value");
         let client = Client::connect(&proxy.endpoint).await;
-        let mut watcher = Watcher(client.open(PATH));
+        let mut watcher = Watcher(client.open(pb::WatchRequest::PATH));
         let mut expected = Vec::new();
         for nth in 1..400 {
             let (is_duplicate, is_empty) = (nth % 97 == 0, nth % 7 == 0);
@@ -349,31 +304,10 @@ fn the_fragments_of_a_revision_arrive_together_and_end_despite_a_filter() {
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         let client = Client::connect(&proxy.endpoint).await;
         for nth in 0..KEYS {
-            put(&client, format!("a{nth}"), 580_000).await;
+            put(&client, &format!("a{nth}"), 580_000).await;
         }
-        let mut stream = Watcher(client.open(PATH));
-        for filters in [vec![], vec![], vec![pb::watch_create_request::FilterType::Noput.into()]] {
-            stream.say(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-                key: "a".into(),
-                range_end: "c".into(),
-                prev_kv: true,
-                fragment: true,
-                filters,
-                ..Default::default()
-            }));
-            assert!(stream.receive().await.created);
-        }
-        let delete =
-            pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
-        let last = pb::PutRequest {
-            key: "b".into(),
-            value: vec![0; 580_000].into(),
-            ..Default::default()
-        };
-        let ops = [Request::RequestDeleteRange(delete), Request::RequestPut(last)];
-        let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
-        let txn = pb::TxnRequest { success, ..Default::default() };
-        client.unary("/etcdserverpb.KV/Txn", txn.encode_to_vec()).await.expect("a transaction");
+        let mut stream = watch_in_fragments(&client).await;
+        delete_and_put_at_once(&client).await;
 
         let (mut missing, mut unfinished) = ([KEYS + 1, KEYS + 1, KEYS], None);
         let mut watch_id = 2;
@@ -386,7 +320,8 @@ fn the_fragments_of_a_revision_arrive_together_and_end_despite_a_filter() {
             );
             unfinished = answer.fragment.then_some(answer.watch_id);
             if !answer.events.is_empty() {
-                missing[usize::try_from(answer.watch_id).expect("an id")] -= answer.events.len();
+                missing[usize::try_from(answer.watch_id).expect("the number fits its type")] -=
+                    answer.events.len();
                 // The answers to requests have to wait, too.
                 watch_id += 1;
                 stream.say(create("other", 0));
@@ -395,4 +330,34 @@ fn the_fragments_of_a_revision_arrive_together_and_end_despite_a_filter() {
         }
         assert_eq!(unfinished, None);
     });
+}
+
+/// A stream with three watches of the same keys, of which the last filters out puts.
+async fn watch_in_fragments(client: &Client) -> Watcher {
+    let mut stream = Watcher(client.open(pb::WatchRequest::PATH));
+    for filters in [vec![], vec![], vec![pb::watch_create_request::FilterType::Noput.into()]] {
+        stream.say(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: "a".into(),
+            range_end: "c".into(),
+            prev_kv: true,
+            fragment: true,
+            filters,
+            ..Default::default()
+        }));
+        assert!(stream.receive().await.created);
+    }
+    stream
+}
+
+async fn delete_and_put_at_once(client: &Client) {
+    let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
+    let last =
+        pb::PutRequest { key: "b".into(), value: vec![0; 580_000].into(), ..Default::default() };
+    let ops = [Request::RequestDeleteRange(delete), Request::RequestPut(last)];
+    let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
+    let txn = pb::TxnRequest { success, ..Default::default() };
+    client
+        .unary(pb::TxnRequest::PATH, txn.encode_to_vec())
+        .await
+        .expect("the transaction succeeds");
 }

@@ -1,21 +1,21 @@
 //! The audit log: which call gives which line, where it came from, and what is never written.
 
-use crate::{ctl, dir};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
+use keel_testing::calls::{call, put_request, retry, txn_request};
 use keel_testing::certificates::Authority;
+use keel_testing::files::{self, temp_dir};
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{Server, free_addr, http_get};
-use keel_testing::{block_on, ours, runtimes, skipped};
+use keel_testing::server::{Server, free_addr};
+use keel_testing::tool::{Tool, etcdctl};
+use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::{assert_contains, block_on, ours, runtimes, skipped, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use pb::request_op::Request as Operation;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 use tempfile::TempDir;
 
 /// A server with an audit log.
@@ -29,7 +29,7 @@ struct Audited {
 
 impl Audited {
     fn start(flags: &[&str]) -> Audited {
-        let dir = dir();
+        let dir = temp_dir();
         let log = dir.path().join("audit");
         let output = format!("--audit-log-outputs={}", log.display());
         let server = Server::start_with(&ours(), &[&[output.as_str()], flags].concat());
@@ -41,23 +41,15 @@ impl Audited {
         let last = format!("last-{}", self.read);
         let delete = pb::DeleteRangeRequest { key: last.clone().into(), ..Default::default() };
         // It may be refused, which has a line, too.
-        let deleted = call::<pb::DeleteRangeResponse>(
-            self.server.endpoint(),
-            "/etcdserverpb.KV/DeleteRange",
-            &delete,
-        );
+        let deleted = call(self.server.endpoint(), &delete);
         drop(block_on(deleted));
-        let begun = Instant::now();
-        loop {
-            let text = fs::read_to_string(&self.log).expect("there is a log");
-            let lines: Vec<&str> = text.split_inclusive('\n').skip(self.read).collect();
-            if let Some(end) = lines.iter().position(|line| line.contains(&last)) {
-                self.read += end + 1;
-                return lines[..end].iter().map(|line| String::from(line.trim_end())).collect();
-            }
-            assert!(begun.elapsed() < TIMEOUT, "no line of {last}: {text}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let text = until_blocking(&format!("the audit log has a line for {last}"), || {
+            such_that(files::read_to_string(&self.log), |text| text.contains(&last))
+        });
+        let lines = text.lines().skip(self.read).take_while(|line| !line.contains(&last));
+        let lines: Vec<_> = lines.map(String::from).collect();
+        self.read += lines.len() + 1;
+        lines
     }
 }
 
@@ -97,12 +89,11 @@ fn play(session: &str) -> String {
         played.push_str(line);
         played.push('\n');
         if let Some(flags) = line.strip_prefix("= ") {
-            let runtime = runtimes.next().expect("there is always one");
+            let runtime = runtimes.next().expect("at least one runtime is available");
             audited = Some(Audited::start(&[flags, runtime, "--bcrypt-cost=4"]));
         } else if let Some(words) = line.strip_prefix("$ ") {
             let audited = audited.as_mut().expect("a server comes first");
-            let endpoint = ["--endpoints", audited.server.endpoint()];
-            ctl(&words.split(' ').chain(endpoint).collect::<Vec<_>>());
+            audited.server.ctl().run(&words.split(' ').collect::<Vec<_>>());
             for line in audited.new_lines() {
                 assert!(!line.contains("hidden") && !line.contains("wrong"), "{words}: {line}");
                 played.push_str(&normalized(&line));
@@ -116,10 +107,10 @@ fn play(session: &str) -> String {
 #[test]
 fn each_call_gives_its_line_without_values_and_passwords() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tls/audit.txt");
-    let session = fs::read_to_string(&path).expect("it is text");
+    let session = files::read_to_string(&path);
     let played = play(&session);
     if std::env::var_os("REWRITE").is_some() {
-        fs::write(&path, played).expect("it can be written");
+        files::write(&path, played);
     } else {
         assert_eq!(played, session);
     }
@@ -127,38 +118,27 @@ fn each_call_gives_its_line_without_values_and_passwords() {
 
 #[test]
 fn a_line_says_where_a_call_came_from() {
-    let dir = dir();
+    let dir = temp_dir();
     let authority = Authority::new(dir.path(), "authority");
-    let [cert, key] = &authority.sign("server", 1);
+
     let [own, own_key] = &authority.sign("ann", 2);
-    let [plain, secure] = [free_addr(), free_addr()];
+    let secure = free_addr();
     let socket = format!("unix://{}/socket", dir.path().display());
-    let flags = [
-        format!("--listen-client-urls=http://{plain},https://{secure},{socket}"),
-        format!("--advertise-client-urls=http://{plain}"),
-        format!("--cert-file={cert}"),
-        format!("--key-file={key}"),
-        format!("--trusted-ca-file={}", authority.file()),
-        format!("--audit-log-outputs={}/audit", dir.path().display()),
-        String::from("--audit-log-level=writes"),
-        String::from("--client-cert-auth"),
-    ];
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut server = Server::start_at(&ours(), &flags, &plain, &free_addr());
-    server.wait_until_healthy().expect("it serves");
+    let mut server = start_on_all_kinds_of_ports(&dir, &authority, &secure, &socket);
+    let plain = server.endpoint().to_owned();
 
     let secure = format!("https://{secure}");
     let shown = ["--cacert", &authority.file(), "--cert", own, "--key", own_key];
-    let done = ctl(&[&["--endpoints", &secure, "put", "by-certificate", "x"], &shown[..]].concat());
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    assert_eq!(ctl(&["--endpoints", &socket, "put", "by-socket", "x"]).stdout, b"OK\n");
+    etcdctl(&secure).args(&shown).ok("put by-certificate x");
+    assert_eq!(etcdctl(&socket).ok("put by-socket x"), "OK\n");
     let proxy = Proxy::start("grpc-proxy", &plain, &[]);
-    assert_eq!(ctl(&["--endpoints", &proxy.endpoint, "put", "by-proxy", "x"]).stdout, b"OK\n");
+    assert_eq!(etcdctl(&proxy.endpoint).ok("put by-proxy x"), "OK\n");
     let (from, answer) = post_put(&plain, r#"{"key": "YnktanNvbg==", "value": "eA=="}"#);
-    assert!(answer.contains("200 OK"), "{answer}");
+    assert_contains(&answer, "200 OK");
 
-    assert!(server.stop(), "its end waits for the last lines");
-    let log = fs::read_to_string(dir.path().join("audit")).expect("there is a log");
+    // Its end waits for the last lines.
+    server.stop_cleanly();
+    let log = files::read_to_string(dir.path().join("audit"));
     let line = |key: &str| -> serde_json::Value {
         let line = log.lines().find(|line| line.contains(key)).expect(key);
         serde_json::from_str(line).expect(line)
@@ -169,14 +149,38 @@ fn a_line_says_where_a_call_came_from() {
     assert_eq!(line("by-json")["client"], from);
 }
 
+/// A server with the audit log `dir/audit`, which listens with TLS and on a Unix socket, too.
+fn start_on_all_kinds_of_ports(
+    dir: &TempDir,
+    authority: &Authority,
+    secure: &str,
+    socket: &str,
+) -> Server {
+    let ([cert, key], plain) = (authority.sign("server", 1), free_addr());
+    let flags = [
+        format!("--listen-client-urls=http://{plain},https://{secure},{socket}"),
+        format!("--advertise-client-urls=http://{plain}"),
+        format!("--cert-file={cert}"),
+        format!("--key-file={key}"),
+        format!("--trusted-ca-file={}", authority.file()),
+        format!("--audit-log-outputs={}/audit", dir.path().display()),
+        String::from("--audit-log-level=writes"),
+        String::from("--client-cert-auth"),
+    ];
+    let flags = strs(&flags);
+    let mut server = Server::spawn_at(&ours(), &flags, &plain, &free_addr());
+    server.ready_blocking();
+    server
+}
+
 /// Puts over gRPC have a record of their own kind.
 #[test]
 fn a_put_has_the_same_line_over_grpc_and_as_json() {
     let mut audited = Audited::start(&["--audit-log-level=writes", "--max-request-bytes=100"]);
     let endpoint = audited.server.endpoint().to_owned();
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
-    let _: pb::LeaseGrantResponse =
-        block_on(retry(&endpoint, "/etcdserverpb.Lease/LeaseGrant", &grant));
+
+    block_on(retry(&endpoint, &grant));
     audited.new_lines();
     let large = "v".repeat(200);
     let cases = [
@@ -189,7 +193,7 @@ fn a_put_has_the_same_line_over_grpc_and_as_json() {
     let mut revision = 1;
     for (key, value, lease, expected) in cases {
         let put = pb::PutRequest { lease, ..put_request(key, value) };
-        drop(block_on(call::<pb::PutResponse>(&endpoint, "/etcdserverpb.KV/Put", &put)));
+        drop(block_on(call(&endpoint, &put)));
         let [key, value] = [key, value].map(|text| BASE64_STANDARD.encode(text));
         let body = format!(r#"{{"key": "{key}", "value": "{value}", "lease": {lease}}}"#);
         post_put(&endpoint, &body);
@@ -204,12 +208,12 @@ fn a_put_has_the_same_line_over_grpc_and_as_json() {
 
 /// Sends a put as JSON. Returns the client's address, and the response.
 fn post_put(addr: &str, body: &str) -> (String, String) {
-    let mut stream = TcpStream::connect(addr).expect("it listens");
+    let mut stream = TcpStream::connect(addr).expect("the server accepts connections");
     let head = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-    stream.write_all((head + body).as_bytes()).expect("it reads");
-    let from = stream.local_addr().expect("it is connected").to_string();
+    stream.write_all((head + body).as_bytes()).expect("the server takes the request");
+    let from = stream.local_addr().expect("the socket has an address").to_string();
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
+    stream.read_to_string(&mut answer).expect("the server responds and closes the connection");
     (from, answer)
 }
 
@@ -218,35 +222,27 @@ fn post_put(addr: &str, body: &str) -> (String, String) {
 fn what_a_call_does_without_its_client_has_a_line_too() {
     let audited = Audited::start(&["--audit-log-level=writes"]);
     let lock = || {
-        let mut stream = TcpStream::connect(audited.server.endpoint()).expect("it listens");
+        let mut stream =
+            TcpStream::connect(audited.server.endpoint()).expect("the server accepts connections");
         let body = r#"{"name": "bG9jaw=="}"#;
         let head =
             format!("POST /v3/lock/lock HTTP/1.1\r\nHost: a\r\nContent-Length: {}", body.len());
-        write!(stream, "{head}\r\n\r\n{body}").expect("it reads");
+        write!(stream, "{head}\r\n\r\n{body}").expect("the server takes the request");
         stream
     };
-    let wait_for = |what: &str, happened: &dyn Fn() -> bool| {
-        let begun = Instant::now();
-        while !happened() {
-            assert!(begun.elapsed() < TIMEOUT, "{what}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    };
-    let waiting = |count: usize| {
-        let endpoint = audited.server.endpoint();
-        let keys = ctl(&["--endpoints", endpoint, "get", "lock/", "--prefix", "--keys-only"]);
-        String::from_utf8_lossy(&keys.stdout).matches("lock/").count() == count
+    let keys = || {
+        audited.server.ctl().run("get lock/ --prefix --keys-only").stdout.matches("lock/").count()
     };
     let _holder = lock();
-    wait_for("nobody holds it", &|| waiting(1));
+    until_blocking("the first client holds the lock", || keys() == 1);
     let second = lock();
-    wait_for("nobody waits for it", &|| waiting(2));
+    until_blocking("the second client waits", || keys() == 2);
     drop(second);
-    let log = || fs::read_to_string(&audited.log).expect("there is a log");
-    wait_for("nobody tells of it", &|| log().contains("done after the client had gone"));
+    let log = || files::read_to_string(&audited.log);
+    until_blocking("the cleanup has a line", || log().contains("done after the client had gone"));
     let log = log();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("v3lockpb.Lock/Lock")).collect();
-    let [_, entered, left] = lines[..] else { panic!("{log}") };
+    let [_, entered, left] = lines[..] else { panic!("expected three lines of locks: {log}") };
     assert!(entered.contains(r#"{"put":"lock/"#) && entered.contains("Canceled"), "{entered}");
     let lease =
         |line: &str| serde_json::from_str::<serde_json::Value>(line).expect(line)["lease"].clone();
@@ -256,9 +252,8 @@ fn what_a_call_does_without_its_client_has_a_line_too() {
 /// Puts sixteen long keys at once, which make a line of 16 KiB.
 async fn put_long_keys(addr: &str) {
     let put = |nth| put_request(&format!("{nth}{}", "x".repeat(1000)), "");
-    let put = |nth| pb::RequestOp { request: Some(Operation::RequestPut(put(nth))) };
-    let txn = pb::TxnRequest { success: (10..26).map(put).collect(), ..Default::default() };
-    let done: pb::TxnResponse = retry(addr, "/etcdserverpb.KV/Txn", &txn).await;
+    let txn = txn_request((10..26).map(put).collect());
+    let done = retry(addr, &txn).await;
     assert!(done.succeeded);
 }
 
@@ -272,11 +267,9 @@ fn a_full_file_is_rotated() {
             put_long_keys(audited.server.endpoint()).await;
         }
     });
-    assert!(audited.server.stop());
-    let folder = audited.log.parent().expect("it is in one");
-    let files = fs::read_dir(folder).expect("it is there").map(|file| file.expect("a file").path());
-    let texts = files.map(|file| fs::read_to_string(file).expect("it is text"));
-    let texts: Vec<String> = texts.collect();
+    audited.server.stop_cleanly();
+    let folder = audited.log.parent().expect("the log is in a folder");
+    let texts: Vec<_> = files::list(folder).iter().map(files::read_to_string).collect();
     assert!(texts.len() == 2 && texts.iter().all(|text| text.len() <= 1 << 20));
     assert_eq!(texts.iter().map(|text| text.lines().count()).sum::<usize>(), 80);
 }
@@ -286,12 +279,12 @@ fn the_file_is_private_and_stays_at_its_path() {
     for rotation in ["--enable-log-rotation=false", "--enable-log-rotation"] {
         let mut audited = Audited::start(&["--audit-log-level=writes", rotation]);
         let (log, moved) = (audited.log.clone(), audited.log.with_extension("1"));
-        let mode = |path| fs::metadata(path).expect("it is there").mode() & 0o777;
+        let mode = |path| fs::metadata(path).expect("the log file exists").mode() & 0o777;
         audited.new_lines();
-        fs::rename(&log, &moved).expect("it can be moved");
+        files::rename(&log, &moved);
         block_on(put_long_keys(audited.server.endpoint()));
-        assert!(audited.server.stop());
-        let lines = |path| fs::read_to_string(path).expect("it is there").lines().count();
+        audited.server.stop_cleanly();
+        let lines = |path| files::read_to_string(path).lines().count();
         assert_eq!([lines(&moved), lines(&log)], [1, 1], "{rotation}");
         assert_eq!([mode(&moved), mode(&log)], [0o600; 2], "{rotation}");
     }
@@ -315,37 +308,39 @@ fn the_manuals_query_finds_each_change_of_a_key() {
         (&["del", "--prefix", ""], true),
     ];
     for (words, _) in changes {
-        let mut ctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        let done = ctl.args(["--endpoints", audited.server.endpoint()]).args(words).output();
-        assert!(done.expect("our own tool can be run").status.success(), "{words:?}");
+        audited.server.ctl().ok(words);
     }
     let lines = audited.new_lines();
-    let manual = include_str!("../../../docs/guides/audit-log.md");
-    let query = &manual[manual.find("jq -cR").expect("the manual has the query")..];
-    let (query, _) = query.split_once("/var/log/").expect("it names a file");
-    let mut shell = Command::new("sh");
-    let found = shell.arg("-c").arg(format!("{query} \"$0\"")).arg(&audited.log).output();
-    let found = String::from_utf8(found.expect("there is a shell").stdout).expect("text");
+    let query = manuals_query();
+    let found = Tool::new("sh").args(&["-c", &format!("{query} \"$0\"")]).ok(&[&audited.log]);
     let time = |line: &str| line.split(',').next().map(String::from);
     let expected = lines.iter().zip(changes).filter(|(_, (_, is_found))| *is_found);
     let expected: Vec<_> = expected.map(|(line, _)| time(line)).collect();
     assert_eq!(found.lines().map(time).collect::<Vec<_>>(), expected);
 }
 
+/// The manual's command, without the file that it reads.
+fn manuals_query() -> &'static str {
+    let manual = include_str!("../../../docs/guides/audit-log.md");
+    let query = &manual[manual.find("jq -cR").expect("the manual has the query")..];
+    let (query, _) = query.split_once("/var/log/").expect("the query names a file");
+    query
+}
+
 #[test]
 fn a_reader_that_does_not_read_delays_no_client() {
-    let dir = dir();
+    let dir = temp_dir();
     let pipe = dir.path().join("pipe");
-    let made = Command::new("mkfifo").arg(&pipe).status();
-    assert!(made.is_ok_and(|status| status.success()), "there can be pipes");
+    Tool::new("mkfifo").ok(&[&pipe]);
     // Opened for both, so that nobody waits for the other end.
-    let reader = File::options().read(true).write(true).open(&pipe).expect("a pipe");
+    let reader =
+        File::options().read(true).write(true).open(&pipe).expect("the pipe can be opened");
     let output = format!("--audit-log-outputs={}", pipe.display());
     let server = Server::start_with(&ours(), &["--audit-log-level=writes", &output]);
     let lost = || {
-        let page = http_get(server.endpoint(), "/metrics").expect("it serves");
+        let page = server.page("/metrics");
         let line = page.lines().find_map(|line| line.strip_prefix("keel_audit_lost_lines_total "));
-        line.expect("it is counted").parse::<u64>().expect("a number")
+        line.expect("the page has the metric").parse::<u64>().expect("the value is a number")
     };
     block_on(async {
         while lost() < 10 {
@@ -354,7 +349,7 @@ fn a_reader_that_does_not_read_delays_no_client() {
     });
     assert_eq!(server.log().matches("the audit log loses lines").count(), 1);
     // The next reader gets a report of the loss.
-    let mut lines = BufReader::new(reader).lines().map(|line| line.expect("it is text"));
+    let mut lines = BufReader::new(reader).lines().map(|line| line.expect("the audit log is text"));
     let report = lines.find(|line| line.contains(r#""lost":"#)).expect("the pipe does not end");
     assert!(report.ends_with(&format!(r#""lost":{}}}"#, lost())), "{report}");
 }

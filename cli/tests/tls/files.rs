@@ -1,34 +1,34 @@
 //! Certificates as files: replaced, self-signed, and in invalid combinations.
 
-use crate::{Secured, dir};
+use crate::Secured;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keel_testing::certificates::Authority;
-use keel_testing::{ours, runtimes};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::tool::Tool;
+use keel_testing::{assert_contains, in_parallel, runtimes};
 use std::fs;
-use std::process::Command;
 
 #[test]
 fn a_certificate_that_is_replaced_is_shown_without_a_restart() {
-    let dir = dir();
+    let dir = temp_dir();
     let old = Authority::new(dir.path(), "old");
-    let [cert, key] = &old.sign("server", 1);
-    let secured = Secured::start(&[&format!("--cert-file={cert}"), &format!("--key-file={key}")]);
+    let secured = Secured::signed_by(&old, &[]);
     assert_eq!(secured.put(&["--cacert", &old.file()]), Ok(()));
     let new = Authority::new(dir.path(), "new");
     new.sign("server", 1);
     assert_eq!(secured.put(&["--cacert", &new.file()]), Ok(()));
-    secured.put(&["--cacert", &old.file()]).expect_err("it shows the new one");
+    secured.put(&["--cacert", &old.file()]).expect_err("the server shows the new certificate");
 }
 
 #[test]
 fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
-    for runtime in runtimes() {
-        let dir = dir();
+    in_parallel(&runtimes(), |runtime| {
+        let dir = temp_dir();
         let authority = Authority::new(dir.path(), "authority");
         let ([cert, key], [next, _]) = (authority.sign("server", 1), authority.sign("next", 2));
         let (good, revoked) = (authority.sign("good", 3), authority.sign("revoked", 4));
         let (trusted, list) = (format!("{}.copy", authority.file()), authority.revoke(&[]));
-        fs::copy(authority.file(), &trusted).expect("it can be copied");
+        fs::copy(authority.file(), &trusted).expect("the file can be copied");
         let secured = Secured::start(&[
             &format!("--cert-file={cert}"),
             &format!("--key-file={key}"),
@@ -36,59 +36,64 @@ fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
             &format!("--client-crl-file={list}"),
             runtime,
         ]);
-        let put = |[cert, key]: &[String; 2]| {
-            secured.put(&["--cacert", &authority.file(), "--cert", cert, "--key", key])
-        };
+        let put = |pair: &[String; 2]| secured.put_as(&authority, pair);
         let goes_on = |why: &str| {
             assert_eq!([put(&good), put(&good)], [Ok(()), Ok(())], "{why}");
-            let log = secured.server.log();
-            let warnings = log.lines().filter(|line| line.contains("failed to reload TLS files"));
-            assert_eq!(warnings.filter(|line| line.contains(why)).count(), 1, "{why}: {log}");
+            assert_warns_once(&secured, why);
         };
-        let halve = |path: &str| {
-            let whole = fs::read(path).expect("it is there");
-            fs::write(path, &whole[..whole.len() / 2]).expect("it can be written");
-        };
-        fs::copy(next, &cert).expect("it can be copied");
+        fs::copy(next, &cert).expect("the file can be copied");
         goes_on("private key does not match public key");
         halve(&trusted);
         goes_on(&trusted);
-        fs::remove_file(&trusted).expect("it was there");
+        files::remove_file(&trusted);
         goes_on("no such file or directory");
         // A revocation does not wait for the other files, and outlasts its own.
         authority.revoke(&[4]);
-        put(&revoked).expect_err("it is revoked");
+        put(&revoked).expect_err("a revoked certificate is refused");
         halve(&list);
         goes_on("not a revocation list");
-        put(&revoked).expect_err("it stays revoked");
-        let der = fs::read(authority.revoke(&[3])).expect("it is there");
-        let text = STANDARD.encode(der);
-        let pem = format!("-----BEGIN X509 CRL-----\r\n{text}\r\n-----END X509 CRL-----\r\n");
-        fs::write(&list, pem).expect("it can be written");
+        put(&revoked).expect_err("the certificate stays revoked");
+        rewrite_as_pem(&authority.revoke(&[3]));
         assert_eq!([put(&good).is_ok(), put(&revoked).is_ok()], [false, true], "a list in PEM");
         halve(&list);
         assert_eq!(put(&revoked), Ok(()));
-        fs::copy(authority.file(), &list).expect("it can be copied");
+        fs::copy(authority.file(), &list).expect("the file can be copied");
         put(&revoked).expect_err("a whole file that is no list admits nobody");
-    }
+    });
+}
+
+fn assert_warns_once(secured: &Secured, why: &str) {
+    let log = secured.server.log();
+    let warnings = log.lines().filter(|line| line.contains("failed to reload TLS files"));
+    assert_eq!(warnings.filter(|line| line.contains(why)).count(), 1, "{why}: {log}");
+}
+
+fn halve(path: &str) {
+    let whole = files::read(path);
+    files::write(path, &whole[..whole.len() / 2]);
+}
+
+fn rewrite_as_pem(list: &str) {
+    let text = STANDARD.encode(files::read(list));
+    files::write(list, format!("-----BEGIN X509 CRL-----\r\n{text}\r\n-----END X509 CRL-----\r\n"));
 }
 
 #[test]
 fn a_member_makes_its_own_certificate() {
     let mut secured = Secured::start(&["--auto-tls", "--client-cert-auth"]);
     let log = secured.server.log();
-    assert!(log.contains("clients are not asked for certificates"), "{log}");
+    assert_contains(&log, "clients are not asked for certificates");
     let own = secured.server.data_dir().join("fixtures/client/cert.pem").display().to_string();
     assert_eq!(secured.put(&["--cacert", &own]), Ok(()));
-    let before = fs::read(&own).expect("it is there");
-    secured.server.restart();
+    let before = files::read(&own);
+    secured.server.respawn().ready_blocking();
     assert_eq!(secured.put(&["--cacert", &own]), Ok(()));
     assert_eq!(fs::read(&own).ok(), Some(before), "it stays the same");
 }
 
 #[test]
 fn what_does_not_fit_together_is_refused_in_etcds_words() {
-    let dir = dir();
+    let dir = temp_dir();
     let authority = Authority::new(dir.path(), "authority");
     let ([cert, key], [_, other]) = (&authority.sign("server", 1), &authority.sign("other", 2));
     let (cert, key) = (format!("--cert-file={cert}"), format!("--key-file={key}"));
@@ -120,12 +125,8 @@ fn what_does_not_fit_together_is_refused_in_etcds_words() {
     ];
     for (flags, expected) in table {
         let data = format!("--data-dir={}", dir.path().join("data").display());
-        let output = Command::new(ours())
-            .args([data.as_str(), "--advertise-client-urls=https://127.0.0.1:1"])
-            .args(flags)
-            .output()
-            .expect("our own server can be run");
-        let line = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && line.contains(expected), "{flags:?}: {line}");
+        let server =
+            Tool::ours("etcd").args(&[&data, "--advertise-client-urls=https://127.0.0.1:1"]);
+        assert_contains(&server.fails(flags), expected);
     }
 }

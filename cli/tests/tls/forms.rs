@@ -1,14 +1,14 @@
 //! Certificates as companies have them, made with openssl, which is the client, too: each is taken that a
 //! Go server takes, of clients and as one's own.
 
-use crate::{Secured, dir};
+use crate::Secured;
+use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
 use keel_testing::server::free_addr;
-use keel_testing::{ours, runtimes, skipped};
-use std::fs;
-use std::io::Write;
+use keel_testing::tool::Tool;
+use keel_testing::{assert_contains, runtimes, skipped, strs};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use tempfile::TempDir;
 
 /// What a company's own authority writes, by the client's name.
 const FORMS: [(&str, &str); 7] = [
@@ -62,7 +62,7 @@ fn own_keys(dir: &Path, keys: &[(&str, &str)]) {
              -addext subjectAltName=DNS:localhost,IP:127.0.0.1"
         );
         for words in [format!("{how} -out {name}.key"), certificate] {
-            openssl(dir, &words).expect("it ran before");
+            openssl(dir, &words).expect("openssl is installed");
         }
     }
 }
@@ -116,130 +116,134 @@ fn certificates(dir: &Path) -> Result<(), String> {
     openssl(dir, &format!("{new} {stranger}"))
 }
 
+/// A directory with all [`certificates`]. Without openssl there is none, and the test is skipped.
+fn company() -> Option<TempDir> {
+    let dir = temp_dir();
+    certificates(dir.path()).map_err(skipped).ok()?;
+    Some(dir)
+}
+
+/// A flag that names a file in `dir`.
+fn file_flag(flag: &str, dir: &Path, name: &str) -> String {
+    format!("--{flag}={}", dir.join(name).display())
+}
+
+/// The flags of a server that has the certificate with this name, and asks clients for theirs.
+fn server_flags(dir: &Path, name: &str) -> [String; 4] {
+    [
+        file_flag("cert-file", dir, &format!("{name}.crt")),
+        file_flag("key-file", dir, &format!("{name}.key")),
+        file_flag("trusted-ca-file", dir, "ca.crt"),
+        String::from("--client-cert-auth"),
+    ]
+}
+
+fn start_as(dir: &Path, name: &str, flags: &[&str]) -> Secured {
+    Secured::start(&[&strs(&server_flags(dir, name)), flags].concat())
+}
+
+/// Puts a key as a client that has the certificate with this name.
+fn put_as(secured: &Secured, dir: &Path, name: &str, flags: &[&str]) -> Result<(), String> {
+    let own = [
+        file_flag("cert", dir, &format!("{name}.crt")),
+        file_flag("key", dir, &format!("{name}.key")),
+    ];
+    secured.put(&[&strs(&own), flags].concat())
+}
+
+/// Copies a certificate and its key to the name `own`, in an encoding.
+fn make_own(dir: &Path, name: &str, encode: fn(String) -> Vec<u8>) {
+    for end in ["crt", "key"] {
+        let text = files::read_to_string(dir.join(name).with_extension(end));
+        files::write(dir.join("own").with_extension(end), encode(text));
+    }
+}
+
 /// Members and tools show such certificates, too.
 #[test]
 fn a_companys_certificate_can_be_ones_own() {
-    let dir = dir();
+    let Some(dir) = company() else { return };
     let path = dir.path();
-    if let Err(why) = certificates(path) {
-        return skipped(why);
-    }
-    let file = |flag: &str, name: &str| format!("--{flag}={}", path.join(name).display());
     for name in ["authority", "policies", "v1"] {
-        let [cert, key] = [format!("{name}.crt"), format!("{name}.key")];
-        let own = [file("cert-file", &cert), file("key-file", &key)];
-        let asks = [file("trusted-ca-file", "ca.crt"), String::from("--client-cert-auth")];
-        let flags: Vec<&str> = own.iter().chain(&asks).map(String::as_str).collect();
-        let secured = Secured::start(&flags);
+        let secured = start_as(path, name, &[]);
         // None of them names this machine.
-        let unnamed = "--insecure-skip-tls-verify";
-        let put = secured.put(&[unnamed, &file("cert", &cert), &file("key", &key)]);
-        assert_eq!(put, Ok(()), "{name}: {}", secured.server.log());
+        assert_eq!(put_as(&secured, path, name, &["--insecure-skip-tls-verify"]), Ok(()), "{name}");
     }
 }
 
 /// A server and a tool sign with every key that Go signs with, in every form.
 #[test]
 fn every_key_of_a_go_server_can_be_ones_own() {
-    let dir = dir();
+    let Some(dir) = company() else { return };
     let path = dir.path();
-    if let Err(why) = certificates(path) {
-        return skipped(why);
-    }
     own_keys(path, &KEYS);
-    let file = |flag: &str, name: &str| format!("--{flag}={}", path.join(name).display());
-    let flags = [
-        file("cert-file", "own.crt"),
-        file("key-file", "own.key"),
-        file("trusted-ca-file", "ca.crt"),
-        String::from("--client-cert-auth"),
-    ];
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let show = |name: &str, text: &dyn Fn(String) -> Vec<u8>| {
-        for end in ["crt", "key"] {
-            let file = path.join(name).with_extension(end);
-            let made = fs::read_to_string(file).expect("openssl has written it");
-            fs::write(path.join("own").with_extension(end), text(made)).expect("there is room");
-        }
-    };
+
     for runtime in runtimes() {
-        show("rsa-1024", &String::into_bytes);
-        let secured = Secured::start(&[flags.as_slice(), &[runtime]].concat());
-        assert!(secured.server.log().contains("a short RSA key can be broken"));
-        let serves = |name: &str| {
-            for version in ["-tls1_2", "-tls1_3"] {
-                let answer = ask(path, &secured.secure, "usual", version);
-                let log = secured.server.log();
-                assert!(answer.contains("HTTP/1.1 200 "), "{name} {version}: {answer}\n{log}");
-            }
-            let (authority, cert, key) =
-                (file("cacert", "ca.crt"), file("cert", "own.crt"), file("key", "own.key"));
-            // Without optimisation, a large key signs slowly.
-            let put = secured.put(&[&authority, &cert, &key, "--command-timeout=60s"]);
-            assert_eq!(put, Ok(()), "{name}");
-        };
+        make_own(path, "rsa-1024", String::into_bytes);
+        let secured = start_as(path, "own", &[runtime]);
+        assert_contains(&secured.server.log(), "a short RSA key can be broken");
+
         for (name, _) in KEYS {
-            show(name, &String::into_bytes);
-            serves(name);
+            make_own(path, name, String::into_bytes);
+            assert_own_key_signs(&secured, path, name);
         }
         // A client may know fewer hashes. In TLS 1.2, each goes with any curve.
-        show("curve-521", &String::into_bytes);
+        make_own(path, "curve-521", String::into_bytes);
         for hash in ["SHA256", "SHA384", "SHA512"] {
             let how = format!("-tls1_2 -sigalgs ECDSA+{hash}");
             let answer = ask(path, &secured.secure, "curve-521", &how);
             assert!(answer.contains("HTTP/1.1 200 "), "{hash}: {answer}");
         }
-        // As programs on Windows save them: with a byte-order mark, and with two bytes for each letter.
-        show("curve-384-sec1", &|text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into());
-        serves("byte-order mark");
-        show("curve-384-sec1", &|text| {
-            let text = format!("\u{feff}{text}");
-            text.encode_utf16().flat_map(u16::to_le_bytes).collect()
-        });
-        serves("UTF-16");
-        // Any label is taken that ends like this, and headers.
-        show("curve-384-sec1", &|text| {
-            let text = text.replace("EC PRIVATE KEY", "ANY PRIVATE KEY");
-            text.replace("BEGIN ANY PRIVATE KEY-----", "BEGIN ANY PRIVATE KEY-----\nFor: a\n")
-                .into()
-        });
-        serves("label");
+        try_other_encodings(&secured, path);
     }
+}
+
+/// Both the server and the tool sign with the key `own`.
+fn assert_own_key_signs(secured: &Secured, path: &Path, name: &str) {
+    for version in ["-tls1_2", "-tls1_3"] {
+        let answer = ask(path, &secured.secure, "usual", version);
+        assert!(answer.contains("HTTP/1.1 200 "), "{name} {version}: {answer}");
+    }
+    let trust = file_flag("cacert", path, "ca.crt");
+    // Without optimisation, a large key signs slowly.
+    let put = put_as(secured, path, "own", &[&trust, "--command-timeout=60s"]);
+    assert_eq!(put, Ok(()), "{name}");
+}
+
+fn try_other_encodings(secured: &Secured, path: &Path) {
+    // As programs on Windows save them: with a byte-order mark, and with two bytes for each letter.
+    make_own(path, "curve-384-sec1", |text| {
+        format!("\u{feff}{}", text.replace('\n', "\r\n")).into()
+    });
+    assert_own_key_signs(secured, path, "byte-order mark");
+    make_own(path, "curve-384-sec1", |text| {
+        let text = format!("\u{feff}{text}");
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    });
+    assert_own_key_signs(secured, path, "UTF-16");
+    // Any label is taken that ends like this, and headers.
+    make_own(path, "curve-384-sec1", |text| {
+        let text = text.replace("EC PRIVATE KEY", "ANY PRIVATE KEY");
+        text.replace("BEGIN ANY PRIVATE KEY-----", "BEGIN ANY PRIVATE KEY-----\nFor: a\n").into()
+    });
+    assert_own_key_signs(secured, path, "label");
 }
 
 /// TLS 1.3 has no signatures on P-224: as with Go, a server then ends the handshake, and a client says why.
 #[test]
 fn a_key_on_p_224_signs_in_tls_1_2() {
-    let dir = dir();
+    let Some(dir) = company() else { return };
     let path = dir.path();
-    if let Err(why) = certificates(path) {
-        return skipped(why);
-    }
     own_keys(path, &KEYS_224);
-    let show = |name: &str| {
-        for end in ["crt", "key"] {
-            let [from, to] = [name, "own"].map(|name| path.join(name).with_extension(end));
-            fs::copy(from, to).expect("there is room");
-        }
-    };
-    let file = |flag: &str, name: &str| format!("--{flag}={}", path.join(name).display());
-    let flags = [
-        file("cert-file", "own.crt"),
-        file("key-file", "own.key"),
-        file("trusted-ca-file", "ca.crt"),
-        String::from("--client-cert-auth"),
-    ];
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let put = |secured: &Secured, name: &str| {
-        let (cert, key) = (format!("{name}.crt"), format!("{name}.key"));
-        secured.put(&[&file("cacert", "ca.crt"), &file("cert", &cert), &file("key", &key)])
-    };
-    show("own-224");
-    let older = Secured::start(&[flags.as_slice(), &["--tls-max-version=TLS1.2"]].concat());
-    let secured = Secured::start(&flags);
-    assert!(secured.server.log().contains("a key on the curve P-224 works with TLS 1.2 only"));
+
+    let trust = file_flag("cacert", path, "ca.crt");
+    let put = |secured: &Secured, name: &str| put_as(secured, path, name, &[&trust]);
+    make_own(path, "own-224", String::into_bytes);
+    let older = start_as(path, "own", &["--tls-max-version=TLS1.2"]);
+    let secured = start_as(path, "own", &[]);
+    assert_contains(&secured.server.log(), "a key on the curve P-224 works with TLS 1.2 only");
     for (name, _) in KEYS_224 {
-        show(name);
+        make_own(path, name, String::into_bytes);
         assert_eq!(put(&older, name), Ok(()), "{name}");
         let answer = ask(path, &secured.secure, "usual", "-tls1_2 -groups P-256:P-224");
         assert!(answer.contains("HTTP/1.1 200 "), "{name}: {answer}");
@@ -251,18 +255,15 @@ fn a_key_on_p_224_signs_in_tls_1_2() {
         let why = put(&secured, "usual").expect_err("our tool prefers TLS 1.3");
         assert!(why.contains("remote error: tls: handshake failure"), "{name}: {why}");
     }
-    show("server");
+    make_own(path, "server", String::into_bytes);
     let why = put(&secured, "own-224").expect_err("our tool prefers TLS 1.3");
-    assert!(why.contains("tls: unsupported certificate curve (P-224)"), "{why}");
+    assert_contains(&why, "tls: unsupported certificate curve (P-224)");
 }
 
 #[test]
 fn a_key_of_no_use_is_named_with_the_reason() {
-    let dir = dir();
+    let Some(dir) = company() else { return };
     let path = dir.path();
-    if let Err(why) = certificates(path) {
-        return skipped(why);
-    }
     for (key, how, why) in [
         ("locked.key", "pkcs8 -topk8 -passout pass:a -in usual.key", "the key is encrypted, "),
         ("public.key", "pkey -pubout -in usual.key", "the file contains no valid key: "),
@@ -272,20 +273,16 @@ fn a_key_of_no_use_is_named_with_the_reason() {
             "tls: failed to parse private key: it is neither RSA with 1024 to 8192 bits, nor ",
         ),
     ] {
-        openssl(path, &format!("{how} -out {key}")).expect("it ran before");
+        openssl(path, &format!("{how} -out {key}")).expect("openssl is installed");
         let key = path.join(key).display().to_string();
-        let output = Command::new(ours())
-            .arg(format!("--data-dir={}", path.join("data").display()))
-            .args([
-                "--listen-client-urls=https://127.0.0.1:0",
-                "--advertise-client-urls=https://a:1",
-            ])
-            .arg(format!("--cert-file={}", path.join("usual.crt").display()))
-            .arg(format!("--key-file={key}"))
-            .output()
-            .expect("our own server can be run");
-        let line = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && line.contains(&format!("{key}: {why}")), "{line}");
+        let error = Tool::ours("etcd").fails(&[
+            "--listen-client-urls=https://127.0.0.1:0",
+            "--advertise-client-urls=https://a:1",
+            &file_flag("data-dir", path, "data"),
+            &file_flag("cert-file", path, "usual.crt"),
+            &format!("--key-file={key}"),
+        ]);
+        assert_contains(&error, &format!("{key}: {why}"));
     }
 }
 
@@ -295,79 +292,58 @@ fn ask(dir: &Path, port: &str, name: &str, how: &str) -> String {
         "s_client -connect {port} -servername localhost -CAfile ca.crt -verify_return_error -quiet \
          -cert {name}.crt -key {name}.key -cipher DEFAULT@SECLEVEL=0 {how}"
     );
-    let mut client = Command::new("openssl")
-        .args(words.split_whitespace())
-        .current_dir(dir)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("openssl can be run");
     let request = b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    // A refused client may have ended already.
-    let _ = client.stdin.take().expect("it reads").write_all(request);
-    let output = client.wait_with_output().expect("it ends");
-    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    Tool::new("openssl").in_dir(dir).run_with_input(&words, request).printed()
 }
 
 #[test]
 fn certificates_of_companies_are_taken() {
-    let dir = dir();
+    let Some(dir) = company() else { return };
     let path = dir.path();
-    if let Err(why) = certificates(path) {
-        return skipped(why);
-    }
-    let file = |flag: &str, name: &str| format!("--{flag}={}", path.join(name).display());
-    let flags = [
-        file("cert-file", "server.crt"),
-        file("key-file", "server.key"),
-        file("trusted-ca-file", "ca.crt"),
-        String::from("--client-cert-auth"),
-    ];
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     for runtime in runtimes() {
-        let secured = Secured::start(&[flags.as_slice(), &[runtime]].concat());
+        let secured = start_as(path, "server", &[runtime]);
         for version in ["-tls1_2", "-tls1_3"] {
-            for name in FORMS.iter().map(|form| form.0).chain(["v1"]) {
-                let answer = ask(path, &secured.secure, name, version);
-                let log = secured.server.log();
-                // openssl, too, signs on this curve in TLS 1.2 only.
-                let taken = (name, version) != ("curve-224", "-tls1_3");
-                let served = answer.contains("HTTP/1.1 200 ");
-                assert_eq!(served, taken, "{name} {version}: {answer}\n{log}");
-            }
-            for groups in ["P-384", "P-521", "P-521:P-384", "X25519"] {
-                let how = format!("{version} -groups {groups}");
-                let answer = ask(path, &secured.secure, "curve-521", &how);
-                assert!(answer.contains("HTTP/1.1 200 "), "{how}: {answer}");
-            }
-            for (name, by, taken) in [
-                ("by-authority", "authority", true),
-                ("by-curve-224", "curve-224", true),
-                ("by-v1", "v1", false),
-                ("by-usual", "usual", false),
-                ("elsewhere", "ca", false),
-                ("stranger", "usual", false),
-            ] {
-                let answer =
-                    ask(path, &secured.secure, name, &format!("{version} -cert_chain {by}.crt"));
-                assert_eq!(answer.contains("HTTP/1.1 200 "), taken, "{name} {version}: {answer}");
-            }
+            try_each_form(&secured, path, version);
+            try_each_group(&secured, path, version);
+            try_each_chain(&secured, path, version);
         }
         // The server's own certificate is for servers only, and the check of a container has no other.
-        let asked = Command::new(ours())
-            .args(["healthcheck", "--advertise-client-urls=http://a:1"])
-            .arg(format!("--listen-client-urls=https://{}", secured.secure))
-            .args(&flags)
-            .output()
-            .expect("our own server can be run");
-        assert!(asked.status.success(), "{}", String::from_utf8_lossy(&asked.stderr));
-        let asked = Command::new(ours())
-            .args(["healthcheck", "--advertise-client-urls=http://a:1"])
-            .arg(format!("--listen-client-urls=https://{}", free_addr()))
-            .args(&flags)
-            .output()
-            .expect("our own server can be run");
-        assert!(!asked.status.success(), "nobody is there");
+        let check = Tool::ours("etcd")
+            .args("healthcheck --advertise-client-urls=http://a:1")
+            .args(&server_flags(path, "server"));
+        check.ok(&format!("--listen-client-urls=https://{}", secured.secure));
+        check.fails(&format!("--listen-client-urls=https://{}", free_addr()));
+    }
+}
+
+fn try_each_form(secured: &Secured, path: &Path, version: &str) {
+    for name in FORMS.iter().map(|form| form.0).chain(["v1"]) {
+        let answer = ask(path, &secured.secure, name, version);
+        // openssl, too, signs on this curve in TLS 1.2 only.
+        let taken = (name, version) != ("curve-224", "-tls1_3");
+        let served = answer.contains("HTTP/1.1 200 ");
+        assert_eq!(served, taken, "{name} {version}: {answer}");
+    }
+}
+
+fn try_each_group(secured: &Secured, path: &Path, version: &str) {
+    for groups in ["P-384", "P-521", "P-521:P-384", "X25519"] {
+        let how = format!("{version} -groups {groups}");
+        let answer = ask(path, &secured.secure, "curve-521", &how);
+        assert!(answer.contains("HTTP/1.1 200 "), "{how}: {answer}");
+    }
+}
+
+fn try_each_chain(secured: &Secured, path: &Path, version: &str) {
+    for (name, by, taken) in [
+        ("by-authority", "authority", true),
+        ("by-curve-224", "curve-224", true),
+        ("by-v1", "v1", false),
+        ("by-usual", "usual", false),
+        ("elsewhere", "ca", false),
+        ("stranger", "usual", false),
+    ] {
+        let answer = ask(path, &secured.secure, name, &format!("{version} -cert_chain {by}.crt"));
+        assert_eq!(answer.contains("HTTP/1.1 200 "), taken, "{name} {version}: {answer}");
     }
 }

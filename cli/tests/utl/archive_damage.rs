@@ -1,35 +1,37 @@
 //! No tool takes an older or a mixed state for the one that was asked for, and none deletes what a damaged
 //! archive still needs.
 
-use crate::archive::{damage, flip, name_of, objects, runs};
+use crate::archive::{
+    archive_url, assert_intact, damage, flip, name_of, objects, runs, wait_for_revision,
+};
 use crate::encryption::keygen;
-use crate::lines::{archive_url, wait_for_revision, wait_until};
-use crate::put_back::ctl;
-use crate::{output, utl, utl_fails};
 use bytes::Bytes;
 use keel_core::archive::{CheckpointFolder, Heartbeat, LineFork, RunName, decode_run, encode_run};
 use keel_core::wal::LoggedEntry;
-use keel_testing::ours;
+use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
+use keel_testing::tool::etcdutl;
+use keel_testing::wait::until_blocking;
+use keel_testing::{assert_contains, ours};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The revision that a restore yields, or its error.
 fn restore(dir: &Path, flags: &[&str]) -> Result<i64, String> {
     let url = archive_url(dir);
-    let out =
-        output(dir, &[&["archive", "restore", &url, "--data-dir=r", "-w=json"], flags].concat());
+    let out = etcdutl(dir)
+        .run(&[&["archive", "restore", &url, "--data-dir=r", "-w=json"], flags].concat());
     if !out.status.success() {
-        return Err(String::from_utf8_lossy(&out.stderr).into_owned());
+        return Err(out.stderr);
     }
-    fs::remove_dir_all(dir.join("r")).expect("it was just made");
-    let said: serde_json::Value = serde_json::from_slice(&out.stdout).expect("JSON");
-    Ok(said["revision"].as_i64().expect("a revision"))
+    files::remove_dir_all(dir.join("r"));
+    let said: serde_json::Value = serde_json::from_str(&out.stdout).expect("the output is JSON");
+    Ok(said["revision"].as_i64().expect("the output has a revision"))
 }
 
 #[track_caller]
 fn assert_refused(dir: &Path, flags: &[&str], why: &str, nearest: i64) {
-    let error = restore(dir, flags).expect_err("it cannot be restored");
+    let error = restore(dir, flags).expect_err("the restore is refused");
     let advice = format!("use --revision={nearest}\n");
     assert!(error.contains(why) && error.ends_with(&advice), "{flags:?}: {error}");
     assert_eq!(restore(dir, &[&format!("--revision={nearest}")]), Ok(nearest));
@@ -38,8 +40,8 @@ fn assert_refused(dir: &Path, flags: &[&str], why: &str, nearest: i64) {
 /// Runs a check while a file has other content, or is missing.
 fn with_content(path: &Path, content: Option<&[u8]>, check: impl FnOnce()) {
     let set = |content: Option<&[u8]>| match content {
-        Some(content) => fs::write(path, content).expect("there is room"),
-        None => fs::remove_file(path).expect("it is there"),
+        Some(content) => files::write(path, content),
+        None => files::remove_file(path),
     };
     let before = fs::read(path).ok();
     set(content);
@@ -48,16 +50,26 @@ fn with_content(path: &Path, content: Option<&[u8]>, check: impl FnOnce()) {
 }
 
 fn run_name(path: &Path) -> RunName {
-    RunName::parse(name_of(path)).expect("a run")
+    RunName::parse(name_of(path)).expect("the object has the name of a run")
+}
+
+/// The flag for the time just after a run.
+fn at(run: &Path) -> String {
+    format!("--at={}", run_name(run).latest + 1)
+}
+
+fn heartbeats(dir: &Path) -> impl Iterator<Item = Heartbeat> {
+    objects(dir).into_iter().filter_map(|it| Heartbeat::parse(name_of(&it)))
 }
 
 /// The run with the entries of these, after a change.
-fn joined(paths: &[&PathBuf], change: impl FnOnce(&mut [LoggedEntry])) -> (PathBuf, Bytes) {
-    let cluster = paths[0].ancestors().nth(3).map(name_of).expect("the folder of a cluster");
-    let cluster = u64::from_str_radix(cluster, 16).expect("its id");
-    let read = |path: &&PathBuf| {
-        let object = Bytes::from(fs::read(path).expect("it can be read"));
-        decode_run(cluster, &run_name(path), &object).expect("it is whole")
+fn joined(paths: &[&Path], change: impl FnOnce(&mut [LoggedEntry])) -> (PathBuf, Bytes) {
+    let cluster =
+        paths[0].ancestors().nth(3).map(name_of).expect("a run is below its cluster's folder");
+    let cluster = u64::from_str_radix(cluster, 16).expect("a cluster's folder is named by its id");
+    let read = |path: &&Path| {
+        let object = Bytes::from(files::read(path));
+        decode_run(cluster, &run_name(path), &object).expect("the run is intact")
     };
     let mut entries: Vec<_> = paths.iter().flat_map(read).collect();
     change(&mut entries);
@@ -67,118 +79,152 @@ fn joined(paths: &[&PathBuf], change: impl FnOnce(&mut [LoggedEntry])) -> (PathB
 
 #[test]
 fn a_moment_behind_lost_or_forked_entries_is_refused() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let flags = [&format!("--archive-url={url}"), "--archive-interval=1s"];
     let mut server = Server::start_with(&ours(), &flags);
     wait_for_revision(dir, 1, &[]);
     for revision in 2..=4 {
-        ctl(&server, &["put", "key", &revision.to_string()]);
+        server.ctl().ok(&["put", "key", &revision.to_string()]);
         wait_for_revision(dir, revision, &[]);
     }
     let all = runs(dir);
-    let [.., third, fourth] = &all[..] else { panic!("{all:?}") };
+    let [.., third, fourth] = &all[..] else { panic!("expected at least two runs: {all:?}") };
     // A writer begins with a heartbeat.
-    assert!(server.stop());
-    server.restart();
-    let heartbeats = || objects(dir).into_iter().filter_map(|it| Heartbeat::parse(name_of(&it)));
-    wait_until(|| heartbeats().any(|it| it.last > run_name(fourth).last));
-    assert!(server.stop());
-    let at = |run: &Path| format!("--at={}", run_name(run).latest + 1);
-    let (at_third, at_fourth) = (at(third), at(fourth));
-    assert_eq!(restore(dir, &[&at_third]), Ok(3));
+    server.stop_cleanly();
+    server.respawn().ready_blocking();
 
+    until_blocking("a heartbeat follows the last run", || {
+        heartbeats(dir).any(|it| it.last > run_name(fourth).last)
+    });
+    server.stop_cleanly();
+
+    assert_eq!(restore(dir, &[&at(third)]), Ok(3));
+
+    a_lost_run_is_refused(dir, third);
+    overlapping_runs_make_up_for_each_other(dir, third, fourth);
+    a_fork_is_refused(dir, third, fourth);
+    a_lost_end_is_refused(dir, fourth);
+    a_newer_line_with_only_a_heartbeat_is_refused(dir, fourth);
+}
+
+fn a_lost_run_is_refused(dir: &Path, third: &Path) {
+    let url = archive_url(dir);
     with_content(third, None, || {
-        for flags in [&[][..], &[at_third.as_str()], &["--revision=3"]] {
+        for flags in [&[][..], &[at(third).as_str()], &["--revision=3"]] {
             assert_refused(dir, flags, "are missing", 2);
         }
-        let until = at_third.replace("--at", "--until");
-        assert!(!output(dir, &["archive", "changes", &url, &until]).status.success());
+        let until = at(third).replace("--at", "--until");
+        etcdutl(dir).fails(&["archive", "changes", &url, &until]);
     });
+}
+
+fn overlapping_runs_make_up_for_each_other(dir: &Path, third: &Path, fourth: &Path) {
     let (both, bytes) = joined(&[third, fourth], |_| {});
     with_content(&both, Some(&bytes), || {
-        assert!(utl(dir, &["archive", "verify", &url]).starts_with("intact: "));
+        assert_intact(&etcdutl(dir), &archive_url(dir));
         with_content(third, Some(b"cut"), || assert_eq!(restore(dir, &[]), Ok(4)));
     });
-    with_content(&both, Some(b"cut"), || assert_eq!(restore(dir, &[&at_third]), Ok(3)));
+    with_content(&both, Some(b"cut"), || assert_eq!(restore(dir, &[&at(third)]), Ok(3)));
+}
+
+fn a_fork_is_refused(dir: &Path, third: &Path, fourth: &Path) {
+    let url = archive_url(dir);
     let (copy, bytes) =
         joined(&[third, fourth], |it| it[1].entry.bytes = it[0].entry.bytes.clone());
     with_content(&copy, Some(&bytes), || {
-        assert!(damage(dir, &url).contains("has two histories"));
-        for flags in [&[][..], &[at_fourth.as_str()], &["--revision=4"]] {
+        assert_contains(&damage(dir, &url), "has two histories");
+        for flags in [&[][..], &[at(fourth).as_str()], &["--revision=4"]] {
             assert_refused(dir, flags, "has two histories", 3);
         }
     });
     let fork = LineFork { first: run_name(fourth).first };
-    let line = fourth.ancestors().nth(2).expect("a line");
+    let line = fourth.ancestors().nth(2).expect("a run is below its line's folder");
     with_content(&line.join(format!("heartbeat/{fork}")), Some(b""), || {
-        assert!(damage(dir, &url).contains("has two histories"));
+        assert_contains(&damage(dir, &url), "has two histories");
         assert_refused(dir, &[], "has two histories", 3);
     });
+}
+
+fn a_lost_end_is_refused(dir: &Path, fourth: &Path) {
     for newest in runs(dir).iter().filter(|run| *run >= fourth) {
-        fs::remove_file(newest).expect("it is there");
+        files::remove_file(newest);
     }
-    for flags in [&[][..], &[at_fourth.as_str()], &["--at=now"], &["--revision=4"]] {
+    for flags in [&[][..], &[at(fourth).as_str()], &["--at=now"], &["--revision=4"]] {
         assert_refused(dir, flags, "are missing", 3);
     }
+}
 
-    // A newer line of which only a heartbeat is left.
-    let heartbeat = heartbeats().next().expect("there is one");
-    let newer = fourth.ancestors().nth(3).expect("a cluster").join("0fffffffffff-1/heartbeat");
-    fs::create_dir_all(&newer).expect("there is room");
-    fs::write(newer.join(heartbeat.to_string()), "").expect("there is room");
+fn a_newer_line_with_only_a_heartbeat_is_refused(dir: &Path, fourth: &Path) {
+    let heartbeat = heartbeats(dir).next().expect("the archive has a heartbeat");
+    let newer = fourth
+        .ancestors()
+        .nth(3)
+        .expect("a run is below its cluster's folder")
+        .join("0fffffffffff-1/heartbeat");
+    files::create_dir_all(&newer);
+    files::write(newer.join(heartbeat.to_string()), "");
     assert!(restore(dir, &[]).is_err_and(|it| it.contains("has no complete checkpoint left")));
 }
 
 #[test]
 fn an_older_checkpoint_makes_up_for_a_damaged_one_and_is_not_pruned() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let (public, identity) = keygen(dir, "key");
     let (archive, to) = (format!("--archive-url={url}"), format!("--archive-recipients={public}"));
     let flags = [&archive, &to, "--archive-interval=1s", "--archive-retention=12s"];
     let mut server = Server::start_with(&ours(), &flags);
     wait_for_revision(dir, 1, &[&identity]);
-    (0..5).for_each(|key| drop(ctl(&server, &["put", &key.to_string(), "value"])));
+    (0..5).for_each(|key| drop(server.ctl().ok(&["put", &key.to_string(), "value"])));
     let is_last = |path: &PathBuf| {
         let folder = path.parent().map(name_of).and_then(CheckpointFolder::parse);
         name_of(path).starts_with("size-") && folder.is_some_and(|it| it.revision == 6)
     };
-    wait_until(|| objects(dir).iter().any(is_last));
-    assert!(server.stop());
-    let size = objects(dir).into_iter().rfind(is_last).expect("it is there");
+    until_blocking("a checkpoint has revision 6", || objects(dir).iter().any(is_last));
+    server.stop_cleanly();
+    let size = objects(dir).into_iter().rfind(is_last).expect("the last checkpoint is kept");
     let piece = size.with_file_name("state-00000000");
 
-    let oldest = objects(dir).into_iter().find(|it| it.ends_with("manifest")).expect("it has one");
+    let oldest = objects(dir)
+        .into_iter()
+        .find(|it| it.ends_with("manifest"))
+        .expect("the archive has a manifest");
     with_content(&oldest, None, || {
-        let verified = output(dir, &["archive", "verify", &url, &identity]);
-        assert!(String::from_utf8_lossy(&verified.stdout).contains("manifest is missing"));
+        let verified = etcdutl(dir).run(&["archive", "verify", &url, &identity]);
+        assert_contains(&verified.stdout, "manifest is missing");
     });
 
+    prune_around_damage(dir, &piece, &identity);
+}
+
+/// `piece` is of the newest checkpoint. The older ones go only while it is intact.
+fn prune_around_damage(dir: &Path, piece: &Path, identity: &str) {
+    let url = archive_url(dir);
     let check = |keys: &[&str]| {
         let prune = ["archive", "prune", &url, "--retention=0s", "--force"];
-        utl(dir, &[&prune, keys].concat());
-        assert_eq!(restore(dir, &[&identity]), Ok(6));
+        etcdutl(dir).ok(&[&prune, keys].concat());
+        assert_eq!(restore(dir, &[identity]), Ok(6));
     };
-    let bytes = fs::read(&piece).expect("it can be read");
+    let bytes = files::read(piece);
     for content in [None, Some(&bytes[..bytes.len() - 1])] {
-        with_content(&piece, content, || check(&[]));
+        with_content(piece, content, || check(&[]));
     }
-    flip(&piece);
-    check(&[&identity]);
-    flip(&piece);
-    check(&[&identity]);
+    flip(piece);
+    check(&[identity]);
+    flip(piece);
+    check(&[identity]);
     assert_eq!(objects(dir).iter().filter(|it| it.ends_with("manifest")).count(), 1);
 
-    flip(&piece);
-    let error = utl_fails(dir, &["archive", "prune", &url, "--retention=1h", &identity]);
-    assert!(error.contains("so nothing is deleted"), "{error}");
+    flip(piece);
+    let error = etcdutl(dir).fails(&["archive", "prune", &url, "--retention=1h", identity]);
+    assert_contains(&error, "so nothing is deleted");
 }
 
 #[test]
 fn the_retention_holds_while_nobody_writes() {
     const SECRET: &str = "hunter2";
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, archive) = (dir.path(), format!("--archive-url={}", archive_url(dir.path())));
     let flags = [&archive, "--archive-interval=1s", "--archive-retention=1s"];
     let mut server = Server::start_with(&ours(), &flags);
@@ -186,12 +232,12 @@ fn the_retention_holds_while_nobody_writes() {
         let mut contents = objects(dir).into_iter().filter_map(|path| fs::read(path).ok());
         contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };
-    ctl(&server, &["put", "password", SECRET]);
-    wait_until(holds_secret);
-    ctl(&server, &["put", "password", "another"]);
-    ctl(&server, &["compact", "--physical", "3"]);
-    wait_until(|| !holds_secret());
-    assert!(server.stop());
+    server.ctl().ok(&["put", "password", SECRET]);
+    until_blocking("the archive holds the secret", holds_secret);
+    server.ctl().ok("put password another");
+    server.ctl().ok("compact --physical 3");
+    until_blocking("the secret has left the archive", || !holds_secret());
+    server.stop_cleanly();
     assert_eq!(restore(dir, &[]), Ok(3));
-    utl(dir, &["archive", "verify", &archive_url(dir)]);
+    etcdutl(dir).ok(&["archive", "verify", &archive_url(dir)]);
 }

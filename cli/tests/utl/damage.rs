@@ -1,7 +1,10 @@
 //! Damaged files are rejected with the position of the damage, and a source is never written.
 
-use crate::restore::{restored, run};
-use crate::{fixtures, output, utl, utl_fails};
+use crate::restore::restored;
+use crate::{fixtures, with_dir};
+use keel_testing::assert_contains;
+use keel_testing::files::{self, temp_dir};
+use keel_testing::tool::etcdutl;
 use std::fs;
 use std::path::Path;
 
@@ -13,16 +16,16 @@ const COMMANDS: [&[&str]; 3] = [
 
 #[test]
 fn a_changed_byte_anywhere_is_found() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let sound = fixtures::snapshot();
     // One position in every page, each at another offset, and the hash.
     let places = (0..sound.len()).step_by(1009).chain([sound.len() - 1]);
     for at in places {
         let mut bytes = sound.clone();
         bytes[at] ^= 0x10;
-        fs::write(dir.path().join("x.db"), &bytes).expect("a file can be written");
+        files::write(dir.path().join("x.db"), &bytes);
         for command in COMMANDS {
-            let stderr = utl_fails(dir.path(), command);
+            let stderr = etcdutl(dir.path()).fails(command);
             assert!(stderr.contains("Error: "), "{command:?} at {at}: {stderr}");
             assert!(stderr.contains("expected sha256"), "{command:?} at {at}: {stderr}");
             assert!(stderr.contains("offset"), "it says where, {command:?} at {at}: {stderr}");
@@ -34,7 +37,7 @@ fn a_changed_byte_anywhere_is_found() {
 /// Without the hash a damaged page is only detected by its structure.
 #[test]
 fn a_damaged_page_is_named_without_a_hash() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let snapshot = fixtures::snapshot();
     let sound = &snapshot[..snapshot.len() - 32];
     let mut named = 0;
@@ -44,18 +47,18 @@ fn a_damaged_page_is_named_without_a_hash() {
         // The page's number, and the number of its items.
         bytes[at] ^= 0xff;
         bytes[at + 11] ^= 0xff;
-        fs::write(dir.path().join("x.db"), &bytes).expect("a file can be written");
+        files::write(dir.path().join("x.db"), &bytes);
         for command in COMMANDS {
             let command = [command, if command.len() > 3 { &["--skip-hash-check"] } else { &[] }];
-            let out = output(dir.path(), &command.concat());
-            let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
+            let out = etcdutl(dir.path()).run(&command.concat());
+            let stderr = out.stderr;
             // A free page may contain anything.
             if out.status.success() {
                 fs::remove_dir_all(dir.path().join("restored")).unwrap_or_default();
                 continue;
             }
             named += 1;
-            assert!(stderr.contains(&format!("bad database at offset {at}: ")), "{stderr}");
+            assert_contains(&stderr, &format!("bad database at offset {at}: "));
             assert!(!dir.path().join("restored").exists(), "nothing is left of a restore");
         }
     }
@@ -64,12 +67,12 @@ fn a_damaged_page_is_named_without_a_hash() {
 
 #[test]
 fn a_file_that_was_cut_short_is_refused() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let sound = fixtures::snapshot();
     for len in (0..sound.len()).step_by(1531) {
-        fs::write(dir.path().join("x.db"), &sound[..len]).expect("a file can be written");
+        files::write(dir.path().join("x.db"), &sound[..len]);
         for command in COMMANDS {
-            let stderr = utl_fails(dir.path(), command);
+            let stderr = etcdutl(dir.path()).fails(command);
             assert!(stderr.contains("Error: "), "{command:?} at {len}: {stderr}");
         }
     }
@@ -78,28 +81,28 @@ fn a_file_that_was_cut_short_is_refused() {
 /// keel's own files: a change of any written byte is detected and located.
 #[test]
 fn a_changed_byte_in_a_directory_of_ours_is_found() {
-    run(async |dir| {
+    with_dir(async |dir| {
         let mut cluster = restored(dir, 1, &[], false).await;
         // A checkpoint at a stop would make the finished segment of the log obsolete.
-        cluster.members[0].kill().expect("it lives");
+        cluster.members[0].kill();
         let data = dir.join("m1/data");
         let files = ["member/log/0000000000000001.segment", "member/state/0000000000000001.state"];
-        assert!(utl(dir, &["inspect", "verify", "m1/data"]).starts_with("intact: "));
+        assert!(etcdutl(dir).ok("inspect verify m1/data").starts_with("intact: "));
         for file in files {
             let path = data.join(file);
-            let sound = fs::read(&path).expect("it is there");
+            let sound = files::read(&path);
             // A zero may be space that was never written.
             let written = sound.iter().enumerate().filter(|(_, byte)| **byte != 0);
             for (at, _) in written.step_by(61) {
                 let mut bytes = sound.clone();
                 bytes[at] ^= 0x10;
-                fs::write(&path, &bytes).expect("a file can be written");
-                let out = output(dir, &["inspect", "verify", "m1/data"]);
-                let stderr = String::from_utf8_lossy(&out.stderr);
+                files::write(&path, &bytes);
+                let out = etcdutl(dir).run("inspect verify m1/data");
+                let stderr = out.stderr;
                 assert!(!out.status.success(), "{file} at {at} is taken for sound");
                 assert!(stderr.contains(file) && stderr.contains("at offset"), "{at}: {stderr}");
             }
-            fs::write(&path, &sound).expect("a file can be written");
+            files::write(&path, &sound);
         }
     });
 }
@@ -108,21 +111,21 @@ fn a_changed_byte_in_a_directory_of_ours_is_found() {
 /// snapshot.
 #[test]
 fn a_source_is_never_written() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     fixtures::make(dir.path());
     let seen = listing(dir.path());
-    utl(dir.path(), &["snapshot", "status", "s.db"]);
-    utl(dir.path(), &["hashkv", "s.db"]);
-    utl(dir.path(), &["hashkv", "d"]);
-    utl(dir.path(), &["snapshot", "status", "d"]);
-    let out = tempfile::tempdir().expect("a temporary directory");
+    etcdutl(dir.path()).ok("snapshot status s.db");
+    etcdutl(dir.path()).ok("hashkv s.db");
+    etcdutl(dir.path()).ok("hashkv d");
+    etcdutl(dir.path()).ok("snapshot status d");
+    let out = temp_dir();
     let data = out.path().join("restored").display().to_string();
-    utl(dir.path(), &["snapshot", "restore", "s.db", "--data-dir", &data]);
+    etcdutl(dir.path()).ok(&["snapshot", "restore", "s.db", "--data-dir", &data]);
     let made = listing(out.path());
-    utl(out.path(), &["snapshot", "status", "restored"]);
-    utl(out.path(), &["hashkv", "restored"]);
-    utl(out.path(), &["defrag", "--data-dir", "restored"]);
-    utl(out.path(), &["migrate", "--data-dir", "restored", "--target-version", "3.6"]);
+    etcdutl(out.path()).ok("snapshot status restored");
+    etcdutl(out.path()).ok("hashkv restored");
+    etcdutl(out.path()).ok("defrag --data-dir restored");
+    etcdutl(out.path()).ok("migrate --data-dir restored --target-version 3.6");
     assert_eq!(listing(dir.path()), seen);
     assert_eq!(listing(out.path()), made);
 }
@@ -132,12 +135,11 @@ pub(crate) fn listing(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     let mut open = vec![dir.to_path_buf()];
     while let Some(at) = open.pop() {
-        for entry in fs::read_dir(&at).expect("a readable directory") {
-            let path = entry.expect("an entry").path();
+        for path in files::list(&at) {
             if path.is_dir() {
                 open.push(path);
             } else {
-                let bytes = fs::read(&path).expect("a readable file");
+                let bytes = files::read(&path);
                 found.push((path.display().to_string(), bytes));
             }
         }

@@ -4,10 +4,9 @@
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
-use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
@@ -50,17 +49,19 @@ impl FaultyProxy {
     /// `store` is the host and port of a server whose certificate `authority`, a file, has signed.
     pub(crate) fn start(store: &str, authority: &str) -> FaultyProxy {
         let mut roots = RootCertStore::empty();
-        let signer = CertificateDer::from_pem_file(authority).expect("a certificate");
-        roots.add(signer).expect("an authority");
+        let signer = CertificateDer::from_pem_file(authority).expect("the file is valid PEM");
+        roots.add(signer).expect("the authority is a valid root");
         #[expect(deprecated, reason = "it has no post-quantum key exchange")]
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let store = Store { address: store.to_owned(), tls: TlsConnector::from(Arc::new(config)) };
 
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.set_nonblocking(true).expect("any socket can");
-        let address = listener.local_addr().expect("it is bound").to_string();
+        let listener =
+            std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+        listener.set_nonblocking(true).expect("a socket can be non-blocking");
+        let address = listener.local_addr().expect("the socket has an address").to_string();
         let (fails, failing) = watch::channel(false);
-        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime =
+            Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
         thread::spawn(move || runtime.block_on(serve(listener, store, failing)));
         FaultyProxy { address, fails }
     }
@@ -80,12 +81,14 @@ struct Store {
 impl Store {
     async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(&self.address).await?;
-        self.tls.connect("localhost".try_into().expect("a name"), stream).await
+        self.tls
+            .connect("localhost".try_into().expect("localhost is a valid server name"), stream)
+            .await
     }
 }
 
 async fn serve(listener: std::net::TcpListener, store: Store, failing: watch::Receiver<bool>) {
-    let listener = TcpListener::from_std(listener).expect("it does not block");
+    let listener = TcpListener::from_std(listener).expect("the runtime takes the listener");
     for fault in FAULTS.into_iter().cycle() {
         let Ok((client, _)) = listener.accept().await else { return };
         let (store, mut failing) = (store.clone(), failing.clone());

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use keel_core::entry::EntryKind;
 use keel_core::members::Cluster;
 use keel_core::{HardState, Index, RawEntry};
+use keel_testing::files;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter};
 use keel_wire::messages::bootstrap;
@@ -25,7 +26,7 @@ pub(crate) fn recorded_of_ours() -> PathBuf {
 
 /// The snapshot, with the hash at its end.
 pub(crate) fn snapshot() -> Vec<u8> {
-    fs::read(recorded()).expect("the recorded snapshot is there")
+    files::read(recorded())
 }
 
 /// Creates all files: `s.db`, the snapshot; `plain.db`, without its hash; `flipped.db`, with one
@@ -37,7 +38,7 @@ pub(crate) fn make(dir: &Path) {
     let snapshot = snapshot();
     let plain = &snapshot[..snapshot.len() - 32];
     let put = |name: &str, bytes: &[u8]| {
-        fs::write(dir.join(name), bytes).expect("a file can be written");
+        files::write(dir.join(name), bytes);
     };
     put("s.db", &snapshot);
     put("plain.db", plain);
@@ -61,7 +62,10 @@ const PAGE: usize = 4096;
 
 fn flipped(snapshot: &[u8]) -> Vec<u8> {
     let mut flipped = snapshot.to_vec();
-    let at = snapshot.windows(6).position(|bytes| bytes == b"value1").expect("it holds that value");
+    let at = snapshot
+        .windows(6)
+        .position(|bytes| bytes == b"value1")
+        .expect("the snapshot holds value1");
     flipped[at] ^= 1;
     flipped
 }
@@ -142,14 +146,14 @@ pub(crate) fn data_dir(dir: &Path, database: &[u8]) {
 /// The same, with more requests at the end of the log, of which `committed` are known to be
 /// committed.
 pub(crate) fn data_dir_with(dir: &Path, database: &[u8], behind: &[Bytes], committed: u64) {
-    fs::create_dir_all(dir.join("member/snap")).expect("a directory can be made");
-    fs::create_dir_all(dir.join("member/wal")).expect("a directory can be made");
-    fs::write(dir.join("member/snap/db"), database).expect("a file can be written");
-    let backend = Backend::open(database).expect("it is sound");
-    let index = backend.index().expect("it is sound");
-    let members = backend.members().expect("it is sound");
-    let term = backend.term().expect("it is sound");
-    let node = *members.keys().next().expect("the member itself");
+    files::create_dir_all(dir.join("member/snap"));
+    files::create_dir_all(dir.join("member/wal"));
+    files::write(dir.join("member/snap/db"), database);
+    let backend = Backend::open(database).expect("the database is intact");
+    let index = backend.index().expect("the database is intact");
+    let members = backend.members().expect("the database is intact");
+    let term = backend.term().expect("the database is intact");
+    let node = *members.keys().next().expect("the database lists its member");
     let mut wal = WalWriter::new(CLUSTER, node);
     wal.record(&WalRecord::Snapshot(Snapshot::default()));
     let first = &bootstrap(&Cluster { members, ..Cluster::default() }).entries[0];
@@ -167,5 +171,5 @@ pub(crate) fn data_dir_with(dir: &Path, database: &[u8], behind: &[Bytes], commi
     let commit = Index(index.0 + committed);
     wal.record(&WalRecord::State(HardState { term, vote: node, commit }));
     let (name, bytes) = wal.take();
-    fs::write(dir.join("member/wal").join(name), bytes).expect("a file can be written");
+    files::write(dir.join("member/wal").join(name), bytes);
 }

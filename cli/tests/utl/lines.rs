@@ -1,46 +1,22 @@
 //! Archives with several lines, and the search for the moment before a mistake.
 
-use crate::archive::objects;
-use crate::put_back::{self, ctl};
-use crate::{output, utl, utl_fails};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
-use keel_testing::ours;
+use crate::archive::{archive_url, objects, wait_for_revision};
+use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
+use keel_testing::tool::etcdutl;
+use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::{assert_contains, ours};
 use serde_json::Value;
-use std::fs;
 use std::path::Path;
-use std::time::Instant;
-
-/// The URL of the archive in a test's directory.
-pub(crate) fn archive_url(dir: &Path) -> String {
-    format!("file://{}/archive", dir.display())
-}
-
-/// Waits until the archive holds a revision.
-pub(crate) fn wait_for_revision(dir: &Path, revision: i64, flags: &[&str]) {
-    let (revision, url) = (format!("--revision={revision}"), archive_url(dir));
-    let probe = [&["archive", "restore", &url, "--data-dir=probe", &revision], flags].concat();
-    wait_until(|| output(dir, &probe).status.success());
-    fs::remove_dir_all(dir.join("probe")).expect("it was just made");
-}
-
-#[track_caller]
-pub(crate) fn wait_until(mut is_done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_done() {
-        assert!(begun.elapsed() < TIMEOUT, "the archive does not follow");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
 
 /// Waits for so many lines with a whole checkpoint. Returns the flag that chooses the last one.
 fn wait_for_line(dir: &Path, count: usize) -> String {
-    let mut line = Value::Null;
-    wait_until(|| {
-        let status = output(dir, &["archive", "status", &archive_url(dir), "-w", "json"]);
-        let status: Value = serde_json::from_slice(&status.stdout).unwrap_or_default();
-        line = status["clusters"][0]["lines"][count - 1].clone();
-        line["from"].is_string()
+    let line = until_blocking(&format!("line {count} has a checkpoint"), || {
+        let status = etcdutl(dir).run(&["archive", "status", &archive_url(dir), "-w", "json"]);
+        let status: Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+        such_that(status["clusters"][0]["lines"][count - 1].clone(), |line| {
+            line["from"].is_string()
+        })
     });
     format!("--line={}", line["line"].as_str().expect("a line has a name"))
 }
@@ -58,54 +34,81 @@ fn start(dir: &Path) -> Server {
     Server::start_with(&ours(), &[&[&archive, "--archive-interval=1s"][..], &MEMBER].concat())
 }
 
-fn stderr(dir: &Path, words: &[&str]) -> String {
-    let out = output(dir, words);
-    let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(out.status.success(), "{stderr}");
-    stderr
+/// What a restore logs. It must succeed.
+fn restore_log(dir: &Path, flags: &[&str]) -> String {
+    let restored = etcdutl(dir).args(&["archive", "restore", &archive_url(dir)]).run(flags);
+    restored.ok();
+    restored.stderr
 }
 
 #[test]
 fn what_a_mistake_and_a_lost_disk_took_is_found_and_comes_back() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let mut lost = start(dir);
     let first = wait_for_line(dir, 1);
     for key in ["/app/a/1", "/app/a/2", "/app/b", "/app/b", "/other"] {
-        ctl(&lost, &["put", key, "old"]);
+        lost.ctl().ok(&["put", key, "old"]);
     }
-    ctl(&lost, &["del", "/app/a/", "--prefix"]);
-    assert!(lost.stop());
+    lost.ctl().ok("del /app/a/ --prefix");
+    lost.stop_cleanly();
     let server = start(dir);
     let second = wait_for_line(dir, 2);
-    ctl(&server, &["put", "/app/c", "new"]);
+    server.ctl().ok("put /app/c new");
     wait_for_revision(dir, 2, &[&second]);
 
-    let log = stderr(dir, &["archive", "restore", &url, "--data-dir=new", "--at=2100-01-01"]);
+    both_lines_are_named(dir, &first);
+    the_history_spans_both_lines(dir);
+    let changes = the_losses_are_listed(dir);
+    let command = changes.lines().last().and_then(|last| last.strip_suffix(" --dry-run"));
+    let words: Vec<_> =
+        command.expect("the list ends with a command").split_whitespace().skip(1).collect();
+    server.ctl().ok(&words);
+    assert_eq!(server.ctl().ok("get / --prefix --print-value-only"), "old\nold\nold\nnew\n");
+
+    let error = etcdutl(dir).fails(&["archive", "prune", &url, "--retention=0s"]);
+    assert_contains(&error, "add --force");
+    assert_eq!(
+        etcdutl(dir).ok(&["archive", "prune", &url, "--retention=30d"]),
+        "deleted objects: 0\n"
+    );
+}
+
+/// `first` is the flag that chooses the older line.
+fn both_lines_are_named(dir: &Path, first: &str) {
+    let url = archive_url(dir);
+    let log = restore_log(dir, &["--data-dir=new", "--at=2100-01-01"]);
     assert!(
         log.contains("has other timelines") && log.contains(&first["--line=".len()..]),
         "{log}"
     );
-    assert!(log.contains("ends before that time"), "{log}");
-    let log = stderr(dir, &["archive", "restore", &url, "--data-dir=old", &first]);
+    assert_contains(&log, "ends before that time");
+    let log = restore_log(dir, &["--data-dir=old", first]);
     assert!(!log.contains("warn"), "{log}");
-    let status = utl(dir, &["archive", "status", &url]);
+    let status = etcdutl(dir).ok(&["archive", "status", &url]);
     assert!(
         status.contains(", 1 checkpoint, ") && status.contains("last revision 7\n"),
         "{status}"
     );
-    assert!(utl(dir, &["archive", "status", &url, "-w", "table"]).contains(" 7 │"));
+    assert_contains(&etcdutl(dir).ok(&["archive", "status", &url, "-w", "table"]), " 7 │");
+}
 
-    let history = utl(dir, &["inspect", "history", &url, "/app/", "--prefix"]);
+fn the_history_spans_both_lines(dir: &Path) {
+    let url = archive_url(dir);
+    let history = etcdutl(dir).ok(&["inspect", "history", &url, "/app/", "--prefix"]);
     for part in ["\"/app/a/2\" deleted\n", "\"/app/b\" = \"old\"\n", "\"/app/c\" = \"new\"\n"] {
         assert!(history.contains(part) && !history.contains("/other"), "{history}");
     }
     for (key, advice) in [("/app/", "add --prefix"), ("/app/bb", "nearest key is \"/app/b\"")] {
-        let error = utl_fails(dir, &["inspect", "history", &url, key]);
-        assert!(error.contains(advice), "{error}");
+        let error = etcdutl(dir).fails(&["inspect", "history", &url, key]);
+        assert_contains(&error, advice);
     }
+}
 
-    let changes = utl(dir, &["archive", "changes", &url, "/app/", "--since=1h ago"]);
+/// Returns the list, which ends with a command that would put the keys back.
+fn the_losses_are_listed(dir: &Path) -> String {
+    let url = archive_url(dir);
+    let changes = etcdutl(dir).ok(&["archive", "changes", &url, "/app/", "--since=1h ago"]);
     let rows = changes.lines().skip(1).take(4).map(|row| row[38..].trim_start());
     let expected = [
         "5  changed  \"/app/b\"",
@@ -114,31 +117,21 @@ fn what_a_mistake_and_a_lost_disk_took_is_found_and_comes_back() {
         "new timeline  deleted  \"/app/b\"",
     ];
     assert_eq!(rows.collect::<Vec<_>>(), expected, "{changes}");
-    let later = utl(dir, &["archive", "changes", &url, "/app/", "--since=now"]);
+    let later = etcdutl(dir).ok(&["archive", "changes", &url, "/app/", "--since=now"]);
     assert_eq!(later, "deleted: 0, changed: 0\n");
-    let json = utl(dir, &["archive", "changes", &url, "--deleted", "-w", "json"]);
-    let json: Value = serde_json::from_str(&json).expect("JSON");
+    let json = etcdutl(dir).ok(&["archive", "changes", &url, "--deleted", "-w", "json"]);
+    let json: Value = serde_json::from_str(&json).expect("the output is JSON");
     assert_eq!(json["changes"][3]["before"]["revision"], 7, "{json}");
-    let command = changes.lines().last().and_then(|last| last.strip_suffix(" --dry-run"));
-    let words: Vec<_> = command.expect("a command").split_whitespace().skip(1).collect();
-    ctl(&server, &words);
-    assert_eq!(
-        ctl(&server, &["get", "/", "--prefix", "--print-value-only"]),
-        "old\nold\nold\nnew\n"
-    );
-
-    let error = utl_fails(dir, &["archive", "prune", &url, "--retention=0s"]);
-    assert!(error.contains("add --force"), "{error}");
-    assert_eq!(utl(dir, &["archive", "prune", &url, "--retention=30d"]), "deleted objects: 0\n");
+    changes
 }
 
 #[test]
 fn no_tool_guesses_between_two_clusters_with_equal_ids() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let clusters = [1, 2].map(|nth| (start(dir), wait_for_line(dir, nth)));
     for (server, line) in &clusters {
-        ctl(server, &["put", "key", line.trim_start_matches('-')]);
+        server.ctl().ok(&["put", "key", line.trim_start_matches('-')]);
     }
     clusters.iter().for_each(|(_, line)| wait_for_revision(dir, 2, &[line]));
     for command in [
@@ -148,78 +141,80 @@ fn no_tool_guesses_between_two_clusters_with_equal_ids() {
         &["inspect", "history", &url, "key"],
         &["inspect", "keys", &url],
     ] {
-        let error = utl_fails(dir, command);
-        assert!(error.contains("written at the same time"), "{error}");
+        let error = etcdutl(dir).fails(command);
+        assert_contains(&error, "written at the same time");
     }
     for (server, line) in &clusters {
-        ctl(server, &["del", "key"]);
-        assert_eq!(put_back::output(server, &["put-back", &url, "key"]).status.code(), Some(128));
-        ctl(server, &["put-back", &url, "key", line, "--revision=2"]);
-        assert_eq!(ctl(server, &["get", "key", "--print-value-only"]).trim(), &line[2..]);
+        server.ctl().ok("del key");
+        assert_eq!(server.ctl().run(&["put-back", &url, "key"]).status.code(), Some(128));
+        server.ctl().ok(&["put-back", &url, "key", line, "--revision=2"]);
+        assert_eq!(server.ctl().ok("get key --print-value-only").trim(), &line[2..]);
     }
 }
 
 #[test]
 fn what_a_restored_cluster_inherits_is_listed_once() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let mut server = start(dir);
     wait_for_line(dir, 1);
     for words in [&["put", "key", "one"][..], &["del", "key"], &["put", "key", "two"]] {
-        ctl(&server, words);
+        server.ctl().ok(words);
     }
-    assert!(server.stop());
-    fs::remove_dir_all(server.data_dir()).expect("it is lost");
+    server.stop_cleanly();
+    files::remove_dir_all(server.data_dir());
     let data_dir = format!("--data-dir={}", server.data_dir().display());
-    utl(dir, &[&["archive", "restore", &url, "--revision=3", &data_dir][..], &MEMBER].concat());
-    server.restart();
+    etcdutl(dir)
+        .ok(&[&["archive", "restore", &url, "--revision=3", &data_dir][..], &MEMBER].concat());
+    server.respawn().ready_blocking();
     wait_for_line(dir, 2);
-    ctl(&server, &["put", "key", "three"]);
-    assert!(server.stop());
-    let history = utl(dir, &["inspect", "history", &url, "key"]);
+    server.ctl().ok("put key three");
+    server.stop_cleanly();
+    let history = etcdutl(dir).ok(&["inspect", "history", &url, "key"]);
     let ends: Vec<_> = history.lines().skip(1).filter_map(|row| row.rsplit(' ').next()).collect();
     assert_eq!(ends, ["1):", "\"one\"", "deleted", "\"two\"", "3):", "\"three\""], "{history}");
 }
 
 #[test]
 fn prune_keeps_the_line_that_was_written_last() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let mut original = start(dir);
     let line = wait_for_line(dir, 1);
     let mut drill = start(dir);
     wait_for_line(dir, 2);
-    assert!(drill.stop());
-    ctl(&original, &["put", "key", "value"]);
+    drill.stop_cleanly();
+    original.ctl().ok("put key value");
     wait_for_revision(dir, 2, &[&line]);
-    assert!(original.stop());
-    utl(dir, &["archive", "prune", &url, "--retention=0s", "--force"]);
+    original.stop_cleanly();
+    etcdutl(dir).ok(&["archive", "prune", &url, "--retention=0s", "--force"]);
     wait_for_revision(dir, 2, &[]);
 }
 
 #[test]
 fn no_older_line_stands_in_for_the_lost_beginning_of_a_newer_one() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (dir, url) = (dir.path(), archive_url(dir.path()));
     let mut older = start(dir);
-    ctl(&older, &["put", "key", "of the older one"]);
+    older.ctl().ok(&["put", "key", "of the older one"]);
     wait_for_revision(dir, 2, &[]);
-    assert!(older.stop());
+    older.stop_cleanly();
     let newer = start(dir);
     let line = wait_for_line(dir, 2);
     let has = |part: &str| {
         let is_it = |name: &str| name.contains(&line["--line=".len()..]) && name.contains(part);
         objects(dir).into_iter().find(|path| is_it(&path.to_string_lossy()))
     };
-    wait_until(|| has("/heartbeat/").is_some());
-    let first = has("/manifest").expect("it is whole");
-    ctl(&newer, &["put", "key", "of the newer one"]);
-    ctl(&newer, &["put", "key", "later"]);
-    fs::remove_dir_all(first.parent().expect("a folder")).expect("it is there");
+    until_blocking("the newer line has a heartbeat", || has("/heartbeat/").is_some());
+    let first = has("/manifest").expect("the line has a manifest");
+    newer.ctl().ok(&["put", "key", "of the newer one"]);
+    newer.ctl().ok("put key later");
+    files::remove_dir_all(first.parent().expect("a manifest is in a folder"));
     let restore = ["archive", "restore", &url, "--data-dir=restored", "--revision=2"];
-    assert!(utl_fails(dir, &restore).contains("has no complete checkpoint"));
-    wait_until(|| has("/manifest").is_some());
-    assert!(
-        utl_fails(dir, &restore).contains("has no complete checkpoint before that point in time")
+    assert_contains(&etcdutl(dir).fails(&restore), "has no complete checkpoint");
+    until_blocking("the newer line has a checkpoint again", || has("/manifest").is_some());
+    assert_contains(
+        &etcdutl(dir).fails(&restore),
+        "has no complete checkpoint before that point in time",
     );
 }

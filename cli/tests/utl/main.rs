@@ -18,26 +18,12 @@ mod restore;
 mod sessions;
 mod two_copies;
 
+use keel_testing::block_on;
+use keel_testing::files::temp_dir;
 use std::path::Path;
-use std::process::{Command, Output};
 
-/// Runs keel's tool in a directory.
-fn output(dir: &Path, words: &[&str]) -> Output {
-    let run = Command::new(env!("CARGO_BIN_EXE_etcdutl")).args(words).current_dir(dir).output();
-    run.expect("our own tool can be run")
-}
-
-/// The output of a command that must succeed.
-fn utl(dir: &Path, words: &[&str]) -> String {
-    let out = output(dir, words);
-    let stderr = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success(), "etcdutl {words:?}: {stderr}");
-    String::from_utf8_lossy(&out.stdout).into_owned()
-}
-
-/// The error of a command that must fail.
-fn utl_fails(dir: &Path, words: &[&str]) -> String {
-    let out = output(dir, words);
-    assert!(!out.status.success(), "etcdutl {words:?} succeeds");
-    String::from_utf8_lossy(&out.stderr).into_owned()
+/// Runs a test in a temporary directory, on a runtime of its own.
+fn with_dir(test: impl AsyncFnOnce(&Path)) {
+    let dir = temp_dir();
+    block_on(test(dir.path()));
 }

@@ -9,26 +9,18 @@
 use crate::fixtures;
 use keel_testing::server::Server;
 use keel_testing::sessions::{Runner, differences};
-use keel_testing::{ours, shells};
-use std::fs;
+use keel_testing::tool::Tool;
+use keel_testing::{files, ours, program, shells};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl/sessions")
 }
 
 fn sessions() -> Vec<PathBuf> {
-    let files = fs::read_dir(folder()).expect("the sessions' folder is there");
-    let mut sessions: Vec<PathBuf> =
-        files.map(|file| file.expect("a directory can be read").path()).collect();
-    sessions.sort();
+    let sessions = files::list(&folder());
     assert!(!sessions.is_empty(), "no session in {}", folder().display());
     sessions
-}
-
-fn read(path: &Path) -> String {
-    fs::read_to_string(path).expect("a session is text")
 }
 
 fn run(text: &str, utl: &Path) -> String {
@@ -43,14 +35,14 @@ fn etcdutl_prints_what_etcds_prints() {
     }
     let utl = match &record {
         Some(peers) => peers.join("etcdutl"),
-        None => PathBuf::from(env!("CARGO_BIN_EXE_etcdutl")),
+        None => program("etcdutl"),
     };
     let mut shown = String::new();
     for path in sessions() {
-        let text = read(&path);
+        let text = files::read_to_string(&path);
         let output = run(&text, &utl);
         if record.is_some() {
-            fs::write(&path, output).expect("the session can be written");
+            files::write(&path, output);
         } else {
             shown += &differences(&text, &output);
         }
@@ -62,10 +54,10 @@ fn etcdutl_prints_what_etcds_prints() {
 #[test]
 fn what_lies_in_files_is_shown() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl/inspect.txt");
-    let text = read(&path);
-    let output = run(&text, Path::new(env!("CARGO_BIN_EXE_etcdutl")));
+    let text = files::read_to_string(&path);
+    let output = run(&text, &program("etcdutl"));
     if std::env::var_os("REWRITE").is_some() {
-        fs::write(&path, output).expect("the session can be written");
+        files::write(&path, output);
     } else {
         let shown = differences(&text, &output);
         assert!(shown.is_empty(), "{} goes otherwise:\n{shown}", path.display());
@@ -74,7 +66,7 @@ fn what_lies_in_files_is_shown() {
 
 #[test]
 fn completion_is_a_script() {
-    let utl = Path::new(env!("CARGO_BIN_EXE_etcdutl"));
+    let utl = &program("etcdutl");
     shells::check_completion(utl, &["snapshot", "hashkv", "migrate", "inspect"]);
     for (line, candidates) in
         [("snapshot r", "restore"), ("snapshot restore --b", "--bump-revision"), ("-w j", "json")]
@@ -104,23 +96,16 @@ fn record_snapshots(peers: &Path) {
 
 fn record_snapshot(etcd: &Path, ctl: &Path, path: &Path) {
     let server = Server::start(etcd);
-    let ctl = |line: &str| {
-        let done = Command::new(ctl)
-            .args(["--endpoints", server.endpoint()])
-            .args(line.split_whitespace())
-            .output()
-            .expect("etcdctl runs");
-        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
-    };
+    let ctl = Tool::new(ctl).endpoints(server.endpoint());
     for n in 1..=40 {
-        ctl(&format!("put key{n} value{n}"));
+        ctl.ok(&format!("put key{n} value{n}"));
     }
-    ctl("lease grant 100000");
-    ctl("put key1 value1");
-    ctl("del key2");
-    ctl("put key2 again");
-    ctl("del key3");
-    ctl("compaction 20");
-    ctl("put behind it");
-    ctl(&format!("snapshot save {}", path.display()));
+    ctl.ok("lease grant 100000");
+    ctl.ok("put key1 value1");
+    ctl.ok("del key2");
+    ctl.ok("put key2 again");
+    ctl.ok("del key3");
+    ctl.ok("compaction 20");
+    ctl.ok("put behind it");
+    ctl.ok(&format!("snapshot save {}", path.display()));
 }

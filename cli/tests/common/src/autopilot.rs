@@ -1,27 +1,25 @@
 //! Members with the autopilot, handled as a supervisor does: processes and volumes come and go, and no command
 //! changes the membership.
 
-use crate::calls::{POLL_INTERVAL, TIMEOUT, call, put_request, retry};
-use crate::members::mix_runtimes;
-use crate::server::http_get;
-use crate::{ours, program};
-use keel_load::cluster::Cluster;
-use keel_load::process::{Launch, Server};
+use crate::calls::{call, put_request, range_request, retry};
+use crate::cluster::{Cluster, mix_runtimes};
+use crate::files::{self, temp_dir};
+use crate::http::http_get;
+use crate::ours;
+use crate::server::{Launch, Server};
+use crate::tool::{Tool, ToolOutput, etcdctl};
+use crate::wait::{Observation, TIMEOUT, fail, such_that, within};
 use keel_wire::messages::autopilot::{STATUS_PATH, StatusPage};
-use keel_wire::messages::pb::etcdserverpb as pb;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// The autopilot's pace follows from these.
 const QUICK: [&str; 3] = ["--heartbeat-interval=50", "--election-timeout=500", "--log-level=info"];
-/// How many lines of each log a failed test shows.
-const LINES_SHOWN: usize = 25;
 
 /// Addresses and volumes, each with or without a process.
 pub struct Places {
@@ -37,9 +35,8 @@ pub struct Places {
 impl Places {
     /// So many places on both runtimes, of which the first `size` are declared.
     pub fn new(count: usize, size: usize) -> Places {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let plan = Cluster::plan(dir.path(), &vec![ours(); count], None, &QUICK.map(String::from));
-        let mut launches = plan.expect("there are ports");
+        let dir = temp_dir();
+        let mut launches = Cluster::plan(dir.path(), &vec![ours(); count], &QUICK);
         mix_runtimes(launches.iter_mut());
         Places { size, launches, servers: (0..count).map(|_| None).collect(), dir }
     }
@@ -47,7 +44,7 @@ impl Places {
     /// Gives all members further flags, from their next start on.
     pub fn add_flags(&mut self, flags: &[impl AsRef<str>]) {
         for launch in &mut self.launches {
-            launch.extra.extend(flags.iter().map(|flag| flag.as_ref().to_owned()));
+            launch.add_flags(flags);
         }
     }
 
@@ -69,28 +66,23 @@ impl Places {
     /// Starts any program at a place.
     pub fn launch(&mut self, nth: usize, launch: Launch) {
         assert!(self.servers[nth].is_none(), "{} runs", launch.name);
-        fs::create_dir_all(&launch.dir).expect("there is room");
-        self.servers[nth] = Some(Server::launch(launch).expect("it can be started"));
+        self.servers[nth] = Some(Server::spawn(launch));
     }
 
     /// Asks a member to stop, and waits for its end.
     pub async fn stop(&mut self, nth: usize) {
-        let mut server = self.servers[nth].take().expect("it runs");
-        server.signal("TERM").expect("it can be told");
-        self.until("it ends", || server.has_ended().expect("it can be waited for").then_some(()))
-            .await;
+        self.servers[nth].take().expect("a member that is stopped was started").terminate().await;
     }
 
     /// Kills a member.
     pub fn kill(&mut self, nth: usize) {
-        assert!(self.runs(nth), "member {nth} has ended by itself\n{}", self.log(nth));
-        self.servers[nth] = None;
+        self.servers[nth].take().expect("a member that is killed was started").assert_runs();
     }
 
     /// Kills a member, and deletes its volume.
     pub fn lose(&mut self, nth: usize) {
         self.kill(nth);
-        fs::remove_dir_all(self.data(nth)).expect("it has a directory");
+        files::remove_dir_all(self.data(nth));
     }
 
     /// Restarts the members that run, the last one first, each when the one before is ready or not declared.
@@ -102,14 +94,14 @@ impl Places {
                 true => self.answers(nth, "/readyz"),
                 false => self.page(nth).is_some_and(|page| !page.cluster.is_empty()),
             };
-            self.until("it is back", || is_back().then_some(())).await;
+            self.until("the restarted member is back", is_back).await;
         }
     }
 
     /// Whether the process that was started there still runs.
     pub fn runs(&mut self, nth: usize) -> bool {
         let server = self.servers[nth].as_mut();
-        server.is_some_and(|server| !server.has_ended().expect("it can be waited for"))
+        server.is_some_and(|server| !server.has_ended())
     }
 
     /// A member's address for clients.
@@ -119,12 +111,12 @@ impl Places {
 
     /// A member's data directory.
     pub fn data(&self, nth: usize) -> PathBuf {
-        self.launches[nth].dir.join("data")
+        self.launches[nth].data_dir()
     }
 
     /// What the newest process at a place has logged.
     pub fn log(&self, nth: usize) -> String {
-        fs::read_to_string(self.launches[nth].dir.join("stderr")).unwrap_or_default()
+        fs::read_to_string(self.launches[nth].log_file()).unwrap_or_default()
     }
 
     /// Whether a page of a member has the status 200.
@@ -171,38 +163,30 @@ impl Places {
         member.map_or(("", "none"), |member| (&member.id, &member.role))
     }
 
-    /// Waits for a value; fails with all pages and the ends of all logs.
-    pub async fn until<T>(&self, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-        let begun = Instant::now();
-        while begun.elapsed() < TIMEOUT {
-            if let Some(value) = found() {
-                return value;
+    /// Like [`until`](crate::wait::until), and a failure shows the autopilot's page of each member.
+    pub async fn until<O: Observation>(&self, what: &str, mut poll: impl FnMut() -> O) -> O::Value {
+        within(TIMEOUT, async || poll()).await.unwrap_or_else(|seen| {
+            for (nth, launch) in self.launches.iter().enumerate() {
+                eprintln!("{}: {:?}", launch.name, self.page(nth));
             }
-            tokio::time::sleep(2 * POLL_INTERVAL).await;
-        }
-        for nth in 0..self.launches.len() {
-            let log = self.log(nth);
-            let lines: Vec<_> = log.lines().collect();
-            let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
-            eprintln!("member {nth}: {:?}\n{last}", self.page(nth));
-        }
-        panic!("waited in vain until: {what}");
+            fail(what, &seen)
+        })
     }
 
     /// etcdctl for these members.
-    pub fn command(&self, members: &[usize]) -> Command {
-        let addrs: Vec<_> = members.iter().map(|nth| self.addr(*nth)).collect();
-        let mut command = Command::new(program("etcdctl"));
-        command.arg(format!("--endpoints={}", addrs.join(","))).stdin(Stdio::null());
-        command
+    pub fn etcdctl(&self, members: &[usize]) -> Tool {
+        etcdctl(&members.iter().map(|nth| self.addr(*nth)).collect::<Vec<_>>().join(","))
     }
 
-    /// Runs etcdctl with words that are separated by spaces. Returns its exit code, and both of its outputs.
-    pub fn ctl(&self, members: &[usize], words: &str) -> (i32, String) {
-        let output = self.command(members).args(words.split(' ')).output();
-        let output = output.expect("etcdctl can be started");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code().expect("it has exited"), text)
+    /// Runs etcdctl for these members.
+    pub fn ctl(&self, members: &[usize], words: &str) -> ToolOutput {
+        self.etcdctl(members).run(words)
+    }
+
+    /// Repeats a command of etcdctl at a member until it prints a text.
+    pub async fn wait_for_output(&self, nth: usize, words: &str, part: &str) {
+        let prints = || such_that(self.ctl(&[nth], words), |it| it.printed().contains(part));
+        self.until(&format!("`etcdctl {words}` prints {part:?}"), prints).await;
     }
 }
 
@@ -227,7 +211,7 @@ impl Writer {
         for turn in (0..).take_while(|_| !self.is_stopped.get()) {
             let key = format!("/written/{addr}/{turn}");
             let put = put_request(&key, "");
-            if call::<pb::PutResponse>(&addr, "/etcdserverpb.KV/Put", &put).await.is_ok() {
+            if call(&addr, &put).await.is_ok() {
                 self.acknowledged.borrow_mut().insert(key);
             }
             tokio::time::sleep(Duration::from_millis(30)).await;
@@ -237,7 +221,7 @@ impl Writer {
     /// Waits for further acknowledgements.
     pub async fn goes_on(&self, places: &Places) {
         let wanted = self.acknowledged.borrow().len() + 10;
-        let has_more = || (self.acknowledged.borrow().len() >= wanted).then_some(());
+        let has_more = || self.acknowledged.borrow().len() >= wanted;
         places.until("writes are acknowledged", has_more).await;
     }
 
@@ -247,14 +231,13 @@ impl Writer {
         self.is_stopped.set(true);
         let acknowledged = self.acknowledged.borrow().clone();
         assert!(!acknowledged.is_empty(), "nothing was written");
-        let (key, range_end) = ("/written/".into(), "/written0".into());
-        let (all, mut revision) = (pb::RangeRequest { key, range_end, ..Default::default() }, 0);
+        let (all, mut revision) = (range_request("/written/", "/written0"), 0);
         for addr in (0..places.size).map(|nth| places.addr(nth)) {
-            let found: pb::RangeResponse = retry(addr, "/etcdserverpb.KV/Range", &all).await;
+            let found = retry(addr, &all).await;
             let keys = found.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned());
             let lost = &acknowledged - &keys.collect();
             assert!(lost.is_empty(), "{addr} lacks {lost:?}");
-            revision = found.header.expect("a header").revision;
+            revision = found.header.expect("a response has a header").revision;
         }
         revision
     }

@@ -1,14 +1,13 @@
 //! The emulator of Azure Blob Storage by its makers, from npm.
 
-use crate::calls::{POLL_INTERVAL, TIMEOUT};
+use crate::http::http_exchange;
 use crate::installed::installed;
+use crate::server::free_addr;
 use crate::skipped;
-use keel_load::process::free_addr;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use crate::tool::{RunningTool, Tool};
+use crate::wait::until_blocking;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
 /// The account, and its key in base 64.
 const ACCOUNT: &str = "keel";
@@ -24,7 +23,7 @@ const CREATE: &str = "PUT /keel/backups?restype=container HTTP/1.1\r\n\
 
 /// A running emulator with the empty container `backups`. Killed when dropped.
 pub struct Azurite {
-    child: Child,
+    process: RunningTool,
     address: String,
 }
 
@@ -33,39 +32,28 @@ impl Azurite {
     pub fn start() -> Option<Azurite> {
         let script = install().map_err(skipped).ok()?;
         let mut emulator = Azurite::spawn(&script);
-        let end = Instant::now() + TIMEOUT;
-        while !emulator.has_container() {
-            let ended = emulator.child.try_wait().expect("our own child can be waited for");
-            assert!(ended.is_none() && Instant::now() < end, "Azurite does not serve: {ended:?}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        until_blocking("Azurite creates a container", || {
+            emulator.process.assert_runs();
+            emulator.has_container()
+        });
         Some(emulator)
     }
 
     fn spawn(script: &Path) -> Azurite {
-        let address = free_addr().expect("a free port");
+        let address = free_addr();
         let (host, port) = address.split_once(':').expect("a host and a port");
-        let child = Command::new("node")
-            .arg(script)
-            .args(["--blobHost", host, "--blobPort", port, "--inMemoryPersistence", "--silent"])
-            // It asks and tells nobody else.
-            .args(["--disableTelemetry", "--disableProductStyleUrl"])
+        let process = Tool::new("node")
+            .args(&[script])
+            .args(&["--blobHost", host, "--blobPort", port, "--inMemoryPersistence", "--silent"])
             .env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{KEY}"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("npm, which installed it, has node");
-        Azurite { child, address }
+            // It asks and tells nobody else.
+            .spawn("--disableTelemetry --disableProductStyleUrl");
+        Azurite { process, address }
     }
 
     /// Creates the container; `false` if the emulator does not serve yet.
     fn has_container(&self) -> bool {
-        let Ok(mut stream) = TcpStream::connect(&self.address) else { return false };
-        let mut response = String::new();
-        let sent = stream.write_all(CREATE.as_bytes());
-        let read = sent.and_then(|()| stream.read_to_string(&mut response));
-        read.is_ok() && response.starts_with("HTTP/1.1 201 ")
+        http_exchange(&self.address, CREATE).is_some_and(|it| it.starts_with("HTTP/1.1 201 "))
     }
 
     /// What a program needs to use it. It should get no other variables: the library would look for
@@ -77,14 +65,6 @@ impl Azurite {
             ("AZURE_STORAGE_ACCOUNT_NAME", String::from(ACCOUNT)),
             ("AZURE_STORAGE_ACCOUNT_KEY", String::from(KEY)),
         ]
-    }
-}
-
-impl Drop for Azurite {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

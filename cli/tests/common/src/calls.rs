@@ -1,69 +1,99 @@
-//! Calls to members that may be down, and checks of what members have to agree on.
+//! Typed calls to members that may be down, and the requests that most tests make.
 
-use keel_load::cluster::Cluster;
-use keel_load::http2::{Method, once};
+use crate::wait::{TIMEOUT, until};
+use bytes::Bytes;
+use keel_load::http2::{Conn, ConnectionEvent, Method, once};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::io;
-use std::time::{Duration, Instant};
+use std::pin::Pin;
+use std::time::Duration;
 
-/// Timeout for everything that is not measured.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between two checks of a condition.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub use keel_load::rpc::Rpc;
+
 /// Timeout of one attempt: a call that was forwarded to a dead leader never gets a response.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes a call once; there may be no response.
-pub async fn call<R: Message + Default>(
-    addr: &str,
-    path: &str,
-    request: &impl Message,
-) -> io::Result<R> {
-    call_for(CALL_TIMEOUT, addr, path, request).await
+/// A future whose code is compiled here, and not again in each test program.
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Makes one attempt, which may fail.
+pub async fn call<R: Rpc>(addr: &str, request: &R) -> io::Result<R::Response> {
+    call_within(CALL_TIMEOUT, addr, request).await
 }
 
-async fn call_for<R: Message + Default>(
-    attempt: Duration,
+/// Like [`call`], with another timeout.
+pub async fn call_within<R: Rpc>(
+    timeout: Duration,
     addr: &str,
-    path: &str,
-    request: &impl Message,
-) -> io::Result<R> {
-    let method = Method::new(path);
-    let request = request.encode_to_vec();
-    let response = tokio::time::timeout(attempt, once(addr, &method, &request)).await;
-    let response = response.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    R::decode(response).map_err(io::Error::other)
+    request: &R,
+) -> io::Result<R::Response> {
+    Ok(decode::<R>(attempt(timeout, addr, R::PATH, &request.encode_to_vec()).await?))
+}
+
+/// Makes one attempt, which must succeed within [`TIMEOUT`].
+pub async fn ask<R: Rpc>(addr: &str, request: &R) -> R::Response {
+    match call_within(TIMEOUT, addr, request).await {
+        Ok(response) => response,
+        Err(error) => {
+            panic!("expected that {addr} answers {} at the first attempt: {error}", R::PATH)
+        }
+    }
 }
 
 /// Repeats a call until it succeeds.
-pub async fn retry<R: Message + Default>(addr: &str, path: &str, request: &impl Message) -> R {
-    retry_for(CALL_TIMEOUT, addr, path, request).await
+pub async fn retry<R: Rpc>(addr: &str, request: &R) -> R::Response {
+    decode::<R>(repeat(CALL_TIMEOUT, addr, R::PATH, &request.encode_to_vec()).await)
 }
 
-async fn retry_for<R: Message + Default>(
-    attempt: Duration,
-    addr: &str,
-    path: &str,
-    request: &impl Message,
-) -> R {
-    let begun = Instant::now();
-    loop {
-        match call_for(attempt, addr, path, request).await {
-            Ok(response) => return response,
-            Err(error) => assert!(begun.elapsed() < TIMEOUT, "{path} at {addr}: {error}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+fn repeat<'a>(
+    timeout: Duration,
+    addr: &'a str,
+    path: &'a str,
+    request: &'a [u8],
+) -> Boxed<'a, Bytes> {
+    Box::pin(async move {
+        let what = format!("{addr} answers {path}");
+        until(&what, async || attempt(timeout, addr, path, request).await).await
+    })
 }
 
-/// Waits until something is so.
-pub async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < TIMEOUT, "it never happens that {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+fn attempt<'a>(
+    timeout: Duration,
+    addr: &'a str,
+    path: &'a str,
+    request: &'a [u8],
+) -> Boxed<'a, io::Result<Bytes>> {
+    Box::pin(async move {
+        tokio::time::timeout(timeout, once(addr, &Method::new(path), request)).await?
+    })
+}
+
+fn decode<R: Rpc>(response: Bytes) -> R::Response {
+    R::Response::decode(response).expect("the response has the type of its method")
+}
+
+/// Puts a text, with retries. Returns the revision.
+pub async fn put(addr: &str, key: &str, value: &str) -> i64 {
+    retry(addr, &put_request(key, value)).await.header.expect("a response has a header").revision
+}
+
+/// Reads a key's value linearizably, with retries.
+pub async fn get(addr: &str, key: &str) -> Option<String> {
+    let found = retry(addr, &get_request(key)).await;
+    found.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
+}
+
+/// A member's status, with retries.
+pub async fn status(addr: &str) -> pb::StatusResponse {
+    retry(addr, &pb::StatusRequest {}).await
+}
+
+/// A member's hash at a revision, or at its newest for 0. Retries until the member has reached the revision.
+pub async fn hash_kv(addr: &str, revision: i64) -> pb::HashKvResponse {
+    // This call is not forwarded, and takes time on a large state.
+    let request = pb::HashKvRequest { revision }.encode_to_vec();
+    decode::<pb::HashKvRequest>(repeat(TIMEOUT, addr, pb::HashKvRequest::PATH, &request).await)
 }
 
 /// A request that puts a text.
@@ -72,43 +102,53 @@ pub fn put_request(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest { key, value, ..Default::default() }
 }
 
-/// Checks that all members have the same history up to the first one's current revision, while
-/// clients write.
-pub async fn equal_meanwhile(cluster: &Cluster) {
-    let addrs = cluster.addrs();
-    let request = pb::StatusRequest {};
-    let now: pb::StatusResponse =
-        retry(&addrs[0], "/etcdserverpb.Maintenance/Status", &request).await;
-    let revision = now.header.expect("a header").revision;
-    let mut hashes = Vec::new();
-    for addr in &addrs {
-        // A member that has not reached the revision returns an error, and is asked again.
-        let request = pb::HashKvRequest { revision };
-        let hash: pb::HashKvResponse =
-            retry(addr, "/etcdserverpb.Maintenance/HashKV", &request).await;
-        hashes.push((hash.hash, hash.compact_revision));
-    }
-    assert!(hashes.iter().all(|hash| *hash == hashes[0]), "at {revision}: {hashes:?}");
+/// A request that puts a value of this many bytes.
+pub fn sized_put_request(key: &str, bytes: usize) -> pb::PutRequest {
+    pb::PutRequest { value: vec![b'v'; bytes].into(), ..put_request(key, "") }
 }
 
-/// Waits until all members have the same revision and the same history; returns the revision.
-pub async fn wait_until_equal(cluster: &Cluster) -> i64 {
-    let begun = Instant::now();
-    loop {
-        let mut hashes = Vec::new();
-        for addr in cluster.addrs() {
-            // This call is not forwarded, and takes time on a large state.
-            let request = pb::HashKvRequest { revision: 0 };
-            let path = "/etcdserverpb.Maintenance/HashKV";
-            let hash: pb::HashKvResponse = retry_for(TIMEOUT, &addr, path, &request).await;
-            // Before 3.6 the revision is only in the response's header.
-            let revision = hash.header.expect("a header").revision;
-            hashes.push((revision, hash.hash, hash.compact_revision));
+/// A request for one key.
+pub fn get_request(key: &str) -> pb::RangeRequest {
+    range_request(key, "")
+}
+
+/// A request for the keys from `key` up to, but without, `end`.
+pub fn range_request(key: &str, end: &str) -> pb::RangeRequest {
+    let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+    pb::RangeRequest { key, range_end, ..Default::default() }
+}
+
+/// A transaction that makes these puts.
+pub fn txn_request(puts: Vec<pb::PutRequest>) -> pb::TxnRequest {
+    let op = |put| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
+    pb::TxnRequest { success: puts.into_iter().map(op).collect(), ..Default::default() }
+}
+
+/// A request that creates a watch of one key.
+pub fn watch_request(key: &str) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: key.to_owned().into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+/// A watch of one key, on a connection of its own.
+pub struct KeyWatch(Conn);
+
+impl KeyWatch {
+    /// Creates the watch, and waits for the confirmation.
+    pub async fn create(addr: &str, key: &str) -> KeyWatch {
+        let mut conn = Conn::connect(addr).await.expect("the member accepts connections");
+        let stream = conn.open(&pb::WatchRequest::method());
+        conn.send(stream, &watch_request(key).encode_to_vec());
+        let mut watch = KeyWatch(conn);
+        assert!(watch.next_response().await.created, "expected that {addr} confirms the watch");
+        watch
+    }
+
+    /// Waits for the next response.
+    pub async fn next_response(&mut self) -> pb::WatchResponse {
+        match tokio::time::timeout(TIMEOUT, self.0.next()).await {
+            Ok(Ok(ConnectionEvent::Message(_, message))) => decode::<pb::WatchRequest>(message),
+            other => panic!("expected a response of the watch, but got {other:?}"),
         }
-        if hashes.iter().all(|hash| *hash == hashes[0]) {
-            return hashes[0].0;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "members differ: {hashes:?}");
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

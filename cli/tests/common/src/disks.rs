@@ -1,8 +1,9 @@
 //! File systems that fail as disks do. Each is removed when it is dropped.
 
+use crate::files::{self, temp_dir};
 use keel_runtime_testing::skipped;
 use keel_sim::real::TmpfsVolume;
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ pub use keel_sim::real::{DiskLayer, FreezableDisk};
 
 /// The volume of the action `limit-disk`, at a new directory; `None` if this user may not mount it.
 pub fn small_disk(at: &Path, bytes: u64) -> Option<TmpfsVolume> {
-    fs::create_dir_all(at).expect("a directory can be made");
+    files::create_dir_all(at);
     let volume = TmpfsVolume::mount(at).map_err(skipped).ok()?;
     volume.resize(Some(bytes)).expect("a mounted volume can be resized");
     Some(volume)
@@ -32,8 +33,8 @@ pub struct ChecksummedDisk {
 impl ChecksummedDisk {
     /// `None` if there is no such file system, or if this user may not mount it.
     pub fn mount() -> Option<ChecksummedDisk> {
-        let disk = ChecksummedDisk { dir: tempfile::tempdir().expect("a temporary directory") };
-        fs::create_dir(disk.path()).expect("a directory can be made");
+        let disk = ChecksummedDisk { dir: temp_dir() };
+        files::create_dir_all(disk.path());
         // A single copy of all data: with two, the file system would repair the block.
         let made = run("truncate", &["-s", "300M"], &[&disk.image()])
             && run("mkfs.btrfs", &["-q", "-m", "single", "-d", "single"], &[&disk.image()])
@@ -61,7 +62,7 @@ impl ChecksummedDisk {
     /// Changes a byte on the device, in every block that contains `bytes`.
     pub fn damage(&self, bytes: &[u8]) {
         assert!(run("umount", &[], &[&self.path()]), "no process uses it");
-        let image = fs::read(self.image()).expect("it can be read");
+        let image = files::read(self.image());
         let device = File::options().write(true).open(self.image()).expect("it can be written");
         let found = image.windows(bytes.len()).enumerate().filter(|(_, window)| *window == bytes);
         let mut blocks = 0;

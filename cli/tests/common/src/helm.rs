@@ -2,9 +2,9 @@
 
 use crate::installed::installed;
 use crate::skipped;
-use std::io::Write;
+use crate::tool::Tool;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// The program.
 #[derive(Debug)]
@@ -24,17 +24,13 @@ impl Helm {
 
     /// Runs a command on a chart, and returns its output or its error.
     pub fn run(&self, chart: &Path, args: &[&str], input: &str) -> Result<String, String> {
-        let mut command = Command::new(&self.0);
         // It must not find the cluster of whoever runs the test.
-        command.args(args).arg(chart).env_clear().env("KUBECONFIG", "/dev/null");
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("it was installed");
-        child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it reads values");
-        let output = child.wait_with_output().expect("our own child can be waited for");
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(text(&output.stderr) + &text(&output.stdout)),
+        let helm = Tool::new(&self.0).env_clear().env("KUBECONFIG", "/dev/null").args(args);
+        let output = helm.run_with_input(&[chart], input.as_bytes());
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(output.stderr + &output.stdout)
         }
     }
 }

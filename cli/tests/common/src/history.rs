@@ -1,7 +1,8 @@
 //! Clients for tests whose steps no scenario can describe, such as a change of a member's program. The
 //! simulator's invariants check that their operations are linearizable.
 
-use crate::calls::{CALL_TIMEOUT, POLL_INTERVAL, TIMEOUT, call, put_request, retry};
+use crate::calls::{call, put_request, retry};
+use crate::wait::{POLL_INTERVAL, until};
 use keel_core::LeaseId;
 use keel_sim::history::{self as simulated, Call, Outcome};
 use keel_sim::invariants::committed::{Change, CommittedHistory};
@@ -18,6 +19,8 @@ pub struct History {
     zero: Instant,
     operations: Rc<RefCell<simulated::History>>,
     stop: Rc<Cell<bool>>,
+    /// Number of clients that have not stopped yet.
+    running: Rc<Cell<usize>>,
     /// Until when clients do not pause between their operations.
     hurry_until: Rc<Cell<Option<Instant>>>,
     addrs: Rc<RefCell<Vec<String>>>,
@@ -37,6 +40,7 @@ impl History {
             zero: Instant::now(),
             operations: Rc::default(),
             stop: Rc::default(),
+            running: Rc::new(Cell::new(clients)),
             hurry_until: Rc::default(),
             addrs: Rc::new(RefCell::new(addrs)),
         };
@@ -57,6 +61,7 @@ impl History {
                 tokio::time::sleep(PAUSE).await;
             }
             if self.stop.get() {
+                self.running.set(self.running.get() - 1);
                 return;
             }
             let addr = {
@@ -86,12 +91,11 @@ impl History {
     /// Waits for a number of further responses.
     pub async fn wait_for_more(&self, responses: usize) {
         let wanted = self.operations.borrow().successes() + responses;
-        let begun = Instant::now();
-        while self.operations.borrow().successes() < wanted {
-            assert!(begun.elapsed() < TIMEOUT, "clients get no responses any more");
+        until(&format!("clients get {responses} more responses"), async || {
             self.hurry_until.set(Some(Instant::now() + HURRY));
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            self.operations.borrow().successes() >= wanted
+        })
+        .await;
     }
 
     /// Lets time pass in which nothing happens to the cluster. Clients are back at full speed on return.
@@ -104,8 +108,7 @@ impl History {
     /// Stops the clients, and checks their operations against the final state.
     pub async fn check(self, addr: &str) {
         self.stop.set(true);
-        tokio::time::sleep(CALL_TIMEOUT).await;
-        // Whatever is answered from now on may be missing in what is read next.
+        until("the clients finish their last calls", async || self.running.get() == 0).await;
         let operations = self.operations.borrow().clone();
         let committed = committed_history(addr).await;
         linear::check(&operations, &committed)
@@ -116,15 +119,18 @@ impl History {
 }
 
 async fn write(addr: &str, request: pb::PutRequest) -> Option<Outcome> {
-    let put: pb::PutResponse = call(addr, "/etcdserverpb.KV/Put", &request).await.ok()?;
-    Some(Outcome::Wrote { revision: put.header.expect("a header").revision, changed: true })
+    let put = call(addr, &request).await.ok()?;
+    Some(Outcome::Wrote {
+        revision: put.header.expect("a response has a header").revision,
+        changed: true,
+    })
 }
 
 async fn read(addr: &str, key: String) -> Option<Outcome> {
     let request = pb::RangeRequest { key: key.into(), ..Default::default() };
-    let range: pb::RangeResponse = call(addr, "/etcdserverpb.KV/Range", &request).await.ok()?;
+    let range = call(addr, &request).await.ok()?;
     let found = range.kvs.first().map(|kv| (text(&kv.value), kv.mod_revision));
-    Some(Outcome::Read { revision: range.header.expect("a header").revision, found })
+    Some(Outcome::Read { revision: range.header.expect("a response has a header").revision, found })
 }
 
 /// Reads all versions of each key, from the newest back to its creation. Of two writes with one revision
@@ -134,7 +140,7 @@ async fn committed_history(addr: &str) -> CommittedHistory {
     for key in (0..KEYS).map(name) {
         let mut request = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
         loop {
-            let range: pb::RangeResponse = retry(addr, "/etcdserverpb.KV/Range", &request).await;
+            let range = retry(addr, &request).await;
             let Some(kv) = range.kvs.first() else { break };
             let change =
                 Change { key: key.clone(), value: Some(text(&kv.value)), lease: LeaseId::NONE };

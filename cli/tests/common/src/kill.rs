@@ -1,9 +1,11 @@
 //! `kill -9` in a loop under load: every acknowledged write is there afterwards, at its revision,
 //! and revisions continue without a gap.
 
+use crate::calls::{Rpc, ask, range_request, sized_put_request};
+use crate::files::temp_dir;
+use crate::server::{Server, alone};
 use crate::{block_on, ours};
-use keel_load::http2::{Conn, ConnectionEvent, Method, once};
-use keel_load::process::Server;
+use keel_load::http2::{Conn, ConnectionEvent};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -21,21 +23,15 @@ type Acknowledged = BTreeMap<String, i64>;
 /// Kills a server with these flags again and again; fails if a write is lost.
 pub fn no_acknowledged_write_is_lost(flags: &[&str]) {
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         // Frequent checkpoints, so that kills hit them, too.
         let flags = [&["--snapshot-count=100"], flags].concat();
-        let flags: Vec<String> = flags.into_iter().map(String::from).collect();
-        let mut server = Server::start("keel", &ours(), dir.path(), None, &flags)
-            .await
-            .expect("the server starts");
+        let mut server = Server::launch(alone(&ours(), dir.path(), &flags)).await;
         let mut acknowledged = Acknowledged::new();
         for round in 0..KILLS {
             put_until_killed(&mut server, round, &mut acknowledged).await;
-            server.revive().await.unwrap_or_else(|error| {
-                let log = std::fs::read_to_string(dir.path().join("stderr")).unwrap_or_default();
-                panic!("it does not start after kill {round}: {error}\n{log}")
-            });
-            check(&server.addr, round, &acknowledged).await;
+            server.revive().await;
+            check(server.endpoint(), round, &acknowledged).await;
         }
         assert!(acknowledged.len() >= KILLS as usize * RESPONSES, "the loop wrote something");
     });
@@ -43,8 +39,8 @@ pub fn no_acknowledged_write_is_lost(flags: &[&str]) {
 
 /// Puts as fast as it can, and kills the server in the middle of it.
 async fn put_until_killed(server: &mut Server, round: u32, acknowledged: &mut Acknowledged) {
-    let mut conn = Conn::connect(&server.addr).await.expect("a connection");
-    let method = Method::new("/etcdserverpb.KV/Put");
+    let mut conn = Conn::connect(server.endpoint()).await.expect("a connection");
+    let method = pb::PutRequest::method();
     let mut in_flight: BTreeMap<u32, String> = BTreeMap::new();
     let mut responses = 0;
     let mut number = 0;
@@ -52,11 +48,7 @@ async fn put_until_killed(server: &mut Server, round: u32, acknowledged: &mut Ac
         while in_flight.len() < IN_FLIGHT {
             let key = format!("round{round:03}-{number:06}");
             number += 1;
-            let put = pb::PutRequest {
-                key: key.clone().into(),
-                value: vec![b'v'; 200].into(),
-                ..Default::default()
-            };
+            let put = sized_put_request(&key, 200);
             in_flight.insert(conn.call(&method, &put.encode_to_vec()), key);
         }
         match conn.next().await {
@@ -73,21 +65,14 @@ async fn put_until_killed(server: &mut Server, round: u32, acknowledged: &mut Ac
             Err(_) => return, // Killed, and all its responses were read.
         }
         if responses == RESPONSES {
-            server.kill().expect("the server can be killed");
+            server.kill();
         }
     }
 }
 
 /// Everything that was acknowledged is there, and each put has exactly one revision.
 async fn check(addr: &str, round: u32, acknowledged: &Acknowledged) {
-    let request = pb::RangeRequest {
-        key: b"round".as_slice().into(),
-        range_end: b"roune".as_slice().into(),
-        ..Default::default()
-    };
-    let method = Method::new("/etcdserverpb.KV/Range");
-    let response = once(addr, &method, &request.encode_to_vec()).await.expect("a range");
-    let response = pb::RangeResponse::decode(response).expect("a range's response");
+    let response = ask(addr, &range_request("round", "roune")).await;
     let stored: BTreeMap<&[u8], i64> =
         response.kvs.iter().map(|kv| (kv.key.as_ref(), kv.mod_revision)).collect();
     for (key, revision) in acknowledged {

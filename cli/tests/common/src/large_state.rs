@@ -1,9 +1,9 @@
 //! A state that is larger than what a member may hold in memory while it receives it.
 
-use crate::calls::{POLL_INTERVAL, retry, wait_until_equal};
-use keel_load::cluster::Cluster;
-use keel_load::process::Server;
-use keel_wire::messages::pb::etcdserverpb as pb;
+use crate::calls::{retry, sized_put_request, txn_request};
+use crate::cluster::Cluster;
+use crate::server::Server;
+use crate::wait::POLL_INTERVAL;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -19,12 +19,11 @@ pub const BYTES: u64 = (VALUE * VALUES * TXNS) as u64;
 /// Kills the last member and writes more than the log keeps for it.
 pub async fn write(cluster: &mut Cluster) {
     let last = cluster.members.len() - 1;
-    cluster.members[last].kill().expect("it lives");
+    cluster.members[last].kill();
     let addr = cluster.addrs()[0].clone();
     for nth in 0..TXNS {
-        let success = (0..VALUES).map(|key| put(format!("/large/{nth}/{key}"))).collect();
-        let txn = pb::TxnRequest { success, ..Default::default() };
-        let _: pb::TxnResponse = retry(&addr, "/etcdserverpb.KV/Txn", &txn).await;
+        let put = |key| sized_put_request(&format!("/large/{nth}/{key}"), VALUE);
+        retry(&addr, &txn_request((0..VALUES).map(put).collect())).await;
     }
 }
 
@@ -33,9 +32,9 @@ pub async fn write(cluster: &mut Cluster) {
 /// bytes, without pages of files.
 pub async fn receive(cluster: &mut Cluster) -> (u64, u64) {
     let last = cluster.members.len() - 1;
-    cluster.members[last].relaunch().expect("it starts again");
+    cluster.members[last].respawn();
     let cluster = &*cluster;
-    let held = |member: &Server| member.usage().expect("it lives").anonymous;
+    let held = |member: &Server| member.usage().anonymous;
     let before: Vec<u64> = cluster.members[..last].iter().map(held).collect();
     let (mut peak, mut growth) = (0, 0);
     let measure = async {
@@ -50,7 +49,7 @@ pub async fn receive(cluster: &mut Cluster) -> (u64, u64) {
     tokio::select! {
         biased;
         () = measure => {}
-        _ = wait_until_equal(cluster) => {}
+        _ = cluster.wait_until_equal() => {}
     }
     assert_normal_priority(&cluster.members[last]);
     (peak, growth)
@@ -59,8 +58,8 @@ pub async fn receive(cluster: &mut Cluster) -> (u64, u64) {
 /// On a busy host a thread with a low priority would keep the member out of service.
 fn assert_normal_priority(member: &Server) {
     let process = PathBuf::from(format!("/proc/{}", member.pid()));
-    let (_, normal) = name_and_niceness(&process).expect("it lives");
-    let threads = fs::read_dir(process.join("task")).expect("it lives").flatten();
+    let (_, normal) = name_and_niceness(&process).expect("the member still runs");
+    let threads = fs::read_dir(process.join("task")).expect("the member still runs").flatten();
     for (name, niceness) in threads.filter_map(|thread| name_and_niceness(&thread.path())) {
         assert!(niceness == normal || name == "keel-scrub", "{name} has niceness {niceness}");
     }
@@ -71,10 +70,4 @@ fn name_and_niceness(thread: &Path) -> Option<(String, i32)> {
     let stat = fs::read_to_string(thread.join("stat")).ok()?;
     let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
     Some((name.to_owned(), fields.split(' ').nth(16)?.parse().ok()?))
-}
-
-fn put(key: String) -> pb::RequestOp {
-    let put =
-        pb::PutRequest { key: key.into(), value: vec![b'v'; VALUE].into(), ..Default::default() };
-    pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
 }

@@ -1,14 +1,15 @@
 //! Helpers for the tests of the programs, which run them as an operator does.
 //!
 //! ```text
-//!   server, proxy, terminal, shells    a program of this workspace, alone
+//!   server, cluster, autopilot, proxy  servers under test
+//!   tool, terminal, shells             any other program
+//!   calls, http, open_calls            requests
+//!   wait, files                        polling and file operations
 //!   releases                           etcd's own programs
-//!   calls, members, history,           clusters of both
-//!   kill, large_state, open_calls,
-//!   autopilot
+//!   history, kill, large_state         workloads with their checks
 //!   certificates, openssl, disks,      what surrounds them
 //!   chains, collector, minio, azurite,
-//!   helm, prometheus, cgroup
+//!   helm, prometheus, cgroup, net
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
@@ -18,15 +19,19 @@ pub mod calls;
 pub mod certificates;
 pub mod cgroup;
 pub mod chains;
+pub mod cluster;
 pub mod collector;
 pub mod disks;
+pub mod files;
 pub mod helm;
 pub mod history;
+pub mod http;
 mod installed;
 pub mod kill;
 pub mod large_state;
-pub mod members;
 pub mod minio;
+#[cfg(target_os = "linux")]
+pub mod net;
 pub mod open_calls;
 pub mod openssl;
 pub mod prometheus;
@@ -36,12 +41,16 @@ pub mod server;
 pub mod sessions;
 pub mod shells;
 pub mod terminal;
+pub mod tool;
 pub mod transcripts;
+pub mod wait;
 mod wire;
 
 pub use keel_runtime_testing::{disk_suite, skipped};
 
 use std::path::PathBuf;
+use std::pin::{Pin, pin};
+use std::thread;
 
 /// Path of a program of this workspace.
 ///
@@ -79,7 +88,39 @@ pub fn commit_methods() -> Vec<&'static str> {
 
 /// Runs a test on a runtime of its own, where it can spawn local tasks.
 pub fn block_on<F: Future>(test: F) -> F::Output {
+    let mut output = None;
+    run_to_end(pin!(async { output = Some(test.await) }));
+    output.expect("the test has run to its end")
+}
+
+/// Not generic, so that the runtime is compiled once and not for each test.
+fn run_to_end(test: Pin<&mut (dyn Future<Output = ()> + '_)>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime for the test");
-    tokio::task::LocalSet::new().block_on(&runtime, test)
+    tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime for the test"), test);
+}
+
+/// Runs independent cases at the same time, each on a thread that has the test's name and the case's index.
+pub fn in_parallel<T: Sync>(cases: &[T], test: impl Fn(&T) + Sync) {
+    on_threads(cases.len(), &|nth| test(&cases[nth]));
+}
+
+fn on_threads(count: usize, case: &(dyn Fn(usize) + Sync)) {
+    thread::scope(|scope| {
+        for nth in 0..count {
+            let name = format!("{}[{nth}]", thread::current().name().unwrap_or_default());
+            let spawned = thread::Builder::new().name(name).spawn_scoped(scope, move || case(nth));
+            spawned.expect("a thread can be started");
+        }
+    });
+}
+
+/// Fails, with both texts, unless one contains the other.
+#[track_caller]
+pub fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "expected {part:?} in:\n{text}");
+}
+
+/// Borrows flags that were formatted.
+pub fn strs(strings: &[String]) -> Vec<&str> {
+    strings.iter().map(String::as_str).collect()
 }

@@ -1,10 +1,10 @@
 //! Calls that stay open until the server, or what they wait for, ends them.
 
-use crate::calls::{POLL_INTERVAL, TIMEOUT, retry};
+use crate::calls::{retry, watch_request};
+use crate::wait::{such_that, until};
 use keel_wire::messages::pb::grpc::health::v1::HealthCheckRequest;
 use keel_wire::messages::pb::grpc::health::v1::health_client::HealthClient;
 use keel_wire::messages::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use std::time::Instant;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_stream::{Stream, StreamExt, once, pending};
 use tonic::transport::{Channel, Endpoint};
@@ -17,17 +17,16 @@ const HOLDER: i64 = 1;
 pub async fn hold(addr: &str) {
     for id in HOLDER..HOLDER + 5 {
         let grant = pb::LeaseGrantRequest { ttl: 600, id };
-        let _: pb::LeaseGrantResponse = retry(addr, "/etcdserverpb.Lease/LeaseGrant", &grant).await;
+        retry(addr, &grant).await;
     }
-    let _: lock::LockResponse = retry(addr, "/v3lockpb.Lock/Lock", &wanted(HOLDER)).await;
-    let _: election::CampaignResponse =
-        retry(addr, "/v3electionpb.Election/Campaign", &stands(HOLDER)).await;
+    retry(addr, &wanted(HOLDER)).await;
+    retry(addr, &stands(HOLDER)).await;
 }
 
 /// All keys.
 pub async fn keys(addr: &str) -> Vec<String> {
     let all = pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..<_>::default() };
-    let range: pb::RangeResponse = retry(addr, "/etcdserverpb.KV/Range", &all).await;
+    let range = retry(addr, &all).await;
     range.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
 }
 
@@ -37,15 +36,8 @@ pub async fn keys(addr: &str) -> Vec<String> {
 ///
 /// If that takes too long.
 pub async fn wait_for_keys(addr: &str, count: usize) -> Vec<String> {
-    let begun = Instant::now();
-    loop {
-        let keys = keys(addr).await;
-        if keys.len() == count {
-            return keys;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{keys:?} are not {count}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let has_count = async || such_that(keys(addr).await, |keys| keys.len() == count);
+    until(&format!("there are {count} keys"), has_count).await
 }
 
 /// Waits for the lock `l`.
@@ -95,9 +87,7 @@ macro_rules! call {
 
 /// Streams that last until the server or the client ends them.
 pub fn open_streams(to: &Channel) -> Calls {
-    use pb::watch_request::RequestUnion::CreateRequest;
-    let create = CreateRequest(pb::WatchCreateRequest { key: "k".into(), ..<_>::default() });
-    let watch = pb::WatchRequest { request_union: Some(create) };
+    let watch = watch_request("k");
     let alive = pb::LeaseKeepAliveRequest { id: HOLDER };
     let election = |name: &str| election::LeaderRequest { name: name.to_owned().into() };
     type Watch = pb::watch_client::WatchClient<Channel>;

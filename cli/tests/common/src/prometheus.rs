@@ -1,11 +1,13 @@
 //! Prometheus and promtool, unpacked from Debian's package: conda-forge's has no promtool.
 
+use crate::http::http_exchange;
 use crate::installed::installed;
-use crate::server::{free_addr, http_exchange};
+use crate::server::free_addr;
 use crate::skipped;
+use crate::tool::RunningTool;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 const UNPACK: &str = r#"mkdir -p "$0" && cd "$0" &&
     { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } &&
@@ -22,9 +24,8 @@ pub fn promtool() -> Option<PathBuf> {
 }
 
 /// A running server. Killed when dropped.
-#[derive(Debug)]
 pub struct Prometheus {
-    child: Child,
+    _process: RunningTool,
     address: String,
 }
 
@@ -35,8 +36,8 @@ impl Prometheus {
         let address = free_addr();
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
         command.args(["--log.level=error", "--web.listen-address", &address]);
-        let child = command.current_dir(dir).env_clear().spawn().expect("it was installed");
-        Some(Prometheus { child, address })
+        let process = RunningTool::start(command.current_dir(dir).env_clear());
+        Some(Prometheus { _process: process, address })
     }
 
     /// The labels of each alert that fires; `None` while the server starts.
@@ -46,12 +47,5 @@ impl Prometheus {
         let page: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
         let firing = page["data"]["alerts"].as_array()?.iter().filter(|it| it["state"] == "firing");
         Some(firing.map(|alert| alert["labels"].clone()).collect())
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }

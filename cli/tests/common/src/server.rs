@@ -1,209 +1,305 @@
-//! A server process with a directory of its own, on loopback ports that were free a moment ago.
+//! A server under test, keel's or etcd's. A step that goes wrong fails the test, which then shows the log.
 
-use crate::calls::{POLL_INTERVAL, TIMEOUT};
-use keel_load::process;
-use std::fs::File;
-use std::io::{Read, Write};
+use crate::calls::status;
+use crate::files::temp_dir;
+use crate::http::http_get;
+use crate::tool::{Tool, etcdctl, etcdutl};
+use crate::wait::{such_that, until, until_blocking};
+use keel_load::process::{self, Usage};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::process::ExitStatus;
 use tempfile::TempDir;
 
-/// Number of attempts to start, since another process may take the ports.
-const ATTEMPTS: usize = 3;
+pub use keel_load::child::Signal;
+pub use keel_load::process::Launch;
 
-/// A running server. Killed when dropped.
+/// How many lines of each log a failed test shows.
+const LINES_SHOWN: usize = 25;
+
+/// A server, running or not. Killed when dropped.
 pub struct Server {
-    binary: PathBuf,
-    extra: Vec<String>,
-    client: String,
-    peer: String,
-    child: Child,
-    dir: TempDir,
+    /// How it is started. A change takes effect at its next start.
+    pub launch: Launch,
+    newest: process::Server,
+    earlier_logs: String,
+    own_dir: Option<TempDir>,
 }
 
 impl Server {
-    /// Starts `binary` as a new cluster of one, and waits until it is healthy.
+    /// Starts `binary` as a new cluster of one in a temporary directory, and blocks until it is healthy.
+    #[track_caller]
     pub fn start(binary: &Path) -> Server {
         Server::start_with(binary, &[])
     }
 
-    /// Starts `binary` with more flags.
-    pub fn start_with(binary: &Path, extra: &[&str]) -> Server {
-        let extra: Vec<String> = extra.iter().map(|flag| String::from(*flag)).collect();
-        let mut failure = String::new();
-        for _ in 0..ATTEMPTS {
-            let dir = TempDir::new().expect("a temporary directory can be made");
-            let (client, peer) = (free_addr(), free_addr());
-            let child = spawn(binary, &extra, dir.path(), &client, &peer);
-            let (binary, extra) = (binary.to_path_buf(), extra.clone());
-            let mut server = Server { binary, extra, client, peer, child, dir };
-            match server.wait_until_healthy() {
-                Ok(()) => return server,
-                Err(why) => failure = why,
-            }
+    /// Like [`start`](Server::start), with more flags.
+    #[track_caller]
+    pub fn start_with(binary: &Path, flags: &[&str]) -> Server {
+        let mut server = Server::spawn_at(binary, flags, &free_addr(), &free_addr());
+        server.ready_blocking();
+        server
+    }
+
+    /// Starts `binary` at these addresses in a temporary directory, without waiting for it.
+    #[track_caller]
+    pub fn spawn_at(binary: &Path, flags: &[&str], client: &str, peer: &str) -> Server {
+        let dir = temp_dir();
+        let launch = Launch::at("default", binary, dir.path(), client, peer).alone();
+        // A certificate for peers among the flags must not change the scheme of this address.
+        let urls =
+            ["listen", "initial-advertise"].map(|it| format!("--{it}-peer-urls=http://{peer}"));
+        let launch = launch.with_flags(&urls).with_flags(&["--log-level=info"]).with_flags(flags);
+        let mut server = Server::spawn(launch);
+        server.own_dir = Some(dir);
+        server
+    }
+
+    /// Starts a member, and waits until it is healthy.
+    pub async fn launch(launch: Launch) -> Server {
+        let mut server = Server::spawn(launch);
+        server.ready().await;
+        server
+    }
+
+    /// Starts a member without waiting for it.
+    #[track_caller]
+    pub fn spawn(launch: Launch) -> Server {
+        Server { newest: spawn(&launch), launch, earlier_logs: String::new(), own_dir: None }
+    }
+
+    /// Starts it again without waiting for it. If it still runs, it is killed first.
+    #[track_caller]
+    pub fn respawn(&mut self) -> &mut Server {
+        self.kill();
+        self.earlier_logs = self.whole_log();
+        self.newest = spawn(&self.launch);
+        self
+    }
+
+    /// Like [`respawn`](Server::respawn), and waits until it is healthy.
+    pub async fn revive(&mut self) {
+        self.respawn().ready().await;
+    }
+
+    /// Stops it gracefully, starts it again, and waits until it is healthy.
+    pub async fn restart(&mut self) {
+        self.stop();
+        self.revive().await;
+    }
+
+    /// Waits until it is healthy.
+    pub async fn ready(&mut self) {
+        if let Err(why) = self.try_ready().await {
+            panic!("expected that {} becomes healthy, but {why}", self.launch.name);
         }
-        panic!("the server does not start: {failure}");
     }
 
-    /// Starts `binary` at these addresses, as a member of the cluster that the flags describe.
-    pub fn start_at(binary: &Path, flags: &[&str], client: &str, peer: &str) -> Server {
-        let dir = TempDir::new().expect("a temporary directory can be made");
-        let extra: Vec<String> = flags.iter().map(|flag| String::from(*flag)).collect();
-        let child = spawn(binary, &extra, dir.path(), client, peer);
-        let (client, peer) = (client.to_owned(), peer.to_owned());
-        let binary = binary.to_path_buf();
-        Server { binary, extra, client, peer, child, dir }
+    /// Waits until it is healthy. If it ends before, the error has its exit status and its log.
+    pub async fn try_ready(&mut self) -> Result<(), String> {
+        self.newest.ready().await.map_err(|error| error.to_string())
     }
 
-    /// Waits until it accepts connections.
+    /// Like [`ready`](Server::ready), but blocks the thread.
+    #[track_caller]
+    pub fn ready_blocking(&mut self) {
+        until_blocking(&format!("{} becomes healthy", self.launch.name), || {
+            self.assert_runs();
+            self.page_with("/health", r#""health":"true""#)
+        });
+    }
+
+    /// Blocks until it accepts connections.
+    #[track_caller]
     pub fn wait_until_listening(&self) {
-        let end = Instant::now() + TIMEOUT;
-        while TcpStream::connect(&self.client).is_err() {
-            assert!(Instant::now() < end, "it does not serve: {}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
+        until_blocking(&format!("{} listens", self.launch.name), || {
+            TcpStream::connect(self.endpoint())
+        });
+    }
+
+    /// Blocks until the cluster's version is decided: the server is healthy a moment before.
+    pub(crate) fn wait_for_version(&self) {
+        until_blocking("the cluster has version 3.7", || {
+            self.page_with("/version", r#""etcdcluster":"3.7.0""#)
+        });
+    }
+
+    /// Waits until it ends without having become healthy. Returns its log.
+    pub async fn refusal(&mut self) -> String {
+        let has_refused = self.try_ready().await.is_err() && self.has_ended();
+        assert!(has_refused, "expected that {} refuses to start", self.launch.name);
+        self.log()
+    }
+
+    /// Sends it a signal, unless it has ended.
+    pub fn signal(&self, signal: Signal) {
+        self.newest.process().signal(signal);
+    }
+
+    /// Kills it, as a crash would, and blocks until it is gone.
+    pub fn kill(&mut self) {
+        self.newest.kill().expect("a child process can be reaped");
+    }
+
+    /// Asks it to stop, and blocks until it has ended.
+    #[track_caller]
+    pub fn stop(&mut self) -> ExitStatus {
+        self.signal(Signal::TERM);
+        self.ended_blocking()
+    }
+
+    /// Like [`stop`](Server::stop), and it must exit with success.
+    #[track_caller]
+    pub fn stop_cleanly(&mut self) {
+        let status = self.stop();
+        assert!(status.success(), "expected that {} stops cleanly: {status}", self.launch.name);
+    }
+
+    /// Like [`stop`](Server::stop), while the test's other tasks go on.
+    pub async fn terminate(&mut self) -> ExitStatus {
+        self.signal(Signal::TERM);
+        self.ended().await
+    }
+
+    /// Waits for its end.
+    pub async fn ended(&mut self) -> ExitStatus {
+        until(&format!("{} ends", self.launch.name), async || self.exit_status()).await
+    }
+
+    /// Like [`ended`](Server::ended), but blocks the thread.
+    #[track_caller]
+    pub fn ended_blocking(&mut self) -> ExitStatus {
+        until_blocking(&format!("{} ends", self.launch.name), || self.exit_status())
+    }
+
+    /// Whether its newest process has ended.
+    pub fn has_ended(&mut self) -> bool {
+        self.exit_status().is_some()
+    }
+
+    /// Fails if it has ended.
+    #[track_caller]
+    pub fn assert_runs(&mut self) {
+        if let Some(status) = self.exit_status() {
+            panic!("expected that {} runs, but it has ended with {status}", self.launch.name);
         }
+    }
+
+    fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.newest.exit_status().expect("a child process can be polled")
+    }
+
+    /// Kills it, and deletes its data directory.
+    #[track_caller]
+    pub fn lose_data(&mut self) {
+        self.kill();
+        crate::files::remove_dir_all(self.data_dir());
     }
 
     /// Its address for clients: `host:port`.
     pub fn endpoint(&self) -> &str {
-        &self.client
+        &self.launch.client
     }
 
     /// Its address for peers: `host:port`.
     pub fn peer(&self) -> &str {
-        &self.peer
+        &self.launch.peer
     }
 
     /// Its data directory.
     pub fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
+        self.launch.data_dir()
     }
 
     /// Its process id.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.newest.pid()
     }
 
-    /// Its log.
+    /// The resources that it has used so far.
+    #[track_caller]
+    pub fn usage(&self) -> Usage {
+        self.newest.usage().expect("a member that is measured still runs")
+    }
+
+    /// Asks it for its member id.
+    pub async fn id(&self) -> u64 {
+        status(self.endpoint()).await.header.expect("a response has a header").member_id
+    }
+
+    /// keel's etcdctl for this member, in the directory above its data.
+    pub fn ctl(&self) -> Tool {
+        etcdctl(self.endpoint()).in_dir(&self.launch.dir)
+    }
+
+    /// keel's etcdutl, in the directory above its data.
+    pub fn utl(&self) -> Tool {
+        etcdutl(&self.launch.dir)
+    }
+
+    /// What its newest process has logged.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+        self.newest.last_words()
     }
 
-    /// Stops it gracefully; returns whether it exited with success.
-    pub fn stop(&mut self) -> bool {
-        let sent = Command::new("kill").arg("-TERM").arg(self.pid().to_string()).status();
-        assert!(sent.is_ok_and(|status| status.success()), "a signal can be sent");
-        self.wait()
+    /// What all its processes have logged.
+    pub fn whole_log(&self) -> String {
+        self.earlier_logs.clone() + &self.log()
     }
 
-    /// Waits until it has exited; returns whether with success.
-    pub fn wait(&mut self) -> bool {
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("our own child can be waited for") {
-                return status.success();
-            }
-            assert!(Instant::now() < end, "the server does not stop: {}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+    /// Waits until its newest process has logged a text.
+    pub async fn wait_for_log(&self, text: &str) {
+        until(&format!("{} logs {text:?}", self.launch.name), async || self.log().contains(text))
+            .await;
     }
 
-    /// Kills it at once, as a crash would.
-    pub fn kill(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    /// The head and body of one of its pages.
+    #[track_caller]
+    pub fn page(&self, path: &str) -> String {
+        let Some(page) = http_get(self.endpoint(), path) else {
+            panic!("expected that {} serves {path}", self.launch.name);
+        };
+        page
     }
 
-    /// Starts it again with the same data and the same ports.
-    pub fn restart(&mut self) {
-        self.kill();
-        self.child = spawn(&self.binary, &self.extra, self.dir.path(), &self.client, &self.peer);
-        if let Err(why) = self.wait_until_healthy() {
-            panic!("the server does not start again: {why}");
-        }
+    /// Waits until the head or body of one of its pages contains a text.
+    pub async fn wait_for_page(&self, path: &str, text: &str) {
+        let what = format!("{path} of {} contains {text:?}", self.launch.name);
+        until(&what, async || self.page_with(path, text)).await;
     }
 
-    /// Waits until the cluster's version is decided: the server is healthy a moment before.
-    pub(crate) fn wait_for_version(&self) {
-        let end = Instant::now() + TIMEOUT;
-        let decided = |page: String| page.contains(r#""etcdcluster":"3.7.0""#);
-        while !http_get(&self.client, "/version").is_some_and(decided) {
-            assert!(Instant::now() < end, "the cluster's version is another: {}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    /// Waits until it is healthy; the error is the reason why it is not.
-    pub fn wait_until_healthy(&mut self) -> Result<(), String> {
-        let end = Instant::now() + TIMEOUT;
-        while !is_healthy(&self.client) {
-            if let Some(status) = self.child.try_wait().expect("our own child can be waited for") {
-                return Err(format!("it ended with {status}: {}", self.log()));
-            }
-            if Instant::now() > end {
-                return Err(format!("it is not healthy: {}", self.log()));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
+    fn page_with(&self, path: &str, text: &str) -> Result<String, String> {
+        let page = http_get(self.endpoint(), path).ok_or("no response")?;
+        such_that(page, |page| page.contains(text))
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.kill();
+        if std::thread::panicking() {
+            show_log(&format!("{} at {}", self.launch.name, self.endpoint()), &self.log());
+        }
     }
 }
 
-fn spawn(binary: &Path, extra: &[String], dir: &Path, client: &str, peer: &str) -> Child {
-    let log = File::options().create(true).append(true).open(dir.join("log"));
-    let log = log.expect("the log file can be made");
-    let output = log.try_clone().expect("a file handle can be doubled");
-    let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
-    let mut command = Command::new(binary);
-    if extra.iter().any(|flag| flag.starts_with("--runtime")) {
-        // The variable may select the runtime of all tests, but a test's own flag has precedence.
-        command.env_remove("ETCD_RUNTIME");
-    }
-    command
-        .args(["--name", "default", "--data-dir"])
-        .arg(dir.join("data"))
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("default={peer}")])
-        .args(extra)
-        .stdin(Stdio::null())
-        .stdout(output)
-        .stderr(log)
-        .spawn()
-        .unwrap_or_else(|why| panic!("{} cannot be started: {why}", binary.display()))
+#[track_caller]
+fn spawn(launch: &Launch) -> process::Server {
+    process::Server::launch(launch.clone()).expect("the member's program can be started")
+}
+
+/// Adds the end of a log to the output of a failed test.
+pub(crate) fn show_log(whose: &str, log: &str) {
+    let lines: Vec<_> = log.lines().collect();
+    let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
+    eprintln!("--- the log of {whose} ends with:\n{last}");
+}
+
+/// How to start `binary` in `dir` as a cluster of one, on free ports. It logs only errors.
+pub fn alone(binary: &Path, dir: &Path, flags: &[&str]) -> Launch {
+    Launch::at("default", binary, dir, &free_addr(), &free_addr()).with_flags(flags).alone()
 }
 
 /// A loopback address that is not in use.
 pub fn free_addr() -> String {
     process::free_addr().expect("loopback has a free port")
-}
-
-/// Whether the server reports that it is healthy.
-fn is_healthy(endpoint: &str) -> bool {
-    http_get(endpoint, "/health").is_some_and(|page| page.contains(r#""health":"true""#))
-}
-
-/// The response to a GET over plain HTTP/1.1: head and body.
-pub fn http_get(endpoint: &str, path: &str) -> Option<String> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    http_exchange(endpoint, &request)
-}
-
-/// All that a server sends in response to a request's bytes.
-pub fn http_exchange(endpoint: &str, request: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(endpoint).ok()?;
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    Some(response)
 }

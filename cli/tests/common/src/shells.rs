@@ -1,5 +1,6 @@
 //! Completion scripts: there is one for each shell, and each installed shell can parse its own.
 
+use crate::tool::{Tool, ToolOutput};
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
@@ -10,10 +11,7 @@ const SHELLS: [&str; 4] = ["bash", "zsh", "fish", "powershell"];
 /// Checks that all scripts of a tool contain these commands and can be parsed.
 pub fn check_completion(tool: &Path, commands: &[&str]) {
     for shell in SHELLS {
-        let output = Command::new(tool).args(["completion", shell]).output();
-        let output = output.expect("our own tool can be run");
-        assert!(output.status.success(), "completion {shell}");
-        let script = String::from_utf8_lossy(&output.stdout);
+        let script = Tool::new(tool).ok(&["completion", shell]);
         for command in commands {
             assert!(script.contains(command), "{shell} lacks {command}");
         }
@@ -30,10 +28,8 @@ pub fn check_completion(tool: &Path, commands: &[&str]) {
 /// What a tool answers a completion script of cobra's for the last word of a line: the candidates and
 /// cobra's directive.
 pub fn answer(tool: &Path, line: &str) -> String {
-    let output = Command::new(tool).arg("__completeNoDesc").args(line.split(' ')).output();
-    let output = output.expect("our own tool can be run");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).lines().collect::<Vec<_>>().join(" ")
+    let output = ToolOutput::of(Command::new(tool).arg("__completeNoDesc").args(line.split(' ')));
+    output.ok().lines().collect::<Vec<_>>().join(" ")
 }
 
 /// The candidates for the last word of a line in bash, with the tool's own script; sorted.
@@ -45,9 +41,7 @@ pub fn candidates(tool: &Path, line: &str) -> String {
     );
     let mut bash = Command::new("bash");
     let bash = bash.args(["-c", &program, "bash"]).arg(tool).args(line.split(' '));
-    let output = bash.output().expect("bash is everywhere");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    let output = String::from_utf8_lossy(&output.stdout);
+    let output = ToolOutput::of(bash).ok();
     let mut words: Vec<&str> = output.split_whitespace().collect();
     words.sort_unstable();
     words.join(" ")

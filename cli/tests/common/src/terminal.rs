@@ -1,7 +1,8 @@
 //! A terminal, and what programs print on it.
 
+use keel_load::child::{OwnedProcess, Signal};
 use rustix::fs::{Mode, OFlags, open};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, kill_process};
 use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use std::fs::File;
@@ -12,7 +13,7 @@ use std::process::{Child, Command, ExitStatus};
 pub struct Terminal {
     screen: File,
     printed: Vec<u8>,
-    program: Child,
+    program: OwnedProcess,
 }
 
 impl Terminal {
@@ -27,7 +28,7 @@ impl Terminal {
         command.env("TERM", "xterm").stdin(side()).stdout(side()).stderr(side());
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&screen, size).expect("it can be given a size");
-        let program = command.spawn().expect("our own tool can be started");
+        let program = OwnedProcess::spawn(&mut command).expect("our own tool can be started");
         // The terminal ends when the last handle of its other side is closed, and `command` has
         // some.
         drop(command);
@@ -68,22 +69,14 @@ impl Terminal {
 
     /// Asks the program to end.
     pub fn terminate(&self) {
-        terminate(&self.program);
+        self.program.signal(Signal::TERM);
     }
 
     /// Everything that was printed until the end, and the exit status.
     pub fn wait(mut self) -> (String, ExitStatus) {
         while self.read() {}
-        let status = self.program.wait().expect("our own child can be waited for");
+        let status = self.program.wait_blocking().expect("our own child can be waited for");
         (String::from_utf8_lossy(&self.printed).into_owned(), status)
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.program.kill();
-        let _ = self.program.wait();
     }
 }
 

@@ -5,13 +5,13 @@ use keel_testing::autopilot::{Places, Writer};
 use keel_testing::block_on;
 use keel_testing::calls::retry;
 use keel_testing::disks::{DiskLayer, freezable_disk};
+use keel_testing::files::{self, temp_dir};
 use keel_testing::helm::Helm;
 use keel_testing::prometheus::{Prometheus, promtool};
+use keel_testing::tool::Tool;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
-use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 const VALUES: &str = "
 metrics: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}}
@@ -24,7 +24,7 @@ fn rules(helm: &Helm) -> Vec<Value> {
 }
 
 fn write(dir: &Path, name: &str, content: &Value) {
-    fs::write(dir.join(name), content.to_string()).expect("there is room");
+    files::write(dir.join(name), content.to_string());
 }
 
 fn write_rules(dir: &Path, rules: &[Value]) {
@@ -56,22 +56,18 @@ fn unit_test(name: &str, case: &Value) -> Value {
 #[test]
 fn each_rule_passes_its_unit_tests() {
     let (Some(helm), Some(promtool)) = (Helm::find(), promtool()) else { return };
-    let (rules, dir) = (rules(&helm), tempfile::tempdir().expect("a temporary directory"));
+    let (rules, dir) = (rules(&helm), temp_dir());
     let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/deploy/chart/alerts.yaml");
-    let table = fs::read_to_string(table).expect("it is there");
+    let table = files::read_to_string(table);
     for name in rules.iter().map(|rule| rule["alert"].as_str().expect("a name")) {
         assert!(table.contains(name), "no case fires {name}");
     }
-    let cases: Value = serde_yaml_ng::from_str(&table).expect("it is YAML");
+    let cases: Value = serde_yaml_ng::from_str(&table).expect("the text is YAML");
     let cases = cases.as_object().expect("cases by name");
     let tests: Vec<_> = cases.iter().map(|(name, case)| unit_test(name, case)).collect();
     write_rules(dir.path(), &rules);
     write(dir.path(), "tests.yml", &json!({"rule_files": ["rules.yml"], "tests": tests}));
-    let mut command = Command::new(promtool);
-    command.args(["test", "rules", "tests.yml"]).current_dir(&dir);
-    let output = command.output().expect("it was installed");
-    let printed = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+    Tool::new(promtool).in_dir(dir.path()).ok("test rules tests.yml");
 }
 
 /// Scrapes the members with the labels of the ServiceMonitor. Rules wait a second for each of their minutes.
@@ -114,13 +110,13 @@ fn a_hung_disk_an_alarm_and_a_lost_quorum_fire_in_prometheus() {
         places.start_all().await;
         let _writer = Writer::begin(&places);
 
-        disk.freeze(DiskLayer::FileSystem).expect("it is mounted");
+        disk.freeze(DiskLayer::FileSystem).expect("the disk is mounted");
         // The disruption budget must not count it, although it serves.
         let is_discounted = || !places.answers(2, probe) && places.answers(2, "/readyz");
-        places.until("its pod is not ready", || is_discounted().then_some(())).await;
+        places.until("its pod is not ready", is_discounted).await;
         places.until("a hung disk fires", || fires("EtcdMemberUnhealthy", "pod", "etcd-2")).await;
-        disk.thaw().expect("it is mounted");
-        places.until("its pod is ready", || places.answers(2, probe).then_some(())).await;
+        disk.thaw().expect("the disk is mounted");
+        places.until("its pod is ready", || places.answers(2, probe)).await;
         places.until("the alerts end", is_calm).await;
 
         let no_space = pb::AlarmRequest {
@@ -128,10 +124,9 @@ fn a_hung_disk_an_alarm_and_a_lost_quorum_fire_in_prometheus() {
             alarm: pb::AlarmType::Nospace.into(),
             member_id: 1,
         };
-        let _: pb::AlarmResponse =
-            retry(places.addr(0), "/etcdserverpb.Maintenance/Alarm", &no_space).await;
+        retry(places.addr(0), &no_space).await;
         places.until("an alarm fires", || fires("EtcdAlarm", "alarm_type", "NOSPACE")).await;
-        places.until("pods stay ready", || places.answers(0, probe).then_some(())).await;
+        places.until("pods stay ready", || places.answers(0, probe)).await;
 
         places.kill(1);
         places.kill(2);

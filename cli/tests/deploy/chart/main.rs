@@ -4,8 +4,8 @@
 mod alerts;
 
 use keel_testing::helm::Helm;
+use keel_testing::{assert_contains, files};
 use serde_yaml_ng::{Mapping, Value};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,8 +21,8 @@ fn render(helm: &Helm, values: &str, flags: &[&str]) -> Result<String, String> {
 
 /// The object of a kind among those that the values lead to.
 fn object(helm: &Helm, values: &str, kind: &str) -> Value {
-    let objects = render(helm, values, &[]).expect("it is rendered");
-    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("it is YAML");
+    let objects = render(helm, values, &[]).expect("helm renders the chart");
+    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("the text is YAML");
     objects.split("\n---\n").map(parse).find(|it| it["kind"] == kind).expect("there is one")
 }
 
@@ -56,8 +56,8 @@ fn values_lead_to_what_the_table_says() {
 #[test]
 fn each_unsupported_value_is_named_with_its_reason() {
     let Some(helm) = Helm::find() else { return };
-    let table = fs::read_to_string(chart().join("unsupported.yaml")).expect("it is in the chart");
-    let table: Value = serde_yaml_ng::from_str(&table).expect("it is YAML");
+    let table = files::read_to_string(chart().join("unsupported.yaml"));
+    let table: Value = serde_yaml_ng::from_str(&table).expect("the text is YAML");
     for kind in ["refused", "ignored"] {
         let reasons: &Mapping = table[kind].as_mapping().expect("reasons by value");
         let text = |value: &Value| value.as_str().expect("text").to_owned();
@@ -79,20 +79,22 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
     let Some(helm) = Helm::find() else { return };
     let pods = |values, flag| {
         let flags = ["--show-only=templates/statefulset.yaml", flag];
-        let set = render(&helm, values, &flags).expect("it is rendered");
-        serde_yaml_ng::from_str::<Value>(&set).expect("it is YAML")["spec"]["template"].clone()
+        let set = render(&helm, values, &flags).expect("helm renders the chart");
+        serde_yaml_ng::from_str::<Value>(&set).expect("the text is YAML")["spec"]["template"]
+            .clone()
     };
     let installed = pods("replicaCount: 1", "--is-upgrade=false");
     assert!(installed.is_mapping());
     assert_eq!(pods("replicaCount: 1", "--is-upgrade"), installed);
     // The first step of shrinking, which the second one must not change.
     assert_eq!(pods("{replicaCount: 3, shrinkTo: 1}", "--is-upgrade"), installed);
-    let upgraded = render(&helm, "replicaCount: 1", &["--is-upgrade"]).expect("it is rendered");
+    let upgraded =
+        render(&helm, "replicaCount: 1", &["--is-upgrade"]).expect("helm renders the chart");
     assert!(!upgraded.contains("kind: ConfigMap"), "{upgraded}");
     for reason in ["foundAlone: true", "persistence: {enabled: false}"] {
         let values = format!("replicaCount: 1\n{reason}");
-        let upgraded = render(&helm, &values, &["--is-upgrade"]).expect("it is rendered");
-        assert!(upgraded.contains("kind: ConfigMap"), "{upgraded}");
+        let upgraded = render(&helm, &values, &["--is-upgrade"]).expect("helm renders the chart");
+        assert_contains(&upgraded, "kind: ConfigMap");
     }
 }
 
@@ -107,7 +109,7 @@ fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
     ] {
         let values = format!("auth: {{rbac: {{create: true}}, peer: {peer}}}");
         let args = ["install", "shop", "--dry-run=client", "--values=-"];
-        let printed = helm.run(&chart(), &args, &values).expect("it is rendered");
+        let printed = helm.run(&chart(), &args, &values).expect("helm renders the chart");
         assert_eq!(printed.contains("can join and read all keys"), is_open, "{peer}");
     }
 }
@@ -131,7 +133,7 @@ fn the_preflight_needs_no_secret_and_names_a_bad_value() {
             .env_clear()
             .envs(list(&container["env"]).iter().map(|it| (text(&it["name"]), text(&it["value"]))))
             .output()
-            .expect("it can be started");
+            .expect("the program can be started");
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), is_valid, "{error}");
         assert_eq!(error.contains(quota), !is_valid, "{error}");

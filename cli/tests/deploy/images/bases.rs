@@ -2,6 +2,7 @@
 //! needed.
 
 use crate::engine::{BUILD_BASE, DEV_BASE, Engine};
+use keel_testing::files;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -54,7 +55,7 @@ fn add_rust(root: &Path) {
         (home.join("registry"), format!("{CARGO}/registry")),
     ] {
         let to = root.join(to);
-        std::fs::create_dir_all(to.parent().expect("it has one")).expect("a folder can be made");
+        files::create_dir_all(to.parent().expect("it has one"));
         must(Command::new("cp").arg("--archive").args([from, to]));
     }
 }
@@ -68,7 +69,7 @@ fn import(engine: &Engine, root: &Path, image: &str, changes: &[&str]) {
         .stdout(Stdio::piped())
         .spawn()
         .expect("tar can be started");
-    let bytes = tar.stdout.take().expect("it is piped");
+    let bytes = tar.stdout.take().expect("the output is piped");
     let mut docker = engine.client("docker");
     docker.arg("import");
     for change in changes {

@@ -2,6 +2,7 @@
 //! server, and about each other's snapshots.
 
 use crate::engine::{DEV, Engine, RUNTIME};
+use keel_testing::assert_contains;
 use keel_testing::releases::newest;
 
 pub(crate) fn etcds_own_tools_say_the_same(engine: &Engine) {
@@ -30,7 +31,7 @@ pub(crate) fn etcds_own_tools_say_the_same(engine: &Engine) {
         ours
     };
     let all = both("etcdctl", &["get", "", "--prefix", "-w", "json"]);
-    assert!(all.contains("\"count\":2"), "{all}");
+    assert_contains(&all, "\"count\":2");
     both("etcdctl", &["member", "list", "-w", "table"]);
     both("etcdctl", &["endpoint", "hashkv", "-w", "json"]);
     for snapshot in ["/theirs/0.db", "/theirs/1.db"] {

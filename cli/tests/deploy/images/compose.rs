@@ -1,7 +1,9 @@
 //! The compose file's cluster: it starts, loses one member and gets it back, stops and starts
 //! again.
 
-use crate::engine::{Engine, words};
+use crate::engine::Engine;
+use keel_testing::assert_contains;
+use keel_testing::tool::ToolOutput;
 use std::path::Path;
 
 const MEMBERS: [&str; 3] = ["etcd1", "etcd2", "etcd3"];
@@ -16,7 +18,7 @@ pub(crate) fn three_members_live_and_come_back(engine: &Engine) {
         let output = engine.must(&["inspect", "--format", facts, id.trim()]);
         assert!(output.starts_with("unless-stopped "), "{output}");
         assert!(output.contains(&format!("\"ETCD_NAME={member}\"")), "{output}");
-        assert!(output.contains("\"--log-level=warn\""), "{output}");
+        assert_contains(&output, "\"--log-level=warn\"");
         assert_eq!(
             output.contains("\"HostPort\""),
             member == "etcd1",
@@ -56,7 +58,5 @@ fn compose(engine: &Engine, args: &[&str]) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace above");
     let mut command = engine.client("docker-compose");
     command.arg("--file").arg(root.join("compose.yaml")).args(["--project-name", "keel"]);
-    let output = command.args(args).output().expect("docker-compose can be started");
-    assert!(output.status.success(), "docker-compose {args:?}\n{}", words(&output));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    ToolOutput::of(command.args(args)).ok()
 }

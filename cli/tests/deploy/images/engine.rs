@@ -1,7 +1,7 @@
 //! A container engine for the test, in a network namespace of its own: it publishes the guide's
 //! ports without a conflict with other programs on this machine.
 
-use keel_testing::skipped;
+use keel_testing::{files, skipped};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -87,7 +87,7 @@ impl Engine {
     /// Creates a folder for the test.
     pub(crate) fn folder(&self, name: &str) -> PathBuf {
         let folder = self.dir.path().join(name);
-        std::fs::create_dir_all(&folder).expect("a folder can be made");
+        files::create_dir_all(&folder);
         folder
     }
 

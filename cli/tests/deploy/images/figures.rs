@@ -4,6 +4,7 @@
 //! Both are only printed.
 
 use crate::engine::{BUILD_BASE, Engine, RUNTIME};
+use keel_testing::files;
 use keel_testing::releases::newest;
 use std::process::Command;
 
@@ -27,7 +28,7 @@ pub(crate) fn ours_is_smaller_and_sooner_ready(engine: &Engine) {
          COPY --from=stripped --chown=65532:65532 /data/ /etcd-data/\n\
          USER 65532:65532\nWORKDIR /etcd-data\n"
     );
-    std::fs::write(folder.join("Dockerfile"), file).expect("a file can be written");
+    files::write(folder.join("Dockerfile"), file);
     engine.must(&["build", "--network=none", "--tag", ETCDS, &folder.display().to_string()]);
 
     let (ours, theirs) = (size(engine, RUNTIME), size(engine, ETCDS));

@@ -1,6 +1,7 @@
 //! The commands in the guide, unchanged except for the image's name.
 
 use crate::engine::{DEV, Engine, RUNTIME};
+use keel_testing::files;
 
 const ETCD: &str = "/usr/local/bin/etcd";
 /// A single member that other hosts can reach.
@@ -45,14 +46,14 @@ pub(crate) fn the_image_says_what_it_is(engine: &Engine) {
     let part = |path: &str| {
         let to = folder.join("part");
         engine.must(&["cp", &format!("parts:{path}"), &to.display().to_string()]);
-        std::fs::read(to).expect("it was copied")
+        files::read(to)
     };
     let trusted = part("/etc/ssl/certs/ca-certificates.crt");
     assert!(trusted.starts_with(b"-----BEGIN CERTIFICATE-----"), "certificates are in");
     let licenses = part("/usr/local/share/licenses/keel/crates.txt");
     assert!(String::from_utf8_lossy(&licenses).contains("tokio"), "the licences are in");
     let bill = part("/usr/local/share/etcd.cdx.json");
-    let bill: serde_json::Value = serde_json::from_slice(&bill).expect("it is JSON");
+    let bill: serde_json::Value = serde_json::from_slice(&bill).expect("the text is JSON");
     assert_eq!(bill["bomFormat"], "CycloneDX");
     let parts = bill["components"].as_array().expect("it lists parts");
     for name in ["tokio", "hyper", "keel-core"] {
@@ -149,7 +150,7 @@ pub(crate) fn others_build_on_it(engine: &Engine) {
          COPY --from=config /etcd.yaml /etcd.yaml\n\
          CMD [\"{ETCD}\", \"--config-file=/etcd.yaml\"]\n"
     );
-    std::fs::write(folder.join("Dockerfile"), file).expect("a file can be written");
+    files::write(folder.join("Dockerfile"), file);
     let folder = folder.display().to_string();
     engine.must(&["build", "--network=none", "--tag", "keel-test/theirs", &folder]);
     engine.must(&["run", "--detach", "--name", "theirs", "keel-test/theirs"]);

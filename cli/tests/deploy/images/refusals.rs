@@ -1,6 +1,7 @@
 //! What must fail, fails.
 
 use crate::engine::{Engine, RUNTIME};
+use keel_testing::assert_contains;
 
 const ETCD: &str = "/usr/local/bin/etcd";
 
@@ -24,7 +25,7 @@ pub(crate) fn nothing_is_written_outside_the_volume(engine: &Engine) {
 pub(crate) fn a_wrong_flag_is_a_failure(engine: &Engine) {
     let run = ["run", "--name", "wrong", RUNTIME, ETCD, "--no-such-flag"];
     let error = engine.must_not(&run);
-    assert!(error.contains("no-such-flag"), "{error}");
+    assert_contains(&error, "no-such-flag");
     let code = engine.must(&["inspect", "--format", "{{.State.ExitCode}}", "wrong"]);
     assert_eq!(code, "2");
 }
@@ -38,5 +39,5 @@ pub(crate) fn an_unhealthy_server_is_seen(engine: &Engine) {
         ["--listen-client-urls=http://127.0.0.1:1", "--advertise-client-urls=http://127.0.0.1:1"];
     let elsewhere = [&ask[..], &urls].concat();
     let error = engine.must_not(&elsewhere);
-    assert!(error.contains("http://127.0.0.1:1 is not ready"), "{error}");
+    assert_contains(&error, "http://127.0.0.1:1 is not ready");
 }

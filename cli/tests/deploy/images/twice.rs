@@ -1,6 +1,7 @@
 //! A second build of the same sources gives the same programs, byte for byte.
 
 use crate::engine::{BUILT, Engine};
+use keel_testing::assert_contains;
 
 /// The value of `KEEL_IMAGES` for this step, which takes as long as the first build.
 const ASKED: &str = "twice";
@@ -17,6 +18,6 @@ pub(crate) fn a_second_build_gives_the_same_programs(engine: &Engine) {
         engine.must(&["run", "--rm", image, "sh", "-c", "cd /out && sha256sum bin/* share/*"])
     };
     let (first, second) = (sums(BUILT), sums(AGAIN));
-    assert!(first.contains("bin/etcdutl"), "{first}");
+    assert_contains(&first, "bin/etcdutl");
     assert_eq!(first, second);
 }

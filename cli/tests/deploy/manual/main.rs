@@ -1,7 +1,9 @@
 //! The manual against the product: its commands, its links, the alerts' runbooks and the dashboard.
 
+use keel_testing::files::{self, temp_dir};
 use keel_testing::prometheus::promtool;
 use keel_testing::skipped;
+use keel_testing::tool::ToolOutput;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,14 +14,7 @@ fn root() -> &'static Path {
 }
 
 fn read(path: impl AsRef<Path>) -> String {
-    let path = root().join(path);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
-
-fn assert_succeeds(command: &mut Command) {
-    let output = command.output().expect("it can be run");
-    let printed = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+    files::read_to_string(root().join(path))
 }
 
 fn pages(path: PathBuf) -> Vec<PathBuf> {
@@ -51,7 +46,7 @@ fn the_tutorial_and_the_runbooks_work_as_printed() {
         return;
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_etcd")).parent().expect("a folder");
-    assert_succeeds(Command::new(root().join("cli/tests/deploy/manual/run.sh")).arg(programs));
+    ToolOutput::of(Command::new(root().join("cli/tests/deploy/manual/run.sh")).arg(programs)).ok();
 }
 
 #[test]
@@ -84,21 +79,22 @@ fn each_alert_links_to_a_runbook_that_names_it() {
 #[test]
 fn prometheus_accepts_the_dashboards_queries_and_the_guides_rules() {
     let Some(promtool) = promtool() else { return };
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
 
     let dashboard = read("deploy/grafana/keel.json").replace("$__rate_interval", "5m");
-    let dashboard: Value = serde_json::from_str(&dashboard).expect("it is JSON");
+    let dashboard: Value = serde_json::from_str(&dashboard).expect("the text is JSON");
     let panels = dashboard["panels"].as_array().expect("a list");
     let queries = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
     let rules: Vec<_> = queries.map(|it| json!({"record": "query", "expr": it["expr"]})).collect();
     let groups = json!({"groups": [{"name": "dashboard", "rules": rules}]});
-    fs::write(dir.path().join("dashboard.yml"), groups.to_string()).expect("there is room");
+    files::write(dir.path().join("dashboard.yml"), groups.to_string());
 
     let guide = read("docs/guides/monitoring.md");
     let commands = guide.split("```").find_map(|block| block.strip_prefix("sh\n"));
-    assert_succeeds(Command::new("cp").arg("-R").arg(root().join("deploy")).arg(dir.path()));
-    assert_succeeds(Command::new("sh").args(["-ec", commands.expect("a block")]).current_dir(&dir));
+    ToolOutput::of(Command::new("cp").arg("-R").arg(root().join("deploy")).arg(dir.path())).ok();
+    ToolOutput::of(Command::new("sh").args(["-ec", commands.expect("a block")]).current_dir(&dir))
+        .ok();
 
     let check = ["check", "rules", "--lint=none", "dashboard.yml", "keel.rules.yml"];
-    assert_succeeds(Command::new(promtool).args(check).current_dir(&dir));
+    ToolOutput::of(Command::new(promtool).args(check).current_dir(&dir)).ok();
 }

@@ -5,22 +5,16 @@ use keel_core::autopilot::REVISION_BUMP;
 use keel_testing::autopilot::{Places, Writer};
 use keel_testing::certificates::Authority;
 use keel_testing::terminal::Terminal;
-use keel_testing::{block_on, program, runtimes};
+use keel_testing::tool::etcdutl;
+use keel_testing::wait::such_that;
+use keel_testing::{block_on, files, in_parallel, runtimes};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
-use std::process::Command;
 
 const BUMP: i64 = REVISION_BUMP.cast_signed();
-
-#[track_caller]
-pub(crate) fn assert_says((code, text): (i32, String), expected: i32, part: &str) {
-    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(code == expected && words.contains(part), "exit code {code}:\n{text}");
-}
 
 fn has_put_files_aside(places: &Places, nth: usize) -> bool {
     let mut files = fs::read_dir(places.data(nth)).expect("it has a directory").flatten();
@@ -31,8 +25,8 @@ fn has_put_files_aside(places: &Places, nth: usize) -> bool {
 
 #[test]
 fn a_cluster_is_founded_when_all_are_there_in_whichever_order() {
-    block_on(async {
-        for [first, second, last] in [[2, 1, 0], [0, 2, 1]] {
+    in_parallel(&[[2, 1, 0], [0, 2, 1]], |&[first, second, last]| {
+        block_on(async {
             let mut places = Places::new(3, 3);
             let writer = Writer::begin(&places);
             let silent = format!("waiting for {} to answer", places.launches[last].peer_url());
@@ -42,9 +36,9 @@ fn a_cluster_is_founded_when_all_are_there_in_whichever_order() {
             places.waits_for(first, &silent).await;
             assert!(places.answers(first, "/livez") && !places.answers(first, "/readyz"));
             let status = places.ctl(&[last, first], "autopilot status");
-            assert_says(status.clone(), 11, "There is no cluster yet.");
-            assert_says(status, 11, &silent);
-            assert_says(places.ctl(&[first], "autopilot recover --yes"), 1, "no member with data");
+            status.says(11, "There is no cluster yet.");
+            status.says(11, &silent);
+            places.ctl(&[first], "autopilot recover --yes").says(1, "no member with data");
             // The agreement survives a stop.
             places.stop(first).await;
             places.start(first);
@@ -52,7 +46,7 @@ fn a_cluster_is_founded_when_all_are_there_in_whichever_order() {
             places.at_rest().await;
             writer.goes_on(&places).await;
             writer.check(&places).await;
-        }
+        });
     });
 }
 
@@ -68,23 +62,19 @@ fn the_status_has_each_format_and_an_exit_code_for_each_condition() {
             ("json", 0, &format!("\"cluster\":\"{}\"", page.cluster)),
             ("protobuf", 4, "protobuf not supported"),
         ] {
-            assert_says(
-                places.ctl(&[0, 1, 2], &format!("autopilot status -w {format}")),
-                code,
-                part,
-            );
+            places.ctl(&[0, 1, 2], &format!("autopilot status -w {format}")).says(code, part);
         }
         places.kill(2);
         places.shows(0, "it misses one", |page| page.failure_tolerance == Some(0)).await;
-        assert_says(places.ctl(&[2, 0], "autopilot status"), 10, "tolerates no failure.");
-        assert_says(places.ctl(&[0], "autopilot recover --yes"), 1, "nothing to recover");
-        assert_says(places.ctl(&[2], "autopilot status"), 2, "does not answer");
+        places.ctl(&[2, 0], "autopilot status").says(10, "tolerates no failure.");
+        places.ctl(&[0], "autopilot recover --yes").says(1, "nothing to recover");
+        places.ctl(&[2], "autopilot status").says(2, "does not answer");
         places.kill(1);
         places.waits_for(0, "etcdctl autopilot recover").await;
-        assert_says(places.ctl(&[0], "autopilot status"), 11, "has no healthy quorum.");
+        places.ctl(&[0], "autopilot status").says(11, "has no healthy quorum.");
         places.launch(3, places.launches[3].clone());
-        places.until("a plain server serves", || places.answers(3, "/readyz").then_some(())).await;
-        assert_says(places.ctl(&[2, 3], "autopilot status"), 1, "runs without the autopilot");
+        places.until("a plain server serves", || places.answers(3, "/readyz")).await;
+        places.ctl(&[2, 3], "autopilot status").says(1, "runs without the autopilot");
     });
 }
 
@@ -118,7 +108,7 @@ fn of_five_one_that_is_lost_is_replaced_and_one_that_is_down_is_not() {
         places.kill(1);
         places.lose(3);
         places.start(3);
-        places.until("it is ready", || places.answers(3, "/readyz").then_some(())).await;
+        places.until("it is ready", || places.answers(3, "/readyz")).await;
         places
             .shows(0, "four of five are healthy", |it| (it.healthy_voters, it.voters) == (4, 5))
             .await;
@@ -230,19 +220,17 @@ fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
         }
         // The member that is asked has no state.
         let unconfirmed = places.ctl(&[0], "autopilot recover");
-        assert_says(unconfirmed.clone(), 1, "m2 has the newest log");
-        assert_says(unconfirmed, 1, "nothing was changed: add --yes");
+        unconfirmed.says(1, "m2 has the newest log");
+        unconfirmed.says(1, "nothing was changed: add --yes");
         for (typed, is_consent) in [("y", false), ("recover", true)] {
-            assert_eq!(places.page(1).expect("it answers").cluster, old);
-            let mut command = places.command(&[0]);
-            command.args(["autopilot", "recover"]);
-            let mut terminal = Terminal::start(command);
+            assert_eq!(places.page(1).expect("a response arrives").cluster, old);
+            let mut terminal = Terminal::start(places.etcdctl(&[0]).command("autopilot recover"));
             assert!(terminal.wait_for(&["to continue: "]));
             terminal.type_line(typed);
             let (text, status) = terminal.wait();
             assert_eq!(status.success(), is_consent, "{text}");
         }
-        assert_says(places.ctl(&[1], "put new cluster"), 0, "OK");
+        places.ctl(&[1], "put new cluster").says(0, "OK");
         places.start(2);
         assert_ne!(places.at_rest().await.cluster, old);
         assert!(places.runs(1) && has_put_files_aside(&places, 2));
@@ -253,18 +241,13 @@ fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
 
 #[test]
 fn an_old_consent_recovers_nothing_and_old_or_copied_volumes_are_put_aside() {
-    let copy = |from: &Path, to: &Path| {
-        let _ = fs::remove_dir_all(to);
-        assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
-    };
     block_on(async {
         let mut places = Places::new(3, 3);
         let (writer, old) = (Writer::begin(&places), places.dir.path().join("old"));
         let cluster = places.start_all().await.cluster;
         (0..3).for_each(|nth| places.kill(nth));
-        copy(&places.data(1), &old);
-        fs::write(places.data(0).join("keel.autopilot"), "recover at 1 s\n")
-            .expect("there is room");
+        files::copy_dir(&places.data(1), &old);
+        files::write(places.data(0).join("keel.autopilot"), "recover at 1 s\n");
         places.start(0);
         assert_eq!(places.waits_for(0, "a quorum").await.cluster, cluster);
         (1..3).for_each(|nth| places.start(nth));
@@ -273,10 +256,10 @@ fn an_old_consent_recovers_nothing_and_old_or_copied_volumes_are_put_aside() {
             // Only a leader that stays remembers what a member has acknowledged.
             places.ctl(&[0, 1, 2], &format!("move-leader {}", places.listed(&page, 0).0));
             writer.goes_on(&places).await;
-            places.kill(nth);
-            copy(&volume, &places.data(nth));
+            places.lose(nth);
+            files::copy_dir(&volume, &places.data(nth));
             places.start(nth);
-            places.until("it sees it", || has_put_files_aside(&places, nth).then_some(())).await;
+            places.until("it sees it", || has_put_files_aside(&places, nth)).await;
         }
         assert_eq!(places.at_rest().await.cluster, cluster);
         writer.check(&places).await;
@@ -292,8 +275,8 @@ fn a_member_on_glommio_starts_again_in_its_process_and_tells_systemd() {
     block_on(async {
         let mut places = Places::new(3, 3);
         let socket = places.dir.path().join("notify");
-        let systemd = UnixDatagram::bind(&socket).expect("there is room");
-        systemd.set_nonblocking(true).expect("it is open");
+        let systemd = UnixDatagram::bind(&socket).expect("the file can be created");
+        systemd.set_nonblocking(true).expect("the socket is open");
         places.add_flags(&[glommio]);
         places.launches.iter_mut().for_each(|launch| launch.under.clear());
         places.launches[0].under =
@@ -307,11 +290,7 @@ fn a_member_on_glommio_starts_again_in_its_process_and_tells_systemd() {
             places.start(nth);
         }
         places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
-        assert_says(
-            places.ctl(&[0], "autopilot recover --yes -w json"),
-            0,
-            "\"failureTolerance\":",
-        );
+        places.ctl(&[0], "autopilot recover --yes -w json").says(0, "\"failureTolerance\":");
         places.at_rest().await;
         assert!(places.runs(0));
         for _start in 0..2 {
@@ -332,17 +311,13 @@ fn members_that_are_all_empty_restore_the_newest_cluster_of_the_archive_with_con
         let mut places = Places::new(3, 3);
         let dir = places.dir.path().to_owned();
         let (url, identity) = (format!("file://{}/archive", dir.display()), dir.join("key"));
-        fs::write(&identity, key.to_string().expose_secret()).expect("there is room");
+        files::write(&identity, key.to_string().expose_secret());
         let recipients = format!("--archive-recipients={}", key.to_public());
         places.add_flags(&[&format!("--archive-url={url}"), &recipients, "--archive-interval=1s"]);
         let loses_all = async |places: &mut Places, cluster: &str, revision: i64| {
-            let holds = || {
-                let mut probe = Command::new(program("etcdutl"));
-                probe.args(["archive", "restore", &url, "--cluster", cluster]);
-                probe.arg(format!("--revision={revision}")).arg("--identity").arg(&identity);
-                let output = probe.arg("--data-dir").arg(dir.join(cluster)).output();
-                output.expect("etcdutl can be started").status.success().then_some(())
-            };
+            let probe = format!("archive restore {url} --cluster={cluster} --revision={revision}");
+            let utl = etcdutl(&dir).args(&probe).args("--identity=key");
+            let holds = || such_that(utl.run(&["--data-dir", cluster]), |it| it.status.success());
             places.until("the archive has followed", holds).await;
             (0..3).for_each(|nth| places.lose(nth));
         };
@@ -367,14 +342,14 @@ fn members_that_are_all_empty_restore_the_newest_cluster_of_the_archive_with_con
         let revision = mark(&places, "second");
         loses_all(&mut places, &second, revision).await;
         places.start_all().await;
-        assert_says(places.ctl(&[2], "get mark"), 0, "mark second");
+        places.ctl(&[2], "get mark").says(0, "mark second");
         writer.check(&places).await;
     });
 }
 
 /// Writes a key; returns its revision.
 fn mark(places: &Places, value: &str) -> i64 {
-    let (_, put) = places.ctl(&[0], &format!("put mark {value} -w json"));
+    let put = places.ctl(&[0], &format!("put mark {value} -w json")).ok();
     let revision = serde_json::from_str::<Value>(&put).expect(&put)["header"]["revision"].as_i64();
     revision.expect("a put has a revision")
 }
@@ -395,7 +370,7 @@ fn only_the_peers_credentials_count_and_users_play_no_part() {
         writer.goes_on(&places).await;
         writer.check(&places).await;
         for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
-            assert_says(places.ctl(&[0], words), 0, "");
+            places.ctl(&[0], words).exits_with(0);
         }
         places.lose(1);
         places.start(1);
@@ -418,17 +393,13 @@ fn only_the_peers_credentials_count_and_users_play_no_part() {
         }
         places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
         let recover = format!("autopilot recover --yes --peer-cacert={}", authority.file());
-        assert_says(places.ctl(&[0], &recover), 2, "--peer-cert");
-        let mut command = places.command(&[0]);
-        command
-            .args(recover.split(' '))
-            .envs([("ETCDCTL_PEER_CERT", cert), ("ETCDCTL_PEER_KEY", key)]);
-        let output = command.output().expect("etcdctl can be started");
-        let warnings = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && !warnings.contains("unrecognized"), "{warnings}");
+        places.ctl(&[0], &recover).says(2, "--peer-cert");
+        let credentials = [("ETCDCTL_PEER_CERT", cert), ("ETCDCTL_PEER_KEY", key)];
+        let output = places.etcdctl(&[0]).envs(&credentials).run(&recover);
+        assert!(output.status.success() && !output.stderr.contains("unrecognized"), "{output:?}");
         places.at_rest().await;
-        assert_says(places.ctl(&[2], "get a"), 1, "user name is empty");
-        assert_says(places.ctl(&[2], "--user=root:pw auth disable"), 0, "");
+        places.ctl(&[2], "get a").says(1, "user name is empty");
+        places.ctl(&[2], "--user=root:pw auth disable").exits_with(0);
         writer.check(&places).await;
     });
 }

@@ -2,17 +2,13 @@
 
 use keel_core::autopilot::REVISION_BUMP;
 use keel_testing::autopilot::Places;
+use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
-use keel_testing::{block_on, ours, program};
+use keel_testing::tool::Tool;
+use keel_testing::wait::such_that;
+use keel_testing::{assert_contains, block_on, ours};
 use serde_json::Value;
 use std::path::Path;
-use std::process::Command;
-
-fn run(name: &str, args: &[&str]) -> String {
-    let output = Command::new(program(name)).args(args).output().expect("it can be started");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
 
 /// A deployment of one member, with an archive in a directory.
 fn deployment(name: &str, archive: &Path) -> Places {
@@ -27,34 +23,31 @@ fn deployment(name: &str, archive: &Path) -> Places {
 /// The path of a new snapshot, in which the key has the value `snapshot`.
 fn snapshot(dir: &Path) -> String {
     let (server, path) = (Server::start(&ours()), dir.join("s.db").display().to_string());
-    run("etcdctl", &["--endpoints", server.endpoint(), "put", "key", "snapshot"]);
-    run("etcdctl", &["--endpoints", server.endpoint(), "snapshot", "save", &path]);
+    server.ctl().ok(&["put", "key", "snapshot"]);
+    server.ctl().ok(&["snapshot", "save", &path]);
     path
 }
 
 /// Sets the key, and waits until that is archived. Returns the revision.
 async fn put(places: &Places, value: &str, archive: &Path) -> u64 {
-    let (_, put) = places.ctl(&[0], &format!("put key {value} -w json"));
+    let put = places.ctl(&[0], &format!("put key {value} -w json")).ok();
     let header = &serde_json::from_str::<Value>(&put).expect(&put)["header"];
     let [cluster, revision] = ["cluster_id", "revision"].map(|it| header[it].as_u64().expect(it));
-    let holds = || {
-        let mut status = Command::new(program("etcdutl"));
-        status.args(["archive", "status", &format!("file://{}", archive.display())]);
-        let status = status.arg(format!("--cluster={cluster:x}")).output().expect("it starts");
-        status.stdout.ends_with(format!("last revision {revision}\n").as_bytes()).then_some(())
-    };
+    let status = format!("archive status file://{} --cluster={cluster:x}", archive.display());
+    let last = format!("last revision {revision}\n");
+    let holds = || such_that(Tool::ours("etcdutl").run(&status), |it| it.stdout.ends_with(&last));
     places.until("it is archived", holds).await;
     revision
 }
 
 fn value(places: &Places, nth: usize) -> String {
-    places.ctl(&[nth], "get key --print-value-only").1.trim().to_owned()
+    places.ctl(&[nth], "get key --print-value-only").printed().trim().to_owned()
 }
 
 #[test]
 fn a_snapshot_is_restored_once_and_never_over_data() {
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let (archive, snapshot) = (dir.path().join("archive"), snapshot(dir.path()));
         let mut places = deployment("shop", &archive);
         places.add_flags(&[format!("--autopilot-restore-from={snapshot}")]);
@@ -88,7 +81,7 @@ fn a_snapshot_is_restored_once_and_never_over_data() {
 #[test]
 fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let archive = dir.path();
         let [mut shop, mut drill] = ["prod/shop", "drill"].map(|name| deployment(name, archive));
         shop.add_flags(&["--autopilot-restore"]);
@@ -103,7 +96,7 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
         let is_refused = || shop.log(0).contains("belongs to the deployment prod/shop");
         drill.add_flags(&["--autopilot-restore"]);
         drill.start(0);
-        shop.until("the clone does not archive", || is_refused().then_some(())).await;
+        shop.until("the clone does not archive", is_refused).await;
         shop.lose(0);
         drill.waits_for(0, &format!("{cluster} (prod/shop, ")).await;
         drill.kill(0);
@@ -118,33 +111,25 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
         assert_eq!(value(&shop, 0), "late");
 
         drill.kill(0);
-        let mut verify = Command::new(program("etcdutl"));
-        verify.args([
-            "archive",
-            "verify",
-            &format!("file://{}", archive.display()),
-            "--max-age=1ms",
-        ]);
-        let error = String::from_utf8(verify.output().expect("it starts").stderr).expect("text");
-        assert!(error.contains("choose another with --cluster"), "{error}");
+        let verify = format!("archive verify file://{} --max-age=1ms", archive.display());
+        let error = Tool::ours("etcdutl").run(&verify).stderr;
+        assert_contains(&error, "choose another with --cluster");
     });
 }
 
 #[test]
 fn a_clone_does_not_claim_an_archive_that_has_no_name_yet() {
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let [mut shop, mut clone] = ["shop", "clone"].map(|name| deployment(name, dir.path()));
         shop.launches[0].extra.retain(|flag| flag != "--autopilot-name=shop");
         shop.start_all().await;
         put(&shop, "unnamed", dir.path()).await;
         shop.kill(0);
-        std::fs::create_dir_all(clone.data(0)).expect("there is room");
-        let copied = Command::new("cp").arg("-aT").args([shop.data(0), clone.data(0)]).status();
-        assert!(copied.expect("cp runs").success());
+        files::copy_dir(&shop.data(0), &clone.data(0));
         clone.start(0);
         let is_refused = || clone.log(0).contains("was written at other peer URLs");
-        clone.until("it does not archive", || is_refused().then_some(())).await;
+        clone.until("it does not archive", is_refused).await;
         shop.add_flags(&["--autopilot-name=shop"]);
         shop.start_all().await;
         put(&shop, "named", dir.path()).await;
@@ -156,8 +141,7 @@ fn an_archive_without_labels_is_restored() {
     block_on(async {
         let mut places = Places::new(1, 1);
         let packed = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/utl/archive-1.tar.gz");
-        let tar = Command::new("tar").args(["-xzf", packed]).current_dir(&places.dir).status();
-        assert!(tar.expect("tar can be run").success());
+        Tool::new("tar").in_dir(places.dir.path()).ok(&["-xzf", packed]);
         let url = format!("--archive-url=file://{}/archive", places.dir.path().display());
         places.add_flags(&[&url, "--autopilot-restore", "--autopilot-found-alone"]);
         places.add_flags(&["--autopilot-name=shop"]);
@@ -166,7 +150,7 @@ fn an_archive_without_labels_is_restored() {
         places.kill(0);
         places.launches[0].extra.pop();
         places.start_all().await;
-        assert_eq!(places.ctl(&[0], "get c").1, "c\n3\n");
+        assert_eq!(places.ctl(&[0], "get c").printed(), "c\n3\n");
     });
 }
 
@@ -182,7 +166,15 @@ fn a_directory_from_etcdutl_serves_only_when_the_other_members_are_empty() {
             format!("--initial-advertise-peer-urls={url}"),
             format!("--initial-cluster=default={url}"),
         );
-        run("etcdutl", &["snapshot", "restore", &snapshot, "--data-dir", &dir, &own, &all]);
+        Tool::ours("etcdutl").ok(&[
+            "snapshot",
+            "restore",
+            &snapshot,
+            "--data-dir",
+            &dir,
+            &own,
+            &all,
+        ]);
         places.start(0);
         places.waits_for(0, "start them on empty data directories").await;
         assert!(!places.answers(0, "/readyz"));

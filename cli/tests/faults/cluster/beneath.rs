@@ -1,14 +1,13 @@
 //! A disk that lost data which the file system still has in memory.
 
-use keel_load::process::Server;
-use keel_testing::calls::{put_request, retry};
+use keel_testing::calls::{put, range_request, retry};
 use keel_testing::disks::{FreezableDisk, freezable_disk};
-use keel_testing::{block_on, ours};
-use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_testing::server::{Server, alone};
+use keel_testing::tool::Tool;
+use keel_testing::{block_on, files, ours};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const SECTOR: usize = 512;
 /// The first bytes of each batch in the log.
@@ -21,18 +20,16 @@ fn what_only_the_page_cache_holds_is_no_part_of_the_log() {
     let Some(disk) = freezable_disk() else { return };
     block_on(async {
         let dir = disk.path();
-        let mut server = Server::start("keel", &ours(), &dir, None, &[]).await.expect("it starts");
+        let mut server = Server::launch(alone(&ours(), &dir, &[])).await;
         for key in ["on-the-disk", "in-the-cache"] {
-            let put = put_request(key, "v");
-            let _: pb::PutResponse = retry(&server.addr, "/etcdserverpb.KV/Put", &put).await;
+            put(server.endpoint(), key, "v").await;
         }
-        server.kill().expect("it lives");
+        server.kill();
         let seen = wipe_beneath(&disk, &dir.join("data/member/log"), b"in-the-cache");
         assert!(seen, "what is in the cache only is still seen");
-        server.revive().await.expect("it starts again");
-        let all =
-            pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-        let range: pb::RangeResponse = retry(&server.addr, "/etcdserverpb.KV/Range", &all).await;
+        server.revive().await;
+        let all = range_request("\0", "\0");
+        let range = retry(server.endpoint(), &all).await;
         let keys: Vec<&[u8]> = range.kvs.iter().map(|kv| &kv.key[..]).collect();
         assert_eq!(keys, [b"on-the-disk"], "it goes on from what is on the disk");
     });
@@ -41,11 +38,10 @@ fn what_only_the_page_cache_holds_is_no_part_of_the_log() {
 /// Erases the batch of the log that contains `words`, and everything after it, on the disk below
 /// the file system. Returns whether a read still shows it.
 fn wipe_beneath(disk: &FreezableDisk, log: &Path, words: &[u8]) -> bool {
-    let files = fs::read_dir(log).expect("a directory of segments");
-    let paths: Vec<PathBuf> = files.map(|file| file.expect("it can be listed").path()).collect();
-    let holds = |path: &&PathBuf| place(&fs::read(path).expect("a segment"), words).is_some();
+    let paths = files::list(log);
+    let holds = |path: &&PathBuf| place(&files::read(path), words).is_some();
     let path = paths.iter().find(holds).expect("a segment holds the words");
-    let seen = fs::read(path).expect("a segment");
+    let seen = files::read(path);
     let at = place(&seen, words).expect("it was just seen");
     let heads = (0..=at / SECTOR).rev().map(|sector| sector * SECTOR);
     let from = heads.into_iter().find(|&from| seen[from..].starts_with(HEAD)).expect("a batch");
@@ -54,10 +50,10 @@ fn wipe_beneath(disk: &FreezableDisk, log: &Path, words: &[u8]) -> bool {
     let image = image.expect("the file that is the disk");
     for sector in from / SECTOR..end {
         let at = disk_offset(path, sector * SECTOR);
-        image.write_all_at(&[0; SECTOR], at).expect("it can be written");
+        image.write_all_at(&[0; SECTOR], at).expect("the file can be written");
     }
-    image.sync_all().expect("it can be written");
-    fs::read(path).expect("a segment") == seen
+    image.sync_all().expect("the file can be written");
+    files::read(path) == seen
 }
 
 fn place(bytes: &[u8], words: &[u8]) -> Option<usize> {
@@ -66,9 +62,7 @@ fn place(bytes: &[u8], words: &[u8]) -> Option<usize> {
 
 /// The offset on the disk of a byte in a file.
 fn disk_offset(path: &Path, at: usize) -> u64 {
-    let output = Command::new("filefrag").args(["-v", "-b512"]).arg(path).output();
-    let output = output.expect("whoever has mkfs.ext4 has filefrag");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let text = Tool::new("filefrag").args("-v -b512").ok(&[path]);
     let sector = (at / SECTOR) as u64;
     let extent = |line: &str| {
         // ` 0:        0..    8191:     270336..    278527:   8192: …`

@@ -1,6 +1,5 @@
 //! A member whose state is intact, but differs from the others'.
 
-use crate::with_cluster;
 use bytes::Bytes;
 use keel_core::disk::Lane;
 use keel_core::mvcc::Store;
@@ -8,12 +7,14 @@ use keel_core::node::{Named, Restored, repaired};
 use keel_core::planner::FileOptions;
 use keel_core::{Mark, NodeId, Planner, Term};
 use keel_host::disk::CommitMethod;
-use keel_load::cluster::Cluster;
-use keel_load::process::{Launch, Server};
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry, wait_until_equal};
-use keel_testing::members::member_id;
+use keel_testing::calls::{put, put_request, retry, status};
+use keel_testing::cluster::{Cluster, with_cluster};
+use keel_testing::open_calls::channel;
+use keel_testing::server::{Launch, Server};
+use keel_testing::wait::{such_that, until};
+use keel_testing::{assert_contains, files};
 use keel_wire::files::MemorySpill;
 use keel_wire::files::bbolt::Trailer;
 use keel_wire::files::restore::snapshot;
@@ -22,16 +23,10 @@ use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
 use std::cmp::Reverse;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use tonic::transport::{Channel, Endpoint};
+use std::time::Duration;
 
 const TRUTH: &[u8] = b"what everybody wrote";
 const LIE: &[u8] = b"what nobody ever did";
-
-async fn channel(addr: &str) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{addr}")).expect("an address");
-    endpoint.connect().await.expect("it can be reached")
-}
 
 /// A member's state as a snapshot.
 async fn snapshot_of(addr: &str) -> Vec<u8> {
@@ -90,22 +85,12 @@ async fn write(dir: &Path, me: NodeId, term: u64, state: Restored) {
 }
 
 async fn alarms(addr: &str) -> Vec<pb::AlarmMember> {
-    let request = pb::AlarmRequest::default();
-    let all: pb::AlarmResponse = retry(addr, "/etcdserverpb.Maintenance/Alarm", &request).await;
-    all.alarms
+    retry(addr, &pb::AlarmRequest::default()).await.alarms
 }
 
 /// The alarms, once there are any.
 async fn raised(addr: &str) -> Vec<pb::AlarmMember> {
-    let begun = Instant::now();
-    loop {
-        let raised = alarms(addr).await;
-        if !raised.is_empty() {
-            return raised;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "nobody finds it");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until("an alarm is raised", async || such_that(alarms(addr).await, |all| !all.is_empty())).await
 }
 
 /// Stops the last member and gives it a state that differs from the others'. Returns how to start
@@ -121,18 +106,16 @@ async fn make_different(
     change_state: fn(&mut Restored),
 ) -> (Launch, NodeId) {
     let leader = cluster.addrs()[0].clone();
-    let put = put_request("/key", &String::from_utf8_lossy(TRUTH));
-    let _: pb::PutResponse = retry(&leader, "/etcdserverpb.KV/Put", &put).await;
-    wait_until_equal(cluster).await;
+    put(&leader, "/key", &String::from_utf8_lossy(TRUTH)).await;
+    cluster.wait_until_equal().await;
     let mut liar = cluster.members.pop().expect("three members");
-    let status: pb::StatusResponse =
-        retry(&liar.addr, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
-    let header = status.header.expect("a header");
+    let status = status(liar.endpoint()).await;
+    let header = status.header.expect("a response has a header");
     let file = change_file(snapshot_of(&leader).await);
-    liar.kill().expect("it lives");
-    let launch = liar.launched().clone();
-    let data = launch.dir.join("data");
-    std::fs::remove_dir_all(&data).expect("it has data");
+    liar.kill();
+    let launch = liar.launch.clone();
+    let data = launch.data_dir();
+    files::remove_dir_all(&data);
     let me = NodeId(header.member_id);
     let mut state = read(header.cluster_id, &file).await;
     change_state(&mut state);
@@ -144,14 +127,14 @@ async fn make_different(
 async fn value_at(addr: &str) -> Option<Bytes> {
     let range =
         pb::RangeRequest { key: Bytes::from("/key"), serializable: true, ..Default::default() };
-    let found: pb::RangeResponse = retry(addr, "/etcdserverpb.KV/Range", &range).await;
+    let found = retry(addr, &range).await;
     found.kvs.first().map(|kv| kv.value.clone())
 }
 
 /// Starts a member that must not serve; returns its error line.
 async fn refusal(launch: &Launch) -> String {
-    let mut server = Server::launch(launch.clone()).expect("it can be started");
-    let error = server.ready().await.expect_err("it must not serve").to_string();
+    let mut server = Server::spawn(launch.clone());
+    let error = server.refusal().await;
     let lines =
         error.lines().filter(|line| line.starts_with("etcd: found data inconsistency with peers"));
     let lines: Vec<&str> = lines.collect();
@@ -164,43 +147,35 @@ fn a_member_that_holds_something_else_is_found_and_repairs_itself() {
     with_cluster(3, &["--corrupt-check-time=1s"], async |cluster| {
         let (mut launch, me) = make_liar(cluster).await;
         let leader = cluster.addrs()[0].clone();
-        let mut liar = Server::launch(launch.clone()).expect("it can be started");
+        let mut liar = Server::spawn(launch.clone());
         // The difference may be found before the member is healthy, so the test does not wait for
         // that.
-        assert_eq!(value_at(&liar.addr).await.as_deref(), Some(LIE), "it serves what it has");
+        assert_eq!(value_at(liar.endpoint()).await.as_deref(), Some(LIE), "it serves what it has");
         let raised = raised(&leader).await;
         assert_eq!(raised.len(), 1, "{raised:?}");
         let corrupt = pb::AlarmType::Corrupt.into();
         assert_eq!((raised[0].member_id, raised[0].alarm), (me.0, corrupt), "{raised:?}");
-        let begun = Instant::now();
-        let logs = || cluster.members.iter().map(Server::last_words).collect::<String>();
-        while !logs().contains("restart that member with --self-repair") {
-            assert!(begun.elapsed() < TIMEOUT, "nobody says what to do: {}", logs());
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        cluster.wait_for_log("restart that member with --self-repair").await;
         let put = put_request("/more", "v");
         let refused = KvClient::new(channel(&leader).await).put(put.clone()).await;
         let refused = refused.expect_err("writes are refused");
         assert_eq!(refused.message(), "etcdserver: corrupt cluster");
 
         // With the flag it takes the others' state; then the operator disarms the alarm.
-        liar.kill().expect("it lives");
-        launch.extra.push(String::from("--self-repair"));
-        drop(liar);
-        let honest = Server::launch(launch).expect("it can be started");
-        let begun = Instant::now();
-        while value_at(&honest.addr).await.as_deref() != Some(TRUTH) {
-            assert!(begun.elapsed() < TIMEOUT, "it keeps its lie");
-        }
+        liar.kill();
+        launch.add_flags(&["--self-repair"]);
+        let honest = Server::spawn(launch);
+        let is_repaired = async || value_at(honest.endpoint()).await.as_deref() == Some(TRUTH);
+        until("the member has the others' value", is_repaired).await;
         let disarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Deactivate.into(),
             member_id: me.0,
             alarm: corrupt,
         };
-        let _: pb::AlarmResponse = retry(&leader, "/etcdserverpb.Maintenance/Alarm", &disarm).await;
-        let _: pb::PutResponse = retry(&leader, "/etcdserverpb.KV/Put", &put).await;
+        retry(&leader, &disarm).await;
+        retry(&leader, &put).await;
         cluster.members.push(honest);
-        wait_until_equal(cluster).await;
+        cluster.wait_until_equal().await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(alarms(&leader).await, [], "all agree now");
     });
@@ -214,26 +189,23 @@ fn a_member_that_was_found_gives_nobody_its_state() {
         // to come first.
         let mut members = Vec::new();
         for member in cluster.members.drain(..) {
-            members.push((member_id(&member).await, member));
+            members.push((member.id().await, member));
         }
         members.sort_by_key(|(id, _)| Reverse(*id));
         cluster.members.extend(members.into_iter().map(|(_, member)| member));
         let (launch, _) = make_liar(cluster).await;
-        let _liar = Server::launch(launch).expect("it can be started");
+        let _liar = Server::spawn(launch);
         let leader = cluster.addrs()[0].clone();
-        let (revision, physical) = (wait_until_equal(cluster).await, false);
+        let (revision, physical) = (cluster.wait_until_equal().await, false);
         let request = pb::CompactionRequest { revision, physical };
-        let _: pb::CompactionResponse = retry(&leader, "/etcdserverpb.KV/Compact", &request).await;
+        retry(&leader, &request).await;
         raised(&leader).await;
         let mut lost = cluster.members.pop().expect("two members");
-        lost.kill().expect("it lives");
-        let mut launch = lost.launched().clone();
-        std::fs::remove_dir_all(launch.dir.join("data")).expect("it has data");
-        launch.extra.push(String::from("--self-repair"));
-        drop(lost);
+        lost.lose_data();
+        lost.launch.add_flags(&["--self-repair"]);
         // No member is healthy while the alarm is active.
-        let back = Server::launch(launch).expect("it can be started");
-        assert_eq!(value_at(&back.addr).await.as_deref(), Some(TRUTH));
+        lost.respawn();
+        assert_eq!(value_at(lost.endpoint()).await.as_deref(), Some(TRUTH));
     });
 }
 
@@ -241,27 +213,25 @@ fn a_member_that_was_found_gives_nobody_its_state() {
 fn a_member_that_finds_itself_wrong_at_its_start_does_not_serve_or_repairs_itself() {
     with_cluster(3, &[], async |cluster| {
         let (mut launch, me) = make_liar(cluster).await;
-        launch.extra.push(String::from("--feature-gates=InitialCorruptCheck=true"));
+        launch.add_flags(&["--feature-gates=InitialCorruptCheck=true"]);
         let line = refusal(&launch).await;
-        assert!(line.contains("; start it with --self-repair to fetch its state"), "{line}");
+        assert_contains(&line, "; start it with --self-repair to fetch its state");
 
         // If one of the others is down, it is unknown which of the remaining two is wrong.
-        launch.extra.push(String::from("--self-repair"));
+        launch.add_flags(&["--self-repair"]);
         let mut silent = cluster.members.pop().expect("two members");
-        silent.kill().expect("it lives");
+        silent.kill();
         let line = refusal(&launch).await;
-        assert!(line.contains("no majority agrees on a hash"), "{line}");
+        assert_contains(&line, "no majority agrees on a hash");
         assert!(!launch.dir.join("data/member.damaged-1").exists(), "it keeps what it has");
 
-        silent.revive().await.expect("it comes back");
-        let mut honest = Server::launch(launch).expect("it can be started");
-        honest.ready().await.expect("the flag is all that it needs");
-        assert_eq!(value_at(&honest.addr).await.as_deref(), Some(TRUTH));
-        assert_eq!(member_id(&honest).await, me.0, "it is the same member");
+        silent.revive().await;
+        let honest = Server::launch(launch).await;
+        assert_eq!(value_at(honest.endpoint()).await.as_deref(), Some(TRUTH));
+        assert_eq!(honest.id().await, me.0, "it is the same member");
         cluster.members.extend([silent, honest]);
-        let put = put_request("/more", "v");
-        let _: pb::PutResponse = retry(&cluster.addrs()[2], "/etcdserverpb.KV/Put", &put).await;
-        wait_until_equal(cluster).await;
+        put(cluster.addr(2), "/more", "v").await;
+        cluster.wait_until_equal().await;
     });
 }
 
@@ -271,16 +241,15 @@ fn a_member_that_lacks_writes_finds_that_out_without_a_flag() {
     with_cluster(3, &[], async |cluster| {
         let lose_keys = |state: &mut Restored| state.store = Store::new();
         let (mut launch, me) = make_different(cluster, |file| file, lose_keys).await;
-        let mut behind = Server::launch(launch.clone()).expect("it can be started");
-        let raised = raised(&cluster.addrs()[0]).await;
+        let mut behind = Server::spawn(launch.clone());
+        let raised = raised(cluster.addr(0)).await;
         let corrupt = pb::AlarmMember { member_id: me.0, alarm: pb::AlarmType::Corrupt.into() };
         assert_eq!(raised, [corrupt]);
-        says(&behind, "restart that member with --self-repair").await;
-        behind.kill().expect("it lives");
-        drop(behind);
-        launch.extra.push(String::from("--self-repair"));
-        let repaired = Server::launch(launch).expect("it can be started");
-        assert_eq!(value_at(&repaired.addr).await.as_deref(), Some(TRUTH));
+        behind.wait_for_log("restart that member with --self-repair").await;
+        behind.kill();
+        launch.add_flags(&["--self-repair"]);
+        let repaired = Server::spawn(launch);
+        assert_eq!(value_at(repaired.endpoint()).await.as_deref(), Some(TRUTH));
     });
 }
 
@@ -291,24 +260,14 @@ fn a_member_that_lacks_a_member_says_so() {
         let (peer_ur_ls, leader) =
             (vec![String::from("http://127.0.0.1:1")], cluster.addrs()[0].clone());
         let add = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-        let _: pb::MemberAddResponse =
-            retry(&leader, "/etcdserverpb.Cluster/MemberAdd", &add).await;
+        retry(&leader, &add).await;
         let lose_learner = |state: &mut Restored| {
             state.cluster.members.retain(|_, member| !member.learner);
             state.config.learners.clear();
         };
         let (launch, _) = make_different(cluster, |file| file, lose_learner).await;
-        let other = Server::launch(launch).expect("it can be started");
-        says(&other, "a peer has writes or members that this member lacks").await;
+        let other = Server::spawn(launch);
+        other.wait_for_log("a peer has writes or members that this member lacks").await;
         assert_eq!(alarms(&leader).await, []);
     });
-}
-
-/// Waits for a line of a server's log.
-async fn says(server: &Server, words: &str) {
-    let begun = Instant::now();
-    while !server.last_words().contains(words) {
-        assert!(begun.elapsed() < TIMEOUT, "{}", server.last_words());
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }

@@ -1,10 +1,10 @@
 //! What the operator asks of a cluster with the autopilot holds for all members: size, authentication, rollback.
 
 use keel_testing::autopilot::Places;
-use keel_testing::server::{http_exchange, http_get};
-use keel_testing::{block_on, program};
-use std::fs;
-use std::process::Command;
+use keel_testing::files::{self, temp_dir};
+use keel_testing::http::{http_exchange, http_get};
+use keel_testing::tool::Tool;
+use keel_testing::{assert_contains, block_on};
 
 /// Three places, of which the first runs alone.
 async fn lone_member(flags: &[&str]) -> Places {
@@ -19,8 +19,8 @@ async fn lone_member(flags: &[&str]) -> Places {
 
 fn give_password(places: &mut Places, nth: usize, content: &[u8]) {
     let path = places.dir.path().join("password");
-    fs::write(&path, content).expect("there is room");
-    places.launches[nth].extra.push("--bcrypt-cost=4".into());
+    files::write(&path, content);
+    places.launches[nth].add_flags(&["--bcrypt-cost=4"]);
     places.launches[nth].extra.push(format!("--autopilot-root-password-file={}", path.display()));
 }
 
@@ -32,12 +32,12 @@ async fn assert_first_read_needs_a_user(places: &Places, nth: usize) {
         body.len()
     );
     let answer = places.until("it answers", || http_exchange(places.addr(nth), &request)).await;
-    assert!(answer.contains("user name is empty"), "{answer}");
+    assert_contains(&answer, "user name is empty");
 }
 
 async fn run_as_root(places: &Places, words: &str) {
     let words = format!("--user=root:sésame {words}");
-    places.until(&words, || (places.ctl(&[0], &words).0 == 0).then_some(())).await;
+    places.until(&words, || places.ctl(&[0], &words).status.success()).await;
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn each_start_enables_authentication_and_root_keeps_its_password() {
 
 #[test]
 fn an_unusable_password_file_ends_the_start() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     for (content, part) in [
         (None, "No such file"),
         (Some(&b"\r\n"[..]), "must not be empty"),
@@ -85,7 +85,7 @@ fn an_unusable_password_file_ends_the_start() {
         (Some(b"secret\xe9"), "UTF-8"),
     ] {
         if let Some(content) = content {
-            fs::write(dir.path().join("password"), content).expect("there is room");
+            files::write(dir.path().join("password"), content);
         }
         let flags =
             ["--autopilot-peers=http://127.0.0.1:0", "--autopilot-root-password-file=password"];
@@ -94,14 +94,9 @@ fn an_unusable_password_file_ends_the_start() {
             "--listen-client-urls=unix://client:0",
             "--advertise-client-urls=unix://client:0",
         ];
-        let output =
-            Command::new(program("etcd")).current_dir(&dir).args(flags).args(ports).output();
-        let output = output.expect("it can be started");
-        let text = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && text.contains(part) && !text.contains("secret"),
-            "{text}"
-        );
+        let error = Tool::ours("etcd").in_dir(dir.path()).args(&flags).fails(&ports);
+        assert_contains(&error, part);
+        assert!(!error.contains("secret"), "the password is shown: {error}");
     }
 }
 
@@ -114,9 +109,8 @@ fn neither_one_members_flags_nor_a_member_update_drops_a_member() {
             let (id, url) = (places.listed(&before, 2).0, places.launches[nth].peer_url());
             places.ctl(&[0], &format!("member update {id} --peer-urls={url}"))
         };
-        let (code, text) = update(3);
-        assert!(code == 1 && text.contains("change --autopilot-peers"), "{text}");
-        places.until("the same URL is accepted", || (update(2).0 == 0).then_some(())).await;
+        update(3).says(1, "change --autopilot-peers");
+        places.until("the same URL is accepted", || update(2).status.success()).await;
         places.size = 1;
         places.roll(0..1).await;
         let page = places.waits_for(0, "the same peers in all members' flags").await;
@@ -141,7 +135,7 @@ fn a_dead_learner_makes_way_for_the_next_member() {
             .await;
         let add =
             format!("member add dead --learner --peer-urls={}", places.launches[1].peer_url());
-        assert_eq!(places.ctl(&[0], &add).0, 0);
+        places.ctl(&[0], &add).ok();
         places.start(2);
         let page = places.shows(0, "it is added", |page| places.listed(page, 2).1 != "none").await;
         assert_eq!(places.listed(&page, 1).1, "none");
@@ -151,20 +145,20 @@ fn a_dead_learner_makes_way_for_the_next_member() {
 #[test]
 fn rollback_mode_survives_joins_and_a_recovery_unless_a_members_flag_ends_it() {
     let modes = |places: &Places| {
-        let metrics =
-            [0, 1, 2].map(|nth| http_get(places.addr(nth), "/metrics").expect("it answers"));
+        let metrics = [0, 1, 2]
+            .map(|nth| http_get(places.addr(nth), "/metrics").expect("a response arrives"));
         metrics.map(|text| text.contains("keel_way_back_open{etcd_version=\"3.6\"} 1"))
     };
     block_on(async {
         let mut places = lone_member(&["--way-back=3.6"]).await;
-        places.launches[2].extra.push("--way-back=off".into());
+        places.launches[2].add_flags(&["--way-back=off"]);
         places.size = 3;
         places.roll(0..1).await;
         for is_recovery in [false, true] {
             if is_recovery {
                 (1..3).for_each(|nth| places.lose(nth));
                 places.shows(0, "it has survived", |page| page.best_survivor.is_some()).await;
-                assert_eq!(places.ctl(&[0], "autopilot recover --yes").0, 0);
+                places.ctl(&[0], "autopilot recover --yes").ok();
             }
             places.start(1);
             places.shows(0, "it has joined", |page| page.voters == 2).await;

@@ -1,23 +1,22 @@
 //! Members that are not told of each other discover each other.
 
-use crate::net::Net;
-use crate::wire::address;
-use crate::with_cluster;
-use keel_load::cluster::Cluster;
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request, retry};
-use keel_testing::server::http_get;
-use keel_testing::{block_on, ours};
+use keel_testing::calls::{put_request, range_request, retry};
+use keel_testing::cluster::{Cluster, with_cluster};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::http::http_get;
+use keel_testing::net::{Net, address};
+use keel_testing::server::Server;
+use keel_testing::tool::Tool;
+use keel_testing::wait::{such_that, until};
+use keel_testing::{assert_contains, block_on, ours, program, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Instant;
-use std::{fs, thread};
+use std::thread;
 
 const MEMBERS: usize = 3;
 
@@ -27,42 +26,38 @@ const ASKING: &str = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
 #[test]
 fn a_domain_names_who_begins_a_cluster_and_where_it_is_reached() {
     let Some(net) = Net::enter(MEMBERS, 0) else { return };
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (asked, knows_services) = name_server(dir.path());
     let asking = ["sh", "-c", ASKING, asked.to_str().expect("a plain path")];
     block_on(async {
         let mut members: Vec<Server> = (0..MEMBERS)
             .map(|member| {
                 let mut launch = net.launch(member, &ours(), dir.path());
-                fs::create_dir(&launch.dir).expect("there is room");
                 launch.under.extend(asking.map(String::from));
-                launch.extra.push(String::from("--discovery-srv=example.com"));
-                Server::launch(launch).expect("it can be started")
+                launch.add_flags(&["--discovery-srv=example.com"]);
+                Server::spawn(launch)
             })
             .collect();
         for member in &mut members {
-            member.ready().await.expect("they found each other");
+            member.ready().await;
         }
         // DNS does not know the members' names; each publishes its own once it serves.
-        let begun = Instant::now();
-        while listed(&asking) != ["m1", "m2", "m3"] {
-            assert!(begun.elapsed() < TIMEOUT, "{:?}", listed(&asking));
-        }
+        let has_names = async || such_that(listed(&asking), |names| *names == ["m1", "m2", "m3"]);
+        until("all members have published their names", has_names).await;
         // A member that has started before knows the others: it only looks up their hosts.
         knows_services.store(false, Relaxed);
-        members[0].restart().await.expect("it knows the others");
+        members[0].restart().await;
     });
 }
 
 #[test]
 fn the_autopilot_waits_for_srv_records_unless_a_quorum_may_depend_on_it() {
     let Some(net) = Net::enter(MEMBERS, 0) else { return };
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let (asked, knows_services) = name_server(dir.path());
     knows_services.store(false, Relaxed);
     let start = |member: usize| {
         let mut launch = net.launch(member, &ours(), dir.path());
-        fs::create_dir(&launch.dir).expect("there is room");
         launch
             .under
             .extend(["sh", "-c", ASKING, asked.to_str().expect("a plain path")].map(String::from));
@@ -72,103 +67,61 @@ fn the_autopilot_waits_for_srv_records_unless_a_quorum_may_depend_on_it() {
             format!("--initial-advertise-peer-urls=http://m{}.example.com:2380", member + 1),
             String::from("--log-level=warn"),
         ]);
-        Server::launch(launch).expect("it can be started")
+        Server::spawn(launch)
     };
     block_on(async {
         let mut members: Vec<Server> = (0..MEMBERS).map(start).collect();
-        let begun = Instant::now();
-        while !members[0].last_words().contains("waiting for DNS to name the peers") {
-            assert!(begun.elapsed() < TIMEOUT, "{}", members[0].last_words());
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        let alive = http_get(&members[0].addr, "/livez");
+        members[0].wait_for_log("waiting for DNS to name the peers").await;
+        let alive = http_get(members[0].endpoint(), "/livez");
         assert!(alive.is_some_and(|response| response.starts_with("HTTP/1.1 200")));
         knows_services.store(true, Relaxed);
         for member in &mut members {
-            member.ready().await.expect("they found each other");
+            member.ready().await;
         }
         knows_services.store(false, Relaxed);
-        members[0].restart().await.expect("it knows the others");
-        assert!(members[0].last_words().contains("keeping the cluster's own"));
-        let declares = |page: String| page.matches("\"declares\":3").count() == MEMBERS;
-        while !http_get(&members[0].addr, "/autopilot").is_some_and(declares) {
-            assert!(begun.elapsed() < TIMEOUT * 2, "it has no autopilot");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        members[0].restart().await;
+        assert!(members[0].log().contains("keeping the cluster's own"));
+        let declares = |page: &String| page.matches("\"declares\":3").count() == MEMBERS;
+        let page = async || such_that(members[0].page("/autopilot"), declares);
+        until("the autopilot sees three members that declare three", page).await;
     });
 }
 
 #[test]
 fn members_find_each_other_in_a_cluster_that_runs() {
     with_cluster(1, &[], async |service| {
-        let service = &service.addrs()[0];
+        let service = service.addr(0);
         let size = put_request("/_etcd/registry/new/_config/size", "3");
-        let _: pb::PutResponse = retry(service, "/etcdserverpb.KV/Put", &size).await;
+        retry(service, &size).await;
         let flags =
             [format!("--discovery-endpoints={service}"), String::from("--discovery-token=new")];
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let plan = Cluster::plan(dir.path(), &vec![ours(); MEMBERS + 1], None, &flags);
-        let start = |launch: Launch| {
-            fs::create_dir(&launch.dir).expect("there is room");
-            Server::launch(launch).expect("it can be started")
-        };
-        let mut plan = plan.expect("there are ports");
+        let dir = temp_dir();
+        let mut plan = Cluster::plan(dir.path(), &vec![ours(); MEMBERS + 1], &strs(&flags));
         let late = plan.pop().expect("one is one too many");
         // A member that is stopped while it waits for the others ends, and keeps its place.
-        let mut first = start(plan.remove(0));
-        let count = pb::RangeRequest {
-            key: "/_etcd/registry/new/members/".into(),
-            range_end: "/_etcd/registry/new/members0".into(),
-            ..Default::default()
-        };
-        let waits = async || {
-            let there: pb::RangeResponse = retry(service, "/etcdserverpb.KV/Range", &count).await;
-            there.count == 1
-        };
-        while !waits().await {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        first.signal("TERM").expect("it lives");
-        ended(&mut first).await;
-        assert!(first.last_words().contains("asked to stop"), "{}", first.last_words());
-        first.relaunch().expect("it can be started");
+        let mut first = Server::spawn(plan.remove(0));
+        let count = range_request("/_etcd/registry/new/members/", "/_etcd/registry/new/members0");
+        until("the first member registers", async || retry(service, &count).await.count == 1).await;
+        first.terminate().await;
+        assert_contains(&first.log(), "asked to stop");
+        first.respawn();
         let mut members = vec![first];
-        members.extend(plan.into_iter().map(start));
+        members.extend(plan.into_iter().map(Server::spawn));
         for member in &mut members {
-            member.ready().await.expect("they found each other");
+            member.ready().await;
         }
-        let mut late = start(late);
-        ended(&mut late).await;
-        assert!(late.last_words().contains("discovery: cluster is full"), "{}", late.last_words());
-        let all: pb::MemberListResponse = retry(
-            &members[2].addr,
-            "/etcdserverpb.Cluster/MemberList",
-            &pb::MemberListRequest::default(),
-        )
-        .await;
+        let mut late = Server::spawn(late);
+        late.ended().await;
+        assert_contains(&late.log(), "discovery: cluster is full");
+        let all = retry(members[2].endpoint(), &pb::MemberListRequest::default()).await;
         assert_eq!(all.members.len(), MEMBERS);
     });
 }
 
-async fn ended(server: &mut Server) {
-    let begun = Instant::now();
-    while !server.has_ended().expect("it can be waited for") {
-        assert!(begun.elapsed() < TIMEOUT, "it goes on");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// The members' names, as seen by a client that only knows the domain.
 fn listed(asking: &[&str]) -> Vec<String> {
-    let output = Command::new("unshare")
-        .arg("--mount")
-        .args(asking)
-        .arg(env!("CARGO_BIN_EXE_etcdctl"))
-        .args(["--discovery-srv=example.com", "member", "list"])
-        .output();
-    let output = output.expect("whoever may make a network may do this, too");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let lines = String::from_utf8_lossy(&output.stdout).into_owned();
+    let etcdctl = Tool::new("unshare").args("--mount").args(asking).args(&[program("etcdctl")]);
+    let lines = etcdctl.ok("--discovery-srv=example.com member list");
     let mut names: Vec<String> =
         lines.lines().filter_map(|line| line.split(", ").nth(2)).map(String::from).collect();
     names.sort();
@@ -181,7 +134,7 @@ fn name_server(dir: &Path) -> (PathBuf, Arc<AtomicBool>) {
     let (file, knows_services) = (dir.join("resolv.conf"), Arc::new(AtomicBool::new(true)));
     let shared = Arc::clone(&knows_services);
     thread::spawn(move || answer(&names, &shared));
-    fs::write(&file, format!("nameserver {}\n", address(MEMBERS))).expect("there is room");
+    files::write(&file, format!("nameserver {}\n", address(MEMBERS)));
     (file, knows_services)
 }
 
@@ -215,7 +168,7 @@ fn answer(names: &UdpSocket, knows_services: &AtomicBool) {
         }
         reply.questions.push(question);
         let reply = reply.build_bytes_vec().expect("an answer");
-        names.send_to(&reply, from).expect("it is open");
+        names.send_to(&reply, from).expect("the socket is open");
     }
 }
 

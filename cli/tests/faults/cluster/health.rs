@@ -1,61 +1,18 @@
 //! What operators and keel's own clients see of a sick member.
 
-use crate::autopilot::assert_says;
-use crate::net::Net;
-use crate::quarantine::await_output;
-use keel_load::cluster::Cluster;
-use keel_load::process::{Launch, Server};
 use keel_testing::autopilot::Places;
-use keel_testing::calls::wait_until;
+use keel_testing::cluster::Cluster;
 use keel_testing::disks::{DiskLayer, freezable_disk, small_disk};
+use keel_testing::files::temp_dir;
+use keel_testing::net::Net;
 use keel_testing::proxy::Proxy;
-use keel_testing::server::http_get;
-use keel_testing::{block_on, ours, program, runtimes};
-use std::process::{Child, Command};
-use tempfile::NamedTempFile;
+use keel_testing::server::{Server, alone};
+use keel_testing::tool::{Tool, etcdctl};
+use keel_testing::{block_on, ours, runtimes};
 
-/// A running `etcdctl`. Killed when dropped.
-struct Etcdctl {
-    child: Child,
-    output: NamedTempFile,
-}
-
-impl Etcdctl {
-    fn start(endpoints: &str, line: &str) -> Etcdctl {
-        let output = NamedTempFile::new().expect("a temporary file");
-        let file = || output.as_file().try_clone().expect("there are descriptors");
-        let mut command = Command::new(program("etcdctl"));
-        command.args(["--command-timeout=60s", "--endpoints", endpoints]).args(line.split(' '));
-        let child = command.stdout(file()).stderr(file()).spawn().expect("it can be started");
-        Etcdctl { child, output }
-    }
-
-    fn printed(&self) -> String {
-        std::fs::read_to_string(&self.output).expect("it is text")
-    }
-
-    #[track_caller]
-    fn ends_with(mut self, code: i32, text: &str) -> String {
-        let (status, printed) = (self.child.wait().expect("it is a child"), self.printed());
-        assert!(status.code() == Some(code) && printed.contains(text), "{status}: {printed}");
-        printed
-    }
-
-    async fn prints(&self, text: &str) {
-        wait_until(text, || self.printed().contains(text)).await;
-    }
-}
-
-impl Drop for Etcdctl {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-    }
-}
-
-pub(crate) async fn shows(member: &Server, path: &str, text: &str) {
-    let has_it = || http_get(&member.addr, path).is_some_and(|page| page.contains(text));
-    wait_until(&format!("{path} has {text}"), has_it).await;
+/// etcdctl, with time to find a healthy member on a busy machine.
+fn patient_ctl(endpoints: &str) -> Tool {
+    etcdctl(endpoints).args("--command-timeout=60s")
 }
 
 #[test]
@@ -69,35 +26,33 @@ fn a_member_on_a_frozen_file_system_lives_and_names_the_disk() {
             for rollback in ["--way-back=off", "--way-back=3.7"] {
                 // It also gets the member's log.
                 let dir = disk.path().join(members.len().to_string());
-                std::fs::create_dir(&dir).expect("there is room");
-                let flags = [runtime, rollback, "--log-level=info"].map(String::from);
-                let launch = Launch::alone(&ours(), &dir, &flags).expect("there are ports");
-                let mut member = Server::launch(launch).expect("it can be started");
-                member.ready().await.expect("it is healthy");
-                Etcdctl::start(&member.addr, "put key before").ends_with(0, "OK");
+                let flags = [runtime, rollback, "--log-level=info"];
+                let member = Server::launch(alone(&ours(), &dir, &flags)).await;
+                patient_ctl(member.endpoint()).run("put key before").says(0, "OK");
                 members.push(member);
             }
         }
-        disk.freeze(DiskLayer::FileSystem).expect("it is mounted");
+        disk.freeze(DiskLayer::FileSystem).expect("the disk is mounted");
         let _puts: Vec<_> =
-            members.iter().map(|it| Etcdctl::start(&it.addr, "put other v")).collect();
+            members.iter().map(|it| patient_ctl(it.endpoint()).spawn("put other v")).collect();
         for member in &members {
-            shows(member, "/health", CAUSE).await;
-            shows(member, "/metrics", r#"health{cause="disk_stalled",state="degraded"} 1"#).await;
+            member.wait_for_page("/health", CAUSE).await;
+            member
+                .wait_for_page("/metrics", r#"health{cause="disk_stalled",state="degraded"} 1"#)
+                .await;
             for path in ["/livez", "/readyz", "/health?serializable=true"] {
-                shows(member, path, "200 OK").await;
+                member.wait_for_page(path, "200 OK").await;
             }
-            let etcdctl = |line| Etcdctl::start(&member.addr, line);
-            etcdctl("get key").ends_with(0, "before");
-            etcdctl("endpoint health").ends_with(1, CAUSE);
-            etcdctl("endpoint status")
-                .ends_with(0, &format!("{} is degraded: {CAUSE}", member.addr));
+            let ctl = |line: &str| patient_ctl(member.endpoint()).run(line);
+            ctl("get key").says(0, "before");
+            ctl("endpoint health").says(1, CAUSE);
+            ctl("endpoint status").says(0, &format!("{} is degraded: {CAUSE}", member.endpoint()));
         }
-        disk.thaw().expect("it is mounted");
+        disk.thaw().expect("the disk is mounted");
         for member in &mut members {
-            member.ready().await.expect("it is healthy again");
-            wait_until("the log names the disk", || member.last_words().contains(CAUSE)).await;
-            member.kill().expect("it runs");
+            member.ready().await;
+            member.wait_for_log(CAUSE).await;
+            member.kill();
         }
     });
 }
@@ -112,22 +67,22 @@ fn a_member_with_room_is_unhealthy_but_ready_while_the_quorum_has_none() {
         (places.launches[1].under, places.launches[2].under) = (second.enter(), third.enter());
         places.start_all().await;
 
-        second.resize(Some(0)).expect("it can shrink");
-        await_output(&places, 1, "endpoint health", "the disk is full").await;
-        await_output(&places, 0, "endpoint health", "is healthy").await;
+        second.resize(Some(0)).expect("the disk can shrink");
+        places.wait_for_output(1, "endpoint health", "the disk is full").await;
+        places.wait_for_output(0, "endpoint health", "is healthy").await;
 
-        third.resize(Some(0)).expect("it can shrink");
-        await_output(&places, 0, "endpoint health", CAUSE).await;
-        assert_says(places.ctl(&[0], "put key value"), 1, "database space exceeded");
+        third.resize(Some(0)).expect("the disk can shrink");
+        places.wait_for_output(0, "endpoint health", CAUSE).await;
+        places.ctl(&[0], "put key value").says(1, "database space exceeded");
         assert!(!places.answers(0, "/health"));
         // Clients must reach it to delete keys.
         for path in ["/livez", "/readyz?quorum", "/health?serializable=true"] {
-            places.until(path, || places.answers(0, path).then_some(())).await;
+            places.until(path, || places.answers(0, path)).await;
         }
 
-        third.resize(Some(2 << 30)).expect("it can grow");
-        await_output(&places, 0, "endpoint health", "is healthy").await;
-        await_output(&places, 0, "put key value", "OK").await;
+        third.resize(Some(2 << 30)).expect("the disk can grow");
+        places.wait_for_output(0, "endpoint health", "is healthy").await;
+        places.wait_for_output(0, "put key value", "OK").await;
     });
 }
 
@@ -135,45 +90,44 @@ fn a_member_with_room_is_unhealthy_but_ready_while_the_quorum_has_none() {
 fn etcdctl_and_the_proxy_leave_an_isolated_member() {
     let Some(net) = Net::enter(3, 0) else { return };
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let extra = || vec![String::from("--log-level=warn")];
-        let launch = |member| Launch { extra: extra(), ..net.launch(member, &ours(), dir.path()) };
+        let dir = temp_dir();
+        let launch = |nth| net.launch(nth, &ours(), dir.path()).with_flags(&["--log-level=warn"]);
         let cluster = Cluster::launch(dir.path(), (0..3).map(launch).collect()).await;
-        let cluster = cluster.expect("the cluster starts");
         let (all, sick, well) =
             (cluster.addrs().join(","), &cluster.members[0], &cluster.members[1]);
         let proxy = Proxy::start("grpc-proxy", &all, &[]);
-        let granted = Etcdctl::start(&all, "lease grant 600").ends_with(0, "granted");
+        let granted = patient_ctl(&all).run("lease grant 600").says(0, "granted").printed();
         let lease = granted.split(' ').nth(1).expect("it has an id");
         // etcdctl begins at the first endpoint, and the proxy spreads different watches over all.
         let proxied = &proxy.endpoint;
         let watches = [(&all, "key"), (proxied, "k"), (proxied, "ke"), (proxied, "key")]
-            .map(|(at, prefix)| Etcdctl::start(at, &format!("watch --rev=1 --prefix {prefix}")));
-        Etcdctl::start(&all, "put key before").ends_with(0, "OK");
+            .map(|(at, prefix)| patient_ctl(at).spawn(&format!("watch --rev=1 --prefix {prefix}")));
+        patient_ctl(&all).run("put key before").says(0, "OK");
         for watch in &watches {
-            watch.prints("before").await;
+            watch.wait_for("before");
         }
         // The watches are idle across a compaction, so they cannot resume from their last event.
         for line in ["put other 1", "put other 2", "compact 4"] {
-            Etcdctl::start(&all, line).ends_with(0, "");
+            patient_ctl(&all).run(line).exits_with(0);
         }
 
         for other in [1, 2] {
             net.silence(0, other);
             net.silence(other, 0);
         }
-        let unreachable = format!(r#"{}/raft/probing\": "#, well.launched().peer);
-        wait_until("the log names the peer", || sick.last_words().contains(&unreachable)).await;
-        shows(sick, "/readyz", "linearizable_read failed: etcdserver: member cannot serve").await;
-        shows(sick, "/livez", "200 OK").await;
-        shows(well, "/readyz", "200 OK").await;
+        let unreachable = format!(r#"{}/raft/probing\": "#, well.launch.peer);
+        sick.wait_for_log(&unreachable).await;
+        sick.wait_for_page("/readyz", "linearizable_read failed: etcdserver: member cannot serve")
+            .await;
+        sick.wait_for_page("/livez", "200 OK").await;
+        well.wait_for_page("/readyz", "200 OK").await;
         for at in [&all, proxied, proxied, proxied] {
-            Etcdctl::start(at, "put key after").ends_with(0, "OK");
+            patient_ctl(at).run("put key after").says(0, "OK");
         }
-        Etcdctl::start(&all, "get key -w json").ends_with(0, r#""version":5"#);
-        Etcdctl::start(&all, &format!("lease keep-alive --once {lease}")).ends_with(0, "TTL(600)");
+        patient_ctl(&all).run("get key -w json").says(0, r#""version":5"#);
+        patient_ctl(&all).run(&format!("lease keep-alive --once {lease}")).says(0, "TTL(600)");
         for watch in &watches {
-            watch.prints("after").await;
+            watch.wait_for("after");
             assert_eq!(watch.printed().matches("before").count(), 1);
             assert!(!watch.printed().contains("progress"));
         }

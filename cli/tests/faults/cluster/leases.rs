@@ -1,16 +1,16 @@
 //! Leases survive their leader, and so does their remaining time if lease checkpoints are enabled.
 
-use crate::with_cluster;
 use keel_http2::STREAM_WINDOW;
-use keel_load::cluster::{Cluster, leader};
-use keel_load::http2::{Method, once};
-use keel_testing::calls::{TIMEOUT, put_request, retry};
+use keel_testing::calls::{ask, put, retry};
+use keel_testing::cluster::{Cluster, with_cluster};
+use keel_testing::files::temp_dir;
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
+use keel_testing::server::Signal;
+use keel_testing::wait::{TIMEOUT, such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::lease_client::LeaseClient;
-use prost::Message;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Interval of lease checkpoints in seconds, as in etcd.
 const INTERVAL: i64 = 300;
@@ -22,16 +22,14 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn a_new_leader_counts_on_from_the_checkpoint_of_the_old_one() {
     with_cluster(3, &["--feature-gates=LeaseCheckpoint=true"], async |kept| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let plain = Cluster::start(dir.path(), &vec![ours(); 3], None, &[]).await;
-        let mut plain = plain.expect("the cluster starts");
+        let dir = temp_dir();
+        let mut plain = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
         for cluster in [&*kept, &plain] {
             let grant = pb::LeaseGrantRequest { ttl: 2 * INTERVAL, id: LEASE };
-            let addr = &cluster.addrs()[0];
-            let _: pb::LeaseGrantResponse =
-                retry(addr, "/etcdserverpb.Lease/LeaseGrant", &grant).await;
+            let addr = cluster.addr(0);
+            retry(addr, &grant).await;
         }
-        let (with, without) = (after_the_leader(kept).await, after_the_leader(&mut plain).await);
+        let (with, without) = tokio::join!(after_the_leader(kept), after_the_leader(&mut plain));
         // Each new leader adds an election timeout, a second, and on a busy machine there may have
         // been several before the one that was killed.
         let most = INTERVAL + 5;
@@ -43,25 +41,21 @@ fn a_new_leader_counts_on_from_the_checkpoint_of_the_old_one() {
 #[test]
 fn a_keep_alive_outlives_a_leader_that_stands_still() {
     with_cluster(3, &[], async |cluster| {
-        let frozen = leader(cluster).await.expect("somebody leads");
+        let frozen = cluster.leader().await;
         let follower = cluster.addrs()[(frozen + 1) % 3].clone();
         let grant = pb::LeaseGrantRequest { ttl: INTERVAL, id: LEASE };
-        let _: pb::LeaseGrantResponse =
-            retry(&follower, "/etcdserverpb.Lease/LeaseGrant", &grant).await;
-        cluster.members[frozen].signal("STOP").expect("it lives");
-        let request = pb::LeaseKeepAliveRequest { id: LEASE }.encode_to_vec();
-        let method = Method::new("/etcdserverpb.Lease/LeaseKeepAlive");
-        let answer = once(&follower, &method, &request).await.expect("whoever leads next answers");
-        let alive = pb::LeaseKeepAliveResponse::decode(answer).expect("an answer");
+        retry(&follower, &grant).await;
+        cluster.members[frozen].signal(Signal::STOP);
+        let alive = ask(&follower, &pb::LeaseKeepAliveRequest { id: LEASE }).await;
         assert_eq!(alive.ttl, INTERVAL);
-        cluster.members[frozen].signal("CONT").expect("it lives");
+        cluster.members[frozen].signal(Signal::CONT);
     });
 }
 
 #[test]
 fn more_keep_alives_than_a_window_holds_are_answered_in_their_order() {
     with_cluster(1, &[], async |cluster| {
-        let mut client = LeaseClient::new(channel(&cluster.addrs()[0]).await);
+        let mut client = LeaseClient::new(channel(cluster.addr(0)).await);
         // A negative id takes ten bytes, and its request sixteen.
         let grant = pb::LeaseGrantRequest { ttl: INTERVAL, id: -LEASE };
         client.lease_grant(grant).await.expect("it serves");
@@ -85,23 +79,17 @@ async fn after_the_leader(cluster: &mut Cluster) -> i64 {
         tokio::time::sleep(SECOND).await;
     }
     // A checkpoint by the old leader is before this entry in the log.
-    let put = put_request("/behind", "v");
-    let _: pb::PutResponse = retry(&addrs[0], "/etcdserverpb.KV/Put", &put).await;
-    let dead = leader(cluster).await.expect("somebody leads");
-    cluster.members[dead].kill().expect("it lives");
+    put(&addrs[0], "/behind", "v").await;
+    let dead = cluster.leader().await;
+    cluster.members[dead].kill();
     left(&addrs[(dead + 1) % addrs.len()]).await
 }
 
 /// The lease's remaining seconds at the leader, requested through this member.
 async fn left(addr: &str) -> i64 {
-    let begun = Instant::now();
-    loop {
-        let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
-        let life: pb::LeaseTimeToLiveResponse =
-            retry(addr, "/etcdserverpb.Lease/LeaseTimeToLive", &request).await;
-        if life.ttl > 0 {
-            return life.ttl;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "the lease is gone");
-    }
+    let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
+    until("the lease has time left", async || {
+        such_that(retry(addr, &request).await.ttl, |ttl| *ttl > 0)
+    })
+    .await
 }

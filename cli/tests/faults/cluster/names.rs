@@ -1,17 +1,18 @@
 //! Members and tools reach each other with every hosts file, name server and HTTP proxy that etcd works
 //! with. Each test has a network namespace, and so can use fixed ports.
 
-use crate::net::Net;
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT};
 use keel_testing::certificates::Authority;
-use keel_testing::{block_on, ours, program, runtimes};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::net::Net;
+use keel_testing::server::{Launch, Server};
+use keel_testing::tool::RunningTool;
+use keel_testing::wait::until_blocking;
+use keel_testing::{ours, program, runtimes};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::mpsc;
-use std::time::Instant;
-use std::{fs, thread};
+use std::thread;
 use tempfile::TempDir;
 
 /// Runs the following command with the files of a folder in place of those in /etc.
@@ -29,13 +30,13 @@ struct Machine {
 impl Machine {
     fn with_hosts(hosts: &str) -> Option<Machine> {
         let net = Net::enter(1, 0)?;
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         // A silent name server takes far longer than any test waits.
         let resolver = "nameserver 127.0.0.1\nsearch a b c\noptions timeout:30 attempts:5\n";
         for (file, text) in
             [("hosts", hosts), ("resolv.conf", resolver), ("nsswitch.conf", "hosts: files dns\n")]
         {
-            fs::write(dir.path().join(file), text).expect("there is room");
+            files::write(dir.path().join(file), text);
         }
         Some(Machine { dir, _net: net })
     }
@@ -48,16 +49,10 @@ impl Machine {
     /// Member `mN`, with client port `237N` and peer port `238N`.
     fn member(&self, nth: usize, cluster: &str, extra: &[String]) -> Server {
         let dir = self.dir.path().join(nth.to_string());
-        fs::create_dir(&dir).expect("there is room");
-        let launch = Launch {
-            name: format!("m{nth}"),
-            client: format!("127.0.0.1:237{nth}"),
-            peer: format!("127.0.0.1:238{nth}"),
-            cluster: cluster.to_owned(),
-            under: self.wrapper(),
-            ..Launch::alone(&ours(), &dir, extra).expect("there are ports")
-        };
-        Server::launch(launch).expect("it can be started")
+        let [client, peer] = [237, 238].map(|port| format!("127.0.0.1:{port}{nth}"));
+        let mut launch = Launch::at(&format!("m{nth}"), &ours(), &dir, &client, &peer);
+        launch.cluster = cluster.to_owned();
+        Server::spawn(launch.with_flags(extra).wrapped_in(&self.wrapper()))
     }
 
     /// Two members that know each other by this name, one on each runtime.
@@ -71,52 +66,31 @@ impl Machine {
         });
         for member in &mut members {
             // One direction would be enough for a cluster.
-            wait_until("each dials the other", || {
-                member.last_words().lines().any(|line| {
+            until_blocking("each dials the other", || {
+                member.log().lines().any(|line| {
                     line.contains("established TCP streaming") && line.contains("stream-reader")
                 })
             });
-            block_on(member.ready()).expect("they form a cluster");
+            member.ready_blocking();
         }
         members
     }
 
-    fn run(&self, name: &str, variables: &[(&str, &str)], words: &[&str]) -> Running {
+    fn run(&self, name: &str, variables: &[(&str, &str)], words: &[&str]) -> RunningTool {
         let wrapper = self.wrapper();
         let mut command = Command::new(&wrapper[0]);
         command.args(&wrapper[1..]).arg(program(name)).args(words).current_dir(self.dir.path());
         for inherited in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
             command.env_remove(inherited);
         }
-        Running(command.envs(variables.iter().copied()).spawn().expect("it can be started"))
+        RunningTool::start(command.envs(variables.iter().copied()))
     }
 
     fn reads(&self, endpoint: &str, variables: &[(&str, &str)]) -> bool {
-        self.run("etcdctl", variables, &[&["--endpoints", endpoint], &GET[..]].concat()).succeeds()
-    }
-}
-
-/// A process that ends with the test.
-struct Running(Child);
-
-impl Running {
-    fn succeeds(mut self) -> bool {
-        wait_until("it ends", || self.0.try_wait().expect("it is a child").is_some());
-        self.0.wait().expect("it has ended").success()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_done() {
-        assert!(begun.elapsed() < TIMEOUT, "waited in vain until {what}");
-        thread::sleep(POLL_INTERVAL);
+        self.run("etcdctl", variables, &[&["--endpoints", endpoint], &GET[..]].concat())
+            .wait()
+            .status
+            .success()
     }
 }
 
@@ -125,7 +99,7 @@ fn a_silent_address_does_not_hide_the_next_line_of_the_hosts_file() {
     let Some(machine) = Machine::with_hosts("127.0.0.2 a.test\n127.0.0.1 a.test\n") else { return };
     // The kernel ignores whoever dials a listener with a full backlog.
     let _silent = [2370, 2380, 2381].map(|port| {
-        let listener = TcpListener::bind(("127.0.0.2", port)).expect("it is free");
+        let listener = TcpListener::bind(("127.0.0.2", port)).expect("the port is free");
         rustix::net::listen(&listener, 0).expect("a backlog can shrink");
         (listener, TcpStream::connect(("127.0.0.2", port)).expect("one fits"))
     });
@@ -142,7 +116,7 @@ fn a_silent_address_does_not_hide_the_next_line_of_the_hosts_file() {
 fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
     let Some(machine) = Machine::with_hosts("127.0.0.1 a a.peers.test\n") else { return };
     // Nobody waits for the lookup of the certificate's other name.
-    let _silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
+    let _silent = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
     let authority = Authority::new(machine.dir.path(), "ca");
     let flags = authority.peer_flags(&authority.sign_for("peer", 1, &["b.test", "*.peers.test"]));
     let _members = machine.pair("https://a.peers.test", &flags);
@@ -152,18 +126,17 @@ fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
 #[test]
 fn a_silent_name_server_delays_no_exit() {
     let Some(machine) = Machine::with_hosts("") else { return };
-    let silent = UdpSocket::bind("127.0.0.1:53").expect("it is free");
-    silent.set_nonblocking(true).expect("it is open");
+    let silent = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
+    silent.set_nonblocking(true).expect("the socket is open");
     let has_question = || silent.recv(&mut [0; 512]).is_ok();
     for (nth, runtime) in runtimes().into_iter().enumerate() {
         while has_question() {}
         let cluster = format!("m{nth}=http://127.0.0.1:238{nth},other=http://other.test:2380");
         let mut member = machine.member(nth, &cluster, &[runtime.into()]);
-        wait_until("the member asks", has_question);
+        until_blocking("the member asks", has_question);
         let words = ["--endpoints=other.test:1", "--command-timeout=300ms", "get", "k"];
-        assert!(!machine.run("etcdctl", &[], &words).succeeds());
-        member.signal("TERM").expect("it lives");
-        wait_until("the member ends", || member.has_ended().expect("it is a child"));
+        assert!(!machine.run("etcdctl", &[], &words).wait().status.success());
+        member.stop();
     }
 }
 
@@ -171,7 +144,7 @@ fn a_silent_name_server_delays_no_exit() {
 fn clients_use_https_proxy_unless_no_proxy_names_the_server() {
     let Some(machine) = Machine::with_hosts("127.0.0.1 near.test\n") else { return };
     let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
-    block_on(member.ready()).expect("it serves");
+    member.ready_blocking();
     let requests = http_proxy("127.0.0.1:3128", "127.0.0.1:2370");
     let variables = [("https_proxy", "http://me:p%40ss@near.test:3128"), ("NO_PROXY", "near.test")];
     for direct in ["near.test:2370", "127.0.0.1:2370"] {
@@ -191,7 +164,7 @@ fn clients_use_https_proxy_unless_no_proxy_names_the_server() {
 
 /// An HTTP proxy whose tunnels all lead to one server. It reports the lines of each request.
 fn http_proxy(address: &str, server: &'static str) -> mpsc::Receiver<Vec<String>> {
-    let listener = TcpListener::bind(address).expect("it is free");
+    let listener = TcpListener::bind(address).expect("the port is free");
     let (report, requests) = mpsc::channel();
     thread::spawn(move || -> io::Result<()> {
         loop {

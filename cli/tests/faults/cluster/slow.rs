@@ -1,12 +1,11 @@
 //! The device beneath a follower's file system hangs, which does not delay the others.
 
-use crate::life::move_leader;
-use keel_load::cluster::{Cluster, leader};
-use keel_testing::calls::{call, retry, wait_until_equal};
+use keel_testing::calls::{call, sized_put_request, status};
+use keel_testing::cluster::Cluster;
 use keel_testing::disks::{DiskLayer, FreezableDisk, freezable_disk};
+use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::{block_on, ours};
-use keel_wire::messages::pb::etcdserverpb as pb;
 
 const CLIENTS: usize = 8;
 
@@ -17,46 +16,35 @@ const SLOW: usize = 0;
 fn with_slow_member(test: impl AsyncFnOnce(&Cluster, FreezableDisk)) {
     let Some(disk) = freezable_disk() else { return };
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut launches =
-            Cluster::plan(dir.path(), &vec![ours(); 3], None, &[]).expect("there are ports");
+        let dir = temp_dir();
+        let mut launches = Cluster::plan(dir.path(), &vec![ours(); 3], &[]);
         launches[SLOW].dir = disk.path();
-        let cluster = Cluster::launch(dir.path(), launches).await;
-        test(&cluster.expect("the cluster starts"), disk).await;
+        test(&Cluster::launch(dir.path(), launches).await, disk).await;
     });
-}
-
-async fn status(addr: &str) -> pb::StatusResponse {
-    retry(addr, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await
 }
 
 #[test]
 fn a_follower_whose_disk_stands_still_costs_the_others_nothing() {
     with_slow_member(async |cluster, mut disk| {
         let addrs = cluster.addrs();
-        if leader(cluster).await.expect("somebody leads") == SLOW {
-            move_leader(cluster, 1).await;
+        if cluster.leader().await == SLOW {
+            cluster.move_leader(1).await;
         }
         let before = status(&addrs[1]).await;
-        disk.freeze(DiskLayer::Device).expect("it is mounted");
+        disk.freeze(DiskLayer::Device).expect("the disk is mounted");
         let history = History::begin(addrs[1..].to_vec(), CLIENTS);
         history.wait_for_more(500).await;
         // More than can be in flight to one follower.
         for nth in 0..100 {
-            let put = pb::PutRequest {
-                key: format!("/large/{}", nth % 10).into(),
-                value: vec![b'v'; 256 * 1024].into(),
-                ..Default::default()
-            };
-            let put: Result<pb::PutResponse, _> =
-                call(&addrs[1 + nth % 2], "/etcdserverpb.KV/Put", &put).await;
+            let put = sized_put_request(&format!("/large/{}", nth % 10), 256 * 1024);
+            let put = call(&addrs[1 + nth % 2], &put).await;
             put.expect("each is answered at the first attempt");
         }
         let after = status(&addrs[1]).await;
         assert_eq!((after.leader, after.raft_term), (before.leader, before.raft_term));
-        disk.thaw().expect("it is frozen");
+        disk.thaw().expect("the disk can be thawed");
         history.wait_for_more(100).await;
         history.check(&addrs[SLOW]).await;
-        wait_until_equal(cluster).await;
+        cluster.wait_until_equal().await;
     });
 }

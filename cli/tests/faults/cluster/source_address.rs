@@ -1,11 +1,11 @@
 //! The address from which a member connects to its peers, on a machine that has several.
 
-use crate::net::Net;
-use crate::wire::address;
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::TIMEOUT;
+use keel_testing::files::temp_dir;
+use keel_testing::net::{Net, address};
+use keel_testing::server::Server;
+use keel_testing::tool::Tool;
+use keel_testing::wait::TIMEOUT;
 use keel_testing::{block_on, ours, runtimes};
-use std::process::Command;
 use tokio::net::TcpListener;
 
 /// Connections that are looked at: the questions of a start, then streams.
@@ -16,30 +16,22 @@ fn a_gate_makes_it_the_advertised_one() {
     let Some(net) = Net::enter(0, 0) else { return };
     // The peer is on the same machine, so the kernel would choose the peer's own address.
     let (usual, advertised) = (address(0), address(1));
-    let added =
-        Command::new("ip").args(["addr", "add", &advertised.to_string(), "dev", "lo"]).status();
-    assert!(added.expect("it has made the network").success());
+    Tool::new("ip").ok(&format!("addr add {advertised} dev lo"));
     for runtime in runtimes() {
         for (gate, expected) in [(false, usual), (true, advertised)] {
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = temp_dir();
             block_on(async {
                 let peer = TcpListener::bind((usual, 0)).await.expect("there are ports");
-                let port = peer.local_addr().expect("it listens").port();
-                let launch = Launch {
-                    dir: dir.path().to_owned(),
-                    peer: format!("{advertised}:2380"),
-                    cluster: format!("m1=http://{advertised}:2380,m2=http://{usual}:{port}"),
-                    extra: vec![
-                        runtime.into(),
-                        format!("--feature-gates=SetMemberLocalAddr={gate}"),
-                    ],
-                    ..net.launch(0, &ours(), dir.path())
-                };
-                let server = Server::launch(launch).expect("it can be started");
+                let port = peer.local_addr().expect("the port accepts connections").port();
+                let mut launch = net.launch(0, &ours(), dir.path());
+                launch.peer = format!("{advertised}:2380");
+                launch.cluster = format!("m1=http://{advertised}:2380,m2=http://{usual}:{port}");
+                launch.add_flags(&[runtime, &format!("--feature-gates=SetMemberLocalAddr={gate}")]);
+                let _server = Server::spawn(launch);
                 for _ in 0..CONNECTIONS {
                     let accepted = tokio::time::timeout(TIMEOUT, peer.accept()).await;
-                    let accepted = accepted.unwrap_or_else(|_| panic!("{}", server.last_words()));
-                    let (_, from) = accepted.expect("it listens");
+                    let accepted = accepted.expect("the member connects to its peer");
+                    let (_, from) = accepted.expect("the port accepts connections");
                     assert_eq!(from.ip(), expected, "{runtime}, with the gate {gate}");
                 }
             });

@@ -1,15 +1,13 @@
 //! A member that stops ends its clients' calls so that they switch to another member, and removes
 //! the keys that waiting calls have written.
 
-use crate::with_cluster;
-use keel_load::cluster::leader;
-use keel_load::process::Server;
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, retry};
-use keel_testing::members::{CONNECTED, member_id};
+use keel_testing::calls::retry;
+use keel_testing::cluster::{CONNECTED, with_cluster};
+use keel_testing::files::temp_dir;
 use keel_testing::open_calls::{channel, hold, keys, open_streams, wait_for_keys, waiting_calls};
+use keel_testing::server::{Server, Signal, alone};
 use keel_testing::{block_on, ours, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
@@ -19,11 +17,10 @@ use tonic::Code;
 fn with_holder(test: impl AsyncFn(&mut Server)) {
     for runtime in runtimes() {
         block_on(async {
-            let dir = tempfile::tempdir().expect("a temporary directory");
-            let extra = [String::from(runtime)];
-            let server = Server::start(runtime, &ours(), dir.path(), None, &extra).await;
-            let mut server = server.expect("it starts");
-            hold(&server.addr).await;
+            let dir = temp_dir();
+
+            let mut server = Server::launch(alone(&ours(), dir.path(), &[runtime])).await;
+            hold(server.endpoint()).await;
             test(&mut server).await;
         });
     }
@@ -31,29 +28,16 @@ fn with_holder(test: impl AsyncFn(&mut Server)) {
 
 /// Makes a call in JSON, with a header; returns the response up to its end.
 async fn post(addr: String, path: &'static str, head: &'static str, body: &'static str) -> String {
-    request(addr, &format!("POST {path}"), head, body).await
-}
-
-async fn request(addr: String, what: &str, head: &str, body: &str) -> String {
-    let mut socket = TcpStream::connect(addr).await.expect("it listens");
+    let mut socket = TcpStream::connect(addr).await.expect("the port accepts connections");
     let len = body.len();
     let request = format!(
-        "{what} HTTP/1.1\r\nHost: a\r\n{head}Connection: close\r\nContent-Length: {len}\r\n\r\n\
+        "POST {path} HTTP/1.1\r\nHost: a\r\n{head}Connection: close\r\nContent-Length: {len}\r\n\r\n\
          {body}"
     );
-    socket.write_all(request.as_bytes()).await.expect("it is open");
+    socket.write_all(request.as_bytes()).await.expect("the socket is open");
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.expect("it is text");
     answer
-}
-
-/// Waits until a member's metrics contain this line.
-async fn wait_for_metric(addr: &str, line: &str) {
-    let begun = Instant::now();
-    while !request(addr.to_owned(), "GET /metrics", "", "").await.contains(line) {
-        assert!(begun.elapsed() < TIMEOUT, "{line} does not come");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 /// Streaming calls in JSON, and the status codes of their responses. Names are `e` (ZQ==), `k`
@@ -68,14 +52,14 @@ const IN_JSON: [(&str, &str, u16); 4] = [
 #[test]
 fn open_calls_end_as_unavailable_and_leave_no_key_when_a_member_stops() {
     with_holder(async |server| {
-        let channel = channel(&server.addr).await;
+        let channel = channel(server.endpoint()).await;
         let mut calls = open_streams(&channel);
         calls.extend(waiting_calls(&channel));
         let in_json = IN_JSON.map(|(path, body, code)| {
-            (path, code, spawn_local(post(server.addr.clone(), path, "", body)))
+            (path, code, spawn_local(post(server.endpoint().to_owned(), path, "", body)))
         });
         let holders = ["e/1", "l/1"];
-        wait_for_keys(&server.addr, holders.len() + 6).await;
+        wait_for_keys(server.endpoint(), holders.len() + 6).await;
         for (method, service, kind, count) in [
             ("Observe", "v3electionpb.Election", "server_stream", 3),
             ("Watch", "etcdserverpb.Watch", "bidi_stream", 2),
@@ -83,29 +67,24 @@ fn open_calls_end_as_unavailable_and_leave_no_key_when_a_member_stops() {
             let labels =
                 format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#);
             let begun = format!("grpc_server_started_total{{{labels}}} {count}\n");
-            wait_for_metric(&server.addr, &begun).await;
+            server.wait_for_page("/metrics", &begun).await;
         }
-        server.signal("TERM").expect("it lives");
+        server.signal(Signal::TERM);
         for (name, call) in calls {
-            let status = call.await.expect("it ends");
+            let status = call.await.expect("the call ends");
             let end = (status.code(), status.message());
             assert_eq!(end, (Code::Unavailable, "etcdserver: server stopped"), "{name}");
         }
         for (path, code, call) in in_json {
-            let answer = call.await.expect("it ends");
+            let answer = call.await.expect("the call ends");
             let line = r#"{"code":14,"message":"etcdserver: server stopped"}"#;
             let begins = answer.starts_with(&format!("HTTP/1.1 {code} "));
             assert!(begins && answer.contains(line), "{path}: {answer}");
         }
-        server.stop().expect("it has stopped");
-        server.revive().await.expect("it starts again");
-        assert_eq!(keys(&server.addr).await, holders);
-        let leases: pb::LeaseLeasesResponse = retry(
-            &server.addr,
-            "/etcdserverpb.Lease/LeaseLeases",
-            &pb::LeaseLeasesRequest::default(),
-        )
-        .await;
+        server.stop();
+        server.revive().await;
+        assert_eq!(keys(server.endpoint()).await, holders);
+        let leases = retry(server.endpoint(), &pb::LeaseLeasesRequest::default()).await;
         assert_eq!(leases.leases.len(), 5, "only those that clients had granted");
     });
 }
@@ -115,13 +94,13 @@ fn open_calls_end_as_unavailable_and_leave_no_key_when_a_member_stops() {
 fn a_call_that_waits_in_vain_is_told_that_the_member_stops() {
     // The longer an election may take, the longer calls wait; a stop does not take longer.
     with_cluster(2, &["--election-timeout=2000"], async |cluster| {
-        cluster.members[1].kill().expect("it lives");
+        cluster.members[1].kill();
         let member = &cluster.members[0];
-        let put = post(member.addr.clone(), "/v3/kv/put", "", r#"{"key":"aw=="}"#);
+        let put = post(member.endpoint().to_owned(), "/v3/kv/put", "", r#"{"key":"aw=="}"#);
         let put = spawn_local(put);
-        wait_for_metric(&member.addr, "etcd_server_proposals_pending 1").await;
-        member.signal("TERM").expect("it lives");
-        let answer = put.await.expect("it ends");
+        member.wait_for_page("/metrics", "etcd_server_proposals_pending 1").await;
+        member.signal(Signal::TERM);
+        let answer = put.await.expect("the call ends");
         let line = r#"{"code":14,"message":"etcdserver: server stopped"}"#;
         assert!(answer.starts_with("HTTP/1.1 503 ") && answer.ends_with(line), "{answer}");
     });
@@ -133,16 +112,16 @@ fn a_call_that_waits_in_vain_is_told_that_the_member_stops() {
 fn a_member_that_is_removed_says_so_and_lets_go_of_its_clients() {
     with_cluster(3, &[], async |cluster| {
         tokio::time::sleep(CONNECTED).await;
-        let leader = leader(cluster).await.expect("somebody leads");
+        let leader = cluster.leader().await;
         let gone = &mut cluster.members[(leader + 1) % 3];
-        let request = pb::MemberRemoveRequest { id: member_id(gone).await };
-        let channel = channel(&gone.addr).await;
+        let request = pb::MemberRemoveRequest { id: gone.id().await };
+        let channel = channel(gone.endpoint()).await;
         let calls = open_streams(&channel);
         let mut cluster = pb::cluster_client::ClusterClient::new(channel);
-        let removed = cluster.member_remove(request).await.expect("it is answered");
+        let removed = cluster.member_remove(request).await.expect("a response arrives");
         assert_eq!(removed.into_inner().members.len(), 2);
         for (name, call) in calls {
-            assert_eq!(call.await.expect("it ends").code(), Code::Unavailable, "{name}");
+            assert_eq!(call.await.expect("the call ends").code(), Code::Unavailable, "{name}");
         }
     });
 }
@@ -150,16 +129,17 @@ fn a_member_that_is_removed_says_so_and_lets_go_of_its_clients() {
 #[test]
 fn a_waiting_call_leaves_no_key_when_its_client_goes_or_its_time_is_over() {
     with_holder(async |server| {
-        let calls = waiting_calls(&channel(&server.addr).await);
-        wait_for_keys(&server.addr, 6).await;
+        let calls = waiting_calls(&channel(server.endpoint()).await);
+        wait_for_keys(server.endpoint(), 6).await;
         calls.iter().for_each(|(_, call)| call.abort());
-        assert_eq!(wait_for_keys(&server.addr, 2).await, ["e/1", "l/1"]);
+        assert_eq!(wait_for_keys(server.endpoint(), 2).await, ["e/1", "l/1"]);
         let table = [IN_JSON[2], IN_JSON[3], ("/v3/lock/lock", r#"{"name":"bA=="}"#, 503)];
         for (path, body, _) in table {
-            let answer = post(server.addr.clone(), path, "Grpc-Timeout: 300m\r\n", body).await;
+            let answer =
+                post(server.endpoint().to_owned(), path, "Grpc-Timeout: 300m\r\n", body).await;
             let late = r#"{"code":4,"message":"context deadline exceeded"}"#;
             assert!(answer.starts_with("HTTP/1.1 504 ") && answer.ends_with(late), "{answer}");
         }
-        assert_eq!(wait_for_keys(&server.addr, 2).await, ["e/1", "l/1"]);
+        assert_eq!(wait_for_keys(server.endpoint(), 2).await, ["e/1", "l/1"]);
     });
 }

@@ -1,9 +1,8 @@
 //! A user's program against a faulty cluster, and what is left after an interruption.
 
-use crate::in_parallel;
 use crate::sandbox::Sandbox;
-use keel_testing::calls::wait_until;
-use keel_testing::{block_on, skipped};
+use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::{in_parallel, skipped};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -57,8 +56,8 @@ fn interrupt(faults: &str, command: fn(&Sandbox, &str) -> Command) {
         let sandbox = Sandbox::new(&format!("members 2\nrun 2m\n{faults}\nat 1s heal"));
         let mut exec = command(&sandbox, "exec");
         exec.args(["--", "sleep", "120"]).process_group(0).stderr(Stdio::piped());
-        let mut child = exec.spawn().expect("it can be started");
-        let events = BufReader::new(child.stderr.take().expect("it is piped"));
+        let mut child = exec.spawn().expect("the program can be started");
+        let events = BufReader::new(child.stderr.take().expect("the output is piped"));
         let is_faulty = events.lines().map_while(Result::ok).any(|line| line.ends_with("heal"));
         if is_faulty {
             assert!(sandbox.leftovers().len() > 4, "the members and their files are seen");
@@ -71,7 +70,9 @@ fn interrupt(faults: &str, command: fn(&Sandbox, &str) -> Command) {
         }
         assert_eq!(status.code(), *code);
         if code.is_none() {
-            block_on(wait_until("all is gone", || sandbox.leftovers().is_empty()));
+            until_blocking("no process or file is left", || {
+                such_that(sandbox.leftovers(), Vec::is_empty)
+            });
         }
         assert_eq!(sandbox.leftovers(), [""; 0]);
     });

@@ -1,9 +1,9 @@
 //! Each fault has its effect, and a run that loses data fails.
 
-use crate::in_parallel;
 use crate::sandbox::Sandbox;
 use crate::servers::glommio_if_available;
 use keel_testing::disks::small_disk;
+use keel_testing::in_parallel;
 
 /// Two members need each other, so no write may succeed under the action. A slow machine only widens the gap.
 fn outage(action: &str) -> Sandbox {
@@ -24,14 +24,18 @@ fn faults_of_the_network_stop_writes_until_they_end() {
         "delay n1 and n2 1m",
         "block-clients all",
     ];
-    in_parallel(&actions, |action| outage(action).passes_on("keel"));
+    in_parallel(&actions, |action| {
+        outage(action).passes_on("keel");
+    });
 }
 
 #[test]
 fn faults_of_a_member_stop_writes_until_they_end() {
     let actions =
         ["kill n1", "pause n1 1m", "throttle-cpu n1 1ms of 1m", "slow-disk n1 1m", "fail-disk n1"];
-    in_parallel(&actions, |action| outage(action).passes_on("keel"));
+    in_parallel(&actions, |action| {
+        outage(action).passes_on("keel");
+    });
 }
 
 #[test]
@@ -39,7 +43,7 @@ fn a_stalled_disk_stops_writes_until_it_is_thawed() {
     let cases = [("hang-disk", glommio_if_available()), ("freeze-disk", "keel")];
     in_parallel(&cases, |(action, server)| {
         let sandbox = outage(&format!("{action} n1"));
-        sandbox.run(sandbox.command("real").args(["--server", server]), 0)
+        sandbox.run(sandbox.command("real").args(["--server", server]), 0);
     });
 }
 

@@ -1,5 +1,7 @@
 //! A directory with `keel-sim`, the servers and a scenario, which any user can reach.
 
+use keel_testing::files::{self, temp_dir};
+use keel_testing::tool::{Tool, ToolOutput};
 use keel_testing::{ours, releases, skipped};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -14,10 +16,10 @@ pub(crate) struct Sandbox(TempDir);
 
 impl Sandbox {
     pub(crate) fn new(scenario: &str) -> Sandbox {
-        let sandbox = Sandbox(tempfile::tempdir().expect("a temporary directory"));
-        fs::write(sandbox.path("scenario.txt"), scenario).expect("it can be written");
+        let sandbox = Sandbox(temp_dir());
+        files::write(sandbox.path("scenario.txt"), scenario);
         for dir in [sandbox.path("tmp"), sandbox.path("logs")] {
-            fs::create_dir(&dir).expect("it is new");
+            files::create_dir_all(&dir);
             fs::set_permissions(dir, Permissions::from_mode(0o777)).expect("it is ours");
         }
         let simulator = ours().with_file_name("keel-sim");
@@ -36,8 +38,7 @@ impl Sandbox {
     fn install(&self, program: &Path, name: &str) {
         if fs::hard_link(program, self.path(name)).is_err() {
             // If this process wrote the copy, another test's child could inherit it open: ETXTBSY.
-            let copied = Command::new("cp").arg(program).arg(self.path(name)).status();
-            assert!(copied.expect("there is cp").success());
+            Tool::new("cp").ok(&[program, &self.path(name)]);
         }
     }
 
@@ -68,13 +69,13 @@ impl Sandbox {
 
     /// Checks the exit code, and that nothing is left. Returns all output; `None` after a skip.
     pub(crate) fn run(&self, command: &mut Command, code: i32) -> Option<String> {
-        let output = command.output().expect("it can be started");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let output = ToolOutput::of(command);
+        let text = output.printed();
         if text.contains("not supported on this machine") || text.contains("cannot run go:") {
             skipped(text.trim());
             return None;
         }
-        let scenario = fs::read_to_string(self.path("scenario.txt")).expect("it was written");
+        let scenario = files::read_to_string(self.path("scenario.txt"));
         assert_eq!(output.status.code(), Some(code), "{scenario}\n{text}");
         assert_eq!(self.leftovers(), [""; 0], "{scenario}\n{text}");
         Some(text)

@@ -1,8 +1,7 @@
 //! Scenario files on keel, on etcd, and on both in one cluster.
 
-use crate::in_parallel;
 use crate::sandbox::Sandbox;
-use keel_testing::runtimes;
+use keel_testing::{assert_contains, in_parallel, runtimes};
 
 const RESTARTS: &str = include_str!("scenarios/restarts.txt");
 
@@ -20,14 +19,18 @@ fn keel_serves_through_faults_of_links_and_processes() {
         include_str!("scenarios/links_flap_and_lag.txt"),
         include_str!("scenarios/one_link_cut.txt"),
     ];
-    in_parallel(&scenarios, |scenario| Sandbox::new(scenario).passes_on(&both));
+    in_parallel(&scenarios, |scenario| {
+        Sandbox::new(scenario).passes_on(&both);
+    });
 }
 
 #[test]
 fn keel_serves_through_faults_of_disks() {
     let scenarios =
         [include_str!("scenarios/leader_disk_hangs.txt"), include_str!("scenarios/slow_disks.txt")];
-    in_parallel(&scenarios, |scenario| Sandbox::new(scenario).passes_on("keel"));
+    in_parallel(&scenarios, |scenario| {
+        Sandbox::new(scenario).passes_on("keel");
+    });
 }
 
 /// Their `expect` lines are for an idle machine. The invariants hold on any.
@@ -40,7 +43,7 @@ fn keel_rides_out_public_outages() {
     ];
     in_parallel(&outages, |outage| {
         let (faults, _) = outage.split_once("\nexpect ").expect("it has expectations");
-        Sandbox::new(&format!("{faults}\ntimeout 3s\n")).passes_on("keel")
+        Sandbox::new(&format!("{faults}\ntimeout 3s\n")).passes_on("keel");
     });
 }
 
@@ -83,7 +86,7 @@ fn go_clients_are_served_beside_a_sick_member() {
     let servers = format!("--server=keel,{}", glommio_if_available());
     in_parallel(&["cut follower from all", "cut leader from follower"], |fault| {
         let sandbox = Sandbox::new(&format!("{load}\nat 3s {fault}"));
-        sandbox.run(sandbox.command("real").args(["--client=go", &servers]), 0)
+        sandbox.run(sandbox.command("real").args(["--client=go", &servers]), 0);
     });
 }
 
@@ -96,7 +99,7 @@ fn a_mixed_cluster_restarts_and_replaces_members() {
     ];
     in_parallel(&cases, |(scenario, event)| {
         if let Some(output) = Sandbox::new(scenario).with_etcd().and_then(|it| it.passes_on(&mix)) {
-            assert!(output.contains(event), "{output}");
+            assert_contains(&output, event);
         }
     });
 }
@@ -110,6 +113,6 @@ fn what_a_server_cannot_do_is_refused() {
         ("--keel-flag=--no-such-flag", "no-such-flag"),
     ] {
         let Some(output) = sandbox.run(sandbox.unprivileged("real").arg(option), 2) else { return };
-        assert!(output.contains(error), "{output}");
+        assert_contains(&output, error);
     }
 }

@@ -1,12 +1,12 @@
 //! The disk space that the import of etcd's directory takes.
 
-use crate::{etcdutl, has_the_key, launch, with_a_key};
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::{put_request, retry};
+use crate::{assert_has_key, launch, with_a_key};
+use keel_testing::calls::put;
 use keel_testing::disks::small_disk;
+use keel_testing::files::{self, temp_dir};
+use keel_testing::server::Server;
+use keel_testing::tool::etcdutl;
 use keel_testing::{block_on, runtimes};
-use keel_wire::messages::pb::etcdserverpb as pb;
-use std::fs;
 
 const STORE_MIB: u64 = 88;
 /// What an import may need beyond one copy. A second copy does not fit into it.
@@ -14,43 +14,41 @@ const SPARE_BYTES: u64 = 76 << 20;
 
 #[test]
 fn an_import_needs_room_for_one_copy_and_is_refused_before_it_writes() {
-    let (from, to) = (tempfile::tempdir().expect("room"), tempfile::tempdir().expect("room"));
+    let (from, to) = (temp_dir(), temp_dir());
     let Some(disk) = small_disk(&to.path().join("data"), 1 << 30) else { return };
     let runtime = runtimes().into_iter().next().expect("there is one");
     block_on(async {
         let mut source = with_a_key(launch(from.path(), runtime)).await;
         let value = "v".repeat(256 << 10);
         for nth in 0..STORE_MIB * 4 {
-            let put = put_request(&nth.to_string(), &value);
-            retry::<pb::PutResponse>(&source.addr, "/etcdserverpb.KV/Put", &put).await;
+            put(source.endpoint(), &nth.to_string(), &value).await;
         }
-        source.stop().expect("it stops");
+        source.stop();
         let data = disk.path_from_outside();
         let output = format!("--output-dir={}/made", data.display());
-        etcdutl(from.path(), &["migrate", "--data-dir=data", "--target-version=3.7", &output])
-            .expect("there is room");
-        fs::rename(data.join("made/member"), data.join("member")).expect("it is there");
+        etcdutl(from.path()).ok(&["migrate", "--data-dir=data", "--target-version=3.7", &output]);
+        files::rename(data.join("made/member"), data.join("member"));
         let used = || {
-            let about = rustix::fs::statvfs(&data).expect("it is mounted");
+            let about = rustix::fs::statvfs(&data).expect("the disk is mounted");
             (about.f_blocks - about.f_bfree) * about.f_frsize
         };
         let (before, store) = (used(), STORE_MIB << 20);
 
-        disk.resize(Some(before + store / 2)).expect("it is mounted");
-        let launch = Launch { under: disk.enter(), ..launch(to.path(), runtime) };
-        let mut server = Server::launch(launch).expect("it can be started");
-        let error = server.ready().await.expect_err("there is no room").to_string();
+        disk.resize(Some(before + store / 2)).expect("the disk is mounted");
+        let launch = launch(to.path(), runtime).wrapped_in(&disk.enter());
+        let mut server = Server::spawn(launch);
+        let error = server.refusal().await;
         assert!(error.contains("MiB of free disk space") && used() == before, "{error}");
 
-        disk.resize(Some(before + store + SPARE_BYTES)).expect("it is mounted");
-        server.revive().await.expect("there is room now");
-        assert!(has_the_key(&server));
+        disk.resize(Some(before + store + SPARE_BYTES)).expect("the disk is mounted");
+        server.revive().await;
+        assert_has_key(&server);
 
-        disk.resize(Some(1 << 30)).expect("it is mounted");
-        server.stop().expect("it stops");
-        fs::write(data.join("member/state/manifest"), "damaged").expect("it is there");
-        disk.resize(Some(used() + SPARE_BYTES)).expect("it is mounted");
-        server.revive().await.expect("a second import takes the room of the first");
-        assert!(has_the_key(&server));
+        disk.resize(Some(1 << 30)).expect("the disk is mounted");
+        server.stop();
+        files::write(data.join("member/state/manifest"), "damaged");
+        disk.resize(Some(used() + SPARE_BYTES)).expect("the disk is mounted");
+        server.revive().await;
+        assert_has_key(&server);
     });
 }

@@ -1,7 +1,7 @@
 //! Limits of the process that a server is started in.
 
 use crate::on_each_runtime;
-use keel_load::process::Server;
+use keel_testing::server::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -11,9 +11,12 @@ const CLIENTS: usize = 600;
 /// Connects, and stays connected once the server has answered.
 async fn answered(addr: &str) -> TcpStream {
     let mut stream = TcpStream::connect(addr).await.expect("the server listens");
-    stream.write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("it reads");
+    stream
+        .write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n")
+        .await
+        .expect("the request can be sent");
     let mut start = [0; 12];
-    stream.read_exact(&mut start).await.expect("it answers");
+    stream.read_exact(&mut start).await.expect("a response arrives");
     assert_eq!(start, *b"HTTP/1.1 200");
     stream
 }
@@ -25,12 +28,11 @@ fn a_low_soft_limit_of_descriptors_leaves_no_client_without_an_answer() {
         let limited = ["sh", "-c", r#"ulimit -Sn 512 && exec "$0" "$@""#];
         launch.under = limited.map(String::from).to_vec();
         let addr = launch.client.clone();
-        let mut server = Server::launch(launch).expect("it can be started");
-        server.ready().await.expect("it serves");
+        let mut server = Server::launch(launch).await;
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
             clients.push(answered(&addr).await);
         }
-        server.stop().expect("it can be stopped");
+        server.stop();
     });
 }

@@ -1,13 +1,13 @@
 //! A directory or a port that another process still uses.
 
-use crate::{ended, on_each_runtime, waiting};
-use keel_load::process::{Launch, Server};
+use crate::{on_each_runtime, waiting};
 use keel_storage::{DataDir, LOCK_FILE};
-use keel_testing::calls::{put_request, retry};
-use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_testing::calls::{get, put};
+use keel_testing::files;
+use keel_testing::server::{Launch, Server, Signal};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::any::Any;
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 
 /// The log line about a data directory that another process uses.
@@ -17,7 +17,7 @@ const DIRECTORY: &str = "another process uses the data directory";
 fn heir(old: &Launch) -> Launch {
     let data = format!("--data-dir={}", old.dir.join("data").display());
     let dir = old.dir.join("heir");
-    fs::create_dir_all(&dir).expect("there is room");
+    files::create_dir_all(&dir);
     // Its standard error goes elsewhere.
     let mut heir = Launch { dir, ..old.clone() };
     heir.extra.push(data);
@@ -27,20 +27,16 @@ fn heir(old: &Launch) -> Launch {
 #[test]
 fn a_server_takes_the_place_of_one_that_is_about_to_end() {
     on_each_runtime(async |launch| {
-        let mut old = Server::launch(launch).expect("it can be started");
-        old.ready().await.expect("it is healthy");
-        let put = put_request("kept", "v");
-        let _: pb::PutResponse = retry(&old.addr, "/etcdserverpb.KV/Put", &put).await;
+        let mut old = Server::launch(launch).await;
+        put(old.endpoint(), "kept", "v").await;
         // Frozen, so that the request to stop takes its time.
-        old.signal("STOP").expect("it lives");
-        old.signal("TERM").expect("it lives");
-        let mut new = waiting(heir(old.launched()), "another process uses an address").await;
-        old.signal("CONT").expect("it lives");
-        ended(&mut old).await;
-        new.ready().await.expect("it takes its place");
-        let range = pb::RangeRequest { key: "kept".into(), ..Default::default() };
-        let range: pb::RangeResponse = retry(&new.addr, "/etcdserverpb.KV/Range", &range).await;
-        assert_eq!(range.count, 1);
+        old.signal(Signal::STOP);
+        old.signal(Signal::TERM);
+        let mut new = waiting(heir(&old.launch), "another process uses an address").await;
+        old.signal(Signal::CONT);
+        old.ended().await;
+        new.ready().await;
+        assert_eq!(get(new.endpoint(), "kept").await.as_deref(), Some("v"));
     });
 }
 
@@ -51,8 +47,8 @@ fn lock_the_directory(dir: &Path) -> Box<dyn Any> {
 
 /// As a server on another host does, as far as NFS shows it.
 fn lock_the_file(dir: &Path) -> Box<dyn Any> {
-    fs::create_dir_all(dir).expect("there is room");
-    let file = File::create(dir.join(LOCK_FILE)).expect("there is room");
+    files::create_dir_all(dir);
+    let file = File::create(dir.join(LOCK_FILE)).expect("the file can be created");
     fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).expect("nobody has it");
     Box::new(file)
 }
@@ -61,14 +57,13 @@ fn lock_the_file(dir: &Path) -> Box<dyn Any> {
 fn a_directory_in_use_is_waited_for_and_the_log_says_so_once() {
     for lock in [lock_the_directory, lock_the_file] {
         on_each_runtime(async |launch| {
-            let held = lock(&launch.dir.join("data"));
+            let held = lock(&launch.data_dir());
             let mut stopped = waiting(launch.clone(), DIRECTORY).await;
-            stopped.signal("TERM").expect("it lives");
-            ended(&mut stopped).await;
+            stopped.terminate().await;
             let mut server = waiting(launch, DIRECTORY).await;
             drop(held);
-            server.ready().await.expect("nobody has it any more");
-            assert_eq!(server.last_words().matches(DIRECTORY).count(), 1);
+            server.ready().await;
+            assert_eq!(server.log().matches(DIRECTORY).count(), 1);
         });
     }
 }

@@ -1,10 +1,13 @@
 //! Health pages and metrics while a member starts, and the clients that come meanwhile.
 
-use crate::{ended, on_each_runtime, run, waiting};
-use keel_load::process::{Launch, Server, free_addr};
+use crate::{on_each_runtime, waiting};
 use keel_storage::DataDir;
 use keel_testing::certificates::Authority;
-use keel_testing::server::http_get;
+use keel_testing::http::http_get;
+use keel_testing::server::{Launch, Server, free_addr};
+use keel_testing::tool::Tool;
+use keel_testing::wait::TIMEOUT;
+use keel_testing::{assert_contains, files};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -20,7 +23,7 @@ const PUT: &str = "POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\
 const SILENCE: Duration = Duration::from_millis(100);
 
 fn send<S: Write>(mut stream: S, request: &str) -> S {
-    stream.write_all(request.as_bytes()).and_then(|()| stream.flush()).expect("it is open");
+    stream.write_all(request.as_bytes()).and_then(|()| stream.flush()).expect("the socket is open");
     stream
 }
 
@@ -32,8 +35,8 @@ fn response(mut stream: impl Read) -> String {
 }
 
 fn connect(addr: &str) -> TcpStream {
-    let stream = TcpStream::connect(addr).expect("it listens");
-    stream.set_read_timeout(Some(keel_testing::calls::TIMEOUT)).expect("it is open");
+    let stream = TcpStream::connect(addr).expect("the port accepts connections");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("the socket is open");
     stream
 }
 
@@ -52,9 +55,9 @@ fn connect_tls(
 }
 
 fn is_silent(stream: &TcpStream) -> bool {
-    stream.set_read_timeout(Some(SILENCE)).expect("it is open");
+    stream.set_read_timeout(Some(SILENCE)).expect("the socket is open");
     let silent = stream.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-    stream.set_read_timeout(Some(keel_testing::calls::TIMEOUT)).expect("it is open");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("the socket is open");
     silent
 }
 
@@ -75,7 +78,7 @@ fn assert_alive_and_not_ready<S: Read + Write>(connect: impl Fn() -> S) {
 #[test]
 fn a_member_that_waits_for_its_directory_is_alive_and_serves_its_first_clients_later() {
     on_each_runtime(async |mut launch| {
-        let [secure, metrics] = [free_addr(), free_addr()].map(|addr| addr.expect("a port"));
+        let [secure, metrics] = [free_addr(), free_addr()];
         let authority = Authority::new(&launch.dir, "ca");
         let [cert, key] = authority.sign_for("server", 1, &["localhost"]);
         launch.extra.extend([
@@ -84,23 +87,23 @@ fn a_member_that_waits_for_its_directory_is_alive_and_serves_its_first_clients_l
             format!("--cert-file={cert}"),
             format!("--key-file={key}"),
         ]);
-        let held = DataDir::lock(&launch.dir.join("data")).expect("nobody has it");
+        let held = DataDir::lock(&launch.data_dir()).expect("nobody has it");
         let mut server = waiting(launch, DIRECTORY).await;
-        assert_alive_and_not_ready(|| connect(&server.addr));
+        assert_alive_and_not_ready(|| connect(server.endpoint()));
         assert_alive_and_not_ready(|| connect(&metrics));
         assert_alive_and_not_ready(|| connect_tls(&secure, &authority, &["http/1.1"]));
 
-        let put = send(connect(&server.addr), PUT);
+        let put = send(connect(server.endpoint()), PUT);
         let secure_put = send(connect_tls(&secure, &authority, &[]), PUT);
         let mut grpc = connect_tls(&secure, &authority, &["h2"]);
-        grpc.conn.write_tls(&mut grpc.sock).expect("it is open");
-        let late = connect(&server.addr);
+        grpc.conn.write_tls(&mut grpc.sock).expect("the socket is open");
+        let late = connect(server.endpoint());
         assert!(is_silent(&put) && is_silent(&grpc.sock));
 
         drop(held);
-        server.ready().await.expect("nobody has it any more");
+        server.ready().await;
         for answer in [response(put), response(secure_put), response(send(late, PUT))] {
-            assert!(answer.contains("\"revision\""), "{answer}");
+            assert_contains(&answer, "\"revision\"");
         }
         grpc.conn.complete_io(&mut grpc.sock).expect("the handshake goes on");
         assert_eq!(grpc.conn.alpn_protocol(), Some(&b"h2"[..]));
@@ -111,14 +114,14 @@ fn a_member_that_waits_for_its_directory_is_alive_and_serves_its_first_clients_l
 #[test]
 fn a_member_without_a_quorum_is_alive_and_scripts_see_when_it_reaches_a_peer() {
     on_each_runtime(async |mut first| {
-        let [client, peer] = [free_addr(), free_addr()].map(|addr| addr.expect("a port"));
+        let [client, peer] = [free_addr(), free_addr()];
         first.cluster = format!("{},s=http://{peer}", first.cluster);
         let (name, dir) = (String::from("s"), first.dir.join("s"));
-        std::fs::create_dir(&dir).expect("there is room");
+        files::create_dir_all(&dir);
         let second = Launch { name, dir, client, peer, ..first.clone() };
         let first = waiting(first, "serving peer traffic").await;
-        assert_alive_and_not_ready(|| connect(&first.addr));
-        let preface = send(connect(&first.addr), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+        assert_alive_and_not_ready(|| connect(first.endpoint()));
+        let preface = send(connect(first.endpoint()), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         assert!(is_silent(&preface), "a gRPC client would send it calls");
 
         let _second =
@@ -130,26 +133,25 @@ fn a_member_without_a_quorum_is_alive_and_scripts_see_when_it_reaches_a_peer() {
 #[test]
 fn the_configured_log_has_the_reason_of_each_end() {
     on_each_runtime(async |mut launch| {
-        let (data, log) = (launch.dir.join("data"), launch.dir.join("etcd.log"));
+        let (data, log) = (launch.data_dir(), launch.dir.join("etcd.log"));
         let last_line = || {
-            let text = std::fs::read_to_string(&log).expect("it was opened");
+            let text = files::read_to_string(&log);
             text.lines().last().unwrap_or_default().to_owned()
         };
         let outputs = format!("--log-outputs={},stderr", log.display());
         launch.extra.push(outputs.clone());
 
-        run(&launch.binary, &launch.dir, &[&outputs, "--runtime=x"]).expect_err("it is refused");
+        Tool::ours("etcd").in_dir(&launch.dir).fails(&[outputs.as_str(), "--runtime=x"]);
         assert!(last_line().contains("unknown runtime"), "{}", last_line());
 
         let held = DataDir::lock(&data).expect("nobody has it");
         let mut server = waiting(launch.clone(), DIRECTORY).await;
-        server.signal("TERM").expect("it lives");
-        ended(&mut server).await;
+        server.terminate().await;
         assert!(last_line().contains(r#""signal":"terminated""#), "{}", last_line());
         drop(held);
 
         std::fs::remove_dir_all(&data).and_then(|()| std::fs::write(&data, "")).expect("a file");
-        ended(&mut Server::launch(launch).expect("it can be started")).await;
+        Server::spawn(launch).ended().await;
         let line = last_line();
         assert!(line.contains(r#""level":"fatal""#) && line.contains("/data"), "{line}");
     });

@@ -3,27 +3,32 @@
 //! Each `released-NAME.tar.gz` is the data directory of a member that was ended by `kill -9`, and the
 //! text next to it is the output of the commands below at that time.
 
-use crate::{etcdctl, etcdutl, files_in, on_each_runtime, with_a_key};
-use keel_load::process::Server;
+use crate::{files_in, on_each_runtime, with_a_key};
+use keel_testing::server::Server;
+use keel_testing::tool::{Tool, etcdutl};
+use keel_testing::{assert_contains, files};
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
+
+/// The flags of a member that the autopilot has bootstrapped.
+const AUTOPILOT: &[&str] = &[
+    "--autopilot-peers=http://127.0.0.1:30401",
+    "--initial-advertise-peer-urls=http://127.0.0.1:30401",
+];
 
 /// The directories, named by the commit that wrote them, and the flags that their members need.
-const RELEASED: [(&str, &[&str]); 5] = [
+const RELEASED: [(&str, &[&str]); 8] = [
     ("5aaa49b", &[]),
     ("9bed8332", &[]),
     ("1740ecb3", &[]),
     // Imported from etcd 3.6.17, and in rollback mode since.
     ("1740ecb3-way-back", &[]),
-    // Bootstrapped by the autopilot.
-    (
-        "1740ecb3-autopilot",
-        &[
-            "--autopilot-peers=http://127.0.0.1:30401",
-            "--initial-advertise-peer-urls=http://127.0.0.1:30401",
-        ],
-    ),
+    ("1740ecb3-autopilot", AUTOPILOT),
+    // This one and the following were compacted twice.
+    ("56a971e3", &[]),
+    // Imported from etcd 3.7.5, and in rollback mode since.
+    ("56a971e3-way-back", &[]),
+    ("56a971e3-autopilot", AUTOPILOT),
 ];
 
 /// A command, and a function that removes what was not recorded from its output.
@@ -53,21 +58,19 @@ fn without_endpoint(answer: &str) -> String {
 fn a_directory_of_a_released_version_opens_whole() {
     for (name, flags) in RELEASED {
         let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/faults/startup");
-        let then = std::fs::read_to_string(here.join(format!("released-{name}.txt")));
-        let then = then.expect("it is there");
+        let then = files::read_to_string(here.join(format!("released-{name}.txt")));
         on_each_runtime(async |mut launch| {
-            unpack(&here.join(format!("released-{name}.tar.gz")), &launch.dir.join("data"));
+            unpack(&here.join(format!("released-{name}.tar.gz")), &launch.data_dir());
             check_tools(&launch.dir, &then);
             // The member had published this URL, wherever it runs here.
-            launch.extra.push(String::from("--advertise-client-urls=http://127.0.0.1:30400"));
-            launch.extra.extend(flags.iter().copied().map(String::from));
+            launch.add_flags(&["--advertise-client-urls=http://127.0.0.1:30400"]);
+            launch.add_flags(flags);
             launch.cluster.clear();
             let marker = launch.dir.join("data/member/keel.way-back");
-            let mut server = Server::launch(launch).expect("it can be started");
-            server.ready().await.expect("it is healthy");
+            let mut server = Server::launch(launch).await;
             check_answers(&server, &then);
             // Now the log and the checkpoint have parts of both versions.
-            server.restart().await.expect("it starts again");
+            server.restart().await;
             check_answers(&server, &then);
             assert_eq!(marker.exists(), name.ends_with("way-back"), "{name}: rollback mode");
         });
@@ -79,20 +82,20 @@ fn another_members_log_is_refused_before_anything_is_converted() {
     let archive =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/faults/startup/released-9bed8332.tar.gz");
     on_each_runtime(async |mut launch| {
-        let (data, logs) = (launch.dir.join("data"), launch.dir.join("logs"));
+        let (data, logs) = (launch.data_dir(), launch.dir.join("logs"));
         launch.extra.push(format!("--wal-dir={}", logs.display()));
         let mut server = with_a_key(launch).await;
-        server.kill().expect("it lives");
+        server.kill();
         // Its log gets the names of format 1, and its state is replaced by that of another member.
         name_as_in_format_1(&logs);
-        std::fs::remove_dir_all(&data).expect("it is there");
+        files::remove_dir_all(&data);
         unpack(&archive, &data);
-        std::fs::remove_dir_all(data.join("member/log")).expect("it is there");
-        let files = || BTreeSet::from_iter(files_in(&data).into_iter().chain(files_in(&logs)));
-        let before = files();
-        let error = server.revive().await.expect_err("it must not serve").to_string();
-        assert!(error.contains("belongs to another member"), "{error}");
-        let changed = (&before ^ &files()).into_iter().map(|(path, _)| path);
+        files::remove_dir_all(data.join("member/log"));
+        let contents = || BTreeSet::from_iter(files_in(&data).into_iter().chain(files_in(&logs)));
+        let before = contents();
+        let error = server.respawn().refusal().await;
+        assert_contains(&error, "belongs to another member");
+        let changed = (&before ^ &contents()).into_iter().map(|(path, _)| path);
         // The kill may have left a segment half made.
         let changed: Vec<_> = changed.filter(|it| it.extension() != Some("tmp".as_ref())).collect();
         assert!(changed.is_empty(), "the refusal has changed {changed:?}");
@@ -104,23 +107,22 @@ fn a_damaged_checkpoint_that_a_start_passes_over_does_not_stop_the_conversion() 
     on_each_runtime(async |launch| {
         let member = launch.dir.join("data/member");
         let mut server = with_a_key(launch).await;
-        server.restart().await.expect("it starts again, from a checkpoint");
-        etcdctl(&server, &["put", "later", "in the newest"]).expect("it takes a put");
-        server.stop().expect("it writes another one");
+        server.restart().await;
+        server.ctl().ok(&["put", "later", "in the newest"]);
+        server.stop();
         for (path, mut bytes) in files_in(&member.join("state")) {
             if let Some(at) = bytes.windows(13).position(|it| it == b"in the newest") {
                 bytes[at] ^= 1;
-                std::fs::write(path, bytes).expect("it is there");
+                files::write(path, bytes);
             }
         }
         for stand_in in ["snap", "wal"] {
-            std::fs::remove_dir_all(member.join(stand_in)).expect("it is there");
+            files::remove_dir_all(member.join(stand_in));
         }
         name_as_in_format_1(&member);
-        server.revive().await.expect("it starts from the older one");
-        assert!(server.last_words().contains("using an older one"), "{}", server.last_words());
-        let value = etcdctl(&server, &["get", "later", "--print-value-only"]);
-        assert_eq!(value.expect("it serves").trim(), "in the newest");
+        server.revive().await;
+        assert_contains(&server.log(), "using an older one");
+        assert_eq!(server.ctl().ok("get later --print-value-only").trim(), "in the newest");
     });
 }
 
@@ -131,26 +133,25 @@ fn name_as_in_format_1(dir: &Path) {
             Some("id") => std::fs::remove_file(&path),
             _ => Ok(()),
         }
-        .expect("it is there");
+        .expect("the file exists");
     }
 }
 
 fn unpack(archive: &Path, data: &Path) {
-    std::fs::create_dir(data).expect("there is room");
-    let unpacked = Command::new("tar")
-        .args(["--extract", "--gzip", "--strip-components=1", "--directory"])
-        .args([data, Path::new("--file"), archive])
-        .status();
-    assert!(unpacked.is_ok_and(|status| status.success()), "tar can unpack it");
+    files::create_dir_all(data);
+    Tool::new("tar")
+        .in_dir(data)
+        .args("--extract --gzip --strip-components=1 --file")
+        .ok(&[archive]);
 }
 
 /// The tools read the directory, and leave it in its format.
 fn check_tools(dir: &Path, then: &str) {
     let before = files_in(&dir.join("data"));
-    etcdutl(dir, &["inspect", "verify", "data"]).expect("it is sound");
-    etcdutl(dir, &["snapshot", "salvage", "data", "salvaged.db"]).expect("it is sound");
+    etcdutl(dir).ok("inspect verify data");
+    etcdutl(dir).ok("snapshot salvage data salvaged.db");
     for source in ["data", "salvaged.db"] {
-        let output = etcdutl(dir, &["hashkv", source]).expect("it is sound");
+        let output = etcdutl(dir).ok(&["hashkv", source]);
         let (hash_and_revision, _) = output.rsplit_once(',').expect("three numbers");
         assert!(then.contains(hash_and_revision), "{source}: {output}");
     }
@@ -158,7 +159,7 @@ fn check_tools(dir: &Path, then: &str) {
 }
 
 fn check_answers(server: &Server, then: &str) {
-    let answer = |(words, of): &Asked| of(&etcdctl(server, words).expect("it answers"));
+    let answer = |(words, of): &Asked| of(&server.ctl().ok(*words));
     let shown: String = ASKED.iter().map(answer).collect();
     for (now, then) in shown.lines().zip(then.lines()) {
         assert_eq!(now, then);

@@ -1,10 +1,9 @@
 //! A container's first process is stopped before it serves. The kernel does not deliver signals to
 //! it that it does not handle.
 
-use crate::{ended, on_each_runtime, waiting};
-use keel_load::process::Launch;
-use keel_testing::skipped;
-use std::fs;
+use crate::{on_each_runtime, waiting};
+use keel_testing::server::Launch;
+use keel_testing::{files, skipped};
 use std::path::Path;
 use std::process::Command;
 
@@ -18,19 +17,19 @@ const WAITS: [Wait; 3] = [
 ];
 
 fn repairs(launch: &mut Launch) {
-    let data = launch.dir.join("data");
-    fs::create_dir(&data).expect("there is room");
-    fs::write(data.join("repair-unfinished"), "").expect("there is room");
+    let data = launch.data_dir();
+    files::create_dir_all(&data);
+    files::write(data.join("repair-unfinished"), "");
     launch.cluster.push_str(",other=http://127.0.0.1:1");
-    launch.extra.push(String::from("--self-repair"));
+    launch.add_flags(&["--self-repair"]);
 }
 
 fn looks_up(launch: &mut Launch) {
-    launch.extra.push(String::from("--initial-advertise-peer-urls=http://nowhere.invalid:1"));
+    launch.add_flags(&["--initial-advertise-peer-urls=http://nowhere.invalid:1"]);
 }
 
 fn finds_a_port_taken(launch: &mut Launch) {
-    let taken = std::net::TcpListener::bind(&launch.client).expect("it was free");
+    let taken = std::net::TcpListener::bind(&launch.client).expect("the port is free");
     // It stays taken for the rest of the test.
     std::mem::forget(taken);
 }
@@ -49,13 +48,13 @@ fn a_containers_first_process_ends_when_it_is_asked_to_whatever_it_waits_for() {
             let first = child_of(server.pid());
             let asked = Command::new("kill").args(["-s", "TERM", &first]).status();
             assert!(asked.is_ok_and(|it| it.success()), "it lives, and waits for {what}");
-            ended(&mut server).await;
+            server.ended().await;
         });
     }
 }
 
 fn child_of(pid: u32) -> String {
     let children = Path::new("/proc").join(format!("{pid}/task/{pid}/children"));
-    let children = fs::read_to_string(children).expect("it lives");
+    let children = files::read_to_string(children);
     children.split_whitespace().next().expect("it has a child").to_owned()
 }

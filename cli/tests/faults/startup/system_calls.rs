@@ -1,10 +1,10 @@
 //! The system calls that a server does without. With no tuning calls its disk takes the same path as on macOS.
 
 use crate::{launch, on_each_runtime};
-use keel_load::process::{Launch, Server};
-use keel_testing::block_on;
-use keel_testing::calls::{put_request, retry};
-use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_testing::calls::{get, put};
+use keel_testing::files::temp_dir;
+use keel_testing::server::{Launch, Server};
+use keel_testing::{assert_contains, block_on};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, apply_filter};
 
 const TUNING_CALLS: [i64; 7] = [
@@ -29,17 +29,14 @@ fn launch_without(calls: &[i64], errno: i32, launch: Launch) -> Server {
     // A filter stays with the thread and its children.
     let start = move || {
         apply_filter(&filter).expect("any thread may restrict itself");
-        Server::launch(launch).expect("it can be started")
+        Server::spawn(launch)
     };
     std::thread::spawn(start).join().expect("the thread does not panic")
 }
 
 /// Adds checkpoints and etcd's files to what a few puts cause.
-fn with_all_files(mut launch: Launch) -> Launch {
-    launch
-        .extra
-        .extend(["--snapshot-count=8", "--way-back=3.7", "--log-level=info"].map(String::from));
-    launch
+fn with_all_files(launch: Launch) -> Launch {
+    launch.with_flags(&["--snapshot-count=8", "--way-back=3.7", "--log-level=info"])
 }
 
 fn value(key: usize) -> String {
@@ -47,20 +44,18 @@ fn value(key: usize) -> String {
 }
 
 async fn write_and_kill(server: &mut Server) {
-    server.ready().await.expect("it serves");
+    server.ready().await;
     for key in 0..KEYS {
-        let put = put_request(&key.to_string(), &value(key));
-        let _: pb::PutResponse = retry(&server.addr, "/etcdserverpb.KV/Put", &put).await;
+        put(server.endpoint(), &key.to_string(), &value(key)).await;
     }
-    server.kill().expect("it can be killed");
+    server.kill();
 }
 
 async fn assert_recovers(mut server: Server) {
-    server.ready().await.expect("it serves again");
+    server.ready().await;
     for key in 0..KEYS {
-        let get = pb::RangeRequest { key: key.to_string().into(), ..Default::default() };
-        let got: pb::RangeResponse = retry(&server.addr, "/etcdserverpb.KV/Range", &get).await;
-        assert!(got.kvs.first().is_some_and(|kv| kv.value == value(key)), "key {key}");
+        let found = get(server.endpoint(), &key.to_string()).await;
+        assert!(found == Some(value(key)), "key {key} has lost its value");
     }
 }
 
@@ -82,10 +77,10 @@ fn no_tuning_call_is_needed() {
 #[test]
 fn an_error_of_the_device_is_fatal_in_any_call() {
     for call in [libc::SYS_sync_file_range, libc::SYS_fdatasync] {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let mut server = launch_without(&[call], libc::EIO, launch(dir.path(), "--runtime=tokio"));
-        let error = block_on(server.ready()).expect_err("it ends").to_string();
-        assert!(error.contains("Input/output error"), "{error}");
+        let error = block_on(server.refusal());
+        assert_contains(&error, "Input/output error");
     }
 }
 
@@ -93,10 +88,10 @@ fn an_error_of_the_device_is_fatal_in_any_call() {
 fn unsafe_no_fsync_warns_syncs_no_write_and_survives_a_kill() {
     on_each_runtime(async |launch| {
         let mut launch = with_all_files(launch);
-        launch.extra.push(String::from("--unsafe-no-fsync"));
+        launch.add_flags(&["--unsafe-no-fsync"]);
         let mut server = launch_without(&[libc::SYS_fdatasync], libc::EIO, launch.clone());
         write_and_kill(&mut server).await;
-        assert!(server.last_words().contains("--unsafe-no-fsync is set"));
-        assert_recovers(Server::launch(launch).expect("it can be started")).await;
+        assert!(server.log().contains("--unsafe-no-fsync is set"));
+        assert_recovers(Server::spawn(launch)).await;
     });
 }

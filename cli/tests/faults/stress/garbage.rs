@@ -3,13 +3,16 @@
 //!
 //! The seed is fixed, so that a failure can be reproduced.
 
-use crate::{RANGE, with_server};
+use crate::{connect, with_server};
 use keel_cli::server::flags::flags;
 use keel_cli::server::{Invocation, Settings, config};
 use keel_core::rng::Rng;
-use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::http2::{ConnectionEvent, Method};
 use keel_sim::decoders::{changed, requests};
 use keel_sim::random::Random;
+use keel_testing::calls::Rpc;
+use keel_testing::files::{self, temp_dir};
+use keel_wire::messages::pb::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -31,16 +34,16 @@ fn every_mutated_request_is_answered() {
         let stays = |path: &str| !LEFT_OUT.iter().any(|left_out| path.contains(left_out));
         for (path, sample) in requests().into_iter().filter(|(path, _)| stays(path)) {
             let method = Method::new(path);
-            let mut conn = Conn::connect(&server.addr).await.expect("a connection");
+            let mut conn = connect(server).await;
             for _ in 0..MUTATIONS {
                 let bytes = changed(&sample, &mut random);
                 let mut stream = conn.call(&method, &bytes);
                 if path.ends_with("/Watch") {
                     // A watch continues: another call shows that its request was handled.
-                    stream = conn.call(&Method::new(RANGE), &[]);
+                    stream = conn.call(&pb::RangeRequest::method(), &[]);
                 }
                 loop {
-                    let event = conn.next().await.expect("the connection lives");
+                    let event = conn.next().await.expect("the connection stays open");
                     if matches!(event, ConnectionEvent::End(ended) if ended == stream) {
                         break;
                     }
@@ -55,7 +58,9 @@ fn nonsense_on_a_connection_harms_nobody_else() {
     with_server(async |server| {
         let mut rng = Rng::new(SEED);
         for _ in 0..NONSENSE {
-            let mut socket = TcpStream::connect(&server.addr).await.expect("a connection");
+            let mut socket = TcpStream::connect(server.endpoint())
+                .await
+                .expect("the server accepts connections");
             // The server may close the connection before everything is written.
             let _ = socket.write_all(&nonsense(&mut rng)).await;
             let _ = socket.shutdown().await;
@@ -67,7 +72,7 @@ fn nonsense_on_a_connection_harms_nobody_else() {
 
 #[test]
 fn a_changed_configuration_file_is_followed_or_refused_in_one_line() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let path = dir.path().join("etcd.yaml");
     let argument = format!("--config-file={}", path.display());
     // The other flags of an archive need its URL, and a changed one could name any directory.
@@ -80,7 +85,7 @@ fn a_changed_configuration_file_is_followed_or_refused_in_one_line() {
     let mut random = Random::stream(SEED, "changes");
     let mut followed = 0;
     for _ in 0..FILES {
-        std::fs::write(&path, changed(whole.as_bytes(), &mut random)).expect("a file");
+        files::write(&path, changed(whole.as_bytes(), &mut random));
         let read = Settings::read([argument.clone()], []);
         match read.and_then(|wanted| match wanted {
             Invocation::Serve(settings) => config(&settings),

@@ -8,13 +8,12 @@ mod neighbours;
 mod ordinary;
 mod watches;
 
-use keel_load::http2::{Method, once};
-use keel_load::process::Server;
+use keel_load::http2::Conn;
+use keel_testing::calls::{ask, range_request, sized_put_request};
+use keel_testing::files::temp_dir;
+use keel_testing::server::{Server, alone};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use prost::Message;
-
-const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Runs a test on a server of its own, which must still work afterwards.
 fn with_server<F: AsyncFnOnce(&Server)>(test: F) {
@@ -22,19 +21,27 @@ fn with_server<F: AsyncFnOnce(&Server)>(test: F) {
 }
 
 fn with_flags<F: AsyncFnOnce(&Server)>(flags: &[&str], test: F) {
-    let flags: Vec<String> = flags.iter().map(|flag| flag.to_string()).collect();
     block_on(async {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let server = Server::start("keel", &ours(), dir.path(), None, &flags).await;
-        let server = server.expect("the server starts");
+        let dir = temp_dir();
+        let server = Server::launch(alone(&ours(), dir.path(), flags)).await;
         test(&server).await;
-        let all = pb::RangeRequest {
-            key: vec![0].into(),
-            range_end: vec![0].into(),
-            count_only: true,
-            ..Default::default()
-        };
-        let response = once(&server.addr, &Method::new(RANGE), &all.encode_to_vec()).await;
-        pb::RangeResponse::decode(response.expect("it serves")).expect("a range's response");
+        ask(server.endpoint(), &pb::RangeRequest { count_only: true, ..range_request("\0", "\0") })
+            .await;
     });
+}
+
+async fn connect(server: &Server) -> Conn {
+    Conn::connect(server.endpoint()).await.expect("the server accepts connections")
+}
+
+/// A connection on which the server may send only so many bytes ahead of the reader.
+async fn connect_with_window(server: &Server, bytes: u32) -> Conn {
+    Conn::with_receive_window(server.endpoint(), bytes)
+        .await
+        .expect("the server accepts connections")
+}
+
+/// Puts a value of this many bytes, which must succeed at the first attempt.
+async fn put_sized(server: &Server, key: &str, bytes: usize) {
+    ask(server.endpoint(), &sized_put_request(key, bytes)).await;
 }

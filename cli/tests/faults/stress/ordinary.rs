@@ -1,14 +1,16 @@
 //! What etcd serves within 128 MB is served, and at a cap only the newcomer is refused.
 
-use crate::neighbours::{FLAGS, PUT, TXN, WATCH, call, metric, put, responses, txn};
-use crate::{RANGE, with_flags};
+use crate::neighbours::{FLAGS, metric, responses, txn};
+use crate::{connect, put_sized, with_flags};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
-use keel_load::http2::{Conn, ConnectionEvent, Method, dial};
-use keel_load::process::Server;
+use keel_load::http2::{Conn, ConnectionEvent, dial};
+use keel_testing::assert_contains;
+use keel_testing::calls::{Rpc, ask, sized_put_request, watch_request};
+use keel_testing::open_calls::channel;
+use keel_testing::server::Server;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
-use pb::watch_request::RequestUnion;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -16,24 +18,17 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tonic::codec::CompressionEncoding::Gzip;
 
-async fn connect(server: &Server) -> Conn {
-    Conn::connect(&server.addr).await.expect("a connection")
-}
-
 async fn next<M: Message + Default>(conn: &mut Conn) -> M {
-    match conn.next().await.expect("the server lives") {
-        ConnectionEvent::Message(_, bytes) => M::decode(bytes).expect("a response"),
+    match conn.next().await.expect("the connection stays open") {
+        ConnectionEvent::Message(_, bytes) => {
+            M::decode(bytes).expect("the response has the type of its method")
+        }
         ConnectionEvent::End(stream) => panic!("stream {stream} has ended"),
     }
 }
 
-fn watch_request(request: RequestUnion) -> Vec<u8> {
-    pb::WatchRequest { request_union: Some(request) }.encode_to_vec()
-}
-
 fn create(key: String) -> Vec<u8> {
-    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
-    watch_request(RequestUnion::CreateRequest(create))
+    watch_request(&key).encode_to_vec()
 }
 
 fn refusals(server: &Server) -> u64 {
@@ -43,50 +38,55 @@ fn refusals(server: &Server) -> u64 {
 #[test]
 fn idle_watches_up_to_their_cap_take_nothing_from_their_client() {
     with_flags(&FLAGS, async |server| {
-        call(server, "/etcdserverpb.Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 7, ttl: 900 })
-            .await;
-        let (mut conn, renew) =
-            (connect(server).await, Method::new("/etcdserverpb.Lease/LeaseKeepAlive"));
-        let (renewals, watches) = (conn.open(&renew), conn.open(&Method::new(WATCH)));
-        // Long keys reach the cap soon.
-        let key = |nth: usize| format!("{nth:010000}");
-        for nth in 0.. {
-            conn.send(watches, &create(key(nth)));
-            let reason = next::<pb::WatchResponse>(&mut conn).await.cancel_reason;
-            if !reason.is_empty() {
-                assert!(
-                    reason.contains("too many watches for the memory limit of 128 MiB"),
-                    "{reason}"
-                );
-                break;
-            }
-            assert!(nth < 10_000, "there is no cap");
-        }
+        ask(server.endpoint(), &pb::LeaseGrantRequest { id: 7, ttl: 900 }).await;
+        let (mut conn, renew) = (connect(server).await, pb::LeaseKeepAliveRequest::method());
+        let (renewals, watches) = (conn.open(&renew), conn.open(&pb::WatchRequest::method()));
+        watch_up_to_the_cap(&mut conn, watches).await;
         assert!(metric(server, "keel_client_state_bytes", "") > 64 << 20);
         for stream in [renewals, conn.open(&renew)] {
             conn.send(stream, &pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec());
             assert_eq!(next::<pb::LeaseKeepAliveResponse>(&mut conn).await.ttl, 900);
         }
-        call(server, PUT, &put(key(0), 1_000_000)).await;
+        put_sized(server, &long_key(0), 1_000_000).await;
         assert_eq!(next::<pb::WatchResponse>(&mut conn).await.events.len(), 1);
-        let get = pb::RangeRequest { key: key(0).into(), ..Default::default() };
-        conn.ask(&Method::new(RANGE), &get.encode_to_vec()).await.expect("it is served");
+        let get = pb::RangeRequest { key: long_key(0).into(), ..Default::default() };
+        conn.ask(&pb::RangeRequest::method(), &get.encode_to_vec())
+            .await
+            .expect("the call is served");
     });
+}
+
+/// Long keys reach the cap soon.
+fn long_key(nth: usize) -> String {
+    format!("{nth:010000}")
+}
+
+async fn watch_up_to_the_cap(conn: &mut Conn, watches: u32) {
+    for nth in 0.. {
+        conn.send(watches, &create(long_key(nth)));
+        let reason = next::<pb::WatchResponse>(conn).await.cancel_reason;
+        if !reason.is_empty() {
+            assert_contains(&reason, "too many watches for the memory limit of 128 MiB");
+            break;
+        }
+        assert!(nth < 10_000, "there is no cap");
+    }
 }
 
 #[test]
 fn a_burst_of_transactions_waits_and_leaves_the_watch_stream_alone() {
     with_flags(&FLAGS, async |server| {
         let mut conn = connect(server).await;
-        let watches = conn.open(&Method::new(WATCH));
-        let batch = txn((0..100).map(|nth| Request::RequestPut(put(format!("k{nth}"), 1))));
+        let watches = conn.open(&pb::WatchRequest::method());
+        let batch =
+            txn((0..100).map(|nth| Request::RequestPut(sized_put_request(&format!("k{nth}"), 1))));
         for nth in 0..400 {
-            conn.call(&Method::new(TXN), &batch.encode_to_vec());
+            conn.call(&pb::TxnRequest::method(), &batch.encode_to_vec());
             conn.send(watches, &create(format!("/config/{nth}")));
         }
         let (mut created, mut answered) = (0, 0);
         while created + answered < 800 {
-            match conn.next().await.expect("the server lives") {
+            match conn.next().await.expect("the connection stays open") {
                 ConnectionEvent::Message(stream, _) if stream == watches => created += 1,
                 ConnectionEvent::Message(..) => {}
                 ConnectionEvent::End(stream) if stream == watches => panic!("it is reset"),
@@ -110,27 +110,30 @@ fn http_put(bytes: usize) -> Vec<u8> {
 }
 
 async fn finish_http(mut socket: TcpStream, rest: &[u8]) {
-    socket.write_all(rest).await.expect("it is open");
+    socket.write_all(rest).await.expect("the server takes the request");
     let mut response = String::new();
-    socket.read_to_string(&mut response).await.expect("a response");
+    socket
+        .read_to_string(&mut response)
+        .await
+        .expect("the server responds and closes the connection");
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 #[test]
 fn slow_uploads_neither_delay_a_fast_one_nor_fail() {
     with_flags(&FLAGS, async |server| {
-        let (grpc, json) = (put("k".into(), 1_000_000), http_put(1_000_000));
+        let (grpc, json) = (sized_put_request("k", 1_000_000), http_put(1_000_000));
         let mut slow = Vec::new();
         for _ in 0..16 {
             // It sends its first window, and the rest when it is read from.
             let mut conn = connect(server).await;
-            conn.call(&Method::new(PUT), &grpc.encode_to_vec());
-            conn.flush().await.expect("it is open");
-            let mut socket = dial(&server.addr).await.expect("a connection");
-            socket.write_all(&json[..50_000]).await.expect("it is open");
+            conn.call(&pb::PutRequest::method(), &grpc.encode_to_vec());
+            conn.flush().await.expect("the server takes the request");
+            let mut socket = dial(server.endpoint()).await.expect("the server accepts connections");
+            socket.write_all(&json[..50_000]).await.expect("the server takes the request");
             slow.push((conn, socket));
         }
-        call(server, PUT, &grpc).await;
+        ask(server.endpoint(), &grpc).await;
         assert_eq!(metric(server, "keel_held_back_total{", "memory"), 0);
         for (mut conn, socket) in slow {
             assert_eq!(responses(&mut conn, 1).await.len(), 1);
@@ -142,10 +145,10 @@ fn slow_uploads_neither_delay_a_fast_one_nor_fail() {
 async fn websocket_for_put(mut socket: TcpStream) -> WebSocketStream<TcpStream> {
     let head = "GET /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                 Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    socket.write_all(head.as_bytes()).await.expect("it is open");
+    socket.write_all(head.as_bytes()).await.expect("the server takes the request");
     let mut response = Vec::new();
     while !response.ends_with(b"\r\n\r\n") {
-        response.push(socket.read_u8().await.expect("it switches"));
+        response.push(socket.read_u8().await.expect("the server responds to the upgrade"));
     }
     WebSocketStream::from_raw_socket(socket, Role::Client, None).await
 }
@@ -154,12 +157,14 @@ async fn websocket_for_put(mut socket: TcpStream) -> WebSocketStream<TcpStream> 
 fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
     with_flags(&["--memory-limit-bytes=67108864"], async |server| {
         let request = http_put(600_000);
-        let socket = async || dial(&server.addr).await.expect("a connection");
+        let socket =
+            async || dial(server.endpoint()).await.expect("the server accepts connections");
         let over_http = async |_| finish_http(socket().await, &request).await;
         let over_websocket = async |_| {
             let mut socket = websocket_for_put(socket().await).await;
-            socket.send(json_put(600_000).into()).await.expect("it is open");
-            let response = socket.next().await.expect("a response").expect("it is open");
+            socket.send(json_put(600_000).into()).await.expect("the server takes the request");
+            let response =
+                socket.next().await.expect("a response arrives").expect("the stream stays open");
             assert!(response.to_string().contains("revision"), "{response}");
         };
         tokio::join!(join_all((0..20).map(over_http)), join_all((0..10).map(over_websocket)));
@@ -171,14 +176,13 @@ fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
 fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
     with_flags(&FLAGS, async |server| {
         for nth in 0..20 {
-            call(server, PUT, &put(format!("a/{nth}"), 1_000_000)).await;
+            put_sized(server, &format!("a/{nth}"), 1_000_000).await;
         }
-        let endpoint = tonic::transport::Endpoint::new(format!("http://{}", server.addr));
-        let channel = endpoint.expect("a URL").connect().await.expect("a connection");
+        let channel = channel(server.endpoint()).await;
         let client = pb::kv_client::KvClient::new(channel).max_decoding_message_size(usize::MAX);
         let all =
             pb::DeleteRangeRequest { key: "a/".into(), range_end: "a0".into(), prev_kv: true };
         let deleted = client.send_compressed(Gzip).accept_compressed(Gzip).delete_range(all).await;
-        assert_eq!(deleted.expect("it was applied").into_inner().prev_kvs.len(), 20);
+        assert_eq!(deleted.expect("the deletion is answered").into_inner().prev_kvs.len(), 20);
     });
 }

@@ -1,13 +1,13 @@
 //! A watcher and a client that keeps a lease alive, while members are added and removed.
 
-use keel_load::http2::{Conn, ConnectionEvent, Method};
-use keel_testing::calls::{CALL_TIMEOUT, POLL_INTERVAL, TIMEOUT, call, put_request, retry};
+use keel_load::http2::{Conn, ConnectionEvent};
+use keel_testing::calls::{CALL_TIMEOUT, Rpc, call, put, put_request, retry};
+use keel_testing::wait::{POLL_INTERVAL, such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
-use std::time::Instant;
 
 const LEASE: i64 = 4711;
 /// TTL in seconds: without renewals the lease ends before the test does.
@@ -27,11 +27,8 @@ pub(crate) struct Beside {
 impl Beside {
     pub(crate) async fn begin(addrs: Vec<String>) -> Beside {
         let grant = pb::LeaseGrantRequest { ttl: TTL, id: LEASE };
-        let _: pb::LeaseGrantResponse =
-            retry(&addrs[0], "/etcdserverpb.Lease/LeaseGrant", &grant).await;
-        let put = put_request(KEY, "first");
-        let first: pb::PutResponse = retry(&addrs[0], "/etcdserverpb.KV/Put", &put).await;
-        let first = first.header.expect("a header").revision;
+        retry(&addrs[0], &grant).await;
+        let first = put(&addrs[0], KEY, "first").await;
         let beside = Beside {
             addrs: Rc::new(RefCell::new(addrs)),
             stop: Rc::default(),
@@ -60,10 +57,11 @@ impl Beside {
                 return;
             }
             let put = put_request(KEY, &turn.to_string());
-            let put: io::Result<pb::PutResponse> =
-                call(&self.addr(turn), "/etcdserverpb.KV/Put", &put).await;
+            let put = call(&self.addr(turn), &put).await;
             if let Ok(put) = put {
-                self.written.borrow_mut().push(put.header.expect("a header").revision);
+                self.written
+                    .borrow_mut()
+                    .push(put.header.expect("a response has a header").revision);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -75,8 +73,7 @@ impl Beside {
                 return;
             }
             let request = pb::LeaseKeepAliveRequest { id: LEASE };
-            let alive: io::Result<pb::LeaseKeepAliveResponse> =
-                call(&self.addr(turn), "/etcdserverpb.Lease/LeaseKeepAlive", &request).await;
+            let alive = call(&self.addr(turn), &request).await;
             if let Ok(alive) = alive {
                 assert_eq!(alive.ttl, TTL, "the lease was lost");
             }
@@ -103,7 +100,7 @@ impl Beside {
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let create = pb::WatchRequest { request_union: Some(create) };
         let mut conn = Conn::connect(addr).await?;
-        let stream = conn.open(&Method::new("/etcdserverpb.Watch/Watch"));
+        let stream = conn.open(&pb::WatchRequest::method());
         conn.send(stream, &create.encode_to_vec());
         while !self.stop.get() {
             // There are events all the time: a member that sends none is gone.
@@ -115,7 +112,7 @@ impl Beside {
             };
             let response = pb::WatchResponse::decode(message).map_err(io::Error::other)?;
             for event in response.events {
-                let revision = event.kv.expect("a put has a version").mod_revision;
+                let revision = event.kv.expect("an event has a key and value").mod_revision;
                 assert!(revision >= *next, "{revision} is told again, after {next}");
                 *next = revision + 1;
                 self.seen.borrow_mut().push(revision);
@@ -133,18 +130,15 @@ impl Beside {
 
     /// Waits until the watch has seen everything that was acknowledged, and ends all tasks.
     pub(crate) async fn finish(self) {
-        let last = *self.written.borrow().last().expect("the first one");
-        let begun = Instant::now();
-        while self.seen.borrow().last().is_none_or(|seen| *seen < last) {
-            assert!(begun.elapsed() < TIMEOUT, "the watch does not come to {last}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let last = *self.written.borrow().last().expect("the first put was recorded");
+        let has_seen_all =
+            async || such_that(self.seen.borrow().last().copied(), |seen| *seen >= Some(last));
+        until(&format!("the watch reaches revision {last}"), has_seen_all).await;
         self.stop.set(true);
         let missed = self.missed(last);
         assert!(missed.is_empty(), "the watch missed {missed:?}");
         let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
-        let life: pb::LeaseTimeToLiveResponse =
-            retry(&self.addr(0), "/etcdserverpb.Lease/LeaseTimeToLive", &request).await;
+        let life = retry(&self.addr(0), &request).await;
         assert_eq!(life.granted_ttl, TTL, "the lease lives");
     }
 }

@@ -10,7 +10,8 @@ fn chains(texts: impl Iterator<Item = impl AsRef<str>>, role: Role) -> Vec<Chain
 }
 
 fn random_texts(count: usize) -> impl Iterator<Item = String> {
-    let first = std::env::var("KEEL_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let first =
+        std::env::var("KEEL_SEED").map_or(0, |seed| seed.parse().expect("KEEL_SEED is a number"));
     (first..).take(count).map(random_text)
 }
 

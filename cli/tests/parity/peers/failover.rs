@@ -1,42 +1,18 @@
 //! etcd's own Go client (its etcdctl) with three keel endpoints: members are killed one after the
 //! other, and its balancer finds those that are left.
 
-use crate::clients::{Ctl, Lines};
+use crate::clients::next_lines;
 use crate::with_peers;
-use keel_load::cluster::Cluster;
-use keel_testing::calls::TIMEOUT;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::Instant;
-
-fn background(ctl: &Ctl<'_>, args: &[&str]) -> (Child, Lines) {
-    let mut child = Command::new(ctl.program)
-        .args(["--endpoints", ctl.addr])
-        .args(args)
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the client runs");
-    let lines = Lines::of(child.stdout.take().expect("a pipe"));
-    (child, lines)
-}
-
-/// A write may fail while there is no leader, and the client does not retry it: its user does.
-fn retry(ctl: &Ctl<'_>, args: &[&str]) -> String {
-    let begun = Instant::now();
-    loop {
-        let (success, out, err) = ctl.try_run(args, "");
-        if success {
-            return out;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{args:?}: {err}");
-    }
-}
+use keel_testing::cluster::Cluster;
+use keel_testing::files::temp_dir;
+use keel_testing::tool::{RunningTool, Tool};
+use keel_testing::{assert_contains, ours};
 
 /// The next event, without repetitions of the last one: a write whose response was late is made
 /// twice.
-fn news(seen: &mut Lines, last: &str) -> String {
+fn news(watch: &mut RunningTool, last: &[String]) -> Vec<String> {
     loop {
-        let event = seen.next(3);
+        let event = next_lines(watch, 3);
         if event != last {
             return event;
         }
@@ -46,37 +22,32 @@ fn news(seen: &mut Lines, last: &str) -> String {
 #[test]
 fn etcds_client_goes_on_while_members_die() {
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let ours = PathBuf::from(env!("CARGO_BIN_EXE_etcd"));
-        let started = Cluster::start(dir.path(), &vec![ours; 3], None, &[]).await;
-        let mut cluster = started.expect("a cluster of ours");
-        let endpoints = cluster.addrs().join(",");
-        let ctl = Ctl { program: &peers.etcdctl, addr: &endpoints };
-        let (mut watch, mut seen) = background(&ctl, &["watch", "--prefix", "k"]);
-        let granted = retry(&ctl, &["lease", "grant", "20"]);
-        let lease = granted.split_whitespace().nth(1).expect("an id").to_owned();
-        retry(&ctl, &["put", "--lease", &lease, "leased", "x"]);
-        let (mut renew, mut renewed) = background(&ctl, &["lease", "keep-alive", &lease]);
-        renewed.next(1);
+        let dir = temp_dir();
+        let mut cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
+        let ctl = Tool::new(&peers.etcdctl).endpoints(&cluster.addrs().join(","));
+        let mut watch = ctl.spawn("watch --prefix k");
+        // A write may fail while there is no leader, and the client does not retry it: its user does.
+        let granted = ctl.retry("lease grant 20");
+        let lease =
+            granted.split_whitespace().nth(1).expect("the output has the lease's id").to_owned();
+        ctl.retry(&["put", "--lease", &lease, "leased", "x"]);
+        let mut renewals = ctl.spawn(&["lease", "keep-alive", &lease]);
+        next_lines(&mut renewals, 1);
         // The stream is established once an event has arrived.
-        retry(&ctl, &["put", "k", "begun"]);
-        let mut last = seen.next(3);
-        assert_eq!(last, "PUT\nk\nbegun\n");
+        ctl.retry("put k begun");
+        let mut last = next_lines(&mut watch, 3);
+        assert_eq!(last, ["PUT", "k", "begun"]);
         for nth in 0..3 {
-            cluster.members[nth].kill().expect("it lives");
+            cluster.members[nth].kill();
             let (key, value) = (format!("k{nth}"), format!("without {nth}"));
-            retry(&ctl, &["put", &key, &value]);
-            assert_eq!(retry(&ctl, &["get", &key]), format!("{key}\n{value}\n"));
-            last = news(&mut seen, &last);
-            assert_eq!(last, format!("PUT\n{key}\n{value}\n"), "the watch moved on");
-            cluster.members[nth].revive().await.expect("it comes back");
+            ctl.retry(&["put", &key, &value]);
+            assert_eq!(ctl.retry(&["get", &key]), format!("{key}\n{value}\n"));
+            last = news(&mut watch, &last);
+            assert_eq!(last, ["PUT", &key, &value], "the watch moved on");
+            cluster.members[nth].revive().await;
         }
-        renewed.next(1);
-        let left = retry(&ctl, &["lease", "timetolive", &lease, "--keys"]);
-        assert!(left.contains("attached keys([leased])"), "{left}");
-        for child in [&mut watch, &mut renew] {
-            child.kill().expect("the client stops");
-            child.wait().expect("the client ends");
-        }
+        next_lines(&mut renewals, 1);
+        let left = ctl.retry(&["lease", "timetolive", &lease, "--keys"]);
+        assert_contains(&left, "attached keys([leased])");
     });
 }

@@ -2,8 +2,10 @@
 //! revision. In a cluster with etcd members a wrong hash would stop all writes.
 
 use crate::workload::{Both, Random};
-use crate::{Pair, with_peers};
+use crate::{Pair, take_turn};
 use bytes::Bytes;
+use keel_testing::releases::{self, Release};
+use keel_testing::{block_on, in_parallel};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
 
@@ -55,38 +57,28 @@ impl Walk {
         let headers = match self.random.below(20) {
             0..=7 => {
                 let put = self.put();
-                let responses: Answers<pb::PutResponse> =
-                    self.both.ask("/etcdserverpb.KV/Put", &put).await;
-                responses.map(|answer| answer.map(|answer| answer.header))
+                self.both.ask(&put).await.map(|answer| answer.map(|answer| answer.header))
             }
             8..=12 => {
                 let delete = self.delete();
-                let responses: Answers<pb::DeleteRangeResponse> =
-                    self.both.ask("/etcdserverpb.KV/DeleteRange", &delete).await;
-                responses.map(|answer| answer.map(|answer| answer.header))
+                self.both.ask(&delete).await.map(|answer| answer.map(|answer| answer.header))
             }
             13 | 14 => {
                 let txn = self.txn();
-                let responses: Answers<pb::TxnResponse> =
-                    self.both.ask("/etcdserverpb.KV/Txn", &txn).await;
-                responses.map(|answer| answer.map(|answer| answer.header))
+                self.both.ask(&txn).await.map(|answer| answer.map(|answer| answer.header))
             }
             15 => {
                 let grant = pb::LeaseGrantRequest { id: self.lease(), ttl: 10_000 };
-                let responses: Answers<pb::LeaseGrantResponse> =
-                    self.both.ask("/etcdserverpb.Lease/LeaseGrant", &grant).await;
-                responses.map(|answer| answer.map(|answer| answer.header))
+                self.both.ask(&grant).await.map(|answer| answer.map(|answer| answer.header))
             }
             16 => {
                 let revoke = pb::LeaseRevokeRequest { id: self.lease() };
-                let responses: Answers<pb::LeaseRevokeResponse> =
-                    self.both.ask("/etcdserverpb.Lease/LeaseRevoke", &revoke).await;
-                responses.map(|answer| answer.map(|answer| answer.header))
+                self.both.ask(&revoke).await.map(|answer| answer.map(|answer| answer.header))
             }
             _ => self.compact().await,
         };
-        let [ours, theirs] =
-            headers.map(|header| header.map(|header| header.expect("a header").revision));
+        let [ours, theirs] = headers
+            .map(|header| header.map(|header| header.expect("a response has a header").revision));
         assert_eq!(ours, theirs, "revisions after {}", self.revision);
         self.revision = ours.unwrap_or_default().max(self.revision);
     }
@@ -96,8 +88,7 @@ impl Walk {
         let width = (self.revision - self.compacted + 3).cast_unsigned();
         let revision = self.compacted - 1 + self.random.below(width).cast_signed();
         let request = pb::CompactionRequest { revision, physical: true };
-        let responses: Answers<pb::CompactionResponse> =
-            self.both.ask("/etcdserverpb.KV/Compact", &request).await;
+        let responses = self.both.ask(&request).await;
         if responses[0].is_some() {
             self.compacted = revision;
         }
@@ -106,8 +97,7 @@ impl Walk {
 
     async fn compare(&mut self, revision: i64) {
         let request = pb::HashKvRequest { revision };
-        let responses: Answers<pb::HashKvResponse> =
-            self.both.ask("/etcdserverpb.Maintenance/HashKV", &request).await;
+        let responses = self.both.ask(&request).await;
         let [ours, theirs] = responses.map(|answer| {
             answer.map(|answer| (answer.hash, answer.hash_revision, answer.compact_revision))
         });
@@ -118,21 +108,23 @@ impl Walk {
 
 #[test]
 fn hashes_are_etcds_in_every_state_of_a_small_store() {
-    with_peers(async |peers| {
-        for seed in SEEDS {
-            let pair = Pair::start(peers).await;
-            let both = Both::connect(&pair).await;
-            let random = Random::new(seed);
-            let mut walk = Walk { both, random, revision: 1, compacted: -1 };
-            for _ in 0..STEPS {
-                walk.step().await;
-                let width = (walk.revision - walk.compacted + 3).cast_unsigned();
-                let any = walk.compacted - 1 + walk.random.below(width).cast_signed();
-                for revision in [0, any] {
-                    walk.compare(revision).await;
-                }
-            }
-            assert!(walk.compacted > 100, "seed {seed} must go far");
+    let Some(peers) = releases::newest() else { return };
+    let _turn = take_turn();
+    in_parallel(&SEEDS, |seed| block_on(compare_after_each_step(peers, *seed)));
+}
+
+async fn compare_after_each_step(peers: &Release, seed: u64) {
+    let pair = Pair::start(peers).await;
+    let both = Both::connect(&pair).await;
+    let random = Random::new(seed);
+    let mut walk = Walk { both, random, revision: 1, compacted: -1 };
+    for _ in 0..STEPS {
+        walk.step().await;
+        let width = (walk.revision - walk.compacted + 3).cast_unsigned();
+        let any = walk.compacted - 1 + walk.random.below(width).cast_signed();
+        for revision in [0, any] {
+            walk.compare(revision).await;
         }
-    });
+    }
+    assert!(walk.compacted > 100, "seed {seed} must go far");
 }

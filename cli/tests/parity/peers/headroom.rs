@@ -6,21 +6,22 @@
 
 use crate::with_peers;
 use futures_util::future::join_all;
-use keel_load::cluster::Cluster;
-use keel_load::http2::{Conn, Method};
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::{call, put_request, retry, wait_until_equal};
+use keel_load::http2::Conn;
+use keel_load::process::Usage;
+use keel_load::rpc::call_on;
+use keel_testing::calls::{call, put_request, retry};
+use keel_testing::cluster::Cluster;
 use keel_testing::disks::freezable_disk;
-use keel_testing::ours;
-use keel_testing::server::http_get;
+use keel_testing::files::{self, temp_dir};
+use keel_testing::server::{Launch, Server};
+use keel_testing::wait::within;
+use keel_testing::{ours, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use prost::Message;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-const PUT: &str = "/etcdserverpb.KV/Put";
 const VALUE_BYTES: usize = 10_000;
 const CLIENTS: usize = 20;
 /// How often the store is compacted while each key is written once.
@@ -30,7 +31,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[test]
 fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
-    let megabytes: usize = env::var("KEEL_MEGABYTES").map_or(4, |it| it.parse().expect("a number"));
+    let megabytes: usize =
+        env::var("KEEL_MEGABYTES").map_or(4, |it| it.parse().expect("KEEL_MEGABYTES is a number"));
     let keys = megabytes * 1_000_000 / VALUE_BYTES;
     with_peers(async |release| {
         let etcd = &release.etcd;
@@ -42,7 +44,8 @@ fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
         let Some(disk) = freezable_disk() else { return };
         let ballast = fs::File::create(disk.path().join("ballast")).expect("the disk is empty");
         let excess = free_bytes(&disk.path()) - needed.disk * 3 / 2;
-        fallocate(ballast, FallocateFlags::empty(), 0, excess).expect("it fits");
+        fallocate(ballast, FallocateFlags::empty(), 0, excess)
+            .expect("the ballast fits on the disk");
         let under = limit_memory(needed.memory * 3 / 2);
         let used = Trial::start(etcd, disk.path(), keys).await.run(&ours(), under).await;
         eprintln!("keel: {used:?}");
@@ -53,14 +56,15 @@ fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
 fn limit_memory(bytes: u64) -> Vec<String> {
     let Some(cgroup) = env::var_os("KEEL_CGROUP").map(PathBuf::from) else { return Vec::new() };
     let files = ["memory.max", "memory.limit_in_bytes"].map(|name| cgroup.join(name));
-    let file = files.iter().find(|file| file.exists()).expect("it has the memory controller");
-    fs::write(file, bytes.to_string()).expect("the limit can be set");
+    let file =
+        files.iter().find(|file| file.exists()).expect("the cgroup has the memory controller");
+    files::write(file, bytes.to_string());
     let procs = cgroup.join("cgroup.procs").display().to_string();
     ["sh", "-c", r#"echo $$ >"$0" && exec "$@""#, &procs].map(String::from).to_vec()
 }
 
 fn free_bytes(disk: &Path) -> u64 {
-    let about = statvfs(disk).expect("it is mounted");
+    let about = statvfs(disk).expect("the disk is mounted");
     about.f_bavail * about.f_frsize
 }
 
@@ -86,7 +90,7 @@ struct Trial {
 
 impl Trial {
     async fn start(etcd: &Path, disk: PathBuf, keys: usize) -> Trial {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         // etcd's defaults, or less if a member that misses some rounds would need no snapshot then.
         let flags = [
             format!("--snapshot-count={}", (keys / 5).min(10_000)),
@@ -95,19 +99,19 @@ impl Trial {
             String::from("--election-timeout=3000"),
             String::from("--log-level=warn"),
         ];
-        let mut launches = Cluster::plan(dir.path(), &vec![etcd.into(); 3], None, &flags)
-            .expect("there are ports");
+        let mut launches = Cluster::plan(dir.path(), &vec![etcd.into(); 3], &strs(&flags));
         launches[0].dir.clone_from(&disk);
         let capacity = free_bytes(&disk);
-        let cluster = Cluster::launch(dir.path(), launches).await.expect("etcd starts");
+        let cluster = Cluster::launch(dir.path(), launches).await;
         Trial { cluster, disk, capacity, keys, puts: 0, peak: Footprint::default(), _dir: dir }
     }
 
     async fn run(mut self, program: &Path, under: Vec<String>) -> Footprint {
-        let etcd = self.member().launched().clone();
-        let launch = Launch { binary: program.into(), under, ..etcd.clone() };
+        let etcd = self.member().launch.clone();
+        let mut launch = etcd.clone().wrapped_in(&under);
+        launch.binary = program.into();
         self.write(0, ROUNDS).await;
-        self.member().stop().expect("it stops");
+        self.member().stop();
         self.peak = Footprint::default();
 
         self.launch("first start", &launch).await;
@@ -116,11 +120,11 @@ impl Trial {
         self.write(1, 4).await;
         self.launch("start that needs a snapshot", &launch).await;
         self.write(0, 2).await;
-        let metrics = http_get(&self.member().addr, "/metrics").expect("it serves");
+        let metrics = self.member().page("/metrics");
         let received = metrics.split_once("\netcd_snap_db_save_total_duration_seconds_count ");
         assert!(received.is_some_and(|(_, count)| !count.starts_with('0')), "it got no snapshot");
 
-        self.member().kill().expect("it runs");
+        self.member().kill();
         self.launch("start after a kill", &launch).await;
         self.write(0, 1).await;
         self.stop();
@@ -128,7 +132,7 @@ impl Trial {
 
         self.launch("start of etcd", &etcd).await;
         self.write(0, 1).await;
-        let revision = wait_until_equal(&self.cluster).await;
+        let revision = self.cluster.wait_until_equal().await;
         assert!(usize::try_from(revision).is_ok_and(|it| it > self.puts), "puts are missing");
         peak
     }
@@ -140,20 +144,21 @@ impl Trial {
     async fn launch(&mut self, stage: &str, launch: &Launch) {
         let begun = Instant::now();
         let member = self.member();
-        *member = Server::launch(launch.clone()).expect("it can be started");
-        while let Err(error) = member.ready().await {
-            let may_go_on =
-                begun.elapsed() < START_TIMEOUT && member.has_ended().is_ok_and(|it| !it);
-            assert!(may_go_on, "{stage}: {error}\n{}", member.last_words());
-        }
+        member.launch = launch.clone();
+        member.respawn();
+        let started = within(START_TIMEOUT, async || {
+            member.assert_runs();
+            member.try_ready().await
+        });
+        assert_eq!(started.await, Ok(()), "expected that the {stage} succeeds");
         eprintln!("{stage}: {:.1?}", begun.elapsed());
     }
 
     fn stop(&mut self) {
-        assert!(!self.member().has_ended().expect("it is a child"), "it has exited by itself");
+        self.member().assert_runs();
         let begun = Instant::now();
-        self.member().stop().expect("it stops");
-        let log = self.member().last_words();
+        self.member().stop();
+        let log = self.member().log();
         for warning in ["database is stale", "rollback is suspended"] {
             assert!(!log.contains(warning), "{log}");
         }
@@ -163,7 +168,7 @@ impl Trial {
 
     /// Writes the next keys at a member, and compacts after each round.
     async fn write(&mut self, member: usize, rounds: usize) {
-        let (addr, keys) = (self.cluster.members[member].addr.clone(), self.keys);
+        let (addr, keys) = (self.cluster.members[member].endpoint().to_owned(), self.keys);
         for _ in 0..rounds {
             let round = self.puts..self.puts + keys / ROUNDS;
             let share = |client| round.clone().skip(client).step_by(CLIENTS).map(|nth| nth % keys);
@@ -171,17 +176,17 @@ impl Trial {
             let retried = futures_lite::future::or(clients, async { self.sample().await }).await;
             self.peak.retried_puts += retried.iter().sum::<usize>();
             self.puts = round.end;
-            let revision = self.puts.try_into().expect("it is small");
+            let revision = self.puts.try_into().expect("the count fits a revision");
             let request = pb::CompactionRequest { revision, physical: false };
             // The next compaction makes up for one that fails.
-            let _ =
-                call::<pb::CompactionResponse>(&addr, "/etcdserverpb.KV/Compact", &request).await;
+            let _ = call(&addr, &request).await;
         }
     }
 
     async fn sample(&mut self) -> ! {
         loop {
-            let memory = self.member().usage().unwrap_or_default().anonymous;
+            // The member is down during some rounds.
+            let memory = Usage::of(self.member().pid()).unwrap_or_default().anonymous;
             self.peak.memory = self.peak.memory.max(memory);
             self.peak.disk = self.peak.disk.max(self.capacity - free_bytes(&self.disk));
             tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -191,14 +196,14 @@ impl Trial {
 
 /// Returns how many puts needed another attempt.
 async fn put_all(addr: &str, keys: impl Iterator<Item = usize>) -> usize {
-    let (method, value, mut retried) = (Method::new(PUT), "v".repeat(VALUE_BYTES), 0);
-    let mut conn = Conn::connect(addr).await.expect("it listens");
+    let (value, mut retried) = ("v".repeat(VALUE_BYTES), 0);
+    let mut conn = Conn::connect(addr).await.expect("the server accepts connections");
     for key in keys {
         let request = put_request(&key.to_string(), &value);
-        if conn.ask(&method, &request.encode_to_vec()).await.is_err() {
+        if call_on(&mut conn, &request).await.is_err() {
             retried += 1;
-            retry::<pb::PutResponse>(addr, PUT, &request).await;
-            conn = Conn::connect(addr).await.expect("it listens");
+            retry(addr, &request).await;
+            conn = Conn::connect(addr).await.expect("the server accepts connections");
         }
     }
     retried

@@ -1,6 +1,6 @@
 //! Calls in JSON, as scripts make them with curl: both servers respond the same.
 
-use crate::{Pair, with_peers};
+use crate::with_pair;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -134,38 +134,44 @@ const THEIR_OWN: [&str; 3] = ["cluster_id", "member_id", "raft_term"];
 
 #[test]
 fn scripts_that_speak_json_get_etcds_answers() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        let both = [&pair.ours.addr, &pair.theirs.addr];
+    with_pair(async |_, pair| {
+        let both = [pair.ours.endpoint(), pair.theirs.endpoint()];
         let alike = |(path, body)| {
             let [ours, theirs] = both.map(|addr| read_response(&mut ask(addr, "POST", path, body)));
             assert_eq!(ours, theirs, "{path} {body}");
         };
         ASKED.into_iter().for_each(alike);
-        for body in FORMS {
-            let [ours, theirs] = both.map(|addr| {
-                let (head, values) = read_response(&mut ask(addr, "POST", "/v3/kv/range", body));
-                (head, values.into_iter().map(|value| value["code"].clone()).collect::<Vec<_>>())
-            });
-            assert_eq!(ours, theirs, "{body}");
-        }
-        let alone = both.map(|addr| {
-            let (head, values) =
-                read_response(&mut ask(addr, "POST", "/v3/maintenance/snapshot", "[]"));
-            (head, values[0]["code"].clone())
-        });
-        assert_eq!(alone[0], alone[1], "a stream that does not begin");
-        for path in PATHS {
-            for method in ["GET", "PUT", "OPTIONS", "POST"] {
-                let [ours, theirs] =
-                    both.map(|addr| read_response(&mut ask(addr, method, path, "{}")));
-                assert_eq!(ours, theirs, "{method} {path}");
-            }
-        }
-        let [ours, theirs] = both.map(|addr| watched(addr));
+        compare_forms(both);
+        compare_paths(both);
+        let [ours, theirs] = both.map(watched);
         assert_eq!(ours, theirs, "a watch");
         JUDGED.into_iter().for_each(alike);
     });
+}
+
+fn compare_forms(both: [&str; 2]) {
+    for body in FORMS {
+        let [ours, theirs] = both.map(|addr| {
+            let (head, values) = read_response(&mut ask(addr, "POST", "/v3/kv/range", body));
+            (head, values.into_iter().map(|value| value["code"].clone()).collect::<Vec<_>>())
+        });
+        assert_eq!(ours, theirs, "{body}");
+    }
+    let alone = both.map(|addr| {
+        let (head, values) =
+            read_response(&mut ask(addr, "POST", "/v3/maintenance/snapshot", "[]"));
+        (head, values[0]["code"].clone())
+    });
+    assert_eq!(alone[0], alone[1], "a stream that does not begin");
+}
+
+fn compare_paths(both: [&str; 2]) {
+    for path in PATHS {
+        for method in ["GET", "PUT", "OPTIONS", "POST"] {
+            let [ours, theirs] = both.map(|addr| read_response(&mut ask(addr, method, path, "{}")));
+            assert_eq!(ours, theirs, "{method} {path}");
+        }
+    }
 }
 
 /// The responses of a watch: its creation, and the event of a put.
@@ -183,13 +189,13 @@ fn watched(addr: &str) -> Vec<Value> {
 }
 
 fn ask(addr: &str, method: &str, path: &str, body: &str) -> BufReader<TcpStream> {
-    let mut socket = TcpStream::connect(addr).expect("it listens");
+    let mut socket = TcpStream::connect(addr).expect("the server accepts connections");
     let len = body.len();
     // In one piece: on some paths both servers respond without reading the body. If it arrived
     // after they have closed the connection, that would be reset, and the response lost.
     let request =
         format!("{method} {path} HTTP/1.0\r\nHost: a\r\nContent-Length: {len}\r\n\r\n{body}");
-    socket.write_all(request.as_bytes()).expect("it reads");
+    socket.write_all(request.as_bytes()).expect("the server takes the request");
     BufReader::new(socket)
 }
 
@@ -198,7 +204,7 @@ fn head(answer: &mut BufReader<TcpStream>) -> Vec<String> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
-        answer.read_line(&mut line).expect("a head");
+        answer.read_line(&mut line).expect("the response has a head");
         let line = line.trim_end().to_ascii_lowercase();
         if line.is_empty() {
             lines[1..].sort();
@@ -215,7 +221,7 @@ fn head(answer: &mut BufReader<TcpStream>) -> Vec<String> {
 fn read_response(answer: &mut BufReader<TcpStream>) -> (Vec<String>, Vec<Value>) {
     let head = head(answer);
     let mut body = String::new();
-    answer.read_to_string(&mut body).expect("it ends");
+    answer.read_to_string(&mut body).expect("the server responds and closes the connection");
     (head, body.lines().map(value).collect())
 }
 

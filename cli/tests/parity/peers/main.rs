@@ -35,63 +35,86 @@ mod users;
 mod way_back;
 mod workload;
 
-use keel_load::process::Server;
-use keel_testing::{block_on, ours, releases};
+use keel_testing::files::temp_dir;
+use keel_testing::releases::{self, RELEASES, Release};
+use keel_testing::server::{Server, alone};
+use keel_testing::{block_on, in_parallel, ours};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use tempfile::TempDir;
+
+/// For servers whose responses are compared, not their speed: they need not sync, and must not lose their leader
+/// on a busy machine.
+const PATIENT: [&str; 3] =
+    ["--unsafe-no-fsync", "--heartbeat-interval=1000", "--election-timeout=10000"];
 
 /// A keel server and an etcd server, each with a directory of its own.
 struct Pair {
     ours: Server,
     theirs: Server,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 impl Pair {
-    async fn start(peers: &releases::Release) -> Pair {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        // Only responses are compared, not speed: so they need not sync, and must not lose their
-        // leader on a busy machine.
-        let patient =
-            ["--unsafe-no-fsync", "--heartbeat-interval=1000", "--election-timeout=10000"];
-        let patient = patient.map(String::from);
-        let ours = start("keel", &ours(), dir.path(), &patient).await;
-        let theirs = start("etcd", &peers.etcd, dir.path(), &patient).await;
-        Pair { ours, theirs, dir }
+    async fn start(peers: &Release) -> Pair {
+        let (dir, keel) = (temp_dir(), ours());
+        let (ours, theirs) = tokio::join!(
+            start("keel", &keel, dir.path(), &PATIENT),
+            start("etcd", &peers.etcd, dir.path(), &PATIENT)
+        );
+        Pair { ours, theirs, _dir: dir }
     }
 }
 
-async fn start(name: &str, binary: &Path, dir: &Path, extra: &[String]) -> Server {
-    let dir = dir.join(name);
-    std::fs::create_dir_all(&dir).expect("a directory for the server");
-    let started = Server::start(name, binary, &dir, None, extra).await;
-    started.unwrap_or_else(|error| {
-        let stderr = std::fs::read_to_string(dir.join("stderr")).unwrap_or_default();
-        panic!("{name} does not start: {error}\n{stderr}")
-    })
+/// Starts a cluster of one in the directory `name` below `dir`, which may hold data already.
+async fn start(name: &str, binary: &Path, dir: &Path, flags: &[&str]) -> Server {
+    Server::launch(alone(binary, &dir.join(name), flags)).await
+}
+
+/// Starts another program, or one with other flags, on a member's directory. A running member is killed first.
+fn switch<'a>(member: &'a mut Server, binary: &Path, flags: &[&str]) -> &'a mut Server {
+    member.launch.binary = binary.to_owned();
+    member.launch.extra.clear();
+    member.launch.add_flags(flags);
+    member.respawn()
 }
 
 /// Runs a test that needs etcd's programs, on a runtime of its own, or reports why it is skipped.
-fn with_peers<F: Future<Output = ()>>(test: impl FnOnce(&'static releases::Release) -> F) {
-    beside(releases::newest(), test);
+fn with_peers(test: impl AsyncFnOnce(&'static Release)) {
+    with_release(RELEASES[0], test);
 }
 
-/// Runs a test that needs an older release.
-fn with_release<F: Future<Output = ()>>(
-    version: &str,
-    test: impl FnOnce(&'static releases::Release) -> F,
-) {
-    beside(releases::release(version), test);
+/// Runs a test that needs a certain release.
+fn with_release(version: &str, test: impl AsyncFnOnce(&'static Release)) {
+    let Some(release) = releases::release(version) else { return };
+    let _turn = take_turn();
+    block_on(test(release));
 }
 
-fn beside<F: Future<Output = ()>>(
-    peers: Option<&'static releases::Release>,
-    test: impl FnOnce(&'static releases::Release) -> F,
-) {
-    let Some(peers) = peers else { return };
-    // One at a time: the machine is small, and a starved server responds late.
+/// Runs a test with all releases at once, each with its `major.minor`. It suits tests that mostly wait for starts.
+fn with_each_release(test: impl AsyncFn(&Release, &str) + Sync) {
+    let find = |version: &'static str| Some((releases::release(version)?, minor_version(version)));
+    let found: Vec<_> = RELEASES.into_iter().filter_map(find).collect();
+    let _turn = take_turn();
+    in_parallel(&found, |(release, minor)| block_on(test(release, minor)));
+}
+
+/// Runs a test on a new [`Pair`].
+fn with_pair(test: impl AsyncFnOnce(&Release, &Pair)) {
+    let Some(release) = releases::newest() else { return };
+    // etcd idles for up to an election timeout at its start, so another test may have its turn meanwhile.
+    let pair = block_on(Pair::start(release));
+    let _turn = take_turn();
+    block_on(test(release, &pair));
+}
+
+/// Tests run one at a time: the machine is small, and a starved server responds late.
+fn take_turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    block_on(test(peers));
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// `3.6` for `v3.6.18`.
+fn minor_version(version: &str) -> &str {
+    version.trim_start_matches('v').rsplit_once('.').expect("a version has a patch number").0
 }

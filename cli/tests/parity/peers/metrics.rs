@@ -1,19 +1,20 @@
 //! What dashboards and alerts read: after the same load, both servers export the same metrics.
 
 use crate::mixed::cluster;
-use crate::{Pair, with_peers};
-use keel_load::cluster::{Cluster, leader};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, retry};
+use crate::users::channel;
+use crate::{Pair, with_pair, with_peers};
+use keel_testing::calls::{get_request, put_request, retry};
+use keel_testing::cluster::Cluster;
+use keel_testing::files::temp_dir;
+use keel_testing::http::http_exchange;
 use keel_testing::ours;
+use keel_testing::wait::{TIMEOUT, until, within};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request as Operation;
 use pb::watch_request::RequestUnion;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Instant;
 use tokio_stream::StreamExt;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 /// What exists in both. The others are of Go's runtime and of the library that serves the page.
@@ -78,10 +79,8 @@ struct Scrape {
 
 impl Scrape {
     fn of(addr: &str) -> Scrape {
-        let mut socket = TcpStream::connect(addr).expect("it listens");
-        write!(socket, "GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
-        let mut page = String::new();
-        socket.read_to_string(&mut page).expect("it answers with text");
+        let page =
+            http_exchange(addr, "GET /metrics HTTP/1.0\r\n\r\n").expect("the server has metrics");
         let mut scrape = Scrape::default();
         for line in page.lines() {
             if let Some((name, kind)) =
@@ -89,8 +88,8 @@ impl Scrape {
             {
                 scrape.types.insert(name.to_owned(), kind.to_owned());
             } else if COMPARED.iter().any(|prefix| line.starts_with(prefix)) {
-                let (series, value) = line.rsplit_once(' ').expect("a value");
-                let value: f64 = value.parse().expect("a number");
+                let (series, value) = line.rsplit_once(' ').expect("a series has a value");
+                let value: f64 = value.parse().expect("the value is a number");
                 *scrape.values.entry(normalized(series)).or_default() += value;
             }
         }
@@ -148,63 +147,52 @@ fn assert_all_there(ours: &Scrape, theirs: &Scrape) {
 }
 
 /// Waits until the load has changed both by the same: some numbers are updated after the response.
-async fn wait_until_equal(pair: &Pair, before: &[Scrape; 2], names: &[&str]) {
-    let begun = Instant::now();
-    loop {
+async fn wait_for_equal_changes(pair: &Pair, before: &[Scrape; 2], names: &[&str]) {
+    let equal = within(TIMEOUT / 4, async || {
         let now = scrapes(pair);
         let [ours, theirs] = [0, 1].map(|at| now[at].changes(&before[at], names));
-        if ours == theirs {
-            assert_all_there(&now[0], &now[1]);
-            return;
-        }
-        if begun.elapsed() > TIMEOUT / 4 {
-            let differ = ours.keys().chain(theirs.keys()).collect::<BTreeSet<_>>();
-            let differ = differ.into_iter().filter(|one| ours.get(*one) != theirs.get(*one));
-            let lines =
-                differ.map(|one| format!("{one}: {:?}, {:?}", ours.get(one), theirs.get(one)));
-            panic!("ours and etcd's differ:\n{}", lines.collect::<Vec<_>>().join("\n"));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let all = ours.keys().chain(theirs.keys()).collect::<BTreeSet<_>>();
+        let differ = all.into_iter().filter(|one| ours.get(*one) != theirs.get(*one));
+        let lines = differ.map(|one| format!("{one}: {:?}, {:?}", ours.get(one), theirs.get(one)));
+        if ours == theirs { Ok(now) } else { Err(lines.collect::<Vec<_>>().join("\n")) }
+    });
+    match equal.await {
+        Ok([ours, theirs]) => assert_all_there(&ours, &theirs),
+        Err(lines) => panic!("expected equal changes in keel and etcd:\n{lines}"),
     }
 }
 
 fn scrapes(pair: &Pair) -> [Scrape; 2] {
-    [&pair.ours.addr, &pair.theirs.addr].map(|addr| Scrape::of(addr))
+    [pair.ours.endpoint(), pair.theirs.endpoint()].map(Scrape::of)
 }
 
 #[test]
 fn metrics_move_as_etcds() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        let before = scrapes(&pair);
+    with_pair(async |_, pair| {
+        let before = scrapes(pair);
         assert_all_there(&before[0], &before[1]);
         let mut streams = Vec::new();
         for server in [&pair.ours, &pair.theirs] {
-            let channel = Endpoint::from_shared(format!("http://{}", server.addr));
-            let channel = channel.expect("it is an URL").connect_lazy();
+            let channel = channel(server.endpoint());
             write_and_read(channel.clone()).await;
             streams.push((watch(channel.clone()).await, keep_alive(channel.clone()).await));
             refuse_a_learner(channel).await;
         }
-        wait_until_equal(&pair, &before, &COUNTED).await;
+        wait_for_equal_changes(pair, &before, &COUNTED).await;
         for server in [&pair.ours, &pair.theirs] {
-            maintain(&server.addr).await;
+            maintain(server.endpoint()).await;
         }
-        wait_until_equal(&pair, &before, &MAINTAINED).await;
+        wait_for_equal_changes(pair, &before, &MAINTAINED).await;
         drop(streams);
         let gone = ["etcd_debugging_mvcc_watch_stream_total", "etcd_debugging_mvcc_watcher_total"];
-        wait_until_equal(&pair, &before, &gone).await;
-        let cpu = Scrape::of(&pair.ours.addr).get("process_cpu_seconds_total");
+        wait_for_equal_changes(pair, &before, &gone).await;
+        let cpu = Scrape::of(pair.ours.endpoint()).get("process_cpu_seconds_total");
         assert!(cpu > 0.0 && cpu < 60.0, "{cpu}");
     });
 }
 
 fn put(key: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), value: "value".into(), ..Default::default() }
-}
-
-fn range(key: &'static str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.into(), ..Default::default() }
+    put_request(key, "value")
 }
 
 fn op(request: Operation) -> pb::RequestOp {
@@ -217,15 +205,24 @@ async fn write_and_read(channel: Channel) {
         let mut request = Request::new(put(key));
         let version = "3.7".parse().expect("a version is text");
         request.metadata_mut().insert("client-api-version", version);
-        kv.put(request).await.expect("a plain put");
+        kv.put(request).await.expect("the put succeeds");
     }
-    kv.put(pb::PutRequest { prev_kv: true, ..put("a") }).await.expect("a plain put");
+    kv.put(pb::PutRequest { prev_kv: true, ..put("a") }).await.expect("the put succeeds");
     kv.put(pb::PutRequest { lease: 12345, ..put("a") }).await.expect_err("there is no such lease");
-    kv.range(range("a")).await.expect("it is there");
-    kv.range(pb::RangeRequest { serializable: true, ..range("b") }).await.expect("it is there");
-    kv.range(pb::RangeRequest { revision: 999, ..range("a") }).await.expect_err("in the future");
-    let mut stream = kv.range_stream(range("a")).await.expect("it is there").into_inner();
+    kv.range(get_request("a")).await.expect("the read succeeds");
+    kv.range(pb::RangeRequest { serializable: true, ..get_request("b") })
+        .await
+        .expect("the read succeeds");
+    kv.range(pb::RangeRequest { revision: 999, ..get_request("a") })
+        .await
+        .expect_err("a future revision is refused");
+    let mut stream =
+        kv.range_stream(get_request("a")).await.expect("the stream of keys opens").into_inner();
     while stream.next().await.is_some() {}
+    make_transactions(kv).await;
+}
+
+async fn make_transactions(mut kv: pb::kv_client::KvClient<Channel>) {
     let exists = pb::Compare {
         key: "a".into(),
         result: pb::compare::CompareResult::Greater.into(),
@@ -242,10 +239,10 @@ async fn write_and_read(channel: Channel) {
     for success in [
         // As Kubernetes writes.
         vec![op(Operation::RequestPut(put("a")))],
-        vec![op(Operation::RequestRange(range("a")))],
-        vec![op(Operation::RequestPut(put("b"))), op(Operation::RequestRange(range("b")))],
+        vec![op(Operation::RequestRange(get_request("a")))],
+        vec![op(Operation::RequestPut(put("b"))), op(Operation::RequestRange(get_request("b")))],
         vec![op(Operation::RequestDeleteRange(delete.clone())), op(Operation::RequestTxn(inner))],
-        vec![op(Operation::RequestRange(pb::RangeRequest { revision: 999, ..range("a") }))],
+        vec![op(Operation::RequestRange(pb::RangeRequest { revision: 999, ..get_request("a") }))],
     ] {
         let txn = pb::TxnRequest { compare: vec![exists.clone()], success, ..Default::default() };
         // The last one fails, which is counted, too.
@@ -264,11 +261,11 @@ async fn watch(channel: Channel) -> Streaming<pb::WatchResponse> {
     };
     let requests = tokio_stream::iter([create("w"), create("x")]).chain(tokio_stream::pending());
     let mut watch = pb::watch_client::WatchClient::new(channel.clone());
-    let mut stream = watch.watch(requests).await.expect("a stream").into_inner();
+    let mut stream = watch.watch(requests).await.expect("the watch stream opens").into_inner();
     for _ in 0..2 {
         assert!(next(&mut stream).await.created);
     }
-    pb::kv_client::KvClient::new(channel).put(put("w")).await.expect("a plain put");
+    pb::kv_client::KvClient::new(channel).put(put("w")).await.expect("the put succeeds");
     assert_eq!(next(&mut stream).await.events.len(), 1);
     stream
 }
@@ -277,14 +274,15 @@ async fn watch(channel: Channel) -> Streaming<pb::WatchResponse> {
 async fn keep_alive(channel: Channel) -> Streaming<pb::LeaseKeepAliveResponse> {
     let mut leases = pb::lease_client::LeaseClient::new(channel.clone());
     for (id, ttl) in [(7, 1000), (8, 60)] {
-        leases.lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("a new lease");
+        leases.lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("the lease is granted");
     }
     let attached = pb::PutRequest { lease: 8, ..put("l") };
-    pb::kv_client::KvClient::new(channel).put(attached).await.expect("the lease is there");
-    leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("it is there");
+    pb::kv_client::KvClient::new(channel).put(attached).await.expect("the put succeeds");
+    leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("the lease is revoked");
     let renew = pb::LeaseKeepAliveRequest { id: 7 };
     let requests = tokio_stream::iter([renew, renew]).chain(tokio_stream::pending());
-    let mut stream = leases.lease_keep_alive(requests).await.expect("a stream").into_inner();
+    let mut stream =
+        leases.lease_keep_alive(requests).await.expect("the stream of renewals opens").into_inner();
     for _ in 0..2 {
         assert_eq!(next(&mut stream).await.ttl, 1000);
     }
@@ -292,7 +290,7 @@ async fn keep_alive(channel: Channel) -> Streaming<pb::LeaseKeepAliveResponse> {
 }
 
 async fn next<M>(stream: &mut Streaming<M>) -> M {
-    stream.next().await.expect("the stream goes on").expect("without an error")
+    stream.next().await.expect("the stream goes on").expect("the stream has no error")
 }
 
 /// Adds a learner that never starts, so it cannot be promoted.
@@ -300,25 +298,30 @@ async fn refuse_a_learner(channel: Channel) {
     let mut cluster = pb::cluster_client::ClusterClient::new(channel);
     let peer_ur_ls = vec![String::from("http://127.0.0.1:1")];
     let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-    let added = cluster.member_add(request).await.expect("a learner is no voter");
-    let id = added.into_inner().member.expect("the new member").id;
-    cluster.member_promote(pb::MemberPromoteRequest { id }).await.expect_err("it lags behind");
-    cluster.member_remove(pb::MemberRemoveRequest { id }).await.expect("it is there");
+    let added = cluster.member_add(request).await.expect("the learner is added");
+    let id = added.into_inner().member.expect("the response names the new member").id;
+    cluster
+        .member_promote(pb::MemberPromoteRequest { id })
+        .await
+        .expect_err("a learner that lags is not promoted");
+    cluster.member_remove(pb::MemberRemoveRequest { id }).await.expect("the learner is removed");
 }
 
 async fn maintain(addr: &str) {
-    let channel = Endpoint::from_shared(format!("http://{addr}")).expect("it is an URL");
-    let channel = channel.connect_lazy();
+    let channel = channel(addr);
     let compact = pb::CompactionRequest { revision: 6, physical: true };
-    pb::kv_client::KvClient::new(channel.clone()).compact(compact).await.expect("it is the past");
+    pb::kv_client::KvClient::new(channel.clone())
+        .compact(compact)
+        .await
+        .expect("the compaction succeeds");
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
-    maintenance.defragment(pb::DefragmentRequest {}).await.expect("anybody may");
-    maintenance.hash(pb::HashRequest {}).await.expect("anybody may");
-    maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await.expect("anybody may");
-    let snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await.expect("anybody may");
+    maintenance.defragment(pb::DefragmentRequest {}).await.expect("the defragmentation succeeds");
+    maintenance.hash(pb::HashRequest {}).await.expect("the hash is computed");
+    maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await.expect("the hash is computed");
+    let snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await.expect("the snapshot begins");
     let mut snapshot = snapshot.into_inner();
     while let Some(piece) = snapshot.next().await {
-        piece.expect("it arrives completely");
+        piece.expect("the whole snapshot arrives");
     }
 }
 
@@ -328,12 +331,12 @@ fn a_member_that_is_down_and_returns_is_seen_by_its_peers() {
     with_peers(async |peers| {
         let mut seen = Vec::new();
         for binary in [ours(), peers.etcd.clone()] {
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = temp_dir();
             let binaries = [binary.clone(), binary.clone(), binary];
             let mut cluster = cluster(dir.path(), &binaries).await;
             seen.push(lose_one(&mut cluster).await);
         }
-        let theirs = seen.pop().expect("two clusters");
+        let theirs = seen.pop().expect("both clusters were scraped");
         for (ours, theirs) in seen[0].iter().zip(&theirs) {
             assert_all_there(ours, theirs);
         }
@@ -343,29 +346,32 @@ fn a_member_that_is_down_and_returns_is_seen_by_its_peers() {
 /// Stops a follower, and starts it again when it needs a snapshot. Returns the metrics of the leader
 /// and of this follower.
 async fn lose_one(cluster: &mut Cluster) -> [Scrape; 2] {
-    let led = leader(cluster).await.expect("somebody leads");
-    let addr = cluster.members[led].addr.clone();
+    let led = cluster.leader().await;
+    let addr = cluster.members[led].endpoint().to_owned();
     let series = |name: &str, labels: &str| format!("etcd_network_{name}{{{labels}}}");
     let active = series("active_peers", "Local=#,Remote=#");
     let failures = series("peer_sent_failures_total", "To=#");
     let lost = series("disconnected_peers_total", "Local=#,Remote=#");
-    let before = wait_for(&addr, |now| now.get(&active) == 2.0).await;
+    let before = wait_for("both peers are active", &addr, |now| now.get(&active) == 2.0).await;
     let follower = &mut cluster.members[(led + 1) % 3];
-    follower.kill().expect("it lives");
-    wait_for(&addr, |now| {
+    follower.kill();
+    wait_for("the leader misses a peer", &addr, |now| {
         now.get(&active) == 1.0
             && now.get(&lost) > before.get(&lost)
             && now.get(&failures) >= before.get(&failures) + 5.0
     })
     .await;
     for _ in 0..400 {
-        let _: pb::PutResponse = retry(&addr, "/etcdserverpb.KV/Put", &put("a")).await;
+        retry(&addr, &put("a")).await;
     }
-    follower.revive().await.expect("it starts again");
+    follower.revive().await;
     let (sent, received) =
         (series("snapshot_send_success", "To=#"), series("snapshot_receive_success", "From=#"));
-    let leader = wait_for(&addr, |now| now.get(&sent) >= 1.0 && now.get(&active) == 2.0).await;
-    let follower = wait_for(&follower.addr, |now| {
+    let leader = wait_for("the leader has sent a snapshot", &addr, |now| {
+        now.get(&sent) >= 1.0 && now.get(&active) == 2.0
+    })
+    .await;
+    let follower = wait_for("the follower has applied a snapshot", follower.endpoint(), |now| {
         now.get(&received) >= 1.0
             && now.get("etcd_snap_db_save_total_duration_seconds_count") >= 1.0
             && now.get("etcd_snap_db_fsync_duration_seconds_count") >= 1.0
@@ -375,19 +381,16 @@ async fn lose_one(cluster: &mut Cluster) -> [Scrape; 2] {
     [leader, follower]
 }
 
-async fn wait_for(addr: &str, reached: impl Fn(&Scrape) -> bool) -> Scrape {
-    let begun = Instant::now();
-    loop {
+async fn wait_for(what: &str, addr: &str, reached: impl Fn(&Scrape) -> bool) -> Scrape {
+    let about = ["etcd_network_", "etcd_snap_", "etcd_server_snapshot_"];
+    let is_about = |series: &String| about.iter().any(|name| series.starts_with(name));
+    until(what, async || {
         let now = Scrape::of(addr);
         if reached(&now) {
-            return now;
+            return Ok(now);
         }
-        if begun.elapsed() > TIMEOUT {
-            let about = ["etcd_network_", "etcd_snap_", "etcd_server_snapshot_"];
-            let is_about = |series: &String| about.iter().any(|name| series.starts_with(name));
-            let shown = now.values.iter().filter(|(one, _)| is_about(one) && !one.contains("le="));
-            panic!("{:#?}", shown.collect::<Vec<_>>());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        let shown = now.values.iter().filter(|(one, _)| is_about(one) && !one.contains("le="));
+        Err(format!("{:#?}", shown.collect::<Vec<_>>()))
+    })
+    .await
 }

@@ -5,15 +5,15 @@ use crate::beside::Beside;
 use crate::refusal_probe::{LOST, RefusalProbe, Refusals};
 use crate::takeover::small;
 use crate::{with_peers, with_release};
-use keel_load::cluster::{Cluster, leader};
-use keel_load::process::{Launch, Server};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, call, equal_meanwhile, retry, wait_until_equal};
+use keel_testing::calls::retry;
+use keel_testing::cluster::{CONNECTED, Cluster, JoinAs, mix_runtimes};
+use keel_testing::files::temp_dir;
 use keel_testing::history::History;
-use keel_testing::members::{CONNECTED, JoinAs, add_member, mix_runtimes, remove_first_member};
-use keel_testing::{large_state, ours, skipped};
+use keel_testing::server::Launch;
+use keel_testing::{block_on, large_state, ours, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::thread;
 
 /// Small enough that a member needs a snapshot after a short absence.
 pub(crate) const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -29,33 +29,9 @@ const LEADERLESS: [&str; 6] = [
 ];
 
 pub(crate) async fn cluster(dir: &Path, binaries: &[PathBuf]) -> Cluster {
-    let plan = Cluster::plan(dir, binaries, None, &SMALL.map(String::from));
-    let mut plan = plan.expect("there are ports");
+    let mut plan = Cluster::plan(dir, binaries, &SMALL);
     mix_runtimes(plan.iter_mut().filter(|launch| launch.binary == ours()));
-    let started = Cluster::launch(dir, plan).await;
-    started.expect("members of both kinds form a cluster")
-}
-
-/// Moves the leadership to the n-th member.
-pub(crate) async fn lead(cluster: &Cluster, to: usize) {
-    let addr = &cluster.members[to].addr;
-    let status: pb::StatusResponse =
-        retry(addr, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
-    let target_id = status.header.expect("a header").member_id;
-    let begun = Instant::now();
-    loop {
-        let now = leader(cluster).await.expect("somebody leads");
-        if now == to {
-            return;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "the leadership does not move");
-        let request = pb::MoveLeaderRequest { target_id };
-        let addr = &cluster.members[now].addr;
-        // The leadership may have moved by itself meanwhile: then the request is repeated.
-        let _: Result<pb::MoveLeaderResponse, _> =
-            call(addr, "/etcdserverpb.Maintenance/MoveLeader", &request).await;
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    Cluster::launch(dir, plan).await
 }
 
 #[test]
@@ -64,7 +40,7 @@ fn either_kind_leads_and_brings_the_other_the_log_and_the_state() {
         for binaries in
             [[peers.etcd.clone(), peers.etcd.clone(), ours()], [ours(), ours(), peers.etcd.clone()]]
         {
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = temp_dir();
             each_brings_the_other_the_state(cluster(dir.path(), &binaries).await).await;
         }
     });
@@ -74,13 +50,11 @@ fn either_kind_leads_and_brings_the_other_the_log_and_the_state() {
 fn older_releases_and_ours_bring_each_other_the_log_and_the_state() {
     for (version, release) in [("v3.6.18", "3.6"), ("v3.5.37", "3.5")] {
         with_release(version, async |peers| {
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = temp_dir();
             let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];
-            let plan = Cluster::plan(dir.path(), &binaries, None, &small(release));
-            let mut plan = plan.expect("there are ports");
-            plan[2].extra = small("3.7");
+            let mut plan = Cluster::plan(dir.path(), &binaries, &small(release));
+            plan[2].extra = SMALL.map(String::from).into();
             let cluster = Cluster::launch(dir.path(), plan).await;
-            let cluster = cluster.expect("members of both kinds form a cluster");
             each_brings_the_other_the_state(cluster).await;
         });
     }
@@ -91,39 +65,36 @@ async fn each_brings_the_other_the_state(mut cluster: Cluster) {
     let history = History::begin(cluster.addrs(), 4);
     for to in 0..3 {
         history.wait_for_more(50).await;
-        lead(&cluster, to).await;
+        cluster.move_leader(to).await;
     }
     for kind in [2, 0] {
         // Down for longer than the log keeps entries.
         let led = if kind == 0 { 2 } else { 0 };
-        lead(&cluster, led).await;
-        cluster.members[kind].kill().expect("it lives");
+        cluster.move_leader(led).await;
+        cluster.members[kind].kill();
         history.wait_for_more(400).await;
-        cluster.members[kind].revive().await.expect("it starts again");
+        cluster.members[kind].revive().await;
         history.wait_for_more(50).await;
     }
-    let addr = cluster.addrs()[1].clone();
-    history.check(&addr).await;
-    wait_until_equal(&cluster).await;
+    history.check(cluster.addr(1)).await;
+    cluster.wait_until_equal().await;
 }
 
 /// Each of three members leads, is killed while clients write, and returns to receive a snapshot.
 pub(crate) async fn each_in_turn(dir: &Path, plan: Vec<Launch>) -> Cluster {
-    let cluster = Cluster::launch(dir, plan).await;
-    let mut cluster = cluster.expect("the three form a cluster");
+    let mut cluster = Cluster::launch(dir, plan).await;
     let history = History::begin(cluster.addrs(), 4);
     for kind in 0..3 {
-        lead(&cluster, kind).await;
+        cluster.move_leader(kind).await;
         history.wait_for_more(50).await;
-        cluster.members[kind].kill().expect("it lives");
+        cluster.members[kind].kill();
         // More entries than the log keeps.
         history.wait_for_more(400).await;
-        cluster.members[kind].revive().await.expect("it starts again");
+        cluster.members[kind].revive().await;
         history.wait_for_more(50).await;
     }
-    let addr = cluster.addrs()[2].clone();
-    history.check(&addr).await;
-    wait_until_equal(&cluster).await;
+    history.check(cluster.addr(2)).await;
+    cluster.wait_until_equal().await;
     cluster
 }
 
@@ -134,12 +105,11 @@ fn one_of_etcds_and_ours_on_either_runtime_lead_lag_and_die_in_turn() {
         return skipped(failure);
     }
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let binaries = [peers.etcd.clone(), ours(), ours()];
-        let plan = Cluster::plan(dir.path(), &binaries, None, &SMALL.map(String::from));
-        let mut plan = plan.expect("there are ports");
-        plan[1].extra.push(String::from("--runtime=tokio"));
-        plan[2].extra.push(String::from("--runtime=glommio"));
+        let mut plan = Cluster::plan(dir.path(), &binaries, &SMALL);
+        plan[1].add_flags(&["--runtime=tokio"]);
+        plan[2].add_flags(&["--runtime=glommio"]);
         each_in_turn(dir.path(), plan).await;
     });
 }
@@ -147,10 +117,10 @@ fn one_of_etcds_and_ours_on_either_runtime_lead_lag_and_die_in_turn() {
 #[test]
 fn a_large_state_of_etcds_is_taken_in_piece_by_piece() {
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];
         let mut cluster = cluster(dir.path(), &binaries).await;
-        lead(&cluster, 0).await;
+        cluster.move_leader(0).await;
         large_state::write(&mut cluster).await;
         let (most, _) = large_state::receive(&mut cluster).await;
         eprintln!(
@@ -166,9 +136,15 @@ fn a_large_state_of_etcds_is_taken_in_piece_by_piece() {
 fn one_kind_takes_the_others_place_and_gives_it_back_while_clients_write() {
     with_peers(async |peers| {
         // The errors when etcd members replace etcd members are the measure.
-        let known = replace(&peers.etcd, &[&peers.etcd]).await;
+        let [known, refusals] = thread::scope(|scope| {
+            // Side by side, since both spend most of their time waiting between membership changes.
+            let replacing =
+                |by: Vec<PathBuf>| scope.spawn(move || block_on(replace(&peers.etcd, &by)));
+            let both = [vec![peers.etcd.clone()], vec![ours(), peers.etcd.clone()]].map(replacing);
+            both.map(|it| it.join().expect("all members are replaced"))
+        });
         eprintln!("etcd by etcd: {known:?}");
-        let refusals = replace(&peers.etcd, &[&ours(), &peers.etcd]).await;
+
         eprintln!("etcd by ours, and ours by etcd: {refusals:?}");
         // A client of a member that stops may lose its connection, and with etcd it usually does.
         let is_known = |refusal: &str| {
@@ -181,8 +157,8 @@ fn one_kind_takes_the_others_place_and_gives_it_back_while_clients_write() {
 
 /// Replaces three members by three of another program, one by one, and those by the next three;
 /// returns the errors that clients got meanwhile.
-async fn replace(from: &Path, by: &[&Path]) -> Refusals {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+async fn replace(from: &Path, by: &[PathBuf]) -> Refusals {
+    let dir = temp_dir();
     let mut cluster = cluster(dir.path(), &vec![from.to_path_buf(); 3]).await;
     let history = History::begin(cluster.addrs(), 4);
     let beside = Beside::begin(cluster.addrs()).await;
@@ -192,79 +168,74 @@ async fn replace(from: &Path, by: &[&Path]) -> Refusals {
         for nth in 0..3 {
             history.let_pass(CONNECTED).await;
             let first = if nth == 1 { JoinAs::Voter } else { JoinAs::Learner };
-            add_member(&mut cluster, next, first).await;
-            equal_meanwhile(&cluster).await;
+            cluster.add_member(next, first).await;
+            cluster.equal_meanwhile().await;
             let rest: Vec<String> = cluster.addrs().split_off(1);
             history.move_to(rest.clone());
             beside.move_to(rest.clone());
             probe.move_to(rest);
             history.let_pass(CONNECTED).await;
-            remove_first_member(&mut cluster).await;
+            cluster.remove_first_member().await;
             history.wait_for_more(50).await;
-            equal_meanwhile(&cluster).await;
+            cluster.equal_meanwhile().await;
         }
         assert_eq!(cluster.members.len(), 3);
-        lead(&cluster, 2).await;
+        cluster.move_leader(2).await;
     }
     beside.finish().await;
     let refusals = probe.finish();
-    let addr = cluster.addrs()[0].clone();
-    history.check(&addr).await;
-    wait_until_equal(&cluster).await;
+    history.check(cluster.addr(0)).await;
+    cluster.wait_until_equal().await;
     refusals
 }
 
 #[test]
 fn a_member_of_ours_takes_its_lost_state_from_etcds() {
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];
         let mut cluster = cluster(dir.path(), &binaries).await;
-        lead(&cluster, 0).await;
+        cluster.move_leader(0).await;
         let history = History::begin(cluster.addrs(), 4);
         history.wait_for_more(300).await;
-        let mut lost = cluster.members.pop().expect("ours");
-        lost.kill().expect("it lives");
-        std::fs::remove_dir_all(lost.launched().dir.join("data")).expect("it has data");
+        cluster.members[2].lose_data();
         history.wait_for_more(300).await;
-        let mut launch = lost.launched().clone();
-        launch.extra.push(String::from("--self-repair"));
-        drop(lost);
-        let mut back = Server::launch(launch).expect("it can be started");
-        back.ready().await.expect("it takes their state");
-        cluster.members.push(back);
+        cluster.members[2].launch.add_flags(&["--self-repair"]);
+        cluster.members[2].revive().await;
         history.wait_for_more(100).await;
         // It counts again: the leader that sent it the snapshot is killed.
-        lead(&cluster, 2).await;
-        cluster.members[0].kill().expect("it lives");
+        cluster.move_leader(2).await;
+        cluster.members[0].kill();
         history.wait_for_more(100).await;
-        cluster.members[0].revive().await.expect("it comes back");
-        let addr = cluster.addrs()[2].clone();
-        history.check(&addr).await;
-        wait_until_equal(&cluster).await;
-        // Not the keys alone: the whole state.
-        let mut hashes = Vec::new();
-        for addr in cluster.addrs() {
-            let hash: pb::HashResponse =
-                retry(&addr, "/etcdserverpb.Maintenance/Hash", &pb::HashRequest {}).await;
-            hashes.push(hash.hash);
-        }
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+        cluster.members[0].revive().await;
+        history.check(cluster.addr(2)).await;
+        cluster.wait_until_equal().await;
+        assert_equal_states(&cluster).await;
     });
+}
+
+/// Compares the whole state, not the keys alone.
+async fn assert_equal_states(cluster: &Cluster) {
+    let mut hashes = Vec::new();
+    for addr in cluster.addrs() {
+        let hash = retry(&addr, &pb::HashRequest {}).await;
+        hashes.push(hash.hash);
+    }
+    assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }
 
 #[test]
 fn members_of_ours_that_may_repair_themselves_found_a_cluster_with_etcds() {
     with_peers(async |peers| {
         for second in [peers.etcd.clone(), ours()] {
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = temp_dir();
             let binaries = [peers.etcd.clone(), second, ours()];
-            let mut plan = Cluster::plan(dir.path(), &binaries, None, &[]).expect("ports");
+            let mut plan = Cluster::plan(dir.path(), &binaries, &[]);
             for launch in plan.iter_mut().filter(|launch| launch.binary == ours()) {
-                launch.extra.push(String::from("--self-repair"));
+                launch.add_flags(&["--self-repair"]);
             }
-            let cluster = Cluster::launch(dir.path(), plan).await.expect("all have answered");
-            wait_until_equal(&cluster).await;
+            let cluster = Cluster::launch(dir.path(), plan).await;
+            cluster.wait_until_equal().await;
         }
     });
 }

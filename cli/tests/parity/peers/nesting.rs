@@ -1,8 +1,9 @@
 //! Deeply nested transactions: they get etcd's responses, and every member reads them from the log.
 
 use crate::mixed::cluster;
-use crate::{Pair, with_peers};
-use keel_testing::calls::{put_request, retry, wait_until_equal};
+use crate::{with_pair, with_peers};
+use keel_testing::calls::{put_request, retry};
+use keel_testing::files::temp_dir;
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;
@@ -10,8 +11,6 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::txn::TXN_LEVELS_MAX;
 use pb::kv_client::KvClient;
 use pb::request_op::Request;
-
-const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// The levels that etcd allows by default, with one operation each.
 const ALLOWED: usize = 128;
@@ -36,19 +35,18 @@ async fn results(addr: &str, txn: &pb::TxnRequest) -> Result<Vec<pb::ResponseOp>
 
 #[test]
 fn each_depth_gets_etcds_response_also_through_a_proxy() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        let proxy = Proxy::start_program(&ours(), "grpc-proxy", &pair.ours.addr, &[]);
+    with_pair(async |_, pair| {
+        let proxy = Proxy::start_program(&ours(), "grpc-proxy", pair.ours.endpoint(), &[]);
         for levels in [49, 50, 51, ALLOWED, ALLOWED + 1, TXN_LEVELS_MAX] {
             let txn = nested(levels, "v");
-            for addr in [&pair.ours.addr, &proxy.endpoint] {
-                let theirs = results(&pair.theirs.addr, &txn).await;
+            for addr in [pair.ours.endpoint(), &proxy.endpoint] {
+                let theirs = results(pair.theirs.endpoint(), &txn).await;
                 assert_eq!(theirs.is_ok(), levels <= ALLOWED, "{levels} levels");
                 assert!(results(addr, &txn).await == theirs, "{levels} levels");
             }
         }
-        let refusal = results(&pair.ours.addr, &nested(TXN_LEVELS_MAX + 1, "v")).await;
-        let refusal = refusal.expect_err("it is past the limit");
+        let refusal = results(pair.ours.endpoint(), &nested(TXN_LEVELS_MAX + 1, "v")).await;
+        let refusal = refusal.expect_err("nesting beyond the limit is refused");
         assert!(refusal.ends_with("transactions are nested deeper than 256 levels"), "{refusal}");
     });
 }
@@ -56,18 +54,18 @@ fn each_depth_gets_etcds_response_also_through_a_proxy() {
 #[test]
 fn what_any_member_proposes_is_read_by_the_others_and_after_a_restart() {
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let mut cluster = cluster(dir.path(), &[peers.etcd.clone(), ours(), ours()]).await;
         // The entry of a large request is made in another way.
         let large = "v".repeat(100_000);
         for addr in cluster.addrs() {
             for (levels, value) in [(50, "v"), (50, &large), (ALLOWED, "v"), (ALLOWED, &large)] {
-                let _: pb::TxnResponse = retry(&addr, TXN, &nested(levels, value)).await;
+                retry(&addr, &nested(levels, value)).await;
             }
         }
-        cluster.members[1].kill().expect("it lives");
-        cluster.members[1].revive().await.expect("it reads its log");
-        let revision = wait_until_equal(&cluster).await;
+        cluster.members[1].kill();
+        cluster.members[1].revive().await;
+        let revision = cluster.wait_until_equal().await;
         assert!(revision > 3 * 4, "the cluster is at revision {revision}");
     });
 }

@@ -1,14 +1,15 @@
 //! The HTTP pages besides gRPC, as health probes, browsers and dashboards request them: the same
 //! text as etcd's.
 
-use crate::{Pair, start, with_peers};
+use crate::users::channel;
+use crate::{start, with_pair, with_peers};
+use keel_testing::files::temp_dir;
+use keel_testing::http::http_exchange;
+use keel_testing::ours;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::grpc::health::v1 as health;
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use tonic::Code;
-use tonic::transport::Endpoint;
 
 /// Paths, and headers of the request.
 const ASKED: [(&str, &str); 40] = [
@@ -56,17 +57,16 @@ const ASKED: [(&str, &str); 40] = [
 
 #[test]
 fn pages_read_as_etcds() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        compare(&pair.ours.addr, &pair.theirs.addr);
+    with_pair(async |_, pair| {
+        compare(pair.ours.endpoint(), pair.theirs.endpoint());
     });
 }
 
 #[test]
 fn grpc_probes_get_the_same_responses_as_from_etcd() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        let (ours, theirs) = (probed(&pair.ours.addr).await, probed(&pair.theirs.addr).await);
+    with_pair(async |_, pair| {
+        let (ours, theirs) =
+            (probed(pair.ours.endpoint()).await, probed(pair.theirs.endpoint()).await);
         assert_eq!(ours, theirs);
     });
 }
@@ -74,19 +74,23 @@ fn grpc_probes_get_the_same_responses_as_from_etcd() {
 /// The status of all services, the error code for an unknown one, and the errors that the member
 /// reports.
 async fn probed(addr: &str) -> (health::HealthListResponse, Code, Vec<String>) {
-    let channel =
-        Endpoint::from_shared(format!("http://{addr}")).expect("it is an URL").connect_lazy();
+    let channel = channel(addr);
     let mut probe = health::health_client::HealthClient::new(channel.clone());
-    let all = probe.list(health::HealthListRequest {}).await.expect("it has a list").into_inner();
+    let all = probe
+        .list(health::HealthListRequest {})
+        .await
+        .expect("the services are listed")
+        .into_inner();
     let unknown = health::HealthCheckRequest { service: "nothing".into() };
-    let unknown = probe.check(unknown).await.expect_err("nobody knows it");
+    let unknown = probe.check(unknown).await.expect_err("an unknown service is an error");
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
     for (member_id, alarm) in [(0, pb::AlarmType::Corrupt), (5, pb::AlarmType::Nospace)] {
         let action = pb::alarm_request::AlarmAction::Activate.into();
         let raise = pb::AlarmRequest { action, member_id, alarm: alarm.into() };
-        maintenance.alarm(raise).await.expect("anybody may");
+        maintenance.alarm(raise).await.expect("the alarm is changed");
     }
-    let status = maintenance.status(pb::StatusRequest {}).await.expect("it stands somehow");
+    let status =
+        maintenance.status(pb::StatusRequest {}).await.expect("the member reports its status");
     // Go's protobuf puts one space or two between fields, by a hash of the program.
     let mut errors: Vec<_> =
         status.get_ref().errors.iter().map(|it| it.replace("  ", " ")).collect();
@@ -121,13 +125,12 @@ const HEADS: [&str; 3] = ["content-type: ", "x-", "allow: "];
 
 #[test]
 fn peers_read_what_etcds_pages_tell() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
+    with_pair(async |_, pair| {
         let both = [&pair.ours, &pair.theirs];
         for path in ASKED_BY_PEERS {
             for method in ["GET", "POST"] {
                 let [ours, theirs] = both.map(|server| {
-                    let (status, lines) = ask(&server.launched().peer, method, path, "");
+                    let (status, lines) = ask(server.peer(), method, path, "");
                     // Only browsers read the other headers.
                     let is_head = |line: &&String| HEADS.iter().any(|head| line.starts_with(head));
                     let body = lines.iter().filter(|line| !is_head(line));
@@ -149,13 +152,12 @@ fn without_names(line: &str) -> String {
 #[test]
 fn pages_are_for_known_names_and_origins() {
     with_peers(async |peers| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         // The check whether the server is healthy uses the host name `a`.
-        let some = ["--host-whitelist=good,a", "--cors=http://b:2,http://a:1"].map(String::from);
-        let ours = env!("CARGO_BIN_EXE_etcd").as_ref();
-        let ours = start("keel", ours, dir.path(), &some).await;
+        let some = ["--host-whitelist=good,a", "--cors=http://b:2,http://a:1"];
+        let ours = start("keel", &ours(), dir.path(), &some).await;
         let theirs = start("etcd", &peers.etcd, dir.path(), &some).await;
-        compare(&ours.addr, &theirs.addr);
+        compare(ours.endpoint(), theirs.endpoint());
     });
 }
 
@@ -176,14 +178,11 @@ pub(crate) fn ask(
     headers: &str,
 ) -> (String, BTreeSet<String>) {
     let host = if headers.contains("Host:") { "" } else { "Host: good\r\n" };
-    let mut socket = TcpStream::connect(addr).expect("it listens");
-    write!(socket, "{method} {path} HTTP/1.1\r\n{host}{headers}Connection: close\r\n\r\n")
-        .expect("it reads");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).expect("it answers with text");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    let request = format!("{method} {path} HTTP/1.1\r\n{host}{headers}Connection: close\r\n\r\n");
+    let answer = http_exchange(addr, &request).expect("the server responds with text");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("the response has a head");
     let mut head = head.lines();
-    let status = head.next().expect("a status").to_owned();
+    let status = head.next().expect("the response has a status").to_owned();
     let kept = head.filter_map(|line| {
         let (name, value) = line.split_once(": ")?;
         let name = name.to_ascii_lowercase();

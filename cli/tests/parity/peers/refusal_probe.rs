@@ -1,6 +1,7 @@
 //! The errors that gRPC clients get while members are added and removed.
 
-use keel_testing::calls::{POLL_INTERVAL, put_request};
+use keel_testing::calls::{get_request, put_request, watch_request};
+use keel_testing::wait::POLL_INTERVAL;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
@@ -64,7 +65,7 @@ impl RefusalProbe {
     }
 
     async fn read(self) {
-        let range = pb::RangeRequest { key: KEY.into(), ..Default::default() };
+        let range = get_request(KEY);
         self.ask(async |channel| KvClient::new(channel).range(range.clone()).await.map(drop)).await;
     }
 
@@ -90,11 +91,8 @@ impl RefusalProbe {
 
     /// Watches until the next change: there are writes all the time.
     async fn watch(self) {
-        let create = pb::WatchCreateRequest { key: KEY.into(), ..Default::default() };
-        let create = pb::watch_request::RequestUnion::CreateRequest(create);
-        let create = pb::WatchRequest { request_union: Some(create) };
         self.ask(async |channel| {
-            let asked = tokio_stream::once(create.clone());
+            let asked = tokio_stream::once(watch_request(KEY));
             let mut responses = WatchClient::new(channel).watch(asked).await?.into_inner();
             while let Some(answer) = responses.message().await? {
                 if answer.canceled {
@@ -136,7 +134,8 @@ impl RefusalProbe {
 }
 
 fn connect(addr: &str) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{addr}")).expect("an address is an URL");
+    let endpoint =
+        Endpoint::from_shared(format!("http://{addr}")).expect("the address makes a valid URL");
     endpoint.connect_timeout(DEADLINE).connect_lazy()
 }
 

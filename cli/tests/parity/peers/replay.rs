@@ -1,16 +1,18 @@
 //! After a kill, etcd executes the end of keel's log again. Each release has to get keel's results, and keel has to
 //! accept whatever else an etcd does to the directory.
 
-use crate::snapshot::{hash, run};
-use crate::takeover::begin;
+use crate::snapshot::hash;
 use crate::users::{by, channel, log_in};
-use crate::way_back::{RELEASES, replace, write};
+use crate::way_back::{replace, write};
 use crate::workload::Random;
-use crate::{start, with_release};
+use crate::{minor_version, start, switch, with_each_release, with_release};
 use bytes::Bytes;
-use keel_load::process::Launch;
-use keel_testing::calls::retry;
-use keel_testing::{ours, program};
+use keel_testing::calls::{range_request, retry};
+use keel_testing::files::{self, temp_dir};
+use keel_testing::ours;
+use keel_testing::releases::RELEASES;
+use keel_testing::server::{Server, free_addr};
+use keel_testing::tool::Tool;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::messages::pb::{authpb, etcdserverpb as pb};
 use pb::alarm_request::AlarmAction;
@@ -19,7 +21,7 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::request_op::Request;
-use std::fs;
+use std::path::Path;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -30,75 +32,67 @@ const ROLES: [&str; 3] = ["r1", "r2", "r3"];
 
 #[test]
 fn each_etcd_replays_random_requests_to_our_state() {
-    let seeds = std::env::var("KEEL_REPLAY_SEEDS").map_or(1, |it| it.parse().expect("a number"));
-    for (seed, (version, release)) in (1..=3 * seeds).zip(RELEASES.into_iter().cycle()) {
+    let seeds = std::env::var("KEEL_REPLAY_SEEDS")
+        .map_or(1, |it| it.parse().expect("KEEL_REPLAY_SEEDS is a number"));
+    for (seed, version) in (1..=3 * seeds).zip(RELEASES.into_iter().rev().cycle()) {
+        let release = minor_version(version);
         with_release(version, async |etcd| {
-            let dir = tempfile::tempdir().expect("a temporary directory");
-            let flags = [
-                "--bcrypt-cost=4".into(),
-                "--unsafe-no-fsync".into(),
-                format!("--way-back={release}"),
-            ];
+            let dir = temp_dir();
+            let flags = ["--bcrypt-cost=4", "--unsafe-no-fsync", &format!("--way-back={release}")];
             let mut member = start("member", &ours(), dir.path(), &flags).await;
-            Workload::begin(&member.addr, seed, release).await.run().await;
-            member.stop().expect("it stops");
+            Workload::begin(member.endpoint(), seed, release).await.run().await;
+            member.stop();
 
-            // etcd gets the whole log and no database, so that it executes every request.
-            let launch = member.launched().clone();
-            let at = |name: &str| launch.dir.join(name).display().to_string();
-            let utl = program("etcdutl");
-            run(&utl, &["snapshot", "salvage", &at("data"), &at("ours.db")]);
-            run(&utl, &["inspect", "export", &at("data/member/log"), "--output-dir", &at("log")]);
-            for home in ["member/snap", "member/wal"] {
-                let to = at(&format!("data/{home}"));
-                fs::remove_dir_all(&to).expect("it is there");
-                fs::rename(at(&format!("log/{home}")), to).expect("a rename");
-            }
-            let extra = ["--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=200"];
-            let (binary, extra) = (etcd.etcd.clone(), extra.map(String::from).into());
-            begin(&mut member, Launch { binary, extra, ..launch.clone() }).await;
-            member.stop().expect("it stops");
+            member.utl().ok("snapshot salvage data ours.db");
+            leave_only_the_log(&member);
+            let quick = ["--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=200"];
+            switch(&mut member, &etcd.etcd, &quick).ready().await;
+            member.stop();
 
-            let [expected, found] = ["ours.db", "data/member/snap/db"].map(|it| contents(&at(it)));
+            let [expected, found] =
+                ["ours.db", "data/member/snap/db"].map(|it| contents(&member.launch.dir.join(it)));
             let differing = expected.iter().zip(&found).find(|(one, other)| one != other);
             assert_eq!((differing, expected.len()), (None, found.len()), "{version}, seed {seed}");
             assert!(expected.len() > 40, "seed {seed} has too few writes: {}", expected.len());
-            begin(&mut member, launch).await;
+            switch(&mut member, &ours(), &flags).ready().await;
         });
+    }
+}
+
+/// Gives etcd the whole log and no database, so that it executes every request.
+fn leave_only_the_log(member: &Server) {
+    member.utl().ok("inspect export data/member/log --output-dir log");
+    for part in ["member/snap", "member/wal"] {
+        files::remove_dir_all(member.data_dir().join(part));
+        files::rename(member.launch.dir.join("log").join(part), member.data_dir().join(part));
     }
 }
 
 #[test]
 fn keel_returns_after_etcd_has_compacted_defragmented_and_forced_a_cluster() {
-    for (version, release) in RELEASES {
-        with_release(version, async |etcd| {
-            let dir = tempfile::tempdir().expect("a temporary directory");
-            let mut member =
-                start("member", &ours(), dir.path(), &[format!("--way-back={release}")]).await;
-            let peer_ur_ls =
-                vec![format!("http://{}", keel_load::process::free_addr().expect("a port"))];
-            let add = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-            let _: pb::MemberAddResponse =
-                retry(&member.addr, "/etcdserverpb.Cluster/MemberAdd", &add).await;
-            write(&member, 10).await;
-            replace(&mut member, &etcd.etcd, &["--force-new-cluster"]).await;
-            let compact =
-                pb::CompactionRequest { revision: write(&member, 3).await.1, physical: true };
-            let _: pb::CompactionResponse =
-                retry(&member.addr, "/etcdserverpb.KV/Compact", &compact).await;
-            run(&etcd.etcdctl, &["--endpoints", &member.addr, "--command-timeout=60s", "defrag"]);
-            let written = write(&member, 2).await;
-            replace(&mut member, &ours(), &[]).await;
-            assert_eq!(hash(&member.addr).await, written, "{version}");
-        });
-    }
+    with_each_release(async |etcd, release| {
+        let dir = temp_dir();
+        let mut member =
+            start("member", &ours(), dir.path(), &[&format!("--way-back={release}")]).await;
+        let peer_ur_ls = vec![format!("http://{}", free_addr())];
+        let add = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+        retry(member.endpoint(), &add).await;
+        write(&member, 10).await;
+        replace(&mut member, &etcd.etcd, &["--force-new-cluster"]).await;
+        let compact = pb::CompactionRequest { revision: write(&member, 3).await.1, physical: true };
+        retry(member.endpoint(), &compact).await;
+        Tool::new(&etcd.etcdctl).endpoints(member.endpoint()).ok("--command-timeout=60s defrag");
+        let written = write(&member, 2).await;
+        replace(&mut member, &ours(), &[]).await;
+        assert_eq!(hash(member.endpoint()).await, written, "etcd {release}");
+    });
 }
 
 /// The replicated state in a database file, a line for each part.
-fn contents(path: &str) -> Vec<String> {
-    let bytes = fs::read(path).expect("it is there");
-    let backend = Backend::open(&bytes).expect("it is intact");
-    let keys = backend.store().expect("it is intact").view();
+fn contents(path: &Path) -> Vec<String> {
+    let bytes = files::read(path);
+    let backend = Backend::open(&bytes).expect("the database is intact");
+    let keys = backend.store().expect("the database is intact").view();
     let rest = (keys.compacted(), backend.leases(), backend.alarms(), backend.auth());
     keys.records().map(|version| format!("{version:?}")).chain([format!("{rest:?}")]).collect()
 }
@@ -115,25 +109,27 @@ struct Workload {
 
 impl Workload {
     async fn begin(addr: &str, seed: u64, release: &str) -> Workload {
-        let channel = channel(addr).await;
+        let channel = channel(addr);
         let mut auth = AuthClient::new(channel.clone());
         // Permissions with one start, which the releases of etcd keep in different trees.
         for (role, end) in ROLES.into_iter().zip(["g", "c", "h"]) {
-            auth.role_add(pb::AuthRoleAddRequest { name: role.into() }).await.expect("it is new");
+            auth.role_add(pb::AuthRoleAddRequest { name: role.into() })
+                .await
+                .expect("the role is added");
             let perm =
                 Some(authpb::Permission { perm_type: 2, key: "b".into(), range_end: end.into() });
             let grant = pb::AuthRoleGrantPermissionRequest { name: role.into(), perm };
-            auth.role_grant_permission(grant).await.expect("it is valid");
+            auth.role_grant_permission(grant).await.expect("the permission is granted");
         }
         for (user, roles) in USERS.into_iter().zip([&["root"][..], &ROLES, &ROLES[..1]]) {
-            auth.user_add(new_user(user)).await.expect("it is new");
+            auth.user_add(new_user(user)).await.expect("the user is added");
             for role in roles {
                 let grant =
                     pb::AuthUserGrantRoleRequest { user: user.into(), role: (*role).into() };
-                auth.user_grant_role(grant).await.expect("both are there");
+                auth.user_grant_role(grant).await.expect("the role is granted");
             }
         }
-        auth.auth_enable(pb::AuthEnableRequest {}).await.expect("root is there");
+        auth.auth_enable(pb::AuthEnableRequest {}).await.expect("authentication is enabled");
         let mut tokens = Vec::new();
         for user in USERS {
             tokens.push(log_in(addr, user, "secret").await);
@@ -143,8 +139,7 @@ impl Workload {
     }
 
     async fn run(mut self) {
-        let empty =
-            pb::RangeRequest { key: "e".into(), range_end: "a".into(), ..Default::default() };
+        let empty = range_request("e", "a");
         let put = pb::PutRequest { key: "e".into(), ..Default::default() };
         let ops = [Request::RequestRange(empty), Request::RequestPut(put)];
         let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
@@ -195,7 +190,10 @@ impl Workload {
                 let request =
                     pb::AlarmRequest { action: action.into(), member_id: 0, alarm: alarm.into() };
                 let mut maintenance = MaintenanceClient::new(self.channel.clone());
-                maintenance.alarm(by(&self.tokens[0], request)).await.expect("root may");
+                maintenance
+                    .alarm(by(&self.tokens[0], request))
+                    .await
+                    .expect("the alarm is changed");
                 for _ in 0..4 {
                     _ = self.write().await;
                 }

@@ -2,8 +2,12 @@
 //! servers.
 
 use crate::{start, with_peers};
-use keel_testing::calls::{POLL_INTERVAL, TIMEOUT, put_request};
+use keel_testing::calls::put_request;
 use keel_testing::collector::{Collector, describe};
+use keel_testing::files::temp_dir;
+use keel_testing::open_calls::channel;
+use keel_testing::ours;
+use keel_testing::wait::{such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pb::kv_client::KvClient;
@@ -11,8 +15,7 @@ use pb::lease_client::LeaseClient;
 use pb::request_op::Request as Op;
 use pb::watch_client::WatchClient;
 use std::path::Path;
-use std::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 /// Number of spans of the calls below.
@@ -23,7 +26,7 @@ fn traced<T>(number: u8, message: T) -> Request<T> {
     let [trace, span] = [16, 8].map(|len| format!("{number:02x}").repeat(len));
     let parent = format!("00-{trace}-{span}-01");
     let mut request = Request::new(message);
-    request.metadata_mut().insert("traceparent", parent.parse().expect("plain text"));
+    request.metadata_mut().insert("traceparent", parent.parse().expect("a trace parent is ASCII"));
     request
 }
 
@@ -39,7 +42,7 @@ async fn call_all(channel: &Channel) -> Result<(), Status> {
     kv.put(traced(1, put_request("a", "1"))).await?;
     kv.range(traced(2, range.clone())).await?;
     let early = pb::RangeRequest { revision: 99, ..range.clone() };
-    let refused = kv.range(traced(3, early)).await.expect_err("that is to come");
+    let refused = kv.range(traced(3, early)).await.expect_err("a future revision is refused");
     assert_eq!(refused.code(), Code::OutOfRange);
     kv.range_stream(traced(4, range.clone())).await?.into_inner().message().await?;
     let put = |key| op(Op::RequestPut(put_request(key, "2")));
@@ -99,30 +102,26 @@ fn picture(spans: &[(String, Span)]) -> Vec<String> {
 }
 
 async fn spans_of(name: &str, binary: &Path) -> Vec<String> {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp_dir();
     let collector = Collector::start().await;
     let flags = [
-        "--enable-distributed-tracing".to_owned(),
-        format!("--distributed-tracing-address={}", collector.addr),
-        "--distributed-tracing-instance-id=one".to_owned(),
+        "--enable-distributed-tracing",
+        &format!("--distributed-tracing-address={}", collector.addr),
+        "--distributed-tracing-instance-id=one",
     ];
     let server = start(name, binary, dir.path(), &flags).await;
-    let channel = Endpoint::new(format!("http://{}", server.addr)).expect("an address");
-    let channel = channel.connect().await.expect("it serves");
+    let channel = channel(server.endpoint()).await;
     call_all(&channel).await.expect("every call is answered");
     drop(channel);
-    let end = Instant::now() + TIMEOUT;
-    while collector.spans().len() < SPANS && Instant::now() < end {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    picture(&collector.spans())
+    let has_all = async || such_that(picture(&collector.spans()), |spans| spans.len() >= SPANS);
+    until(&format!("{name} sends {SPANS} spans"), has_all).await
 }
 
 #[test]
 fn a_collector_receives_the_same_from_both() {
-    with_peers(|peers| async move {
-        let theirs = spans_of("etcd", &peers.etcd).await;
-        let ours = spans_of("keel", Path::new(env!("CARGO_BIN_EXE_etcd"))).await;
+    with_peers(async |peers| {
+        let keel = ours();
+        let (theirs, ours) = tokio::join!(spans_of("etcd", &peers.etcd), spans_of("keel", &keel));
         assert_eq!(theirs.len(), SPANS, "{theirs:#?}");
         for (ours, theirs) in ours.iter().zip(&theirs) {
             assert_eq!(ours, theirs);

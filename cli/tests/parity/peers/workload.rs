@@ -1,12 +1,14 @@
 //! The same random operations on both servers: every response has to be equal, and HashKV at every
 //! compared revision.
 
-use crate::{Pair, with_peers};
+use crate::{Pair, with_pair};
 use bytes::Bytes;
-use keel_load::http2::{Conn, ConnectionEvent, Method};
+use keel_load::http2::{Conn, ConnectionEvent};
+use keel_testing::calls::Rpc;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::etcdserverpb::request_op::Request;
 use prost::Message;
+use std::fmt::Debug;
 
 /// Number of operations.
 const OPERATIONS: u64 = 20_000;
@@ -54,34 +56,52 @@ impl Random {
     }
 }
 
-/// A connection to each server, and the methods by name.
+/// A connection to each server.
 pub(crate) struct Both {
     conns: [Conn; 2],
 }
 
 impl Both {
     pub(crate) async fn connect(pair: &Pair) -> Both {
-        let connect = async |addr: &str| Conn::connect(addr).await.expect("a connection");
-        let ours = connect(&pair.ours.addr).await;
-        Both { conns: [ours, connect(&pair.theirs.addr).await] }
+        let connect =
+            async |addr: &str| Conn::connect(addr).await.expect("the server accepts connections");
+        let ours = connect(pair.ours.endpoint()).await;
+        Both { conns: [ours, connect(pair.theirs.endpoint()).await] }
     }
 
     /// Makes a call on both; an error is a response without a message.
-    pub(crate) async fn ask<M: Message + Default>(
-        &mut self,
-        path: &str,
-        request: &impl Message,
-    ) -> [Option<M>; 2] {
-        let method = Method::new(path);
+    pub(crate) async fn ask<R: Rpc>(&mut self, request: &R) -> [Option<R::Response>; 2] {
+        let method = R::method();
         let bytes = request.encode_to_vec();
         let mut answers = [None, None];
         for (conn, answer) in self.conns.iter_mut().zip(&mut answers) {
             conn.call(&method, &bytes);
-            while let ConnectionEvent::Message(_, message) = conn.next().await.expect("an answer") {
-                *answer = Some(M::decode(message).expect("an answer of the method"));
+            while let ConnectionEvent::Message(_, message) =
+                conn.next().await.expect("the connection stays open")
+            {
+                *answer = Some(
+                    R::Response::decode(message).expect("the response has the type of its method"),
+                );
             }
         }
         answers
+    }
+
+    /// Makes the n-th operation on both. Returns their response, which has to be the same after `strip`.
+    async fn ask_alike<R>(
+        &mut self,
+        n: u64,
+        request: &R,
+        strip: fn(&mut R::Response),
+    ) -> Option<R::Response>
+    where
+        R: Rpc<Response: PartialEq + Debug> + Debug,
+    {
+        let mut answers = self.ask(request).await;
+        answers.iter_mut().flatten().for_each(strip);
+        let [ours, theirs] = answers;
+        assert_eq!(ours, theirs, "operation {n}: {request:?}");
+        ours
     }
 }
 
@@ -106,12 +126,16 @@ fn strip_txn(txn: &mut pb::TxnResponse) {
 }
 
 fn put(random: &mut Random) -> pb::PutRequest {
-    let size = usize::try_from(random.below(60)).expect("small");
-    let lease =
-        if random.chance(20) { i64::try_from(random.below(LEASES) + 1).expect("small") } else { 0 };
+    let size = usize::try_from(random.below(60)).expect("the number fits its type");
+    let lease = if random.chance(20) {
+        i64::try_from(random.below(LEASES) + 1).expect("the number fits its type")
+    } else {
+        0
+    };
     let ignore_value = random.chance(5);
     let ignore_lease = random.chance(5);
-    let value = vec![b'a' + u8::try_from(random.below(26)).expect("small"); size];
+    let value =
+        vec![b'a' + u8::try_from(random.below(26)).expect("the number fits its type"); size];
     pb::PutRequest {
         key: random.key(),
         value: if ignore_value { Bytes::new() } else { value.into() },
@@ -139,8 +163,8 @@ fn range(random: &mut Random) -> pb::RangeRequest {
         key,
         range_end,
         limit: any(75, 4),
-        sort_order: i32::try_from(any(40, 3)).expect("small"),
-        sort_target: i32::try_from(any(40, 5)).expect("small"),
+        sort_order: i32::try_from(any(40, 3)).expect("the number fits its type"),
+        sort_target: i32::try_from(any(40, 5)).expect("the number fits its type"),
         min_mod_revision: any(5, 10_000),
         max_create_revision: any(5, 10_000),
         keys_only: random.chance(20),
@@ -151,7 +175,7 @@ fn range(random: &mut Random) -> pb::RangeRequest {
 
 fn compare(random: &mut Random) -> pb::Compare {
     use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-    let number = i64::try_from(random.below(5)).expect("small");
+    let number = i64::try_from(random.below(5)).expect("the number fits its type");
     let (target, union) = match random.below(5) {
         0 => (CompareTarget::Version, TargetUnion::Version(number)),
         1 => (CompareTarget::Create, TargetUnion::CreateRevision(number * 40)),
@@ -199,9 +223,8 @@ fn txn(random: &mut Random, depth: u32) -> pb::TxnRequest {
 
 #[test]
 fn the_same_work_gives_the_same_answers_and_hashes() {
-    with_peers(async |peers| {
-        let pair = Pair::start(peers).await;
-        let mut both = Both::connect(&pair).await;
+    with_pair(async |_, pair| {
+        let mut both = Both::connect(pair).await;
         let mut random = Random::new(0x6b65_656c);
         let mut revision = 1;
         let mut compacted = 0;
@@ -212,10 +235,10 @@ fn the_same_work_gives_the_same_answers_and_hashes() {
                 if random.chance(30) {
                     compacted +=
                         i64::try_from(random.below(1 + (revision - compacted).unsigned_abs()))
-                            .expect("a revision");
+                            .expect("the number fits its type");
                     let request = pb::CompactionRequest { revision: compacted, physical: true };
-                    let _: [Option<pb::CompactionResponse>; 2] =
-                        both.ask("/etcdserverpb.KV/Compact", &request).await;
+
+                    both.ask(&request).await;
                     compare_hashes(&mut both, &mut random, compacted, revision).await;
                 }
             }
@@ -230,60 +253,34 @@ async fn step(both: &mut Both, random: &mut Random, n: u64, revision: &mut i64) 
     match random.below(100) {
         0..=49 => {
             let request = put(random);
-            let [mut ours, mut theirs]: [Option<pb::PutResponse>; 2] =
-                both.ask("/etcdserverpb.KV/Put", &request).await;
-            for answer in [&mut ours, &mut theirs].into_iter().flatten() {
-                strip(&mut answer.header);
-            }
-            assert_eq!(ours, theirs, "operation {n}: {request:?}");
+            let ours = both.ask_alike(n, &request, |it| strip(&mut it.header)).await;
             note(revision, ours.and_then(|answer| answer.header));
         }
         50..=64 => {
             let request = delete(random);
-            let [mut ours, mut theirs]: [Option<pb::DeleteRangeResponse>; 2] =
-                both.ask("/etcdserverpb.KV/DeleteRange", &request).await;
-            for answer in [&mut ours, &mut theirs].into_iter().flatten() {
-                strip(&mut answer.header);
-            }
-            assert_eq!(ours, theirs, "operation {n}: {request:?}");
+            let ours = both.ask_alike(n, &request, |it| strip(&mut it.header)).await;
             note(revision, ours.and_then(|answer| answer.header));
         }
         65..=89 => {
             let request = txn(random, 0);
-            let [mut ours, mut theirs]: [Option<pb::TxnResponse>; 2] =
-                both.ask("/etcdserverpb.KV/Txn", &request).await;
-            for answer in [&mut ours, &mut theirs].into_iter().flatten() {
-                strip_txn(answer);
-            }
-            assert_eq!(ours, theirs, "operation {n}: {request:?}");
+            let ours = both.ask_alike(n, &request, strip_txn).await;
             note(revision, ours.and_then(|answer| answer.header));
         }
         90..=94 => {
-            let back = i64::try_from(random.below(200)).expect("small");
+            let back = i64::try_from(random.below(200)).expect("the number fits its type");
             let request = pb::RangeRequest { revision: (*revision - back).max(1), ..range(random) };
-            let [mut ours, mut theirs]: [Option<pb::RangeResponse>; 2] =
-                both.ask("/etcdserverpb.KV/Range", &request).await;
-            for answer in [&mut ours, &mut theirs].into_iter().flatten() {
-                strip(&mut answer.header);
-            }
-            assert_eq!(ours, theirs, "operation {n}: {request:?}");
+            both.ask_alike(n, &request, |it| strip(&mut it.header)).await;
         }
         95..=97 => {
-            let id = i64::try_from(random.below(LEASES) + 1).expect("small");
+            let id = i64::try_from(random.below(LEASES) + 1).expect("the number fits its type");
             let request = pb::LeaseGrantRequest { ttl: 10_000, id };
-            let [ours, theirs]: [Option<pb::LeaseGrantResponse>; 2] =
-                both.ask("/etcdserverpb.Lease/LeaseGrant", &request).await;
+            let [ours, theirs] = both.ask(&request).await;
             assert_eq!(ours.map(|a| (a.id, a.ttl)), theirs.map(|a| (a.id, a.ttl)), "{n}");
         }
         _ => {
-            let id = i64::try_from(random.below(LEASES) + 1).expect("small");
+            let id = i64::try_from(random.below(LEASES) + 1).expect("the number fits its type");
             let request = pb::LeaseRevokeRequest { id };
-            let [mut ours, mut theirs]: [Option<pb::LeaseRevokeResponse>; 2] =
-                both.ask("/etcdserverpb.Lease/LeaseRevoke", &request).await;
-            for answer in [&mut ours, &mut theirs].into_iter().flatten() {
-                strip(&mut answer.header);
-            }
-            assert_eq!(ours, theirs, "operation {n}: {request:?}");
+            let ours = both.ask_alike(n, &request, |it| strip(&mut it.header)).await;
             note(revision, ours.and_then(|answer| answer.header));
         }
     }
@@ -299,14 +296,15 @@ fn note(revision: &mut i64, header: Option<pb::ResponseHeader>) {
 async fn compare_hashes(both: &mut Both, random: &mut Random, compacted: i64, revision: i64) {
     let width = (revision - compacted).max(1).unsigned_abs();
     let mut at = vec![0, revision];
-    at.extend((0..3).map(|_| compacted + i64::try_from(random.below(width)).expect("a revision")));
+    at.extend((0..3).map(|_| {
+        compacted + i64::try_from(random.below(width)).expect("the number fits its type")
+    }));
     if compacted > 0 {
         at.push(compacted);
     }
     for revision in at {
         let request = pb::HashKvRequest { revision };
-        let [ours, theirs]: [Option<pb::HashKvResponse>; 2] =
-            both.ask("/etcdserverpb.Maintenance/HashKV", &request).await;
+        let [ours, theirs] = both.ask(&request).await;
         let seen = |a: pb::HashKvResponse| (a.hash, a.compact_revision, a.hash_revision);
         assert_eq!(ours.map(seen), theirs.map(seen), "HashKV at {revision}, compacted {compacted}");
     }

@@ -1,9 +1,11 @@
 //! Shows chains to servers and tools, keel's or etcd's.
 
 use super::Chain;
-use crate::calls::TIMEOUT;
 use crate::certificates::Authority;
+use crate::files::{self, temp_dir};
 use crate::server::{Server, free_addr};
+use crate::tool::Tool;
+use crate::wait::{TIMEOUT, until_blocking};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -14,10 +16,7 @@ use rustls::{
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
-use std::{fs, thread};
 use tempfile::TempDir;
 
 /// A server whose ports for clients and for peers ask for certificates.
@@ -34,12 +33,12 @@ pub struct Ports {
 impl Ports {
     /// Starts a server that trusts the roots of these chains.
     pub fn start(binary: &Path, chains: &[Chain]) -> Ports {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = temp_dir();
         let own = Authority::new(dir.path(), "authority");
         let [cert, key] = own.sign("server", 1);
         let trusted = dir.path().join("trusted.crt");
         let roots: String = chains.iter().map(|chain| chain.roots.as_str()).collect();
-        fs::write(&trusted, roots).expect("it can be written");
+        files::write(&trusted, roots);
         let [plain_client, plain_peer, client, peer] = [(); 4].map(|()| free_addr());
         let mut flags = vec![
             format!("--listen-client-urls=http://{plain_client},https://{client}"),
@@ -52,8 +51,8 @@ impl Ports {
             flags.push(format!("{port}client-cert-auth"));
         }
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let mut server = Server::start_at(binary, &flags, &plain_client, &plain_peer);
-        server.wait_until_healthy().expect("it serves");
+        let mut server = Server::spawn_at(binary, &flags, &plain_client, &plain_peer);
+        server.ready_blocking();
         let mut authority = RootCertStore::empty();
         let root = CertificateDer::from_pem_file(own.file()).expect("a certificate");
         authority.add(root).expect("an authority");
@@ -84,29 +83,22 @@ pub fn tool_trusts(etcdctl: &Path, chain: &Chain) -> bool {
     trusted.write_all(chain.roots.as_bytes()).expect("it can be written");
     let listener = TcpListener::bind("127.0.0.1:0").expect("there are ports");
     listener.set_nonblocking(true).expect("it is a socket");
-    let mut tool = Command::new(etcdctl)
-        .arg(format!("--endpoints=https://{}", listener.local_addr().expect("it is bound")))
-        .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "a", "--cacert"])
-        .arg(trusted.path())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("the tool can be run");
-    let mut accepted = listener.accept();
-    while accepted.is_err() && tool.try_wait().expect("it is a child").is_none() {
-        thread::sleep(Duration::from_millis(1));
-        accepted = listener.accept();
-    }
-    let is_trusted = accepted.is_ok_and(|(mut socket, _)| {
+    let mut tool = Tool::new(etcdctl)
+        .endpoints(&format!("https://{}", listener.local_addr().expect("the listener is bound")))
+        .args("--dial-timeout=60s --command-timeout=60s get a --cacert")
+        .spawn(&[trusted.path()]);
+    let accepted = until_blocking("etcdctl connects or ends", || {
+        let accepted = listener.accept();
+        (accepted.is_ok() || tool.has_ended()).then_some(accepted)
+    });
+    accepted.is_ok_and(|(mut socket, _)| {
         socket.set_read_timeout(Some(TIMEOUT)).expect("it is a socket");
         #[expect(deprecated, reason = "it has no post-quantum key exchange")]
         let config = ServerConfig::builder().with_no_client_auth();
         let config = Arc::new(config.with_cert_resolver(chain.shown()));
         let mut connection = ServerConnection::new(config).expect("a connection");
         connection.complete_io(&mut socket).is_ok() && !connection.is_handshaking()
-    });
-    tool.kill().expect("it is a child");
-    tool.wait().expect("it has ended");
-    is_trusted
+    })
 }
 
 impl Chain {

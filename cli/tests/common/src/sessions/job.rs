@@ -1,8 +1,9 @@
 //! A client process: its input and its output.
 
+use keel_load::child::{OwnedProcess, Signal};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 /// A running process. Killed when dropped.
 pub(super) struct Job {
     words: Vec<String>,
-    child: Child,
+    child: OwnedProcess,
     stdin: Option<ChildStdin>,
     lines: Receiver<Vec<u8>>,
     read: Vec<u8>,
@@ -36,18 +37,18 @@ impl Job {
         environment: &[(String, String)],
         dir: &Path,
     ) -> Job {
-        let mut child = Command::new(tool)
+        let mut command = Command::new(tool);
+        command
             .args(words)
             .envs(environment.iter().cloned())
             .current_dir(dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap_or_else(|why| panic!("{} cannot be started: {why}", tool.display()));
-        let stdin = child.stdin.take();
-        let stdout = child.stdout.take().expect("it was asked for");
-        let mut stderr = child.stderr.take().expect("it was asked for");
+            .stderr(Stdio::piped());
+        let mut child = OwnedProcess::spawn(&mut command).expect("the tool can be started");
+        let (stdin, Some(stdout), Some(mut stderr)) = child.take_pipes() else {
+            unreachable!("both outputs are piped")
+        };
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             let mut stdout = BufReader::new(stdout);
@@ -86,9 +87,7 @@ impl Job {
     }
 
     pub(super) fn interrupt(&mut self) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").arg("-INT").arg(pid).status();
-        assert!(sent.is_ok_and(|status| status.success()), "a signal can be sent");
+        self.child.signal(Signal::INT);
     }
 
     /// Waits until it has printed a line for which `matches` is true.
@@ -133,17 +132,9 @@ impl Job {
                 Err(RecvTimeoutError::Timeout) => panic!("{:?} does not end", self.words),
             }
         }
-        let status = self.child.wait().expect("our own child can be waited for");
+        let status = self.child.wait_blocking().expect("our own child can be waited for");
         let stderr = self.stderr.take().expect("it is taken once");
         let stderr = stderr.join().expect("the reader does not panic");
         JobOutput { stdout, stderr, code: status.code() }
-    }
-}
-
-impl Drop for Job {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -3,9 +3,9 @@
 
 use super::job;
 use crate::server::{Server, free_addr};
+use crate::tool::Tool;
+use crate::wait::{such_that, within_blocking};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 pub(super) struct Servers {
     etcd: PathBuf,
@@ -26,9 +26,6 @@ impl Joiner {
         Joiner { client: free_addr(), peer: free_addr(), running: None }
     }
 }
-
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A single member elects itself at once, but again if its disk takes longer than this; then terms
 /// would differ from run to run.
@@ -70,7 +67,7 @@ impl Servers {
 
     /// Kills the server and starts it again.
     pub(super) fn restart(&mut self) {
-        self.server.restart();
+        self.server.respawn().ready_blocking();
     }
 
     /// Waits until the cluster has the server's version again, after a downgrade.
@@ -91,16 +88,14 @@ impl Servers {
         let flags = [ELECTION, "--name=joiner", "--initial-cluster-state=existing"];
         let cluster = format!("--initial-cluster={cluster}");
         let flags = [&flags[..], &[&cluster]].concat();
-        let started = Server::start_at(&self.etcd, &flags, &self.joiner.client, &self.joiner.peer);
+        let started = Server::spawn_at(&self.etcd, &flags, &self.joiner.client, &self.joiner.peer);
         self.joiner.running = Some(started);
-        let end = Instant::now() + job::TIMEOUT;
         let started = || self.members(tool).iter().all(|member| member[1] == "started");
         let applied =
             |status: &[Vec<String>]| matches!(status, [first, joiner] if first[12] == joiner[12]);
-        while !started() || !applied(&self.both(tool)) {
-            assert!(Instant::now() < end, "the member that joins is not like the first");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        within_blocking(job::TIMEOUT, started).expect("the new member publishes its name");
+        within_blocking(job::TIMEOUT, || such_that(self.both(tool), |it| applied(it)))
+            .expect("the new member catches up");
     }
 
     /// The member that is not the first server.
@@ -114,17 +109,16 @@ impl Servers {
 
     /// The member that does not lead, once both know the leader.
     pub(super) fn follower(&self, tool: &Path) -> String {
-        let end = Instant::now() + job::TIMEOUT;
-        loop {
+        let follower = within_blocking(job::TIMEOUT, || {
             let status = self.both(tool);
             let (leading, following): (Vec<_>, Vec<_>) =
                 status.iter().partition(|member| member[8] == "true");
-            if let ([_], [follower]) = (leading.as_slice(), following.as_slice()) {
-                return follower[1].clone();
+            match (leading.as_slice(), following.as_slice()) {
+                ([_], [follower]) => Ok(follower[1].clone()),
+                _ => Err(format!("{status:?}")),
             }
-            assert!(Instant::now() < end, "it is not clear who leads: {status:?}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        });
+        follower.expect("one member leads and the other follows")
     }
 
     /// The status of both members.
@@ -140,8 +134,6 @@ impl Servers {
 
 /// The client's output, as columns.
 fn output(tool: &Path, endpoints: &str, words: &[&str]) -> Vec<Vec<String>> {
-    let run = Command::new(tool).args(["--endpoints", endpoints]).args(words).output();
-    let output = run.expect("the client can be run");
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = Tool::new(tool).endpoints(endpoints).run(words).stdout;
     text.lines().map(|line| line.split(", ").map(String::from).collect()).collect()
 }

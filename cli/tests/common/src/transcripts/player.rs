@@ -7,6 +7,7 @@ use super::file::Transcript;
 use super::render::render;
 use super::schema::Schema;
 use super::snapshot::describe;
+use crate::calls::Rpc;
 use crate::server::Server;
 use crate::{block_on, ours};
 use bytes::Bytes;
@@ -248,7 +249,7 @@ impl Player {
             return Ok(Vec::new());
         }
         let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
-        let path = "/etcdserverpb.Auth/Authenticate";
+        let path = pb::AuthenticateRequest::PATH;
         match self.client.unary(path, request.encode_to_vec()).await {
             Ok(answer) => {
                 let answer = pb::AuthenticateResponse::decode(answer);
@@ -260,7 +261,7 @@ impl Player {
     }
 
     async fn snapshot(&mut self) -> Result<Vec<String>, String> {
-        let mut stream = self.client.open("/etcdserverpb.Maintenance/Snapshot");
+        let mut stream = self.client.open(pb::SnapshotRequest::PATH);
         if let Some(up) = stream.up.take() {
             // A request without fields. If the stream was rejected already, the reason appears
             // below.

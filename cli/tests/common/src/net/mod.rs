@@ -9,9 +9,12 @@
 //!   [hub]      eth0 ─┘   this test's thread: the clients
 //! ```
 
-use crate::wire::{MTU, Wire, address};
-use keel_load::process::Launch;
-use keel_testing::skipped;
+mod wire;
+
+pub use wire::address;
+
+use crate::server::Launch;
+use crate::skipped;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io;
@@ -21,9 +24,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tun_rs::{DeviceBuilder, SyncDevice};
+use wire::{MTU, Wire};
 
 /// The namespaces and the wire between them; dropping this removes them.
-pub(crate) struct Net {
+pub struct Net {
     spaces: Spaces,
     wire: Wire,
 }
@@ -47,7 +51,7 @@ fn run(words: &[&str]) -> bool {
 impl Net {
     /// Creates the network, and moves this thread into the hub. `None` if this user may not do
     /// that. Equal seeds lose equal packets.
-    pub(crate) fn enter(members: usize, seed: u64) -> Option<Net> {
+    pub fn enter(members: usize, seed: u64) -> Option<Net> {
         static NETS: AtomicU32 = AtomicU32::new(0);
         let nth = NETS.fetch_add(1, Ordering::Relaxed);
         let mut spaces = Spaces(Vec::new());
@@ -73,25 +77,16 @@ impl Net {
     }
 
     /// How to start a member in this network.
-    pub(crate) fn launch(&self, member: usize, binary: &Path, dir: &Path) -> Launch {
+    pub fn launch(&self, member: usize, binary: &Path, dir: &Path) -> Launch {
         let name = format!("m{}", member + 1);
         let space = &self.spaces.0[member];
-        Launch {
-            dir: dir.join(&name),
-            name,
-            binary: binary.to_path_buf(),
-            cpus: None,
-            client: format!("{}:2379", address(member)),
-            peer: format!("{}:2380", address(member)),
-            cluster: String::new(),
-            state: "new",
-            extra: Vec::new(),
-            under: ["ip", "netns", "exec", space].map(String::from).to_vec(),
-        }
+        let [client, peer] = [2379, 2380].map(|port| format!("{}:{port}", address(member)));
+        Launch::at(&name, binary, &dir.join(&name), &client, &peer)
+            .wrapped_in(&["ip", "netns", "exec", space])
     }
 
     /// Drops all packets from and to the member, as if its cable were unplugged.
-    pub(crate) fn cut(&self, member: usize) {
+    pub fn cut(&self, member: usize) {
         for other in 0..=self.hub() {
             self.wire.silence(member, other);
             self.wire.silence(other, member);
@@ -99,7 +94,7 @@ impl Net {
     }
 
     /// Delivers the member's packets again.
-    pub(crate) fn join(&self, member: usize) {
+    pub fn join(&self, member: usize) {
         for other in 0..=self.hub() {
             self.wire.unsilence(member, other);
             self.wire.unsilence(other, member);
@@ -107,22 +102,22 @@ impl Net {
     }
 
     /// Drops the packets from one member to another, in this direction only.
-    pub(crate) fn silence(&self, from: usize, to: usize) {
+    pub fn silence(&self, from: usize, to: usize) {
         self.wire.silence(from, to);
     }
 
     /// Delivers the packets from one member to another again.
-    pub(crate) fn unsilence(&self, from: usize, to: usize) {
+    pub fn unsilence(&self, from: usize, to: usize) {
         self.wire.unsilence(from, to);
     }
 
     /// Delays each packet from now on, and loses `loss` percent of them.
-    pub(crate) fn disturb(&self, delay: Duration, loss: u64) {
+    pub fn disturb(&self, delay: Duration, loss: u64) {
         self.wire.disturb(delay, loss);
     }
 
     /// Number of packets that were lost by chance.
-    pub(crate) fn lost(&self) -> u64 {
+    pub fn lost(&self) -> u64 {
         self.wire.lost()
     }
 }

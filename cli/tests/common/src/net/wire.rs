@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 use tun_rs::SyncDevice;
 
 /// Maximum size of a packet.
-pub(crate) const MTU: u16 = 1500;
+pub(super) const MTU: u16 = 1500;
 /// Maximum number of packets in flight; a switch also drops what exceeds its memory.
 const UNDER_WAY: usize = 10_000;
 /// Packets taken from one device before the others have their turn.
 const TURN: usize = 64;
 
 /// The address of a network's n-th end.
-pub(crate) fn address(end: usize) -> Ipv4Addr {
+pub fn address(end: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(end + 1).expect("a network of a test is small"))
 }
 
@@ -39,30 +39,30 @@ struct Weather {
 
 /// A running wire; it ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(super) struct Wire {
     weather: Arc<Mutex<Weather>>,
-    /// When this is closed, the carrier thread ends.
+    /// When this is closed, the forwarder thread ends.
     line: Option<UnixStream>,
-    carrier: Option<JoinHandle<()>>,
+    forwarder: Option<JoinHandle<()>>,
 }
 
 impl Wire {
     /// Carries packets between these devices, whose addresses are [`address`]es in this order.
-    pub(crate) fn between(ends: Vec<SyncDevice>, seed: u64) -> io::Result<Wire> {
+    pub(super) fn between(ends: Vec<SyncDevice>, seed: u64) -> io::Result<Wire> {
         for end in &ends {
             end.set_nonblocking(true)?;
         }
         let weather = Arc::<Mutex<Weather>>::default();
         let (line, other) = UnixStream::pair()?;
-        let carrier = Carrier {
+        let forwarder = Forwarder {
             ends,
             weather: Arc::clone(&weather),
             rng: Rng::new(seed),
             late: BTreeMap::new(),
             taken: 0,
         };
-        let carrier = std::thread::spawn(move || carrier.run(&other));
-        Ok(Wire { weather, line: Some(line), carrier: Some(carrier) })
+        let forwarder = std::thread::spawn(move || forwarder.run(&other));
+        Ok(Wire { weather, line: Some(line), forwarder: Some(forwarder) })
     }
 
     fn weather(&self) -> MutexGuard<'_, Weather> {
@@ -70,23 +70,23 @@ impl Wire {
     }
 
     /// Drops the packets from one end to another, in this direction only.
-    pub(crate) fn silence(&self, from: usize, to: usize) {
+    pub(super) fn silence(&self, from: usize, to: usize) {
         self.weather().silent.insert((from, to));
     }
 
     /// Delivers the packets from one end to another again.
-    pub(crate) fn unsilence(&self, from: usize, to: usize) {
+    pub(super) fn unsilence(&self, from: usize, to: usize) {
         self.weather().silent.remove(&(from, to));
     }
 
     /// Delays each packet from now on, and loses `loss` percent of them.
-    pub(crate) fn disturb(&self, delay: Duration, loss: u64) {
+    pub(super) fn disturb(&self, delay: Duration, loss: u64) {
         let mut weather = self.weather();
         (weather.delay, weather.loss) = (delay, loss);
     }
 
     /// Number of packets that were lost by chance.
-    pub(crate) fn lost(&self) -> u64 {
+    pub(super) fn lost(&self) -> u64 {
         self.weather().lost
     }
 }
@@ -94,14 +94,14 @@ impl Wire {
 impl Drop for Wire {
     fn drop(&mut self) {
         drop(self.line.take());
-        let ended = self.carrier.take().map(JoinHandle::join);
+        let ended = self.forwarder.take().map(JoinHandle::join);
         if !std::thread::panicking() {
             assert!(ended.is_none_or(|ended| ended.is_ok()), "the wire broke");
         }
     }
 }
 
-struct Carrier {
+struct Forwarder {
     ends: Vec<SyncDevice>,
     weather: Arc<Mutex<Weather>>,
     rng: Rng,
@@ -110,7 +110,7 @@ struct Carrier {
     taken: u64,
 }
 
-impl Carrier {
+impl Forwarder {
     fn run(mut self, line: &UnixStream) {
         while !self.wait(line) {
             for from in 0..self.ends.len() {
