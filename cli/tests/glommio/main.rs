@@ -2,7 +2,7 @@
 //! machine does not support it.
 //!
 //! The other test suites in this directory can run on it:
-//! `ETCD_RUNTIME=glommio cargo test -p keel-cli --test cluster --test peers`, for example. The
+//! `ETCD_RUNTIME=glommio cargo test --test cluster --test peers`, for example. The
 //! tests here are part of every run.
 
 #![cfg(target_os = "linux")]

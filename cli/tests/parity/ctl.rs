@@ -1,7 +1,7 @@
 //! etcdctl, command by command and format by format: it has to print what etcd's own prints.
 //!
 //! `tests/parity/ctl/*.txt` contain the expected output, recorded from etcd 3.7.5:
-//! `RECORD=<folder with etcd and etcdctl> cargo test -p keel-cli --test ctl` records it again.
+//! `RECORD=<folder with etcd and etcdctl> cargo test --test ctl` records it again.
 //! `SERVER=<etcd's server>` runs keel's etcdctl against that server: it shows whether a difference
 //! comes from the server or from the client. `common/src/sessions/mod.rs` describes
 //! the format. `REWRITE=1` rewrites the sessions of what only keel's etcdctl has.

@@ -8,7 +8,7 @@
 //! why:  nothing was done                the reason
 //! ```
 //!
-//! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test -p keel-cli --test lines` writes the
+//! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test --test lines` writes the
 //! lines `etcd:` again, from etcd 3.7.5.
 
 use keel_testing::files::{self, temp_dir};

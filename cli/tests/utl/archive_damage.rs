@@ -6,7 +6,9 @@ use crate::archive::{
 };
 use crate::encryption::keygen;
 use bytes::Bytes;
-use keel_core::archive::{CheckpointFolder, Heartbeat, LineFork, RunName, decode_run, encode_run};
+use keel_core::archive::{
+    CheckpointFolder, Heartbeat, RunName, TimelineFork, decode_run, encode_run,
+};
 use keel_core::wal::LoggedEntry;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
@@ -138,7 +140,7 @@ fn a_fork_is_refused(dir: &Path, third: &Path, fourth: &Path) {
             assert_refused(dir, flags, "has two histories", 3);
         }
     });
-    let fork = LineFork { first: run_name(fourth).first };
+    let fork = TimelineFork { first: run_name(fourth).first };
     let line = fourth.ancestors().nth(2).expect("a run is below its line's folder");
     with_content(&line.join(format!("heartbeat/{fork}")), Some(b""), || {
         assert_contains(&damage(dir, &url), "has two histories");

@@ -14,7 +14,7 @@ use prost::Message;
 use std::fs;
 use std::path::Path;
 
-const NO_WAY_BACK: &str = "--way-back=off";
+const NO_ROLLBACK: &str = "--way-back=off";
 
 pub(crate) async fn started(dir: &Path) -> Server {
     started_with(dir, &[]).await
@@ -55,7 +55,7 @@ fn without_the_way_back_it_goes_on_where_etcd_stopped_and_keeps_the_originals() 
         let originals = listing(&dir.join("data/member"));
         let behind = hashkv(dir, "data");
         assert_eq!(behind.1, 46 + 20, "a lone member's log is all committed");
-        let mut server = started_with(dir, &[NO_WAY_BACK]).await;
+        let mut server = started_with(dir, &[NO_ROLLBACK]).await;
         assert_eq!(hash(server.endpoint()).await, behind);
         assert_eq!(get(server.endpoint(), "key1").await.as_deref(), Some("value1"));
         assert_eq!(get(server.endpoint(), "behind19").await.as_deref(), Some("log"));
@@ -107,7 +107,7 @@ fn the_log_may_be_named_where_etcd_has_it_by_default() {
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 12);
         let originals = listing(&dir.join("data/member")).len();
         let flag = format!("--wal-dir={}", dir.join("data/member/wal").display());
-        let mut server = started_with(dir, &[&flag, NO_WAY_BACK]).await;
+        let mut server = started_with(dir, &[&flag, NO_ROLLBACK]).await;
         server.restart().await;
         assert_eq!(get(server.endpoint(), "behind19").await.as_deref(), Some("log"));
         assert_eq!(listing(&dir.join("data/member.etcd-1")).len(), originals);

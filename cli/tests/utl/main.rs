@@ -10,12 +10,12 @@ mod encryption;
 mod faulty_proxy;
 mod fixtures;
 mod import;
-mod lines;
 mod locations;
 mod mock_store;
 mod put_back;
 mod restore;
 mod sessions;
+mod timelines;
 mod two_copies;
 
 use keel_testing::block_on;

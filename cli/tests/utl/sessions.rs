@@ -1,7 +1,7 @@
 //! The output of etcdutl, command by command and format by format, as etcd 3.7.5's own tool printed
 //! it.
 //!
-//! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test -p keel-cli --test utl` records it
+//! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test --test utl` records it
 //! again, and also the snapshots if they are missing. `common/src/sessions/mod.rs` describes the format: here
 //! each command finds the files in their original state. Of a log line, the level, the message and
 //! some fields are compared.

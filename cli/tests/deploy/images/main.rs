@@ -5,7 +5,7 @@
 //! ```
 //!
 //! It needs root, Debian's packages and some minutes for a release build, so it runs only on
-//! request: `KEEL_IMAGES=1 cargo test -p keel-cli --test images`. Missing
+//! request: `KEEL_IMAGES=1 cargo test --test images`. Missing
 //! packages are installed; if that fails, the test reports that it was skipped, and why. With
 //! `KEEL_IMAGES=twice` it also builds the programs a second time, from scratch, and compares them.
 

@@ -26,13 +26,13 @@ mod put_back;
 mod questions;
 mod refusal_probe;
 mod replay;
+mod rollback;
 mod snapshot;
 mod spans;
 mod takeover;
 mod tls;
 mod uncommitted;
 mod users;
-mod way_back;
 mod workload;
 
 use keel_testing::files::temp_dir;

@@ -1,9 +1,9 @@
 //! After a kill, etcd executes the end of keel's log again. Each release has to get keel's results, and keel has to
 //! accept whatever else an etcd does to the directory.
 
+use crate::rollback::{replace, write};
 use crate::snapshot::hash;
 use crate::users::{by, channel, log_in};
-use crate::way_back::{replace, write};
 use crate::workload::Random;
 use crate::{minor_version, start, switch, with_each_release, with_release};
 use bytes::Bytes;
