@@ -118,6 +118,28 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
 }
 
 #[test]
+fn a_new_host_restores_a_recent_archive_only_when_it_is_named() {
+    block_on(async {
+        let dir = temp_dir();
+        let archive = dir.path();
+        let [mut old, mut new] = ["shop"; 2].map(|name| deployment(name, archive));
+        let cluster = old.start_all().await.cluster;
+        put(&old, "early", archive).await;
+        new.add_flags(&["--autopilot-restore"]);
+        new.start(0);
+        new.waits_for(0, "may still run at other peer URLs").await;
+
+        put(&old, "late", archive).await;
+        old.lose(0);
+        new.kill(0);
+        let source = format!("{}?cluster={cluster}", archive.display());
+        new.add_flags(&[format!("--autopilot-restore-from={source}")]);
+        new.start_all().await;
+        assert_eq!(value(&new, 0), "late");
+    });
+}
+
+#[test]
 fn a_clone_does_not_claim_an_archive_that_has_no_name_yet() {
     block_on(async {
         let dir = temp_dir();

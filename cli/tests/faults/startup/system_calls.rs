@@ -17,14 +17,27 @@ const TUNING_CALLS: [i64; 7] = [
     libc::SYS_setpriority,
 ];
 
+/// Tuning calls that systemd's `SystemCallFilter=@system-service` or `~@resources` forbids.
+const FORBIDDEN_BY_SYSTEMD: [i64; 5] = [
+    libc::SYS_mincore,
+    libc::SYS_setpriority,
+    libc::SYS_ioprio_set,
+    libc::SYS_sched_setaffinity,
+    libc::SYS_sched_setscheduler,
+];
+
 const KEYS: usize = 20;
 
 /// Starts a server whose `calls` fail with `errno`.
 fn launch_without(calls: &[i64], errno: i32, launch: Launch) -> Server {
+    launch_filtered(calls, SeccompAction::Errno(errno.unsigned_abs()), launch)
+}
+
+fn launch_filtered(calls: &[i64], deny: SeccompAction, launch: Launch) -> Server {
     let denied = calls.iter().map(|call| (*call, Vec::new())).collect();
     let arch = std::env::consts::ARCH.try_into().expect("an architecture that has filters");
-    let (allow, deny) = (SeccompAction::Allow, SeccompAction::Errno(errno.unsigned_abs()));
-    let filter = SeccompFilter::new(denied, allow, deny, arch).expect("a valid filter");
+    let filter =
+        SeccompFilter::new(denied, SeccompAction::Allow, deny, arch).expect("a valid filter");
     let filter: BpfProgram = filter.try_into().expect("a small filter");
     // A filter stays with the thread and its children.
     let start = move || {
@@ -72,6 +85,19 @@ fn no_tuning_call_is_needed() {
             assert_recovers(launch_without(&calls, errno, launch)).await;
         });
     }
+}
+
+#[test]
+fn a_filter_that_kills_as_systemds_do_ends_no_member() {
+    on_each_runtime(async |launch| {
+        // The archive's thread would lower its priority at the start.
+        let archive = format!("--archive-url=file://{}/archive", launch.dir.display());
+        let launch = with_all_files(launch).with_flags(&[archive.as_str()]);
+        let start =
+            || launch_filtered(&FORBIDDEN_BY_SYSTEMD, SeccompAction::KillProcess, launch.clone());
+        write_and_kill(&mut start()).await;
+        assert_recovers(start()).await;
+    });
 }
 
 #[test]
