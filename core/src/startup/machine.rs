@@ -460,7 +460,7 @@ impl StartMachine {
         let agreement = self.agreement.take().expect("the archive is checked after an agreement");
         let backup = match self.flags.restore.choose(&agreement, listing) {
             Ok(backup) => backup,
-            Err(wait) => return self.retry_later(&wait),
+            Err(wait) => return self.retry_later(&wait.to_string()),
         };
         if self.flags.restore.may_restore && backup.is_none() {
             self.plan.push_back(Warn("the archive is empty: there is nothing to restore", None));

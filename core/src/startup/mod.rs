@@ -30,6 +30,6 @@ pub(crate) use evidence::{Evidence, Past};
 pub use machine::{StartFlags, StartMachine};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
-    RestoreRequest,
+    RestoreRequest, RestoreWait,
 };
 pub use stage::{StartStage, Vacancy};

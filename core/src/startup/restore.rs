@@ -1,15 +1,18 @@
 //! The state with which members that are all empty begin: none, their own archive's, or that of a source which the
 //! operator has named. Where more than one could be meant, they wait.
 
+mod wait;
+
+pub use wait::RestoreWait;
+
 use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
 use crate::autopilot::{Bootstrap, MemberStage, Peers, Survey, Wait, revision_bump};
 use crate::members::Cluster;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 use core::time::Duration;
 
 /// By how many milliseconds the clocks of two members may differ.
@@ -18,8 +21,6 @@ const CLOCK_SKEW: u64 = 5000;
 /// and this time has passed too, which allows for restarts and wrong clocks.
 const SILENCE_MARGIN: Duration = Duration::from_secs(3 * 60);
 const SILENT_INTERVALS: u32 = 12;
-/// How many candidates a message names.
-const NAMED_MAX: usize = 8;
 
 /// What the operator has said about restoring.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +82,7 @@ pub struct BackupListing {
     /// The clusters at `--archive-url`.
     pub own: Vec<ArchivedCluster>,
     /// Those of the named source, if it is an archive. A source that was restored may be gone.
-    pub source: Result<Option<Vec<ArchivedCluster>>, String>,
+    pub source: Result<Option<Vec<ArchivedCluster>>, RestoreWait>,
     /// The Unix time at which the listing began.
     pub time: Duration,
 }
@@ -110,24 +111,20 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Checks the members of its state against the declared peer URLs. The error is what the members wait for.
-    pub fn verify(&self, archived: &Cluster, declared: &Peers) -> Result<(), String> {
+    /// Checks the members of its state against the declared peer URLs.
+    pub fn verify(&self, archived: &Cluster, declared: &Peers) -> Result<(), RestoreWait> {
         // A deployment that is installed again may get peer TLS.
         let address = |url: &String| url.replacen("https://", "http://", 1);
         let listed = archived.members.values().flat_map(|it| &it.peer_urls);
         let (its, ours) = (listed.map(address).collect(), declared.iter().map(address).collect());
         // Labels also name the URLs that a cluster has left, and to which it may be moving back.
         if self.may_be_live && BTreeSet::is_disjoint(&its, &ours) {
-            return Err(live_elsewhere(archived.id));
+            return Err(RestoreWait::LiveElsewhere(archived.id));
         }
         if !self.is_presumed || is_resize(&its, &ours) {
             return Ok(());
         }
-        Err(format!(
-            "waiting for a named source: the archive's last cluster had other peer URLs; to restore it \
-             start with --autopilot-restore-from='URL?cluster={:x}', or see `etcdutl archive status`",
-            self.cluster.unwrap_or(archived.id)
-        ))
+        Err(RestoreWait::OtherPeers(self.cluster.unwrap_or(archived.id)))
     }
 
     /// By how much its revision is raised. A second restore of one point must not repeat the first one's revisions.
@@ -151,7 +148,7 @@ impl RestoreRequest {
         cluster.removed.contains(&self.receipt)
     }
 
-    fn choose(&self, all: &[ArchivedCluster]) -> Result<u64, String> {
+    fn choose(&self, all: &[ArchivedCluster]) -> Result<u64, RestoreWait> {
         let name = self.deployment.as_deref().map(ArchiveLabel::of_name);
         let is_meant = |it: &&ArchivedCluster| {
             it.span.is_some()
@@ -160,10 +157,10 @@ impl RestoreRequest {
         };
         let meant: Vec<_> = all.iter().filter(is_meant).collect();
         if meant.is_empty() {
-            return Err(choice("the source has no such cluster with a complete checkpoint", all));
+            return Err(RestoreWait::NoneInSource(all.to_vec()));
         }
         let chosen = last_until(&meant, self.point).filter(|_| is_one_deployment(&meant));
-        chosen.map(|it| it.id).ok_or_else(|| choice("the source holds several clusters", all))
+        chosen.map(|it| it.id).ok_or_else(|| RestoreWait::SeveralInSource(all.to_vec()))
     }
 }
 
@@ -173,7 +170,7 @@ impl RestorePolicy {
         &self,
         agreement: &Bootstrap,
         listing: BackupListing,
-    ) -> Result<Option<Backup>, String> {
+    ) -> Result<Option<Backup>, RestoreWait> {
         let owner = ArchiveOwner { name: self.name.clone(), ..ArchiveOwner::default() };
         let me =
             owner.labels(&Cluster { members: agreement.members.clone(), ..Cluster::default() });
@@ -181,11 +178,11 @@ impl RestorePolicy {
         let is_own = |it: &&ArchivedCluster| it.belongs_to(&me) || mutant!(RestoresAnyDeployment);
         let own: Vec<_> = all.iter().filter(is_own).filter(|it| it.span.is_some()).collect();
         let reached = own.iter().filter_map(|it| Some(it.span?.last_revision)).max().unwrap_or(0);
-        let is_first_start = agreement.origin(false, false).map_err(|wait| wait.to_string());
+        let is_first_start = agreement.origin(false, false).map_err(RestoreWait::Autopilot);
         if let Some(request) = self.request.as_ref().filter(|it| !was_restored(it, &own)) {
             // Quarantined files may be all that is left of an earlier restore of this source.
             if own.is_empty() && is_first_start.is_err() {
-                return Err(QUARANTINED.into());
+                return Err(RestoreWait::Quarantined);
             }
             let cluster = listing.source?.map(|all| request.choose(&all)).transpose()?;
             return Ok(Some(Backup {
@@ -207,7 +204,7 @@ impl RestorePolicy {
         };
         let live = all.iter().find(|it| it.id == cluster && self.may_be_live(it, listing.time));
         if live.is_some_and(|it| it.is_elsewhere(&me)) {
-            return Err(live_elsewhere(cluster));
+            return Err(RestoreWait::LiveElsewhere(cluster));
         }
         match (self.may_restore, &self.request) {
             (true, _) => Ok(Some(Backup {
@@ -217,8 +214,8 @@ impl RestorePolicy {
                 is_presumed,
                 may_be_live: live.is_some(),
             })),
-            (false, Some(_)) => Err(RESTORED_BEFORE.into()),
-            (false, None) => Err(Wait::RestoreConsent.to_string()),
+            (false, Some(_)) => Err(RestoreWait::RestoredBefore),
+            (false, None) => Err(RestoreWait::Autopilot(Wait::RestoreConsent)),
         }
     }
 
@@ -232,7 +229,7 @@ impl RestorePolicy {
 
     /// Without names, the URL names an archive if it holds one deployment, which no neighbour is known to have
     /// written there.
-    fn adopted(&self, all: &[ArchivedCluster]) -> Result<u64, String> {
+    fn adopted(&self, all: &[ArchivedCluster]) -> Result<u64, RestoreWait> {
         let whole: Vec<_> = all.iter().filter(|it| it.span.is_some()).collect();
         let is_unclaimed = |it: &&ArchivedCluster| {
             it.labels.is_empty() || it.is_copy && names(&it.labels).is_empty()
@@ -240,28 +237,8 @@ impl RestorePolicy {
         let is_meant =
             self.name.is_none() && whole.iter().all(is_unclaimed) && is_one_deployment(&whole);
         let chosen = last_until(&whole, RestorePoint::Newest).filter(|_| is_meant);
-        chosen.map(|it| it.id).ok_or_else(|| {
-            choice(
-                "the archive has no complete checkpoint that is known to be this deployment's",
-                all,
-            ) + "; for an empty cluster start with another --archive-url"
-        })
+        chosen.map(|it| it.id).ok_or_else(|| RestoreWait::NoneIsOwn(all.to_vec()))
     }
-}
-
-const RESTORED_BEFORE: &str = "waiting for opt-in: --autopilot-restore-from was restored before, \
-    and the archive is newer; start with --autopilot-restore to restore the archive, or give the \
-    source a new option attempt=N to restore it again";
-
-const QUARANTINED: &str = "waiting for an operator: a member has quarantined files, which may be newer than \
-    --autopilot-restore-from; to restore it, restart all members on empty data directories";
-
-fn live_elsewhere(cluster: u64) -> String {
-    format!(
-        "waiting for a named source, or for cluster {cluster:x} to call or stop archiving: it may still run at \
-         other peer URLs; to move it here, give its members the same --autopilot-peers; if it is lost, wait, \
-         or start with --autopilot-restore-from='URL?cluster={cluster:x}'"
-    )
 }
 
 impl ArchivedCluster {
@@ -284,14 +261,6 @@ impl ArchivedCluster {
     fn is_elsewhere(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
         let its = peers(&self.labels);
         !its.is_empty() && its.is_disjoint(&peers(owner))
-    }
-
-    fn describe(&self) -> String {
-        let name = self.labels.iter().find_map(ArchiveLabel::name).unwrap_or("unnamed");
-        let holds = self.span.map_or("no complete checkpoint".into(), |span| {
-            format!("revision {} or later", span.last_revision)
-        });
-        format!("{:x} ({name}, {holds})", self.id)
     }
 }
 
@@ -327,7 +296,7 @@ fn is_one_deployment(clusters: &[&ArchivedCluster]) -> bool {
     clusters.iter().any(owns_all)
 }
 
-fn newest_own(own: &[&ArchivedCluster], all: &[ArchivedCluster]) -> Result<u64, String> {
+fn newest_own(own: &[&ArchivedCluster], all: &[ArchivedCluster]) -> Result<u64, RestoreWait> {
     // The deployment may have gone on under an older release, at other URLs or under another name.
     let may_have_heir = |last: &ArchivedCluster| {
         let others = all.iter().filter(|it| own.iter().all(|own| own.id != it.id));
@@ -336,7 +305,7 @@ fn newest_own(own: &[&ArchivedCluster], all: &[ArchivedCluster]) -> Result<u64, 
     };
     match last_until(own, RestorePoint::Newest) {
         Some(last) if !may_have_heir(last) => Ok(last.id),
-        _ => Err(choice("several clusters of the archive may be this deployment's last", all)),
+        _ => Err(RestoreWait::SeveralAreOwn(all.to_vec())),
     }
 }
 
@@ -357,18 +326,6 @@ fn last_until<'a>(
     let (cluster, span) = *spans.get(at)?;
     let limit = span.begin.saturating_add(CLOCK_SKEW).min(span.end);
     spans[..at].iter().all(|(_, earlier)| earlier.end <= limit).then_some(cluster)
-}
-
-fn choice(why: &str, all: &[ArchivedCluster]) -> String {
-    let mut all: Vec<_> = all.iter().collect();
-    all.sort_by_key(|it| Reverse(it.span.map(|span| span.begin)));
-    let mut named: Vec<_> = all.iter().take(NAMED_MAX).map(|it| it.describe()).collect();
-    named.extend((all.len() > NAMED_MAX).then(|| "and more".into()));
-    format!(
-        "waiting for a named source: {why}; see `etcdutl archive status`, and start with \
-         --autopilot-restore-from='URL?cluster=ID', of {}",
-        named.join(", ")
-    )
 }
 
 /// Why a directory from `etcdutl` does not run yet. Its first start bootstraps a cluster, so like any bootstrap it

@@ -65,7 +65,7 @@ fn check(table: &str) {
             RestorePolicy { name, may_restore: flags.contains("may"), request, archive_interval };
         let source = match source {
             "snapshot" => Ok(None),
-            "gone" => Err("gone".into()),
+            "gone" => Err(RestoreWait::Unreadable(BackupPlace::Source, "gone".into())),
             clusters => Ok(Some(archive(clusters))),
         };
         let time = Duration::from_secs(60 * number(flags, "now=").unwrap_or(1000));
@@ -78,7 +78,7 @@ fn check(table: &str) {
                 let age = if it.may_be_live { "recent" } else { "settled" };
                 format!("{:?} {} above {floor} {proof} {age}", it.place, it.cluster.unwrap_or(0))
             }
-            Err(wait) => wait,
+            Err(wait) => format!("{wait}"),
         };
         assert!(found.contains(expected), "{line}: {found}");
     }

@@ -2,7 +2,9 @@
 
 use super::AutopilotConfig;
 use keel_core::archive::ArchiveOwner;
-use keel_core::startup::{ArchivedCluster, Backup, BackupListing, BackupPlace, RestorePolicy};
+use keel_core::startup::{
+    ArchivedCluster, Backup, BackupListing, BackupPlace, RestorePolicy, RestoreWait,
+};
 use keel_core::state::Checkpoint;
 use keel_host::BoxedTask;
 use std::fmt::Debug;
@@ -44,9 +46,11 @@ impl AutopilotConfig {
     pub(in crate::member) async fn list_backups(
         &self,
         time: Duration,
-    ) -> Result<BackupListing, String> {
+    ) -> Result<BackupListing, RestoreWait> {
         let backups = self.reader();
-        let list = async |place| backups.list(place).await.map_err(|why| unread(place, &why));
+        let list = async |place| {
+            backups.list(place).await.map_err(|why| RestoreWait::Unreadable(place, why))
+        };
         let own = list(BackupPlace::Own).await?.unwrap_or_default();
         let source = match self.restore_from {
             Some(_) => list(BackupPlace::Source).await,
@@ -59,8 +63,12 @@ impl AutopilotConfig {
     pub(in crate::member) async fn read_backup(
         &self,
         backup: Backup,
-    ) -> Result<Checkpoint, String> {
-        let state = self.reader().read(backup).await.map_err(|why| unread(backup.place, &why))?;
+    ) -> Result<Checkpoint, RestoreWait> {
+        let state = self
+            .reader()
+            .read(backup)
+            .await
+            .map_err(|why| RestoreWait::Unreadable(backup.place, why))?;
         backup.verify(&state.cluster, &self.peers)?;
         let mut state = Arc::unwrap_or_clone(state);
         Arc::make_mut(&mut state.cluster).removed.extend(self.archive_owner().receipt);
@@ -69,13 +77,6 @@ impl AutopilotConfig {
 
     fn reader(&self) -> Arc<dyn Backups> {
         self.backups.clone().unwrap_or_else(|| Arc::new(compat::OwnArchive(self.clone())))
-    }
-}
-
-fn unread(place: BackupPlace, why: &str) -> String {
-    match place {
-        BackupPlace::Own => format!("waiting for the archive: {why}"),
-        BackupPlace::Source => format!("waiting for --autopilot-restore-from: {why}"),
     }
 }
 

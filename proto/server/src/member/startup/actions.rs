@@ -272,7 +272,7 @@ impl Starter<'_> {
 
     async fn check_archive(&self) -> StartEvent {
         let listing = self.autopilot().list_backups(self.host.time().unix()).await;
-        listing.map_or_else(StartEvent::Failed, StartEvent::Archive)
+        listing.map_or_else(|wait| StartEvent::Failed(wait.to_string()), StartEvent::Archive)
     }
 
     fn autopilot(&self) -> &AutopilotConfig {
@@ -303,7 +303,8 @@ impl Starter<'_> {
             }
             StateSource::Restore { id, cluster, members, backup } => {
                 self.show(String::from("restoring a backup"));
-                let state = self.autopilot().read_backup(backup).await?;
+                let state =
+                    self.autopilot().read_backup(backup).await.map_err(AttemptError::transient)?;
                 let bump = backup.bump(state.kv.revision());
                 let state = bumped(self.disk, &state, bump).await;
                 (id, cluster, members, state.map_err(AttemptError::transient)?)
