@@ -391,7 +391,10 @@ const MEMBER_MODULES: [&str; 13] = [
 #[test]
 fn the_modules_of_a_member_import_one_way() {
     let library = fs::read_to_string(root().join("proto/server/src/lib.rs")).expect("it is there");
-    let re_exported: Vec<_> = names_after(&library, "pub use member::").collect();
+    let re_exports =
+        library.split("pub use member::").skip(1).filter_map(|rest| rest.split(';').next());
+    let indirect: Vec<_> =
+        re_exports.flat_map(|list| list.split(ends_name)).chain(["member", "*"]).collect();
     let mut complaints = Vec::new();
     for source in sources() {
         let path = source.path.strip_prefix("proto/server/src/member/");
@@ -402,9 +405,10 @@ fn the_modules_of_a_member_import_one_way() {
         let allowed = &MEMBER_MODULES[..=place.expect("each module has its place in the order")];
         let code: String = lines_with(&source.shipped, "").map(|(_, line)| line).collect();
         let member = "super::".repeat(modules.len());
-        let indirect = names_after(&code, "crate::").filter(|name| re_exported.contains(name));
+        let rest = code.replace("crate::member::", "").replace("in crate::member", "");
+        let hidden = names_after(&rest, "crate::").filter(|name| indirect.contains(name));
         let named = names_after(&code, "crate::member::").chain(names_after(&code, &member));
-        let upwards = named.chain(indirect).filter(|name| !allowed.contains(name));
+        let upwards = named.filter(|name| !allowed.contains(name)).chain(hidden);
         complaints.extend(upwards.map(|name| format!("{} imports {name}", source.path)));
     }
     refuse(&complaints);
@@ -413,14 +417,30 @@ fn the_modules_of_a_member_import_one_way() {
 /// The name that follows each `prefix` of a path, or the names in the braces there.
 fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     code.split(prefix).skip(1).flat_map(|rest| {
-        let paths = match rest.strip_prefix('{').and_then(|list| list.split_once('}')) {
-            Some((list, _)) => list.split(',').collect(),
-            None => vec![rest],
-        };
-        let first =
-            |path: &'a str| path.trim().split(|c: char| !c.is_alphanumeric() && c != '_').next();
-        paths.into_iter().filter_map(first).filter(|name| !name.is_empty())
+        let (mut depth, mut paths) = (0, vec![rest]);
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (..=0, _) => break,
+                (1, '{' | ',') => paths.push(rest[at + 1..].trim_start()),
+                _ => {}
+            }
+        }
+        paths
+            .into_iter()
+            .filter_map(|path| path.split(ends_name).next())
+            .filter(|it| !it.is_empty())
     })
+}
+
+fn ends_name(c: char) -> bool {
+    !c.is_alphanumeric() && !"_*".contains(c)
+}
+
+#[test]
+fn each_form_of_an_import_is_read() {
+    let code = "use crate::a::B; use crate::{c::{D, E}, F as G, *}; crate::h(I, J)";
+    assert_eq!(names_after(code, "crate::").collect::<Vec<_>>(), ["a", "c", "F", "*", "h"]);
 }
 
 #[test]
