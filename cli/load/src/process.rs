@@ -281,7 +281,7 @@ impl Server {
         Ok(self.child.try_wait()?.is_some())
     }
 
-    /// What it wrote to standard error and standard output.
+    /// What it wrote to standard error.
     #[must_use]
     pub fn last_words(&self) -> String {
         fs::read_to_string(self.launch.log_file()).unwrap_or_default()
@@ -346,7 +346,7 @@ impl Drop for Server {
 fn spawn(launch: &Launch) -> io::Result<OwnedProcess> {
     fs::create_dir_all(&launch.dir)?;
     let log = fs::File::create(launch.log_file())?;
-    OwnedProcess::spawn(launch.command().stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
+    OwnedProcess::spawn(launch.command().stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))
 }
 
 /// A loopback address that is not in use, and was not returned before, in this process or in another one

@@ -151,7 +151,7 @@ fn once(
     files.iter().for_each(|(_, text)| all.update(text.as_bytes()));
     let mut name = format!("{language}-");
     for byte in &all.finish().as_ref()[..6] {
-        write!(name, "{byte:02x}").expect("the server takes the request");
+        write!(name, "{byte:02x}").expect("a string can grow");
     }
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients").join(name);
     files::create_dir_all(&dir);

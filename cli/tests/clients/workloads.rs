@@ -139,7 +139,7 @@ impl Workload<'_> {
         if self.ends_with_kill {
             member.kill();
         } else {
-            member.stop();
+            member.stop_patiently();
         }
         member.respawn().try_ready().await.map_err(io::Error::other)?;
         let after = hash(member, before.hash_revision).await?;

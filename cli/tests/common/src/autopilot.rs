@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, mix_runtimes};
 use crate::files::{self, temp_dir};
 use crate::http::http_get;
 use crate::ours;
-use crate::server::{Launch, Server};
+use crate::server::{Launch, Server, show_log};
 use crate::tool::{Tool, ToolOutput, etcdctl};
 use crate::wait::{Observation, TIMEOUT, fail, such_that, within};
 use keel_wire::messages::autopilot::{STATUS_PATH, StatusPage};
@@ -168,6 +168,13 @@ impl Places {
         within(TIMEOUT, async || poll()).await.unwrap_or_else(|seen| {
             for (nth, launch) in self.launches.iter().enumerate() {
                 eprintln!("{}: {:?}", launch.name, self.page(nth));
+                // A running member shows its log when it is dropped.
+                if self.servers[nth].is_none() {
+                    show_log(
+                        &launch.name,
+                        &std::fs::read_to_string(launch.log_file()).unwrap_or_default(),
+                    );
+                }
             }
             fail(what, &seen)
         })

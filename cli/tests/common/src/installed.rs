@@ -19,15 +19,17 @@ pub(crate) fn installed(
     let turn = File::create(files.join(format!("{name}.lock")));
     let turn = turn.map_err(|error| error.to_string())?;
     turn.lock().map_err(|error| error.to_string())?;
-    if found.exists() {
+    let mut installer = installer(&dir);
+    // The directory outlives a change of the package's version, and an installer that was interrupted.
+    let (receipt, command) = (dir.join("installed-by"), format!("{installer:?}"));
+    if fs::read_to_string(&receipt).is_ok_and(|earlier| earlier == command) {
         return Ok(found);
     }
-    let mut installer = installer(&dir);
     let manager = installer.get_program().display().to_string();
     let output = installer.stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{manager}, which installs {name}: {error}"))?;
-    match found.exists() {
-        true => Ok(found),
+    match output.status.success() && found.exists() {
+        true => fs::write(receipt, command).map(|()| found).map_err(|error| error.to_string()),
         false => {
             let stderr = String::from_utf8_lossy(&output.stderr);
             let why = stderr.lines().last().unwrap_or("no file");

@@ -22,7 +22,6 @@ pub struct Server {
     /// How it is started. A change takes effect at its next start.
     pub launch: Launch,
     newest: process::Server,
-    earlier_logs: String,
     own_dir: Option<TempDir>,
 }
 
@@ -65,14 +64,13 @@ impl Server {
     /// Starts a member without waiting for it.
     #[track_caller]
     pub fn spawn(launch: Launch) -> Server {
-        Server { newest: spawn(&launch), launch, earlier_logs: String::new(), own_dir: None }
+        Server { newest: spawn(&launch), launch, own_dir: None }
     }
 
     /// Starts it again without waiting for it. If it still runs, it is killed first.
     #[track_caller]
     pub fn respawn(&mut self) -> &mut Server {
         self.kill();
-        self.earlier_logs = self.whole_log();
         self.newest = spawn(&self.launch);
         self
     }
@@ -146,6 +144,11 @@ impl Server {
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.ended_blocking()
+    }
+
+    /// Like [`stop`](Server::stop), without a timeout: a store of any size may have to be written.
+    pub fn stop_patiently(&mut self) {
+        self.newest.stop().expect("a child process can be reaped");
     }
 
     /// Like [`stop`](Server::stop), and it must exit with success.
@@ -240,11 +243,6 @@ impl Server {
     /// What its newest process has logged.
     pub fn log(&self) -> String {
         self.newest.last_words()
-    }
-
-    /// What all its processes have logged.
-    pub fn whole_log(&self) -> String {
-        self.earlier_logs.clone() + &self.log()
     }
 
     /// Waits until its newest process has logged a text.

@@ -22,7 +22,7 @@ fn a_gate_makes_it_the_advertised_one() {
             let dir = temp_dir();
             block_on(async {
                 let peer = TcpListener::bind((usual, 0)).await.expect("there are ports");
-                let port = peer.local_addr().expect("the port accepts connections").port();
+                let port = peer.local_addr().expect("the listener has an address").port();
                 let mut launch = net.launch(0, &ours(), dir.path());
                 launch.peer = format!("{advertised}:2380");
                 launch.cluster = format!("m1=http://{advertised}:2380,m2=http://{usual}:{port}");

@@ -1,10 +1,10 @@
 //! A store that has reached its quota, and recovers.
 
-use keel_testing::calls::{call, retry, sized_put_request, status};
+use keel_testing::calls::{ask, call_within, retry, sized_put_request, status};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::in_parallel;
 use keel_testing::server::Server;
-use keel_testing::wait::{such_that, until};
+use keel_testing::wait::{TIMEOUT, such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use std::path::Path;
@@ -35,7 +35,7 @@ async fn fill(cluster: &Cluster) -> usize {
     let addr = cluster.addr(0);
     let put = sized_put_request("k", VALUE);
     for fitted in 0.. {
-        let answer = call(addr, &put).await;
+        let answer = call_within(TIMEOUT, addr, &put).await;
         if answer.is_err() && !alarms(addr, AlarmAction::Get, 0).await.is_empty() {
             return fitted;
         }
@@ -60,9 +60,9 @@ async fn make_room(cluster: &Cluster) {
     let addr = cluster.addr(0);
     let revision = status(addr).await.header.expect("a response has a header").revision;
     let compact = pb::CompactionRequest { revision, physical: false };
-    retry(addr, &compact).await;
+    ask(addr, &compact).await;
     for addr in cluster.addrs() {
-        retry(&addr, &pb::DefragmentRequest {}).await;
+        ask(&addr, &pb::DefragmentRequest {}).await;
     }
     for raised in alarms(addr, AlarmAction::Get, 0).await {
         alarms(addr, AlarmAction::Deactivate, raised.member_id).await;

@@ -9,11 +9,10 @@ use keel_testing::calls::{
     Rpc, ask, put_request, range_request, sized_put_request, txn_request, watch_request,
 };
 use keel_testing::server::Server;
-use keel_testing::wait::{such_that, within};
+use keel_testing::wait::{such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Memory that a server may use in addition to its data, in bytes.
 const SLACK: u64 = 64 * 1024 * 1024;
@@ -137,13 +136,11 @@ async fn open_and_drop_streams(server: &Server) {
 
 /// The server notices the end of each connection by itself; a call shows that it has got that far.
 async fn wait_for_descriptors(server: &Server, wanted: usize) {
-    let closed = within(Duration::from_secs(10), async || {
+    until(&format!("at most {wanted} descriptors are open"), async || {
         put(server.endpoint(), "/other", vec![4]).await;
         such_that(server.usage().descriptors, |open| *open <= wanted)
-    });
-    if let Err(open) = closed.await {
-        panic!("expected at most {wanted} descriptors, but {open} are open");
-    }
+    })
+    .await;
 }
 
 #[test]

@@ -111,7 +111,7 @@ impl Trial {
         let mut launch = etcd.clone().wrapped_in(&under);
         launch.binary = program.into();
         self.write(0, ROUNDS).await;
-        self.member().stop();
+        self.member().stop_patiently();
         self.peak = Footprint::default();
 
         self.launch("first start", &launch).await;
@@ -157,7 +157,7 @@ impl Trial {
     fn stop(&mut self) {
         self.member().assert_runs();
         let begun = Instant::now();
-        self.member().stop();
+        self.member().stop_patiently();
         let log = self.member().log();
         for warning in ["database is stale", "rollback is suspended"] {
             assert!(!log.contains(warning), "{log}");

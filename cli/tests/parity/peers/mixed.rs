@@ -10,10 +10,9 @@ use keel_testing::cluster::{CONNECTED, Cluster, JoinAs, mix_runtimes};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::server::Launch;
-use keel_testing::{block_on, large_state, ours, skipped};
+use keel_testing::{large_state, ours, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
-use std::thread;
 
 /// Small enough that a member needs a snapshot after a short absence.
 pub(crate) const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -136,15 +135,10 @@ fn a_large_state_of_etcds_is_taken_in_piece_by_piece() {
 fn one_kind_takes_the_others_place_and_gives_it_back_while_clients_write() {
     with_peers(async |peers| {
         // The errors when etcd members replace etcd members are the measure.
-        let [known, refusals] = thread::scope(|scope| {
-            // Side by side, since both spend most of their time waiting between membership changes.
-            let replacing =
-                |by: Vec<PathBuf>| scope.spawn(move || block_on(replace(&peers.etcd, &by)));
-            let both = [vec![peers.etcd.clone()], vec![ours(), peers.etcd.clone()]].map(replacing);
-            both.map(|it| it.join().expect("all members are replaced"))
-        });
+        let known = replace(&peers.etcd, std::slice::from_ref(&peers.etcd)).await;
         eprintln!("etcd by etcd: {known:?}");
 
+        let refusals = replace(&peers.etcd, &[ours(), peers.etcd.clone()]).await;
         eprintln!("etcd by ours, and ours by etcd: {refusals:?}");
         // A client of a member that stops may lose its connection, and with etcd it usually does.
         let is_known = |refusal: &str| {
