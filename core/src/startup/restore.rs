@@ -203,7 +203,7 @@ impl RestorePolicy {
             Err(wait) => (last_unlabelled(all, &me).ok_or(wait)?, true),
         };
         let live = all.iter().find(|it| it.id == cluster && self.may_be_live(it, listing.time));
-        if live.is_some_and(|it| it.is_elsewhere(&me)) {
+        if live.is_some_and(|it| it.is_elsewhere(agreement)) {
             return Err(RestoreWait::LiveElsewhere(cluster));
         }
         match (self.may_restore, &self.request) {
@@ -257,10 +257,15 @@ impl ArchivedCluster {
         is_named_otherwise && peers(&self.labels).is_disjoint(&peers(owner))
     }
 
-    /// Whether it is known to have none of the owner's peer URLs. It would call a member at one of its own.
-    fn is_elsewhere(&self, owner: &BTreeSet<ArchiveLabel>) -> bool {
-        let its = peers(&self.labels);
-        !its.is_empty() && its.is_disjoint(&peers(owner))
+    /// Whether it is known to have none of these members' addresses, with or without peer TLS. It would call a
+    /// member at one of its own.
+    fn is_elsewhere(&self, agreement: &Bootstrap) -> bool {
+        let urls = agreement.members.values().flat_map(|it| &it.peer_urls);
+        let mut spellings = urls.flat_map(|url| {
+            [url.replacen("https://", "http://", 1), url.replacen("http://", "https://", 1)]
+        });
+        !peers(&self.labels).is_empty()
+            && !spellings.any(|url| self.labels.contains(&ArchiveLabel::of_peer(&url)))
     }
 }
 

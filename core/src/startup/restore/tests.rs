@@ -136,6 +136,22 @@ fn a_cluster_that_may_run_elsewhere_is_restored_only_by_name() {
 }
 
 #[test]
+fn peer_tls_does_not_make_an_address_another() {
+    for (archived, desired, is_elsewhere) in [
+        ("at=http://a", "https://a", false),
+        ("at=https://a", "http://a", false),
+        ("at=http://a", "https://b", true),
+    ] {
+        let survey = survey([empty(1, false), empty(2, false)]);
+        let Admission::Found(mut agreement) = admission(NodeId(1), &survey, false) else {
+            panic!("all are empty")
+        };
+        agreement.members = successor(NodeId(1), desired);
+        assert_eq!(archive(archived)[0].is_elsewhere(&agreement), is_elsewhere, "{desired}");
+    }
+}
+
+#[test]
 fn a_recent_backup_must_list_one_of_the_declared_peers() {
     let backup = Backup {
         place: BackupPlace::Own,
