@@ -153,7 +153,9 @@ impl RollbackPlanner {
             self.commit_due.get_or_insert(now.after(COMMIT_DELAY));
         }
         if applied > self.end.database && !self.has_database_under_way() {
-            self.database_due.get_or_insert(now.after(self.options.age_max));
+            // A store that has shrunk is cheap to write, and its operator waits for the disk space.
+            let due = now.after(self.options.age_max);
+            self.database_due = Some(self.database_due.map_or(due, |earlier| earlier.min(due)));
         }
         let due = [self.commit_due, self.database_due, Some(self.postponed_until)];
         due.into_iter().flatten().filter(|due| *due > now).min()

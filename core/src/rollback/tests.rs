@@ -91,6 +91,20 @@ fn the_members_own_files_get_only_what_etcds_have() {
 }
 
 #[test]
+fn a_store_that_shrinks_does_not_wait_as_long_as_a_large_one() {
+    let mut planner = planner(RollbackOptions::default());
+    planner.queue(write(1, 1, 1, 1..=1));
+    run(&mut planner);
+    for (second, age_max, is_due) in
+        [(0, 2000, false), (10, 5, false), (14, 5, false), (15, 5, true)]
+    {
+        planner.options.age_max = Duration::from_secs(age_max);
+        planner.tick(Instant(0).after(Duration::from_secs(second)), Index(1));
+        assert_eq!(planner.wants_database(&view(1)), is_due, "after {second} s");
+    }
+}
+
+#[test]
 fn a_received_snapshot_begins_a_file_and_holds_back_what_follows() {
     let mut planner = planner(RollbackOptions::default());
     planner.queue(write(1, 2, 1, 1..=9));
