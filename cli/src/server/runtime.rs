@@ -6,6 +6,7 @@ use keel_host::{Failure, Logger};
 use keel_server::Config;
 use keel_server::startup::Startup;
 use keel_tools::exit::ExitError;
+use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use std::num::NonZeroUsize;
 use std::thread;
@@ -42,6 +43,7 @@ impl Runtime {
         };
         let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         config.shards = runtime.shards(cores, std::env::var("GOMAXPROCS").ok().as_deref());
+        config.fit_shards_to(getrlimit(Resource::Nofile).current);
         let mut show = |key: &str, value: Value| config.shown.push((key.into(), value));
         show("max-cpu-set", config.shards.get().into());
         show("max-cpu-available", cores.get().into());

@@ -18,6 +18,8 @@ use tokio::sync::mpsc;
 
 /// The error number of a device that failed, for which there is no `ErrorKind`.
 const EIO: i32 = 5;
+/// The same for a process that has used all its file descriptors.
+const EMFILE: i32 = 24;
 
 /// A completed plan.
 #[derive(Debug)]
@@ -173,6 +175,9 @@ impl DiskFailure {
             io::ErrorKind::InvalidData => REPAIR_ADVICE,
             _ if self.source.raw_os_error() == Some(EIO) => {
                 "the disk is failing: replace it, then repair the member from its peers or a backup"
+            }
+            _ if self.source.raw_os_error() == Some(EMFILE) => {
+                "raise the limit of file descriptors, then start the member again"
             }
             _ => "check the disk, then start the member again",
         }

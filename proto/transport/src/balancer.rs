@@ -12,6 +12,7 @@
 use keel_host::yield_now;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
@@ -40,6 +41,13 @@ pub fn has_dedicated_driver(shards: usize) -> bool {
 pub fn connections(descriptors: Option<u64>) -> usize {
     let clients = descriptors.unwrap_or(u64::MAX).saturating_sub(RESERVED_DESCRIPTORS);
     usize::try_from(clients).unwrap_or(usize::MAX).max(1)
+}
+
+/// The most shards that leave three quarters of those descriptors to clients.
+#[doc(hidden)]
+#[must_use]
+pub fn shards_max(listeners: usize, descriptors: Option<u64>) -> NonZeroUsize {
+    NonZeroUsize::MIN.saturating_add(connections(descriptors) / 4 / (SHARD_DESCRIPTORS + listeners))
 }
 
 /// An accepted connection.
@@ -369,6 +377,12 @@ mod tests {
         assert!(now(shard[0].limit.wait_until_empty()).is_none(), "some are still there");
         drop(others);
         now(shard[0].limit.wait_until_empty()).expect("nobody is left");
+    }
+
+    #[test]
+    fn a_low_limit_of_descriptors_allows_fewer_shards() {
+        let shards = [100, 1024, 4096].map(|limit| shards_max(2, Some(limit)).get());
+        assert_eq!(shards, [1, 22, 99]);
     }
 
     #[test]

@@ -44,7 +44,7 @@ fn a_low_soft_limit_of_descriptors_leaves_no_client_without_an_answer() {
 fn leaked_connections_leave_a_member_with_many_shards_the_descriptors_for_its_files() {
     keel_process::use_all_descriptors();
     on_each_runtime(async |launch| {
-        let limited = ["sh", "-c", r#"ulimit -n 640 && exec env GOMAXPROCS=31 "$0" "$@""#];
+        let limited = ["sh", "-c", r#"ulimit -n 640 && exec env GOMAXPROCS=127 "$0" "$@""#];
         let server = Server::launch(launch.wrapped_in(&limited)).await;
         let mut writer = Conn::connect(server.endpoint()).await.expect("the server listens");
         let put = sized_put_request("key", 1_000_000);

@@ -28,6 +28,7 @@ pub use keel_host::disk::CommitMethod;
 pub use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::{Acceptor, Credentials, Endpoint};
 use keel_host::{Failure, FailureKind};
+use keel_transport::balancer::shards_max;
 pub use keel_transport::listener::{ListenAddress, SOCKET_CLIENT};
 use keel_wire::messages::urls;
 use std::net::IpAddr;
@@ -269,6 +270,19 @@ impl Config {
         };
         let optional = self.is_tls_optional(listen, endpoint);
         Ok(Some(Acceptor::new(credentials, endpoint).optional(optional)))
+    }
+
+    /// Lowers the number of shards to what this limit of file descriptors allows, and warns if it does.
+    #[doc(hidden)]
+    pub fn fit_shards_to(&mut self, descriptors: Option<u64>) {
+        let most = shards_max(self.listeners().count(), descriptors);
+        if self.shards > most {
+            let text = "too few file descriptors to serve on all cores; raise their hard limit";
+            let fields =
+                vec![("wanted-threads", self.shards.get().into()), ("threads", most.get().into())];
+            self.remarks.push(StartupLine { warns: true, text, fields });
+            self.shards = most;
+        }
     }
 
     /// The most bytes of the log that wait for the archive: as many as the store may have.
