@@ -9,7 +9,7 @@ pub(super) mod traffic;
 pub use autopilot::{ArchiveReader, AutopilotConfig};
 #[doc(hidden)]
 pub use backups::Backups;
-#[deprecated(note = "use `RollbackSetting`")]
+// The released name. A deprecated type alias would break imports of the variants.
 pub use rollback::RollbackSetting as WayBackSetting;
 pub use rollback::{EtcdVersion, RollbackSetting};
 pub use root_password::RootPassword;
