@@ -22,7 +22,7 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     copy_built_dependencies(&kept.join("target/debug"));
     // Cargo looks for its configuration above the directory in which it runs.
     let mut install = Command::new(env!("CARGO"));
-    install.current_dir(root.path()).env("CARGO_PROFILE_DEV_DEBUG", "0");
+    install.current_dir(root.path());
     install
         .args(["install", "keel-cli", "--debug", "--root=.", "--target-dir"])
         .arg(kept.join("target"));

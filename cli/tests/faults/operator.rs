@@ -322,3 +322,9 @@ fn the_log_names_how_commits_reach_the_disk() {
     let line = refused(dir.path(), free, free, &["--wal-commit=map", "--runtime=glommio"]);
     assert_contains(&line, "--wal-commit is for --runtime=tokio");
 }
+
+#[test]
+fn only_an_unoptimised_server_says_so_and_only_once() {
+    let log = Server::start(&ours()).log();
+    assert_eq!(log.matches("this build is unoptimised").count(), usize::from(cfg!(unoptimised)));
+}
