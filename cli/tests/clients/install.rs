@@ -77,9 +77,11 @@ pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
 }
 
 fn java() -> Result<Command, Missing> {
-    let dir = once("java", "", JAVA, |dir| {
+    // The libraries stay beside the program, which may outlive the home directory.
+    let repository = "-Dmaven.repo.local=repository";
+    let dir = once("java", repository, JAVA, |dir| {
         let list = ["-q", "-B", "dependency:build-classpath", "-Dmdep.outputFile=libraries"];
-        fetched(Command::new("mvn").args(list).current_dir(dir))?;
+        fetched(Command::new("mvn").args(list).arg(repository).current_dir(dir))?;
         let sources = JAVA.iter().map(|(file, _)| file).filter(|file| file.ends_with(".java"));
         let mut compile = Command::new("javac");
         compile.args(["-d", ".", "-cp", &libraries(dir)]).args(sources);
@@ -98,7 +100,9 @@ fn libraries(dir: &Path) -> String {
 }
 
 fn python() -> Result<PathBuf, Missing> {
-    once("python", &PACKAGES.join(" "), PYTHON, |dir| {
+    // Some packages are compiled for one version of the interpreter.
+    let interpreter = Command::new("python3").arg("--version").output().map(|it| it.stdout);
+    once("python", &format!("{PACKAGES:?} {interpreter:?}"), PYTHON, |dir| {
         let pip = ["-m", "pip", "install", "--quiet", "--target", "packages"];
         fetched(Command::new("python3").args(pip).args(PACKAGES).current_dir(dir))
     })

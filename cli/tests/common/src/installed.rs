@@ -25,6 +25,8 @@ pub(crate) fn installed(
     if fs::read_to_string(&receipt).is_ok_and(|earlier| earlier == command) {
         return Ok(found);
     }
+    // It is missing at the first call.
+    let _ = fs::remove_dir_all(&dir);
     let manager = installer.get_program().display().to_string();
     let output = installer.stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{manager}, which installs {name}: {error}"))?;
