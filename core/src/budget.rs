@@ -11,8 +11,8 @@
 
 use crate::command::Event;
 use crate::limits::{
-    CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES, FOLLOW_UP_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
-    REQUEST_BYTES_MAX, WATCH_STEP_MAX,
+    CATCH_UP_BYTES, CHECKPOINT_LOG_BYTES, FOLLOW_UP_BYTES, LEADER_PRIORITY_DEFAULT, PROPOSED_BYTES,
+    PROPOSED_BYTES_LAGGING, REQUEST_BYTES_MAX, WATCH_STEP_MAX,
 };
 
 /// What the machine of a member has at its start. The default has no limit.
@@ -28,15 +28,28 @@ pub struct Resources {
     pub is_monitored: bool,
     /// See [`spilling`](Resources::spilling).
     pub can_spill: bool,
+    pub(crate) leader_priority: u8,
 }
 
-crate::code::code!(struct Resources { memory_bytes, is_disk_full, is_monitored, can_spill });
+crate::code::code!(struct Resources {
+    memory_bytes,
+    is_disk_full,
+    is_monitored,
+    can_spill,
+    leader_priority,
+});
 
 impl Resources {
     /// The resources of a member with this budget of memory.
     #[must_use]
     pub fn new(memory_bytes: usize, is_disk_full: bool) -> Resources {
-        Resources { memory_bytes, is_disk_full, is_monitored: false, can_spill: false }
+        Resources {
+            memory_bytes,
+            is_disk_full,
+            is_monitored: false,
+            can_spill: false,
+            leader_priority: LEADER_PRIORITY_DEFAULT,
+        }
     }
 
     /// The same for a member that monitors its [health](crate::Node::health). Its driver must keep the node's
@@ -52,6 +65,13 @@ impl Resources {
     #[must_use]
     pub fn spilling(self) -> Resources {
         Resources { can_spill: true, ..self }
+    }
+
+    /// The same for a monitored member with this priority. The fit voter with the highest one leads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_leader_priority(self, leader_priority: u8) -> Resources {
+        Resources { leader_priority, ..self }
     }
 
     /// The bytes of changes after which a checkpoint is due.

@@ -66,7 +66,7 @@ impl MemberHealth {
     pub fn is_serving(self) -> bool {
         match self.cause {
             Some(HealthCause::NoLeader) => false,
-            Some(HealthCause::SlowNetwork) => true,
+            Some(HealthCause::SlowNetwork | HealthCause::CpuStarved) => true,
             _ => !self.redirects,
         }
     }

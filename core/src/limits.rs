@@ -173,3 +173,10 @@ const _: () = assert!(WATCH_ANSWER_BYTES < GRPC_OVERHEAD_BYTES);
 const _: () = assert!(COMPACT_MAX < APPLY_MAX);
 const _: () = assert!(PIECE_BYTES.is_multiple_of(PAGE as u64));
 const _: () = assert!(GROUP_BYTES * 2 < SEGMENT_BYTES);
+
+/// The leader priority of a member that has none configured.
+#[doc(hidden)]
+pub const LEADER_PRIORITY_DEFAULT: u8 = 50;
+/// The highest leader priority.
+#[doc(hidden)]
+pub const LEADER_PRIORITY_MAX: u8 = 100;

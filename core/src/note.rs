@@ -52,7 +52,7 @@ pub enum Note {
         /// The new leader.
         heir: NodeId,
     },
-    /// This leader's links or CPU are too slow, and a peer's are not: the leadership is transferred.
+    /// This leader's links or CPU are too slow, and a peer's are not: it steps down for that peer.
     ReplicationSlow {
         /// The new leader.
         heir: NodeId,

@@ -37,6 +37,13 @@ impl Node {
         self.raft.upstream()
     }
 
+    /// Whether a peer reports a higher leader priority than this member has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_higher_priority(&self, peer: NodeId) -> bool {
+        self.raft.has_higher_priority(peer)
+    }
+
     pub(super) fn review_if_due(&mut self) {
         if self.raft.review_deadline().is_none_or(|due| due > self.now) {
             return;
@@ -61,6 +68,7 @@ impl Node {
                 self.leadership.on_lease_times(times);
                 self.inherit_lease_times();
             }
+            Some(Extension::Progress) => self.raft.on_progress(from),
             None => {}
         }
     }

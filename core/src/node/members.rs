@@ -15,7 +15,7 @@ use crate::members::Member;
 use crate::note::Note;
 use crate::output::Output;
 use crate::raft::Change;
-use crate::types::Ticket;
+use crate::types::{NodeId, Ticket};
 use alloc::sync::Arc;
 use bytes::Bytes;
 
@@ -105,23 +105,19 @@ impl Node {
 
     /// Transfers the leadership, and replies when the new leader is known.
     pub(super) fn admit_transfer(&mut self, ticket: Ticket, order: &Order) {
+        if *order == Order::HandOver {
+            self.raft.withdraw_candidacy();
+        }
         if !self.leadership.leads() {
             return self.send_reply(ticket, Err(Refusal::NotLeader));
         }
         let me = self.config.id;
         let to = match *order {
             Order::MoveLeader { to } => to,
-            // The voter whose link has been up for the longest time is most likely up to date.
-            _ => {
-                let voters =
-                    || self.state.cluster().voters().map(|(id, _)| id).filter(|id| *id != me);
-                let fit =
-                    self.links.longest_connected(voters().filter(|id| !self.raft.is_unfit(*id)));
-                match fit.or_else(|| self.links.longest_connected(voters())) {
-                    Some(to) => to,
-                    None => return self.send_reply(ticket, Ok(Reply::Done)),
-                }
-            }
+            _ => match self.best_successor() {
+                Some(to) => to,
+                None => return self.send_reply(ticket, Ok(Reply::Done)),
+            },
         };
         let votes =
             self.state.cluster().members.get(&to).is_some_and(|member: &Member| !member.learner);
@@ -132,6 +128,19 @@ impl Node {
             return self.send_reply(ticket, Ok(Reply::Done));
         }
         self.leadership.transfer(self.now, ticket, to, &mut self.raft);
+    }
+
+    /// Of equal voters, the one whose link has been up for the longest time is most likely up to date.
+    fn best_successor(&self) -> Option<NodeId> {
+        let voters = || {
+            self.state
+                .cluster()
+                .voters()
+                .map(|(id, _)| id)
+                .filter(|id| *id != self.config.id && self.links.is_up(*id))
+        };
+        let best = voters().map(|id| self.raft.rank_as_successor(id)).max()?;
+        self.links.longest_connected(voters().filter(|id| self.raft.rank_as_successor(*id) == best))
     }
 
     /// Reacts to a change of the leader.

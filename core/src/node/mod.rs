@@ -136,7 +136,7 @@ impl Node {
         let mut raft = Raft::new(start::raft_options(&config), log, rng.next_u64(), now)
             .with_resources(resources);
         if resources.is_monitored {
-            raft.start_monitor();
+            raft.start_monitor(resources.leader_priority);
         }
         raft.set_disk_full(resources.is_disk_full);
         if state.store().compacting() {

@@ -50,13 +50,17 @@ impl Candidate {
 impl Raft {
     /// Starts a campaign after an election timeout.
     pub(super) fn on_election_due(&mut self) {
-        let due = election_deadline(&self.options, &mut self.rng, self.now);
+        let defers = self.defers_campaign();
+        let due = match defers {
+            true => self.now.after(self.options.heartbeat),
+            false => election_deadline(&self.options, &mut self.rng, self.now),
+        };
         match &mut self.role {
             RaftRole::Follower(follower) => follower.due = due,
             RaftRole::Candidate(candidate) => candidate.due = due,
             RaftRole::Leader(_) => unreachable!("a leader waits for no election"),
         }
-        if self.has_relayed_leader() {
+        if defers || self.has_relayed_leader() {
             return;
         }
         if !self.is_writing_vote() {

@@ -2,30 +2,23 @@
 
 use super::Raft;
 use super::link::ReportedLink;
-use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT};
+use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT, STABLE_REVIEWS, TROUBLE_REVIEWS};
 use crate::health::{HealthCause, MemberHealth};
 use crate::limits::REQUEST_TIMEOUT_BASE;
 use crate::types::NodeId;
 use core::time::Duration;
 
-/// The reviews for which others must be better before clients are redirected. Members learn of a change, such
-/// as a failed leader, up to two reviews apart.
-const REDIRECT_REVIEWS: u32 = 3;
 /// The reviews after which trouble is not explained by an election.
 const LASTING_REVIEWS: u32 = 2 * REVIEWS_PER_TIMEOUT;
-/// The reviews without an acknowledgement after which replication has failed.
-const STUCK_REVIEWS: u32 = 5 * REVIEWS_PER_TIMEOUT;
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnosis {
     health: MemberHealth,
     /// Reviews in a row in which other members served better.
     outdone: u32,
-    is_starved: bool,
-    is_disk_slow: bool,
 }
 
-crate::code::code!(struct Diagnosis { health, outdone, is_starved, is_disk_slow });
+crate::code::code!(struct Diagnosis { health, outdone });
 
 impl Raft {
     pub(crate) fn health(&self) -> MemberHealth {
@@ -33,12 +26,7 @@ impl Raft {
     }
 
     pub(super) fn review_health(&mut self) {
-        let slow = self.slow_threshold();
-        let (monitor, election) = (&mut self.monitor, self.options.election);
-        let state = &mut monitor.diagnosis;
-        state.is_starved = monitor.lateness.is_long(slow, state.is_starved);
-        // A write in progress is half done on average.
-        state.is_disk_slow = monitor.writes.is_long(election / 2, state.is_disk_slow);
+        let state = &mut self.monitor.diagnosis;
         state.outdone = state.outdone.saturating_add(1);
         self.update_health();
     }
@@ -48,8 +36,9 @@ impl Raft {
         if !self.do_others_serve_better() || mutant!(NeverRedirects) {
             self.monitor.diagnosis.outdone = 0;
         }
-        let redirects = self.monitor.diagnosis.outdone >= REDIRECT_REVIEWS || self.is_damaged();
+        let redirects = self.monitor.diagnosis.outdone >= TROUBLE_REVIEWS || self.is_damaged();
         let cause = match redirects {
+            true if self.is_starved() => self.outage_cause().or(Some(HealthCause::CpuStarved)),
             true => self.outage_cause().or(Some(HealthCause::SlowNetwork)),
             false => self.worst_cause(),
         };
@@ -67,10 +56,8 @@ impl Raft {
             None => {
                 best.is_some() || self.may_others_have_quorum() || mutant!(RedirectsWithoutQuorum)
             }
-            // A starved member needs as long to refuse a call as to serve it.
             Some(delay) => {
-                self.is_network_slow()
-                    && !self.monitor.diagnosis.is_starved
+                (self.is_network_sick() || self.is_starved())
                     && best.is_some_and(|best| best * BETTER_FACTOR <= delay)
             }
         }
@@ -82,10 +69,10 @@ impl Raft {
         link.is_none_or(|link| link.report().is_some_and(|report| report.delay.is_some()))
     }
 
-    /// Whether a majority is out of reach. A firewall that rejects connections looks like the end of a process.
-    fn may_others_have_quorum(&self) -> bool {
-        let is_unheard = |link: &ReportedLink| link.is_silent() || link.is_gone;
-        self.config.is_majority(|id| self.monitor.links.get(&id).is_some_and(is_unheard))
+    /// Whether a majority is silent. Peers whose processes have ended serve nobody.
+    pub(super) fn may_others_have_quorum(&self) -> bool {
+        self.config
+            .is_majority(|id| self.monitor.links.get(&id).is_some_and(ReportedLink::is_silent))
     }
 
     /// The time that a client's write spends in the network; `None` if this member cannot serve it.
@@ -94,7 +81,7 @@ impl Raft {
             return None;
         }
         if self.leads() {
-            return Some(self.quorum_round_trip());
+            return Some(self.quorum_round_trip(ReportedLink::delay));
         }
         let Some(link) = self.monitor.links.get(&self.upstream()) else {
             return Some(Duration::ZERO);
@@ -102,10 +89,10 @@ impl Raft {
         Some(link.delay() + link.report().and_then(|report| report.delay).unwrap_or_default())
     }
 
-    /// The typical round trip to a quorum. Peers without reports count as fast.
-    pub(super) fn quorum_round_trip(&self) -> Duration {
-        let typical = |id| self.monitor.links.get(&id).map(|link| link.round_trips.typical());
-        self.quorum_time(|id| Some(typical(id).unwrap_or_default())).unwrap_or_default()
+    /// The round trip to a quorum, by one of the links' measures. Peers without reports count as fast.
+    pub(super) fn quorum_round_trip(&self, measure: fn(&ReportedLink) -> Duration) -> Duration {
+        let round_trip = |id| self.monitor.links.get(&id).map_or(Duration::ZERO, measure);
+        self.quorum_time(|id| Some(round_trip(id))).unwrap_or_default()
     }
 
     /// Why this member cannot serve, not even through a relay.
@@ -136,17 +123,20 @@ impl Raft {
     }
 
     fn worst_cause(&self) -> Option<HealthCause> {
-        let (relay, state) = (&self.monitor.relay, &self.monitor.diagnosis);
-        let is_stuck = relay.stuck >= STUCK_REVIEWS && !state.is_disk_slow;
+        let (relay, direct) = (&self.monitor.relay, self.monitor.links.get(&self.leader));
+        let is_disk_slow = self.monitor.writes.is_long();
+        let is_stuck = relay.stuck >= STABLE_REVIEWS
+            && !is_disk_slow
+            && !direct.is_some_and(ReportedLink::is_busy);
         let is_unreachable = relay.cut_off >= LASTING_REVIEWS || is_stuck;
-        let is_direct_slow = self.monitor.links.get(&self.leader).is_some_and(|link| link.is_slow);
+        let is_direct_sick = direct.is_some_and(ReportedLink::is_sick);
         first_of([
             (self.leader == NodeId::NONE || self.has_stopped_committing(), HealthCause::NoLeader),
             (is_unreachable && self.upstream() != self.leader, HealthCause::LeaderUnreachable),
             (self.is_lagging(), HealthCause::Lagging),
-            (state.is_starved, HealthCause::CpuStarved),
-            (state.is_disk_slow, HealthCause::SlowDisk),
-            (is_direct_slow || self.is_network_slow(), HealthCause::SlowNetwork),
+            (self.is_starved(), HealthCause::CpuStarved),
+            (is_disk_slow, HealthCause::SlowDisk),
+            (is_direct_sick || self.is_network_sick(), HealthCause::SlowNetwork),
         ])
     }
 
@@ -158,11 +148,15 @@ impl Raft {
     pub(super) fn is_lagging(&self) -> bool {
         let caught_up = &self.monitor.caught_up;
         // The next target is near only once it was reached in time.
-        caught_up.reviews.max(caught_up.before) >= LASTING_REVIEWS
+        caught_up.wait.max(caught_up.before) >= self.review_interval() * LASTING_REVIEWS
     }
 
-    pub(super) fn is_network_slow(&self) -> bool {
-        self.is_path(|link| link.is_slow)
+    pub(super) fn is_starved(&self) -> bool {
+        self.monitor.lateness.is_long()
+    }
+
+    pub(super) fn is_network_sick(&self) -> bool {
+        self.is_path(ReportedLink::is_sick)
     }
 
     /// Whether a write has to pass a link of some kind: to the upstream, or from a leader to any quorum.

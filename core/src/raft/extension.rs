@@ -13,10 +13,15 @@ use crate::code::{Code, Reader, Writer};
 use crate::entry::Entry;
 use crate::types::{Index, Instant, LeaseId, NodeId, Term};
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::time::Duration;
 
 const REPORT: u8 = 1;
 const LEASE_TIMES: u8 = 2;
+const PROGRESS: u8 = 3;
+
+/// The defaults of the fields from `is_disk_full` on, which the reports of earlier versions lack.
+const LATER_FIELDS: [u8; 5] = [0; 5];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Extension {
@@ -29,6 +34,8 @@ pub(crate) enum Extension {
         commit: Index,
     },
     LeaseTimes(LeaseTimes),
+    /// See [`Message::progress`].
+    Progress,
 }
 
 /// What a member tells a peer about itself at each review.
@@ -56,12 +63,20 @@ pub(crate) struct PeerReport {
     /// The longest that a commit would take if it led, without the help of the present leader; `None` if it
     /// could not lead.
     pub(super) commit_time: Option<Duration>,
-    /// Whether it has just handed over because it replicated slowly.
+    /// Whether it has stepped down because it replicated slowly, and has not been healthy for long since.
     pub(super) was_slow_leader: bool,
     /// The time between its reviews.
     pub(super) interval: Duration,
     pub(super) quota: QuotaReport,
     pub(super) is_disk_full: bool,
+    /// Whether it has just had any message from the receiver.
+    pub(super) hears: bool,
+    /// Whether it is receiving a backlog from the receiver.
+    pub(super) receives: bool,
+    /// `None` from versions without priorities.
+    pub(super) candidacy: Option<Candidacy>,
+    /// The member for which the leader of this term has stepped down, if the sender knows of that.
+    pub(super) heir: NodeId,
 }
 
 crate::code::code!(struct PeerReport {
@@ -81,7 +96,21 @@ crate::code::code!(struct PeerReport {
     interval,
     quota,
     is_disk_full,
+    hears,
+    receives,
+    candidacy,
+    heir,
 });
+
+/// Whether a member should be the next leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Candidacy {
+    /// Nothing is wrong with it, or with its links to a quorum.
+    pub(super) is_fit: bool,
+    pub(super) priority: u8,
+}
+
+crate::code::code!(struct Candidacy { is_fit, priority });
 
 /// How a member's store fits its quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +135,14 @@ pub(crate) struct LeaseTimes {
 crate::code::code!(struct LeaseTimes { term, remaining });
 
 impl Message {
+    /// What a driver passes to its node, as a message of a peer, while that peer's messages arrive bit by bit.
+    /// It tells a busy link from one that has stalled. It is never sent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn progress() -> Message {
+        Extension::Progress.encode()
+    }
+
     /// Whether it is one of keel's own messages. It may be sent only to a process that
     /// [takes them](crate::Input::PeerTakesExtensions).
     #[must_use]
@@ -120,6 +157,10 @@ impl Extension {
         let body = match self {
             Extension::Report(report) => tagged(REPORT, &report),
             Extension::LeaseTimes(times) => tagged(LEASE_TIMES, &times),
+            Extension::Progress => Body::ReadReply {
+                index: Index::default(),
+                context: Bytes::from_static(&[PROGRESS]),
+            },
             Extension::Committed { term, prev, entries, commit } => {
                 Body::Append { prev, prev_term: term, entries, commit }
             }
@@ -134,9 +175,8 @@ impl Extension {
                 Some(Extension::Committed { term, prev, entries, commit })
             }
             Body::ReadReply { context, .. } => {
-                // Earlier versions end a report before `is_disk_full`.
                 let context = match context.first() {
-                    Some(&REPORT) => [&context[..], &[0]].concat().into(),
+                    Some(&REPORT) => [&context[..], &LATER_FIELDS].concat().into(),
                     _ => context,
                 };
                 let fields = &mut Reader::with_context(context, ());
@@ -145,6 +185,7 @@ impl Extension {
                         .filter(PeerReport::is_in_range)
                         .map(Extension::Report),
                     LEASE_TIMES => LeaseTimes::decode(fields).map(Extension::LeaseTimes),
+                    PROGRESS => Some(Extension::Progress),
                     _ => None,
                 }
             }
@@ -173,7 +214,6 @@ impl PeerReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
 
     fn message(context: &[u8]) -> Message {
         let body = Body::ReadReply { index: Index(0), context: Bytes::copy_from_slice(context) };
@@ -199,7 +239,7 @@ mod tests {
             was_slow_leader: false,
             interval: seconds(13),
             quota: QuotaReport { has_room: false, has_headroom: true, owns_alarm: false },
-            is_disk_full: false,
+            ..PeerReport::default()
         };
         let times = LeaseTimes { term: Term(3), remaining: alloc::vec![(LeaseId(4), seconds(5))] };
         let table: [(Extension, &[u8], &[u8]); 2] = [
@@ -209,7 +249,7 @@ mod tests {
                     1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 13, 0, 0,
                     1, 0,
                 ],
-                &[0],
+                &[0, 0, 0, 0, 0],
             ),
             (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0], &[]),
         ];
@@ -220,10 +260,15 @@ mod tests {
                 Extension::decode(message(&[bytes, added, &[9, 9]].concat())),
                 Some(extension)
             );
-            assert!(
-                (0..bytes.len()).all(|cut| Extension::decode(message(&bytes[..cut])).is_none())
-            );
+            let mut too_short = 0..bytes.len() - added.len();
+            assert!(too_short.all(|cut| Extension::decode(message(&bytes[..cut])).is_none()));
         }
+        let candidacy = Some(Candidacy { is_fit: false, priority: 14 });
+        let later = PeerReport { hears: true, candidacy, heir: NodeId(15), ..report };
+        let Body::ReadReply { context, .. } = Extension::Report(later).encode().body else {
+            panic!("a report has no entries")
+        };
+        assert!(context.ends_with(&[0, 1, 0, 1, 0, 14, 15]), "{context:?}");
         let endless = PeerReport { delay: Some(Duration::MAX), ..report };
         assert_eq!(Extension::decode(Extension::Report(endless).encode()), None);
     }

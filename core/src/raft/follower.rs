@@ -16,9 +16,17 @@ pub(super) struct Follower {
     pub(super) last_contact: Instant,
     /// When it campaigns.
     pub(super) due: Instant,
+    /// Whether it has refused a candidate for a shorter log. It may then be the only one that can win.
+    pub(super) is_needed: bool,
 }
 
-crate::code::code!(struct Follower { last_contact, due });
+crate::code::code!(struct Follower { last_contact, due, is_needed });
+
+impl Follower {
+    pub(super) fn new(last_contact: Instant, due: Instant) -> Follower {
+        Follower { last_contact, due, is_needed: false }
+    }
+}
 
 /// A randomized election timeout: one to two times the configured one, in whole heartbeats.
 pub(super) fn election_deadline(options: &RaftOptions, rng: &mut Rng, now: Instant) -> Instant {
@@ -43,7 +51,7 @@ impl Raft {
     pub fn peer_gone(&mut self, now: Instant, peer: NodeId) {
         self.now = self.now.max(now);
         if let Some(link) = self.monitor.links.get_mut(&peer) {
-            link.is_gone = true;
+            link.on_refusal();
         }
         if self.may_replace_at_once(peer) {
             self.note(Note::LeaderGone { leader: peer });
@@ -96,8 +104,7 @@ impl Raft {
     /// Restarts a follower's election timeout after it heard from a leader or granted its vote.
     pub(super) fn reset_election_timer(&mut self) {
         if self.is_follower() {
-            self.role =
-                RaftRole::Follower(Follower { last_contact: self.now, due: self.campaign_due() });
+            self.role = RaftRole::Follower(Follower::new(self.now, self.campaign_due()));
         }
     }
 

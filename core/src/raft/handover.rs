@@ -1,189 +1,231 @@
-//! A leader hands over to a voter that is shown to be better, and otherwise stays.
+//! When a leader gives up its role of its own accord.
 //!
-//! Better means that the worst recent commit time of the voter is a fraction of the leader's typical one.
-//! Among equally slow members an election would only add to the delay.
+//! | reason | evidence | way |
+//! |---|---|---|
+//! | its disk holds up writes | a voter would commit in a fraction of that time | transfer |
+//! | its replication has stalled, or is slow without load | the same | it steps down |
+//! | a voter has a higher priority | that voter has been fit for a stable time | transfer |
+//!
+//! Among equally slow members an election would only add to the delay. A transfer that fails changes nothing, and
+//! is tried again later. A leader with sick links attempts none, since it would need those links. Nor does one
+//! whose disk has hung for as long as a request may take.
 
-use super::monitor::BETTER_FACTOR;
+use super::extension::PeerReport;
+use super::monitor::{BETTER_FACTOR, STABLE_REVIEWS};
 use super::{Progress, Raft, RaftRole};
 use crate::limits::REQUEST_TIMEOUT_BASE;
 use crate::note::Note;
 use crate::types::{Instant, NodeId, Term};
 use core::time::Duration;
 
-/// For how many election timeouts a leader that has replicated slowly says so, and the next one stays.
-const SETTLE_TIMEOUTS: u32 = 7;
-/// After so many without slowness, a handover has proved itself.
-const TRIAL_TIMEOUTS: u32 = 20;
+/// The election timeouts for which a member remembers that a preferred one did not keep the leadership. Its wait
+/// doubles with each such transfer, up to this time.
+const FORGET_TIMEOUTS: u32 = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct HandoverState {
-    /// When the leader of this term steps down, unless its transfer has succeeded.
-    resigns: Option<(Term, Instant)>,
-    /// Until when this member reports that it was a slow leader.
-    pub(super) reports_until: Instant,
-    trial: Option<Trial>,
+    /// The transfers to a higher priority that this member has attempted lately.
+    returns: u32,
+    /// The term and the time of its last transfer for sickness.
+    last_transfer: (Term, Instant),
+    last_led: Instant,
+    /// The fit voter of a higher priority, and since when it has been the best one.
+    preferred: Option<(NodeId, Instant)>,
+    /// The healthy reviews in a row that this member still needs after it was a slow leader. If the slowness
+    /// comes with the role, it gets none under its successor, so the leadership does not go round and round.
+    probation: u32,
+    /// The member for which the leader of a term has stepped down.
+    heir: Option<(NodeId, Term)>,
     /// The target of the last transfer, and the term that it was to end.
     pub(super) successor: Option<(NodeId, Term)>,
 }
 
-crate::code::code!(struct HandoverState { resigns, reports_until, trial, successor });
+crate::code::code!(struct HandoverState {
+    returns,
+    last_transfer,
+    last_led,
+    preferred,
+    probation,
+    heir,
+    successor,
+});
 
-/// The time after a handover for slow replication. A leader's links carry the load, and those between followers
-/// do not, so only trying shows whether another member is better. If the predecessor recovers and its successor
-/// is slow, the slowness comes with the role, and further handovers would go round and round.
-#[derive(Debug)]
-struct Trial {
-    predecessor: NodeId,
-    has_recovered: bool,
-    until: Instant,
+impl HandoverState {
+    pub(super) fn was_slow_leader(&self) -> bool {
+        self.probation > 0
+    }
+
+    pub(super) fn heir_in(&self, term: Term) -> Option<NodeId> {
+        self.heir.filter(|(_, ended)| *ended == term).map(|(heir, _)| heir)
+    }
 }
-
-crate::code::code!(struct Trial { predecessor, has_recovered, until });
 
 impl Raft {
     pub(super) fn review_leadership(&mut self) {
-        self.review_trial();
-        if !self.leads() || !self.options.check_quorum || mutant!(SlowLeaderStays) {
+        self.review_record();
+        if !self.leads() || self.hands_over() || mutant!(SlowLeaderStays) {
             return;
         }
-        match self.monitor.handover.resigns {
-            // The links that make it slow hold up the transfer, too. Its report starts an election at once.
-            Some((term, at)) if term == self.term && at <= self.now => {
-                self.become_follower(term, NodeId::NONE)
-            }
-            Some((term, _)) if term == self.term => {}
-            _ if self.hands_over() => {}
-            _ => self.hand_over_if_outdone(),
+        if let Some(heir) = self.heir_with_better_disk() {
+            self.note(Note::DiskStalls { heir });
+            if self.is_disk_hung() { self.step_down_for(heir) } else { self.attempt_transfer(heir) }
+        } else if let Some(heir) = self.heir_with_better_links() {
+            self.note(Note::ReplicationSlow { heir });
+            self.monitor.handover.probation = STABLE_REVIEWS;
+            self.step_down_for(heir);
+        } else if let Some(heir) = self.heir_with_higher_priority() {
+            let state = &mut self.monitor.handover;
+            (state.returns, state.preferred) = (state.returns.saturating_add(1), None);
+            self.on_transfer(heir);
         }
     }
 
-    /// Gives up the leadership: to the fit voter with the longest log, and if that fails to nobody.
+    /// Gives up the leadership at any rate: to the best voter, and if that fails to nobody.
     pub(crate) fn resign(&mut self) {
-        let RaftRole::Leader(leader) = &self.role else { return };
-        if self.hands_over() {
+        if !self.leads() || self.hands_over() {
             return;
         }
-        let has_tried = self.monitor.handover.resigns.is_some_and(|(term, _)| term == self.term);
-        let voters = leader
-            .peers
-            .iter()
-            .filter(|(id, _)| **id != self.options.id && self.config.votes(**id));
-        match voters.map(|(id, peer)| (!self.is_unfit(*id), peer.matched, *id)).max() {
-            Some((.., heir)) if !has_tried => {
-                self.monitor.handover.resigns =
-                    Some((self.term, self.now.after(self.options.election)));
-                self.on_transfer(heir);
-            }
+        let has_tried = self.monitor.handover.last_transfer.0 == self.term;
+        let voters =
+            self.config.ids().filter(|id| *id != self.options.id && self.config.votes(*id));
+        match voters.max_by_key(|id| (self.rank_as_successor(*id), self.matched(*id))) {
+            Some(heir) if !has_tried => self.attempt_transfer(heir),
             _ => self.become_follower(self.term, NodeId::NONE),
         }
     }
 
-    fn hand_over_if_outdone(&mut self) {
-        let disk = self.disk_stall();
-        let replication = self.slow_replication().filter(|_| self.may_try_another());
-        let Some(own) = disk.max(replication) else { return };
-        let voters =
-            self.reports().filter(|(id, it)| it.term == self.term && self.config.votes(*id));
-        let best = voters.filter_map(|(id, report)| Some((report.commit_time?, id))).min();
-        let Some((time, heir)) = best else { return };
-        let is_faster = time * BETTER_FACTOR <= own || mutant!(HandsOverToAnyone);
-        let has_better_links = replication.is_some() && self.has_better_links(heir, time);
-        if !is_faster && !has_better_links {
+    /// The leader of this term has stepped down. Its links are sick, so each member passes the news on.
+    pub(super) fn on_heir_named(&mut self, heir: NodeId) {
+        if self.leads() || self.has_leader_stepped_down() {
             return;
         }
-
-        if disk.is_some() && is_faster {
-            self.note(Note::DiskStalls { heir });
-        } else {
-            self.note(Note::ReplicationSlow { heir });
-            self.monitor.handover.reports_until =
-                self.now.after(self.options.election * SETTLE_TIMEOUTS);
+        self.monitor.handover.heir = Some((heir, self.term));
+        if self.options.pre_vote {
+            self.replace_leader();
+        } else if heir == self.options.id {
+            self.begin_campaign(false, true);
         }
-        let transfer_time = (self.review_interval() + time) * 2;
-        self.monitor.handover.resigns = Some((self.term, self.now.after(transfer_time)));
+        self.send_reports();
+    }
+
+    /// If so, what it has sent before may arrive for seconds, and must not hold up the election.
+    pub(super) fn has_leader_stepped_down(&self) -> bool {
+        self.monitor.handover.heir_in(self.term).is_some()
+    }
+
+    fn review_record(&mut self) {
+        let (now, leads) = (self.now, self.leads());
+        let is_healthy =
+            self.has_sound_link(self.leader) && self.relay().is_none() && !self.is_starved();
+        let best = self.preferred_voter().filter(|_| leads);
+        let state = &mut self.monitor.handover;
+        let unchanged = state.preferred.filter(|(id, _)| Some(*id) == best);
+        state.preferred = unchanged.or(best.map(|id| (id, now)));
+        if state.was_slow_leader() {
+            state.probation = if is_healthy { state.probation - 1 } else { STABLE_REVIEWS };
+        }
+        if leads {
+            state.last_led = now;
+        } else if now.since(state.last_led) >= self.options.election * FORGET_TIMEOUTS {
+            state.returns = 0;
+        }
+    }
+
+    /// The fit voter of the highest priority above this member's. Among equals the choice stays.
+    fn preferred_voter(&self) -> Option<NodeId> {
+        let chosen = self.monitor.handover.preferred.map(|(id, _)| id);
+        self.rivals()
+            .filter(|(id, report)| report.is_fit() && self.has_higher_priority(*id))
+            .max_by_key(|(id, it)| (it.priority(), Some(*id) == chosen, self.rank(*id, it)))
+            .map(|(id, _)| id)
+    }
+
+    fn attempt_transfer(&mut self, heir: NodeId) {
+        self.monitor.handover.last_transfer = (self.term, self.now);
         self.on_transfer(heir);
     }
 
-    /// Compares without the time that both spend on their disks: if that is long, no leader is several times as
-    /// fast as another. The links must cost enough to be worth an election.
-    fn has_better_links(&self, heir: NodeId, commit_time: Duration) -> bool {
-        let report = self.monitor.links[&heir].report().expect("it has reported a commit time");
-        let disk = report.disk.min(self.worst_write());
-        let least =
-            (commit_time.saturating_sub(disk) * BETTER_FACTOR).max(disk.min(self.options.election));
-        self.is_network_slow()
-            && self.quorum_round_trip() >= least
-            && !mutant!(SlowDisksHideSlowLinks)
+    /// The report that follows starts an election at once.
+    fn step_down_for(&mut self, heir: NodeId) {
+        self.monitor.handover.heir = Some((heir, self.term));
+        self.become_follower(self.term, NodeId::NONE);
     }
 
-    /// How long this leader's disk holds up writes. A short wait does not, since the followers' disks commit.
-    fn disk_stall(&self) -> Option<Duration> {
-        let wait = Some(self.disk_wait()).filter(|wait| *wait >= self.options.election);
-        let refuses_writes = self.monitor.is_disk_full || self.is_checkpoint_stalled();
-        wait.max(refuses_writes.then_some(self.checkpoint_wait().max(REQUEST_TIMEOUT_BASE)))
+    fn is_disk_hung(&self) -> bool {
+        self.disk_wait() >= REQUEST_TIMEOUT_BASE.max(self.options.election * 2)
     }
 
-    /// How long this leader needs to reach a quorum, if that is slow. Entries queue up under load, so they get
-    /// more time than reports.
-    fn slow_replication(&self) -> Option<Duration> {
-        let entries = Some(self.commit_wait()).filter(|wait| *wait >= self.options.election);
-        entries.max(
-            Some(self.quorum_round_trip())
-                .filter(|it| *it >= self.slow_threshold() && self.is_network_slow()),
-        )
-    }
-
-    fn review_trial(&mut self) {
-        let until = self.now.after(self.options.election * TRIAL_TIMEOUTS);
-        let begun = self.slow_predecessor().map(|predecessor| Trial {
-            predecessor,
-            has_recovered: false,
-            until,
-        });
-        let running = self.monitor.handover.trial.take().filter(|trial| self.now < trial.until);
-        let Some(mut trial) = begun.or(running) else { return };
-        let report = self.monitor.links.get(&trial.predecessor).and_then(|link| link.report());
-        let is_fit =
-            report.and_then(|it| it.commit_time).is_some_and(|it| it < self.slow_threshold());
-        trial.has_recovered |= is_fit;
-        if self.leads() && self.slow_replication().is_some() {
-            trial.until = until;
-        }
-        self.monitor.handover.trial = Some(trial);
-    }
-
-    /// The member, possibly this one, that has just handed over for slow replication.
-    fn slow_predecessor(&self) -> Option<NodeId> {
-        let own = (self.now < self.monitor.handover.reports_until).then_some(self.options.id);
-        own.or_else(|| self.reports().find(|(_, it)| it.was_slow_leader).map(|(id, _)| id))
-    }
-
-    /// Whether another handover for slow replication may help. If writes time out, it cannot hurt.
-    fn may_try_another(&self) -> bool {
-        let Some(trial) = &self.monitor.handover.trial else { return true };
-        self.has_stopped_committing() || !trial.has_recovered && self.slow_predecessor().is_none()
-    }
-
-    /// See [`PeerReport::commit_time`](super::extension::PeerReport::commit_time).
-    pub(super) fn commit_time_as_leader(&self) -> Option<Duration> {
-        if self.leads()
-            || self.monitor.is_disk_full
-            || self.unsettled
-            || self.is_damaged()
-            || self.is_full_of_backlog()
-            || self.is_lagging()
-        {
+    fn heir_with_better_disk(&self) -> Option<NodeId> {
+        let ((term, at), election) = (self.monitor.handover.last_transfer, self.options.election);
+        if term == self.term && self.now.since(at) < self.review_interval() * STABLE_REVIEWS {
             return None;
         }
-        let acknowledges_in = |id| {
-            if id == self.options.id {
-                return Some(Duration::ZERO);
-            }
-            let link =
-                self.monitor.links.get(&id).filter(|it| id != self.leader && !it.is_down())?;
-            Some(link.round_trips.worst() + link.report()?.disk)
+        let refuses_writes = self.monitor.is_disk_full || self.is_checkpoint_stalled();
+        let refused = refuses_writes.then(|| self.checkpoint_wait().max(REQUEST_TIMEOUT_BASE));
+        // A short wait holds up nothing, since the followers' disks commit.
+        let own = refused.max(Some(self.disk_wait()).filter(|wait| *wait >= election))?;
+        self.much_faster_voter(own, |id, report| {
+            // A disk that has not had the same entries yet has shown nothing.
+            let is_ahead = self.matched(id) > Some(self.log.durable) || mutant!(HandsOverToAnyone);
+            // A transfer needs the direct link.
+            let is_reached = report.confirmed.is_some() || self.is_disk_hung();
+            report.commit_time.filter(|_| is_reached && (refuses_writes || is_ahead))
+        })
+    }
+
+    fn heir_with_better_links(&self) -> Option<NodeId> {
+        // If writes time out, another election cannot hurt.
+        let commit_time = |report: &PeerReport| {
+            report.commit_time.filter(|_| !report.was_slow_leader || self.has_stopped_committing())
         };
-        Some(self.quorum_time(acknowledges_in)?.max(self.worst_write()))
+        let stall = self.commit_wait().checked_sub(self.options.election - self.review_interval());
+        let heir = stall.and_then(|own| self.much_faster_voter(own, |_, it| commit_time(it)));
+        heir.or_else(|| {
+            let own = self.unexplained_delay()?;
+            self.much_faster_voter(own, |_, report| {
+                // Both spend this on their disks. The delay must be long enough beside it to be worth an election.
+                let disk = report.disk.min(self.worst_write());
+                let shared = if mutant!(SlowDisksHideSlowLinks) { Duration::ZERO } else { disk };
+                let network = commit_time(report)?.saturating_sub(shared);
+                (own >= disk.min(self.options.election)).then_some(network)
+            })
+        })
+    }
+
+    /// How long this leader needs to reach a quorum, if neither distance nor load explains that.
+    fn unexplained_delay(&self) -> Option<Duration> {
+        // A snapshot is a load that no stream shows, and all links may share the leader's uplink.
+        let is_sick = self.is_network_sick() && !self.feeds_state();
+        let links = is_sick.then(|| self.quorum_round_trip(|it| it.idle_round_trips.typical()));
+        let process = self.is_starved().then(|| self.monitor.lateness.typical());
+        links.max(process).filter(|delay| *delay >= self.slow_threshold())
+    }
+
+    /// If some voter needs a fraction of this leader's time, the best of those that come close to that. The
+    /// fastest may be a far one, whose time does not include the way to it.
+    fn much_faster_voter(
+        &self,
+        own: Duration,
+        time: impl Fn(NodeId, &PeerReport) -> Option<Duration>,
+    ) -> Option<NodeId> {
+        let best_by = |factor: u32| {
+            let is_faster = |time: Duration| time * factor < own || mutant!(HandsOverToAnyone);
+            let faster = self.rivals().filter(|(id, it)| time(*id, it).is_some_and(is_faster));
+            faster.max_by_key(|(id, it)| (self.rank(*id, it), self.matched(*id))).map(|(id, _)| id)
+        };
+        best_by(BETTER_FACTOR).and(best_by(BETTER_FACTOR / 2))
+    }
+
+    fn heir_with_higher_priority(&self) -> Option<NodeId> {
+        let state = &self.monitor.handover;
+        let (heir, since) = state.preferred?;
+        let stable = match self.monitor.priority {
+            0 => self.options.election,
+            _ => self.review_interval() * STABLE_REVIEWS * 2,
+        };
+        let wait = stable.saturating_mul(2_u32.saturating_pow(state.returns));
+        let is_due = self.now.since(since) >= wait.min(self.options.election * FORGET_TIMEOUTS);
+        (is_due && self.can_take_over_at_once(heir)).then_some(heir)
     }
 
     /// The voter that should take over in a cluster where some send no reports. The only evidence there is
@@ -206,18 +248,8 @@ impl Raft {
         };
         voters()
             .filter(|(_, peer)| has_better_disk(peer) || self.is_checkpoint_stalled())
-            .max_by_key(|(_, peer)| peer.matched)
+            .max_by_key(|(id, peer)| (self.rank_as_successor(**id), peer.matched))
             .map(|(id, _)| *id)
-    }
-
-    /// Whether a peer reports that it is unfit to lead.
-    pub(crate) fn is_unfit(&self, peer: NodeId) -> bool {
-        let is_fit = |time| time < self.slow_threshold();
-        self.monitor.links.get(&peer).is_some_and(|link| {
-            link.is_down()
-                || link.is_slow
-                || !link.report().is_some_and(|it| it.delay.is_some() && is_fit(it.disk))
-        })
     }
 
     /// The member to which this one has just handed over, and the term that it led.

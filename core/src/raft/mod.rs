@@ -26,6 +26,7 @@ mod outputs;
 mod progress;
 mod relay;
 mod samples;
+mod succession;
 mod voter;
 
 pub use change::{Change, ChangeStep};
@@ -231,10 +232,8 @@ impl Raft {
         let Start { hard, config, snapshot, entries, applied } = start;
         let log = RaftLog::new(snapshot, entries, hard.commit, applied);
         let mut rng = Rng::new(seed);
-        let role = RaftRole::Follower(Follower {
-            last_contact: now,
-            due: election_deadline(&options, &mut rng, now),
-        });
+        let role =
+            RaftRole::Follower(Follower::new(now, election_deadline(&options, &mut rng, now)));
         Raft {
             options,
             rng,
@@ -289,6 +288,7 @@ impl Raft {
     /// Processes a message: first the rules about terms, then those of the role.
     pub fn step(&mut self, now: Instant, from: NodeId, message: Message) {
         self.now = self.now.max(now);
+        self.on_peer_heard(from, &message.body);
         if message.is_for_one_term() {
             return self.on_proposals_of_term(from, message);
         }
@@ -302,6 +302,11 @@ impl Raft {
             }
         } else if term < self.term && term != Term::default() {
             self.on_lower_term(from, &body);
+            return;
+        }
+        if self.has_leader_stepped_down()
+            && matches!(body, Body::Append { .. } | Body::Heartbeat { .. })
+        {
             return;
         }
         if let Body::Vote { pre, last, last_term, .. } = body {
@@ -375,8 +380,7 @@ impl Raft {
             self.vote = if mutant!(VoteOutlivesTerm) { self.vote } else { NodeId::NONE };
         }
         self.leader = leader;
-        self.role =
-            RaftRole::Follower(Follower { last_contact: self.now, due: self.campaign_due() });
+        self.role = RaftRole::Follower(Follower::new(self.now, self.campaign_due()));
         if changed {
             self.note(Note::BecameFollower { term, leader });
         }

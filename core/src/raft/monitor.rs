@@ -4,7 +4,7 @@
 //! ```text
 //!   measurements, reports ─┬─► relay.rs      the leader does not serve this member: use a peer
 //!                          ├─► diagnosis.rs  its health; whether clients are better off elsewhere
-//!                          └─► handover.rs   a peer would lead much better
+//!                          └─► handover.rs   a peer should lead; succession.rs: which one
 //! ```
 //!
 //! Waits are counted in reviews, not on the clock, so a process that was suspended blames nobody else for
@@ -16,12 +16,17 @@ use super::handover::HandoverState;
 use super::link::ReportedLink;
 use super::relay::RelayState;
 use super::samples::Samples;
-use super::{Raft, Ready};
+use super::{Body, Raft, RaftRole, Ready};
 use crate::types::{Index, Instant, NodeId};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 pub(super) const REVIEWS_PER_TIMEOUT: u32 = 5;
+/// The reviews for which trouble must last before a member acts on it. Members learn of a change, such as a
+/// failed leader, up to two reviews apart. Yet a relay begins before the election timeout.
+pub(super) const TROUBLE_REVIEWS: u32 = 3;
+/// The reviews after which a state, good or bad, is taken to last.
+pub(super) const STABLE_REVIEWS: u32 = 5 * REVIEWS_PER_TIMEOUT;
 
 /// How many times faster another member must be to get this one's leadership or clients. Equal disks differ by
 /// a factor of two, since a write may have to wait for the sync before it.
@@ -35,9 +40,11 @@ pub(super) struct HealthMonitor {
     pub(super) links: BTreeMap<NodeId, ReportedLink>,
     /// The durations of writes to the log.
     pub(super) writes: Samples,
+    /// That of the last one. An idle disk does not show that it has recovered.
+    pub(super) last_write: Duration,
     /// How late reviews were.
     pub(super) lateness: Samples,
-    /// The waits for the disk, for a quorum, and for the entries that peers have committed.
+    /// The waits for the next write, for the next commit, and for the entries that peers have committed.
     durable: Pursuit,
     committed: Pursuit,
     pub(super) caught_up: Pursuit,
@@ -45,6 +52,8 @@ pub(super) struct HealthMonitor {
     quota: QuotaReport,
     /// Whether the store is damaged. The member then votes and takes entries, but does not lead.
     pub(super) is_damaged: bool,
+    pub(super) priority: u8,
+    pub(super) is_stopping: bool,
     pub(super) relay: RelayState,
     pub(super) diagnosis: Diagnosis,
     pub(super) handover: HandoverState,
@@ -54,6 +63,7 @@ crate::code::code!(struct HealthMonitor {
     due,
     links,
     writes,
+    last_write,
     lateness,
     durable,
     committed,
@@ -61,33 +71,49 @@ crate::code::code!(struct HealthMonitor {
     is_disk_full,
     quota,
     is_damaged,
+    priority,
+    is_stopping,
     relay,
     diagnosis,
     handover,
 });
 
-/// Counts the reviews that a position needs to get to where another one was.
+/// The time that a position needs to get to where another one was.
 #[derive(Debug, Default)]
 pub(super) struct Pursuit {
+    start: u64,
     target: u64,
-    pub(super) reviews: u32,
-    /// Those for the previous target.
-    pub(super) before: u32,
+    pub(super) wait: Duration,
+    /// That for the previous target.
+    pub(super) before: Duration,
 }
 
-crate::code::code!(struct Pursuit { target, reviews, before });
+crate::code::code!(struct Pursuit { start, target, wait, before });
 
 impl Pursuit {
-    fn review(&mut self, reached: u64, ahead: u64) {
+    fn review(&mut self, reached: u64, ahead: u64, passed: Duration) {
         match reached >= self.target.min(ahead) {
-            true => *self = Pursuit { target: ahead, reviews: 0, before: self.reviews },
-            false => self.reviews = self.reviews.saturating_add(1),
+            true => {
+                *self = Pursuit {
+                    start: reached,
+                    target: ahead,
+                    wait: Duration::ZERO,
+                    before: self.wait,
+                }
+            }
+            false => self.wait += passed,
         }
+    }
+
+    /// Whether the position has moved at least half as far as the other one.
+    fn keeps_pace(&self, reached: u64, ahead: u64) -> bool {
+        reached.saturating_sub(self.start) >= ahead.saturating_sub(self.target) / 2
     }
 }
 
 impl Raft {
-    pub(crate) fn start_monitor(&mut self) {
+    pub(crate) fn start_monitor(&mut self, priority: u8) {
+        self.monitor.priority = priority;
         self.monitor.due = Some(self.now.after(self.review_interval()));
     }
 
@@ -142,6 +168,7 @@ impl Raft {
     pub(crate) fn review(&mut self, quota: QuotaReport) {
         self.monitor.quota = quota;
         self.measure();
+        self.measure_progress();
         self.review_relay();
         self.review_health();
         self.review_leadership();
@@ -154,20 +181,39 @@ impl Raft {
         let late = now.since(due.expect("only a monitored member has reviews"));
         // A starved process has few reviews. Still, one pause must not outweigh all others.
         let weight = if late >= interval { 2 } else { 1 };
-        let (commit, last) = (self.log.commit, self.log.last());
-        let ahead = self.reports().map(|(_, report)| report.commit).max().unwrap_or(commit);
-        let appended = if self.leads() { last } else { commit };
         let oldest_write = self.writing.front().map_or(Duration::ZERO, |(.., at)| now.since(*at));
 
         let monitor = &mut self.monitor;
         monitor.lateness.measure(late);
-        monitor.lateness.close(weight);
+        monitor.lateness.close(weight, slow);
         monitor.writes.measure(oldest_write);
-        monitor.writes.close(1);
-        monitor.durable.review(self.durable.0, (self.durable.0 + 1).min(self.next_mark - 1));
-        monitor.committed.review(commit.0, appended.0);
-        monitor.caught_up.review(commit.0, ahead.0);
+        // A write in progress is half done on average.
+        monitor.writes.close(1, self.options.election / 2);
         monitor.links.values_mut().for_each(|link| link.review(now, interval, slow, weight));
+    }
+
+    fn measure_progress(&mut self) {
+        let (interval, commit, durable) = (self.review_interval(), self.log.commit, self.durable.0);
+        self.monitor.durable.review(durable, (durable + 1).min(self.next_mark - 1), interval);
+
+        let is_busy = |id| self.monitor.links.get(&id).is_some_and(ReportedLink::is_busy);
+        let is_loaded = is_busy(self.leader) || is_busy(self.upstream());
+        // Entries that are on their way to a quorum make progress, however long they take.
+        let holds_next = |id| self.matched(id).is_some_and(|matched| matched > commit);
+        let waits = self.leads() && !self.config.is_majority(|id| holds_next(id) || is_busy(id));
+        let next = if waits { commit.next().min(self.log.last()) } else { commit };
+        self.monitor.committed.review(commit.0, next.0, interval);
+
+        // A member that is cut off is presumed to fall behind, so it takes no clients back before entries arrive.
+        let presumed = if self.may_others_have_quorum() { commit.next() } else { commit };
+        let ahead = self.reports().map(|(_, report)| report.commit).max().unwrap_or(presumed);
+        // Equal links carry a backlog at unequal speeds, so under load only a lasting difference counts.
+        let passed = match is_loaded {
+            true if self.monitor.caught_up.keeps_pace(commit.0, ahead.0) => Duration::ZERO,
+            true => interval / BETTER_FACTOR,
+            false => interval,
+        };
+        self.monitor.caught_up.review(commit.0, ahead.0, passed);
     }
 
     pub(super) fn send_reports(&mut self) {
@@ -189,10 +235,12 @@ impl Raft {
             confirmed: self.leader_confirmed_at().map(|at| self.now.since(at)),
             delay: self.client_delay(),
             commit_time: self.commit_time_as_leader(),
-            was_slow_leader: self.now < self.monitor.handover.reports_until,
+            was_slow_leader: self.monitor.handover.was_slow_leader(),
             interval: self.review_interval(),
             quota: self.monitor.quota,
             is_disk_full: self.monitor.is_disk_full,
+            candidacy: Some(self.candidacy()),
+            heir: self.monitor.handover.heir_in(self.term).unwrap_or_default(),
             ..PeerReport::default()
         }
     }
@@ -203,6 +251,8 @@ impl Raft {
             echo: link.last.map(|(theirs, arrived)| (theirs.sent, self.now.since(arrived))),
             matched: self.matched(peer).unwrap_or_default(),
             fetches: self.relay() == Some(peer) && !self.is_full(),
+            hears: link.is_heard(),
+            receives: link.is_receiving,
             ..report
         };
         self.send_extension(peer, Extension::Report(report));
@@ -212,6 +262,29 @@ impl Raft {
     pub(crate) fn send_extension(&mut self, to: NodeId, extension: Extension) {
         if self.monitor.links.contains_key(&to) {
             self.out.push_back(Ready::Send { to, message: extension.encode() });
+        }
+    }
+
+    /// Raft's messages show that a link works. Appends do not: they have a stream of their own, which may flow
+    /// while the other one has stalled.
+    pub(super) fn on_peer_heard(&mut self, from: NodeId, body: &Body) {
+        if !matches!(body, Body::Append { .. })
+            && let Some(link) = self.monitor.links.get_mut(&from)
+        {
+            let is_answer = matches!(body, Body::AppendAck { .. } | Body::HeartbeatAck { .. });
+            link.on_message(self.now, is_answer);
+        }
+    }
+
+    /// A part of a peer's backlog has arrived. Heartbeats and their responses may wait behind the rest, so it
+    /// stands in for them in the timers. It confirms no read and no lease.
+    pub(crate) fn on_progress(&mut self, from: NodeId) {
+        let Some(link) = self.monitor.links.get_mut(&from) else { return };
+        link.on_progress(self.now);
+        if let RaftRole::Leader(leader) = &mut self.role {
+            leader.peers.entry(from).and_modify(|peer| peer.active = true);
+        } else if from == self.leader && !self.has_leader_stepped_down() {
+            self.reset_election_timer();
         }
     }
 
@@ -227,7 +300,9 @@ impl Raft {
             // A peer with a shorter election timeout expects reports at its own pace.
             self.send_report(from, self.own_report());
         }
-        if has_resigned && report.term == self.term && self.may_replace_at_once(from) {
+        if report.heir != NodeId::NONE && report.term == self.term {
+            self.on_heir_named(report.heir);
+        } else if has_resigned && report.term == self.term && self.may_replace_at_once(from) {
             self.replace_leader();
         }
     }
@@ -254,12 +329,12 @@ impl Raft {
 
     /// For how long the disk has finished no write although it had one.
     pub(super) fn disk_wait(&self) -> Duration {
-        self.review_interval() * self.monitor.durable.reviews
+        self.monitor.durable.wait
     }
 
-    /// For how long an entry of this leader has waited for a quorum.
+    /// For how long the entries of this leader have made no progress towards a quorum.
     pub(super) fn commit_wait(&self) -> Duration {
-        self.review_interval() * self.monitor.committed.reviews
+        self.monitor.committed.wait
     }
 
     /// The longest recent write, or wait for a checkpoint.
@@ -271,8 +346,8 @@ impl Raft {
         self.options.election / REVIEWS_PER_TIMEOUT
     }
 
-    /// The delay from which on a link or a process is slow. With the default timeout it is a little less than
-    /// TCP needs to repeat a lost packet.
+    /// The delay, beyond any distance, from which on a link or a process is slow. With the default timeout it
+    /// is a little less than TCP needs to repeat a lost packet.
     pub(super) fn slow_threshold(&self) -> Duration {
         self.review_interval() * 3 / 4
     }

@@ -17,7 +17,8 @@ impl Raft {
             self.writing.pop_front_if(|(writing, ..)| *writing <= mark)
         {
             self.log.durable = self.log.durable.max(last);
-            self.monitor.writes.measure(self.now.since(since));
+            self.monitor.last_write = self.now.since(since);
+            self.monitor.writes.measure(self.monitor.last_write);
         }
         if let Some((_, since)) = self.vote_write.take_if(|(writing, _)| *writing <= mark) {
             self.extend_election(self.now.since(since));
@@ -133,9 +134,7 @@ impl Raft {
     /// Sends a message once everything up to now is durable.
     pub(super) fn send_when_durable(&mut self, to: NodeId, term: Term, body: Body) {
         let mark = Mark(if self.is_dirty() { self.next_mark } else { self.next_mark - 1 });
-        if self.is_last_ack_superseded(mark, to, term, &body) {
-            self.held.pop_back();
-        }
+        self.drop_superseded(mark, to, term, &body);
         let hasty = match &body {
             Body::VoteReply { reject: false, .. } => mutant!(VotesBeforeDurable),
             Body::AppendAck { reject: None, .. } => {
@@ -151,17 +150,26 @@ impl Raft {
         }
     }
 
-    /// Whether an acknowledgement makes the last waiting one redundant.
-    fn is_last_ack_superseded(&self, mark: Mark, to: NodeId, term: Term, body: &Body) -> bool {
-        let Body::AppendAck { index, reject: None } = *body else { return false };
-        self.held.back().is_some_and(|(held, peer, message)| {
-            let claimed_index = |body: &Body| match *body {
-                Body::AppendAck { index, reject: None } => Some(index),
-                _ => None,
-            };
-            (*held, *peer, message.term) == (mark, to, term)
-                && claimed_index(&message.body).is_some_and(|claimed| claimed <= index)
-        })
+    /// Drops the waiting message that a new one makes redundant. Otherwise a member whose disk hangs would hold a
+    /// response for each heartbeat.
+    fn drop_superseded(&mut self, mark: Mark, to: NodeId, term: Term, body: &Body) {
+        let supersedes = |held: &Body| match (held, body) {
+            (
+                Body::AppendAck { index: claimed, reject: None },
+                Body::AppendAck { index, reject: None },
+            ) => claimed <= index,
+            // One without a context confirms no read.
+            (Body::HeartbeatAck { .. }, Body::HeartbeatAck { context }) if !context.is_empty() => {
+                true
+            }
+            _ => held == body,
+        };
+        let mut of_mark = self.held.iter().rev().take_while(|(held, ..)| *held == mark);
+        let found = of_mark
+            .position(|(_, peer, it)| (*peer, it.term) == (to, term) && supersedes(&it.body));
+        if let Some(from_back) = found {
+            self.held.remove(self.held.len() - 1 - from_back);
+        }
     }
 
     pub(super) fn deliver(&mut self, to: NodeId, message: Message) {

@@ -8,7 +8,7 @@
 
 use super::extension::{Extension, PeerReport};
 use super::link::ReportedLink;
-use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT};
+use super::monitor::{BETTER_FACTOR, STABLE_REVIEWS, TROUBLE_REVIEWS};
 use super::{Body, Raft, RaftRole, Ready};
 use crate::entry::Entry;
 use crate::types::{Index, Instant, NodeId, Term};
@@ -16,10 +16,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// The reviews for which a follower waits for its leader. A relay begins before the election timeout.
-const TROUBLE_REVIEWS: u32 = 3;
-/// The reviews without trouble after which it ends.
-const CALM_REVIEWS: u32 = 5 * REVIEWS_PER_TIMEOUT;
 /// The most bytes of entries in one message, besides the first.
 const RELAYED_BYTES: usize = 512 * 1024;
 
@@ -88,7 +84,7 @@ impl Raft {
     pub(super) fn review_relay(&mut self) {
         let is_unserved = self.review_replication();
         let direct = self.monitor.links.get(&self.leader);
-        let slow = direct.filter(|link| link.is_slow).map(ReportedLink::delay);
+        let slow = direct.filter(|link| link.is_slow()).map(ReportedLink::delay);
         let best = match (is_unserved, slow) {
             (true, _) => self.best_relay(),
             (false, Some(slow)) => {
@@ -100,7 +96,7 @@ impl Raft {
         state.calm = if best.is_some() { 0 } else { state.calm.saturating_add(1) };
         match best {
             Some((_, peer)) if !mutant!(NeverRelays) => self.follow_through(peer),
-            _ if self.monitor.relay.calm < CALM_REVIEWS && self.has_relayed_leader() => {}
+            _ if self.monitor.relay.calm < STABLE_REVIEWS && self.has_relayed_leader() => {}
             _ => self.monitor.relay.peer = None,
         }
         // A leader keeps its log for all followers that respond anyway.
@@ -122,13 +118,19 @@ impl Raft {
         let is_cut_off = is_down || link.is_none() && is_unheard || self.leader == NodeId::NONE;
         let report = link.and_then(ReportedLink::report);
         let report = report.filter(|it| (it.term, it.leader) == (self.term, self.leader)).copied();
-        let has_stalled_disk = self.disk_wait() >= self.options.election;
+        // A new leader sends no further entries until this member has written the term.
+        let has_stalled_disk = self.disk_wait() >= self.options.election
+            || self.is_writing_vote() && self.monitor.writes.is_long();
+        // A detour would only add to the load of a link that works, unless this member falls far behind.
+        let keeps_up = link.is_some_and(|link| link.is_receiving)
+            && self.relay().is_none()
+            && self.monitor.caught_up.wait < self.review_interval() * TROUBLE_REVIEWS;
 
         let state = &mut self.monitor.relay;
         let is_stuck =
             report.is_some_and(|it| it.matched < it.commit && it.matched <= state.acknowledged);
         state.acknowledged = report.map_or(state.acknowledged, |it| it.matched);
-        state.stuck = if is_stuck { state.stuck.saturating_add(1) } else { 0 };
+        state.stuck = if is_stuck && !keeps_up { state.stuck.saturating_add(1) } else { 0 };
         state.cut_off = if is_cut_off { state.cut_off.saturating_add(1) } else { 0 };
         is_down || is_stuck && has_stalled_disk || state.cut_off.max(state.stuck) >= TROUBLE_REVIEWS
     }
@@ -140,8 +142,9 @@ impl Raft {
         let direct = through(self.leader).filter(|_| !self.disk_wait().is_zero());
         let others = self.config.ids().filter(|peer| *peer != self.leader);
         let best = others.filter_map(through).min();
+        let least = best.map_or(Duration::ZERO, |(delay, _)| delay);
         let is_good = |(delay, peer): &(Duration, NodeId)| {
-            *peer != self.leader && *delay < self.slow_threshold()
+            *peer != self.leader && *delay < least + self.slow_threshold()
         };
         direct.or(self.relay().and_then(through).filter(is_good)).or(best)
     }
@@ -152,6 +155,7 @@ impl Raft {
         let report = link.report()?;
         // A leader takes a request for a read as proof that its sender is in no later term.
         let can_relay = report.term >= self.term
+            && self.monitor.handover.heir_in(report.term).is_none()
             && ![NodeId::NONE, self.options.id].contains(&report.leader)
             && report.first <= self.log.commit.next()
             && self.now.since(link.confirmed_at?) < self.options.election;

@@ -15,17 +15,18 @@ pub(super) struct Samples {
     /// The longest measurement since the last review.
     pending: Duration,
     typical: Duration,
+    is_long: bool,
 }
 
-crate::code::code!(struct Samples { kept, pending, typical });
+crate::code::code!(struct Samples { kept, pending, typical, is_long });
 
 impl Samples {
     pub(super) fn measure(&mut self, span: Duration) {
         self.pending = self.pending.max(span);
     }
 
-    /// Makes the measurements since the last review a sample, which counts `weight` times.
-    pub(super) fn close(&mut self, weight: usize) {
+    /// Makes the measurements since the last review a sample, which counts `weight` times, and returns it.
+    pub(super) fn close(&mut self, weight: usize, limit: Duration) -> Duration {
         let sample = core::mem::take(&mut self.pending);
         self.kept.truncate(KEPT - weight);
         (0..weight).for_each(|_| self.kept.push_front(sample));
@@ -33,6 +34,8 @@ impl Samples {
             core::array::from_fn(|nth| self.kept.get(nth).copied().unwrap_or_default());
         recent.sort_unstable();
         self.typical = recent[RECENT / 2];
+        self.is_long = self.typical >= limit || self.is_long && recent[RECENT - 1] >= limit;
+        sample
     }
 
     /// What half of the recent samples reach. One hiccup does not change it.
@@ -44,9 +47,9 @@ impl Samples {
         self.kept.iter().copied().fold(self.pending, Duration::max)
     }
 
-    /// Whether the duration counts as long: from when half of the recent samples reach a limit until none does.
-    pub(super) fn is_long(&self, limit: Duration, was_long: bool) -> bool {
-        self.typical >= limit || was_long && self.kept.iter().take(RECENT).any(|it| *it >= limit)
+    /// Whether the duration counts as long: from when half of the recent samples reach the limit until none does.
+    pub(super) fn is_long(&self) -> bool {
+        self.is_long
     }
 }
 
@@ -62,12 +65,11 @@ mod tests {
             ("9090909000000000", "------++++++++--"),
             ("99990000000900", "---+++++++++++"),
         ] {
-            let (mut samples, mut is_long) = (Samples::default(), false);
+            let mut samples = Samples::default();
             let verdicts = seconds.bytes().map(|digit| {
                 samples.measure(Duration::from_secs((digit - b'0').into()));
-                samples.close(1);
-                is_long = samples.is_long(Duration::from_secs(5), is_long);
-                if is_long { '+' } else { '-' }
+                samples.close(1, Duration::from_secs(5));
+                if samples.is_long() { '+' } else { '-' }
             });
             assert_eq!(verdicts.collect::<String>(), expected);
         }

@@ -22,6 +22,9 @@ impl Raft {
         let asks_about_later_term = pre && term > self.term;
         let may_vote = repeats_vote || is_undecided || asks_about_later_term || mutant!(VotesTwice);
         let is_up_to_date = self.log.is_up_to_date(last, last_term) || mutant!(VotesForShorterLog);
+        if let RaftRole::Follower(follower) = &mut self.role {
+            follower.is_needed |= !is_up_to_date;
+        }
         if !may_vote || !is_up_to_date {
             self.send_when_durable(from, self.term, Body::VoteReply { pre, reject: true });
             return;

@@ -8,6 +8,7 @@ mod large;
 mod lone_member;
 mod monitored;
 mod replay;
+mod reports;
 
 use keel_core::entry::{Entry, HardState, Payload};
 use keel_core::members::Member;
