@@ -10,6 +10,7 @@ use super::remarks::{WATCH_PROGRESS_MIN, remarks};
 use super::settings::Settings;
 use super::tls;
 use keel_core::NodeId;
+use keel_core::limits::LEADER_PRIORITY_MAX;
 use keel_core::members::Cluster;
 use keel_core::node::AutoCompaction;
 use keel_core::planner::FileOptions;
@@ -126,7 +127,13 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         tracing: tracing(settings)?,
         recording: recording(settings)?,
     };
-    tls::secured(settings, config)
+    tls::secured(settings, config.with_leader_priority(leader_priority(settings)?))
+}
+
+fn leader_priority(settings: &Settings) -> Result<u8, ExitError> {
+    let name = flag!("leader-priority");
+    let priority = settings.parsed(name).ok().filter(|priority| *priority <= LEADER_PRIORITY_MAX);
+    priority.ok_or_else(|| settings.invalid(name, &format!("must be 0 to {LEADER_PRIORITY_MAX}")))
 }
 
 fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {

@@ -469,6 +469,12 @@ const AUTOPILOT: &[Flag] = &[
 ];
 
 const OWN: &[Flag] = &[
+    integer(
+        "leader-priority",
+        "50",
+        "Priority of this member as the leader, from 0 to 100. The healthy member with the \
+         highest one leads.",
+    ),
     switch(
         "redirect-clients",
         "true",

@@ -1,8 +1,10 @@
 //! Leaders are restarted, as in an upgrade: clients that write at the other members do not notice.
 
 use keel_testing::calls::{call_within, put_request, range_request, retry};
-use keel_testing::cluster::with_cluster;
+use keel_testing::cluster::{Cluster, with_cluster};
+use keel_testing::files::temp_dir;
 use keel_testing::wait::{TIMEOUT, until};
+use keel_testing::{block_on, ours};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -83,5 +85,20 @@ fn no_write_fails_at_the_members_that_stay_when_leaders_are_restarted() {
         let range = retry(cluster.addr(0), &keys).await;
         let versions: Vec<i64> = range.kvs.iter().map(|kv| kv.version).collect();
         assert_eq!(versions, *writers.answered.borrow());
+    });
+}
+
+#[test]
+fn the_leadership_goes_back_to_the_member_of_the_highest_priority() {
+    let dir = temp_dir();
+    block_on(async {
+        let binaries = vec![ours(); 3];
+        let mut plan = Cluster::plan(dir.path(), &binaries, &[]);
+        for (launch, priority) in plan.iter_mut().zip([0, 0, 100]) {
+            launch.extra.push(format!("--leader-priority={priority}"));
+        }
+        let cluster = Cluster::launch(dir.path(), plan).await;
+        cluster.move_leader(0).await;
+        until("the preferred member leads", async || cluster.leader().await == 2).await;
     });
 }

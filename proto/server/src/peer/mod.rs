@@ -13,10 +13,13 @@ pub mod corruption;
 pub mod headers;
 mod input;
 pub(crate) mod leases;
+mod progress;
 pub mod server;
 pub mod snapshot;
 pub mod stream;
 
 pub use input::{DatabasePart, PeerInput};
+#[doc(hidden)]
+pub use progress::ProgressMeter;
 pub use server::PeerServer;
 pub use stream::{Channel, StreamMessage, StreamReader};

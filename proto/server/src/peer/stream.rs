@@ -26,7 +26,7 @@ const GATHER_BYTES: usize = 256 * 1024;
 /// The two channels to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// For appends (`msgapp`).
+    /// For appends (`msgapp`), and between members of keel for large forwarded proposals.
     Appends,
     /// For all other messages, and for appends while the other channel is down (`message`).
     Messages,
@@ -225,6 +225,11 @@ impl StreamReader {
     /// Adds received bytes.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
+    }
+
+    /// Whether a part of a message waits for the rest.
+    pub(crate) fn is_within_message(&self) -> bool {
+        !self.rest.is_empty()
     }
 
     /// The next complete message; keep-alives are skipped.

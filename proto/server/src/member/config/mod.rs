@@ -22,6 +22,7 @@ use crate::telemetry::audit::AuditWriter;
 pub use crate::telemetry::metrics::FeatureGate;
 use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
+use keel_core::limits::LEADER_PRIORITY_DEFAULT;
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
 pub use keel_host::disk::CommitMethod;
@@ -128,6 +129,9 @@ pub const NO_REDIRECTS: FeatureGate =
 pub const UNSAFE_NO_FSYNC: FeatureGate =
     FeatureGate { name: "UnsafeNoFsync", stage: "ALPHA", on: true };
 
+/// The field of [`Config::shown`] that holds the leader priority: the released struct can get no new one.
+const LEADER_PRIORITY: &str = "leader-priority";
+
 /// The longest election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(50);
 
@@ -206,6 +210,23 @@ impl Config {
             tracing: None,
             recording: None,
         }
+    }
+
+    /// The same member with a leader priority (`--leader-priority`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_leader_priority(mut self, priority: u8) -> Config {
+        self.shown.retain(|(name, _)| name != LEADER_PRIORITY);
+        if priority != LEADER_PRIORITY_DEFAULT {
+            self.shown.push((LEADER_PRIORITY.to_owned(), priority.into()));
+        }
+        self
+    }
+
+    pub(crate) fn leader_priority(&self) -> u8 {
+        let field = self.shown.iter().find(|(name, _)| name == LEADER_PRIORITY);
+        let priority = field.and_then(|(_, value)| value.as_u64()?.try_into().ok());
+        priority.unwrap_or(LEADER_PRIORITY_DEFAULT)
     }
 
     /// Every address to listen on, with the traffic that it serves.

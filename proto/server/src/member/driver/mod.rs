@@ -376,6 +376,9 @@ impl<H: Host> Driver<H> {
                 Output::Send { to, message } => {
                     if matches!(message.body, Body::Heartbeat { .. }) {
                         self.notes.heartbeat(to, self.links.host().time().now());
+                    } else if message.body == Body::TimeoutNow && self.node.has_higher_priority(to)
+                    {
+                        self.notes.log_transfer_by_priority(to);
                     }
                     if !self.links.send(to, message) {
                         self.node.step(self.now(), Input::Lost { peer: to });

@@ -1,12 +1,18 @@
 //! Bounds the forwarded proposals in the queues for a leader. Those of clients that have given up count nowhere
 //! else, so a leader that reads nothing would fill the memory of its followers.
 
-use keel_core::limits::{ENTRY_OVERHEAD_BYTES, PROPOSED_BYTES};
+use keel_core::limits::{ENTRY_OVERHEAD_BYTES, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING};
 use keel_core::raft::{Body, Message};
 use std::collections::VecDeque;
 
 /// Well above what clients that still wait may have in flight.
 const BYTES_MAX: usize = 3 * PROPOSED_BYTES;
+
+/// Whether a message has a proposal that small writes may pass, as they do when the log lags.
+pub(super) fn is_large(message: &Message) -> bool {
+    let Body::Propose { payloads } = &message.body else { return false };
+    payloads.iter().any(|payload| payload.bytes().len() > PROPOSED_BYTES_LAGGING)
+}
 
 /// The bytes of proposals in each queued message, oldest first.
 #[derive(Debug, Default)]

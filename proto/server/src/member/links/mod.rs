@@ -8,6 +8,9 @@
 //!   driver ◄─ PeerInput ◄─ stream_reader ×2: this member's readers of the peer's responses
 //! ```
 //!
+//! Large forwarded proposals take the queue of appends, which a follower has no other use for. So acknowledgements,
+//! reads and small writes do not wait behind them.
+//!
 //! Nothing here waits: if a queue is full the message is lost and reported as such, which raft
 //! expects.
 
@@ -176,6 +179,7 @@ impl<H: Host> PeerLinks<H> {
             checks_term: false,
             takes_extensions: false,
             post,
+            large_proposals: None,
             proposals: forwarded::QueuedProposals::default(),
             has_lost_post,
             state: None,
@@ -221,7 +225,10 @@ impl<H: Host> PeerLinks<H> {
         let Some(link) = self.links.get_mut(&peer) else { return };
         self.host.spawn(keep_alive(self.host.time().clone(), queue.downgrade()));
         match channel {
-            Channel::Appends => link.appends = Some(queue),
+            Channel::Appends => {
+                link.appends = Some(queue);
+                link.large_proposals = checks_term.then(forwarded::QueuedProposals::default);
+            }
             Channel::Messages => (link.messages, link.checks_term) = (Some(queue), checks_term),
         }
     }
@@ -311,6 +318,8 @@ struct PeerLink {
     takes_extensions: bool,
     post: mpsc::Sender<Message>,
     proposals: forwarded::QueuedProposals,
+    /// Those in the queue of appends; `None` if its reader, such as etcd, expects none there.
+    large_proposals: Option<forwarded::QueuedProposals>,
     /// Whether a post has failed since the last message.
     has_lost_post: Rc<Cell<bool>>,
     /// The snapshot that is being sent.
@@ -324,6 +333,14 @@ impl PeerLink {
         if message.is_for_one_term() && self.messages.is_some() && !self.checks_term {
             // It was meant for the peer's previous process: the current one is of another release.
             return false;
+        }
+        if forwarded::is_large(&message)
+            && let Some((queue, proposals)) =
+                self.appends.as_ref().zip(self.large_proposals.as_mut())
+            && !queue.is_closed()
+        {
+            return proposals.admit(&message, length(queue))
+                && queue.try_send(StreamMessage::Message(message)).is_ok();
         }
         let append = matches!(message.body, Body::Append { .. });
         let queued = self.messages.as_ref().map_or(0, length) + length(&self.post);

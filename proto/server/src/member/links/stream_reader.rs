@@ -1,11 +1,12 @@
 //! Reads a peer's stream: connects, reads, and connects again.
 
 use super::{LinkContext, SILENCE_TIMEOUT};
-use crate::peer::{Channel, PeerInput, StreamReader, headers};
+use crate::peer::{Channel, PeerInput, ProgressMeter, StreamReader, headers};
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use keel_core::NodeId;
+use keel_core::raft::Message;
 use keel_host::http1::{Connection, ConnectionTask, read_response_body};
 use keel_host::tls::handshake_error_text;
 use keel_host::{Host, Time};
@@ -178,11 +179,17 @@ async fn read<H: Host>(
 ) {
     let received = way.metrics.received_from(way.peer);
     let (mut reader, mut queued) = (StreamReader::new(channel), QueuedBytes::default());
+    let (mut progress, mut waits_since) = (ProgressMeter::default(), None);
     while let Ok(Some(Ok(frame))) =
         way.time().within(SILENCE_TIMEOUT, life.until(body.frame())).await
     {
         let Ok(bytes) = frame.into_data() else { continue };
         received.inc_by(bytes.len() as u64);
+        let waited = waits_since.map_or(Duration::ZERO, |at| way.time().now().since(at));
+        if progress.count(bytes.len(), waited) {
+            let message = Message::progress();
+            way.report_input(PeerInput::Message { from: way.peer, message }).await;
+        }
         queued.admit(bytes.len(), &way.inputs).await;
         reader.feed(&bytes);
         loop {
@@ -202,6 +209,7 @@ async fn read<H: Host>(
                 }
             }
         }
+        waits_since = reader.is_within_message().then(|| way.time().now());
     }
 }
 

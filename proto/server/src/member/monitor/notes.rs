@@ -113,6 +113,11 @@ impl Notes {
         }
     }
 
+    pub(in crate::member) fn log_transfer_by_priority(&self, heir: NodeId) {
+        let fields = [("local-member-id", self.id()), ("transferee", heir.to_string().into())];
+        self.logger.info("transferring the leadership to a member of a higher priority", &fields);
+    }
+
     /// Records that a heartbeat is sent, and logs it if that is late.
     pub fn heartbeat(&mut self, to: NodeId, now: Instant) {
         let Some(late) = self.heartbeats.record_sent(to, now) else { return };

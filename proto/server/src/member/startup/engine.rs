@@ -84,6 +84,7 @@ impl Engine {
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
         let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full())
             .monitored()
+            .with_leader_priority(config.leader_priority())
             .spilling();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
