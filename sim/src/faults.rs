@@ -59,6 +59,9 @@ impl fmt::Display for ResolvedAction {
     }
 }
 
+/// The bytes a second from which on a narrow link is not faulty.
+pub(crate) const SOUND_BANDWIDTH: u64 = 500_000;
+
 /// The faults of one direction of a link between two members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LinkFaults {
@@ -70,6 +73,13 @@ pub(crate) struct LinkFaults {
     /// Bytes a second.
     pub(crate) bandwidth: Option<u64>,
     pub(crate) delay: Duration,
+}
+
+impl LinkFaults {
+    /// Whether the link is far or narrow, so that a large message arrives bit by bit.
+    pub(crate) fn is_paced(self) -> bool {
+        self.bandwidth.is_some() || !self.delay.is_zero()
+    }
 }
 
 /// The faults of one member's process, disk and network.

@@ -10,6 +10,37 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// After so many losses in a row, 25 seconds, both ends have given up the connection.
 const LOSSES_MAX: usize = 7;
 
+/// Linux's initial congestion window.
+const INITIAL_WINDOW: usize = 10 * SMALL_PACKET_BYTES;
+/// The size of segments on a far or narrow link, at which its connections take turns.
+pub(crate) const BURST: usize = 2 * SMALL_PACKET_BYTES;
+
+/// TCP's slow start: a connection sends one window in each round trip. The window doubles whenever it is used up,
+/// and is small again after a pause.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SlowStart {
+    window: usize,
+    used: usize,
+    round_began: Instant,
+}
+
+impl SlowStart {
+    /// When a segment that is ready now may leave.
+    pub(crate) fn admit(&mut self, now: Instant, bytes: usize, faults: LinkFaults) -> Instant {
+        let round_ends = self.round_began.after(faults.delay * 2);
+        if now >= round_ends {
+            let window = if now.since(round_ends) < RETRANSMISSION { self.window } else { 0 };
+            *self = SlowStart { window, used: 0, round_began: now };
+        }
+        let window = self.window.max(INITIAL_WINDOW);
+        if self.used >= window {
+            *self = SlowStart { window: window * 2, used: 0, round_began: round_ends };
+        }
+        self.used += bytes;
+        self.round_began.max(now)
+    }
+}
+
 /// One direction of a connection. Data arrives in order, so a lost packet delays all later ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LinkQueue {
@@ -55,6 +86,16 @@ mod tests {
         let (mut queue, mut random) = (LinkQueue::default(), Random::stream(1, "link"));
         let arrival = |bytes: &usize| queue.send(Instant(0), *bytes, faults, &mut random);
         sizes.iter().map(arrival).map(|at| Some(at?.0 / 1_000_000)).collect()
+    }
+
+    #[test]
+    fn a_far_connection_starts_slowly_and_does_so_again_after_a_pause() {
+        let faults = LinkFaults { delay: Duration::from_millis(50), ..LinkFaults::default() };
+        let mut start = SlowStart::default();
+        for now in [Instant(0), Instant(0).after(Duration::from_secs(1))] {
+            let waits = [INITIAL_WINDOW; 8].map(|bytes| start.admit(now, bytes, faults).since(now));
+            assert_eq!(waits.map(|it| it.as_millis()), [0, 100, 100, 200, 200, 200, 200, 300]);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! the leader at that time.
 
 mod autopilot;
+mod distant;
 mod gray;
 mod servers;
 
@@ -29,7 +30,7 @@ pub(crate) fn draw_scenario(level: Level, seed: u64) -> Scenario {
         Level::World => adapt_to_world(knobs),
         Level::Autopilot => return autopilot::draw(seed),
     };
-    if let Some(scenario) = gray::lasting(level, &knobs) {
+    if let Some(scenario) = distant::healthy(level, seed).or_else(|| gray::lasting(level, &knobs)) {
         return scenario;
     }
     let end = knobs.run;
@@ -88,6 +89,8 @@ fn knobs(seed: u64, random: &mut Random) -> Knobs {
     // Clients with a short timeout send more requests, which costs time, so few seeds have them.
     let timeout = Duration::from_millis(if temper.happens(125) { 500 } else { 3000 });
     let old = *Random::stream(seed, "releases").pick(&[0, 0, 0, 300]);
+    let priorities = [(0, 0), (0, 0), (0, 0), (0, 0), (1, 0), (2, 1)];
+    let (preferred, tie_breakers) = *Random::stream(seed, "priorities").pick(&priorities);
     let pauses = [0, 0, 0, 20, 2000];
     let compact_pause = *Random::stream(seed, "compactions").pick(&pauses);
     let mut sometimes = |per_mille: u64, values: &[u64]| match random.happens(per_mille) {
@@ -124,6 +127,8 @@ fn knobs(seed: u64, random: &mut Random) -> Knobs {
         segment: sometimes(500, &[64 << 10, 16 << 10, 256 << 10]),
         skew: sometimes(300, &[0, 20, 200]),
         pre_vote: sometimes(300, &[1, 0]),
+        preferred,
+        tie_breakers,
         retries,
         timeout,
         old,

@@ -2,7 +2,7 @@
 
 use super::limits::HealthLimits;
 use super::{FaultPhase, Monitor};
-use crate::faults::{Faults, LinkFaults, MemberFaults};
+use crate::faults::{Faults, LinkFaults, MemberFaults, SOUND_BANDWIDTH};
 use crate::invariants::Violation;
 use crate::member::name;
 use keel_core::{HealthCause, Instant, MemberHealth};
@@ -54,7 +54,9 @@ impl Monitor {
             let has_served = self.leaders.first().is_some_and(|(elected, _)| *elected < time.start);
             // A late or lost message can cost the others their leader, and then nobody serves better.
             let others_serve = has_served && (self.knobs.straggle, self.knobs.drop) == (0, 0);
-            if ignores_disk || is_cut_off && others_serve && !health.redirects {
+            // A cut that refuses connections looks like the end of the peers' processes.
+            let can_tell = self.knobs.refuse == 0 || links.iter().any(|[_, back]| !back.is_cut);
+            if ignores_disk || is_cut_off && others_serve && can_tell && !health.redirects {
                 return Err(Violation::new(
                     "health",
                     format!("the sick member {} has {health:?}; leads: {leads}", name(at)),
@@ -117,15 +119,21 @@ impl Monitor {
             && self.limits().are_knobs_within()
     }
 
-    /// Whether no member has had a fault so far, except that all disks may be equally slow.
+    /// Whether no member has had a fault so far, except that all disks may be equally slow, and all links equally
+    /// far and narrow. Raft needs a round trip that is well below the election timeout.
     pub(crate) fn are_members_alike(&self) -> bool {
         let is_uniform = |faults: &Faults| {
+            let first = faults.link(0, self.knobs.machines() - 1);
+            let sound = LinkFaults {
+                delay: first.delay.min(self.knobs.election_timeout() / 5),
+                bandwidth: first.bandwidth.filter(|it| *it >= SOUND_BANDWIDTH),
+                ..LinkFaults::default()
+            };
             let slow =
                 MemberFaults { sync_delay: faults.member(0).sync_delay, ..MemberFaults::default() };
             let all = || 0..self.knobs.machines();
             all().all(|a| {
-                faults.member(a) == slow
-                    && all().all(|b| faults.link(a, b) == LinkFaults::default())
+                faults.member(a) == slow && all().all(|b| a == b || faults.link(a, b) == sound)
             })
         };
         let knobs = &self.knobs;

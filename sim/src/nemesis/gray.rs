@@ -65,6 +65,7 @@ fn within_limits(knobs: Knobs, random: &mut Random) -> Knobs {
         think: Duration::from_millis(700),
         timeout: Duration::from_secs(*random.pick(&[1, 3, 3, 5])),
         value_size: *random.pick(&[0, 0, 2000]),
+        refuse: *Random::stream(knobs.seed, "refusals").pick(&[0, 0, knobs.refuse]),
         drop: knobs.drop.min(5),
         straggle: knobs.straggle.min(5),
         // A sick leader is replaced only with the help of its peers.

@@ -26,6 +26,7 @@ pub(super) fn message(message: &Message, name: fn(NodeId) -> String) -> (usize, 
         Body::Append { prev, entries, .. } if message.is_extension() => {
             return (0, format!("relays {} committed after {}", entries.len(), prev.0));
         }
+        _ if *message == Message::progress() => return (1, String::from("part of a backlog")),
         _ if message.is_extension() => return (1, String::from("health report")),
         Body::Append { prev, prev_term, entries, commit } => {
             let many = entries.len();

@@ -40,6 +40,7 @@ fn perform(cluster: &Rc<RealCluster>, action: &Action) -> io::Result<()> {
     let request = |at| cluster.spawn(operator::carry_out(Rc::clone(cluster), action.clone(), at));
     match action {
         Action::Kill(_) => these.try_for_each(|at| member(at).kill())?,
+        Action::Stop(_) => these.for_each(|at| member(at).terminate()),
         Action::Start(_) => these.try_for_each(|at| cluster.start(at))?,
         Action::FailDisk(_) => these.for_each(|at| member(at).set_disk_failed(true)),
         Action::WipeDisk(_) => these.try_for_each(|at| member(at).wipe_disk())?,

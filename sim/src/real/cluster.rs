@@ -134,7 +134,10 @@ impl RealCluster {
         check_space(self.scratch.path())?;
         for (at, member) in self.members.iter().enumerate() {
             let member = &mut *member.borrow_mut();
-            let exit = member.reap()?;
+            let (pid, exit) = (member.pid(), member.reap()?);
+            if member.pid() != pid {
+                self.changed.notify_waiters();
+            }
             for term in member.read_elections()? {
                 self.log(&format!("{} leads in term {term}", name(at)));
                 if self.zero.get().is_some() {
@@ -148,7 +151,6 @@ impl RealCluster {
             }
             self.log(&what);
             self.exits.update(|exits| exits + u64::from(!self.is_quiescent.get()));
-            self.changed.notify_waiters();
             if !member.may_exit {
                 self.report(Violation::new("crash", what));
             }
@@ -172,8 +174,11 @@ impl RealCluster {
         }
     }
 
-    /// Starts a member, unless it runs or is not in the cluster.
+    /// Starts a member, unless it runs or is not in the cluster. One that is still stopping is killed first.
     pub(super) fn start(&self, at: usize) -> io::Result<()> {
+        if self.members[at].borrow().is_terminating() {
+            self.members[at].borrow_mut().kill()?;
+        }
         let listed = self.select(RealMember::is_listed);
         if self.runs(at) || !listed.contains(&at) {
             return Ok(());

@@ -18,6 +18,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::mpsc::Sender;
@@ -57,6 +58,7 @@ struct MemberProcess {
     sync_faults: Option<Sender<SyncFault>>,
     has_failed_disk: bool,
     is_stopped: bool,
+    is_terminating: bool,
     leads_in: Option<u64>,
 }
 
@@ -129,6 +131,11 @@ impl RealMember {
         command.stdout(self.log.writer()?).stderr(self.log.writer()?);
         if run.servers.of(self.at).kind != ServerKind::Etcd {
             command.env("GOMAXPROCS", run.scenario.knobs.shards.to_string());
+            // Released versions ignore the variable, and would refuse the flag.
+            command.env(
+                "ETCD_LEADER_PRIORITY",
+                run.scenario.knobs.leader_priority(self.at).to_string(),
+            );
         }
         let (process, sync_faults) = match run.need_at(Mechanism::Syncs, self.at) {
             Some(_) => syncs::spawn(command, sync_fault(faults)).map(|(it, to)| (it, Some(to)))?,
@@ -141,6 +148,7 @@ impl RealMember {
             sync_faults,
             has_failed_disk: false,
             is_stopped: false,
+            is_terminating: false,
             leads_in: None,
         });
         Ok(())
@@ -183,6 +191,18 @@ impl RealMember {
         Ok(())
     }
 
+    /// Asks the process to stop gracefully.
+    pub(super) fn terminate(&mut self) {
+        if let Some(running) = self.running.as_mut().filter(|it| !it.is_terminating) {
+            running.process.signal(Signal::TERM);
+            running.is_terminating = true;
+        }
+    }
+
+    pub(super) fn is_terminating(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.is_terminating)
+    }
+
     pub(super) fn set_stopped(&mut self, is_stopped: bool) {
         if let Some(running) = self.running.as_mut().filter(|it| it.is_stopped != is_stopped) {
             running.process.signal(if is_stopped { Signal::STOP } else { Signal::CONT });
@@ -222,14 +242,15 @@ impl RealMember {
         fs::read_dir(self.files())?.try_for_each(|entry| fs::remove_dir_all(entry?.path()))
     }
 
-    /// Notices that the process has exited by itself.
+    /// Notices that the process has exited. Returns its status, unless it has stopped as it was asked to.
     pub(super) fn reap(&mut self) -> io::Result<Option<ExitStatus>> {
         let Some(running) = &mut self.running else { return Ok(None) };
-        let status = running.process.try_wait()?;
-        if status.is_some() {
-            (self.running, self.exited) = (None, Some(Instant::now()));
-        }
-        Ok(status)
+        let Some(status) = running.process.try_wait()? else { return Ok(None) };
+        // After a graceful stop etcd ends by the signal that it got.
+        let is_clean = status.success() || status.signal() == Some(Signal::TERM.as_raw());
+        let is_expected = running.is_terminating && is_clean;
+        (self.running, self.exited) = (None, (!is_expected).then(Instant::now));
+        Ok((!is_expected).then_some(status))
     }
 
     /// The terms that it has won since the last call. Its log tells them even if it answers no request.

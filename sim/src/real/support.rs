@@ -84,8 +84,14 @@ impl RealRun {
     #[must_use]
     pub fn knobs_that_etcd_lacks(&self) -> Vec<&'static str> {
         let has_etcd = self.servers.programs().iter().any(|it| it.kind == ServerKind::Etcd);
-        let Knobs { memory, rollback, shards, .. } = self.scenario.knobs;
-        let knobs = [("memory", memory > 0), ("rollback", rollback > 0), ("shards", shards > 1)];
+        let Knobs { memory, rollback, shards, preferred, tie_breakers, .. } = self.scenario.knobs;
+        let knobs = [
+            ("memory", memory > 0),
+            ("rollback", rollback > 0),
+            ("shards", shards > 1),
+            ("preferred", preferred > 0),
+            ("tie-breakers", tie_breakers > 0),
+        ];
         knobs.into_iter().filter(|(_, is_set)| has_etcd && *is_set).map(|(name, _)| name).collect()
     }
 

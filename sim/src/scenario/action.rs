@@ -71,7 +71,7 @@ actions! {
     /// Kill the process. The page cache survives.
     Kill(these: Target) = "kill _", on EVERYWHERE;
     /// Stop the process gracefully. A `start` before its end kills it.
-    Stop(these: Target) = "stop _", on WORLD | AUTOPILOT;
+    Stop(these: Target) = "stop _", on WORLD | AUTOPILOT | REAL;
     /// Cut the power. Data that was not synced may be lost or damaged.
     PowerOff(these: Target) = "power-off _", on SIMULATED;
     /// Start the process, unless it runs.

@@ -3,6 +3,7 @@
 
 use super::platform::{AUTOPILOT, CORE, EVERYWHERE, Platforms, REAL, SIMULATED, WORLD};
 use super::value::{PerMille, Size, Value, unknown};
+use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use std::fmt;
 use std::time::Duration;
 
@@ -66,6 +67,10 @@ knobs! {
     "members", members: u64 as u64 = 3, in 1..=32, on EVERYWHERE;
     /// Number of members that may be added later. Their numbers follow those of the initial ones.
     "spare", spare: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
+    /// Number of members, from `n1` on, that have the highest `--leader-priority`.
+    "preferred", preferred: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
+    /// Number of members, from the last initial one back, that have the lowest.
+    "tie-breakers", tie_breakers: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
     "strict", strict: u64 as u64 = 1, on EVERYWHERE;
     /// Number of clients that read and write. Each call goes to a random member.
@@ -201,6 +206,15 @@ const fn micros(count: u64) -> Duration {
 }
 
 impl Knobs {
+    pub(crate) fn leader_priority(&self, member: usize) -> u8 {
+        let tie_breakers = self.members.saturating_sub(self.tie_breakers)..self.members;
+        match member as u64 {
+            at if at < self.preferred => LEADER_PRIORITY_MAX,
+            at if tie_breakers.contains(&at) => 0,
+            _ => LEADER_PRIORITY_DEFAULT,
+        }
+    }
+
     /// Sets a knob to a value in the syntax of scenarios.
     ///
     /// # Errors

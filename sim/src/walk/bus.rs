@@ -1,13 +1,13 @@
 //! The network between members, which may lose, duplicate, delay or hold messages.
 
 use super::environment::Environment;
+use super::gray_link::GrayLink;
 use super::members::Members;
 use super::timeline::{Delivery, record_sent};
 use super::{WalkEvent, member_name};
 use crate::coverage::CoveragePoint;
-use crate::faults::LinkFaults;
+use crate::faults::{LinkFaults, SOUND_BANDWIDTH};
 use crate::invariants::{Violation, bounds};
-use crate::link::LinkQueue;
 use crate::random::Random;
 use crate::scenario::Knobs;
 use crate::ways;
@@ -35,6 +35,8 @@ const SNAPSHOT_BYTES: usize = 16 << 10;
 pub(super) enum NetworkEvent {
     /// A raft message.
     Message { from: usize, message: Message },
+    /// A part of a backlog.
+    Progress { from: usize },
     /// A snapshot.
     State { from: usize, term: Term, state: Box<Restored> },
     /// The result of sending a snapshot.
@@ -78,7 +80,7 @@ pub(super) struct Bus {
     /// The arrival time of the last of them.
     last: Vec<Vec<Instant>>,
     /// What waits on links with gray faults.
-    queues: BTreeMap<(usize, usize), LinkQueue>,
+    queues: BTreeMap<(usize, usize), GrayLink>,
 }
 
 impl Bus {
@@ -251,16 +253,24 @@ impl Bus {
         from: usize,
         to: usize,
         what: &NetworkEvent,
-        env: &Environment,
+        env: &mut Environment,
     ) -> Option<Instant> {
         let faults = env.faults().link(from, to);
         if faults == LinkFaults::default() {
             return Some(env.now());
         }
         let mut queue = self.queues.get(&(from, to)).copied().unwrap_or_default();
-        let at = queue.send(env.now(), what.bytes(), faults, &mut self.random)?;
-        (at.since(env.now()) <= LINK_TIMEOUT).then(|| {
+        let (at, signs) = queue.send(env.now(), what.bytes(), faults, &mut self.random)?;
+        // A server keeps a connection on which data flows, however long its backlog is.
+        let flows = faults.loss == 0 && faults.bandwidth >= Some(SOUND_BANDWIDTH);
+        (flows || at.since(env.now()) <= LINK_TIMEOUT).then(|| {
             self.queues.insert((from, to), queue);
+            for sign in signs {
+                env.schedule_at(
+                    sign,
+                    WalkEvent::Arrive { to, what: NetworkEvent::Progress { from } },
+                );
+            }
             at
         })
     }

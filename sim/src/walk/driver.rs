@@ -11,6 +11,7 @@ use super::{Walk, WalkEvent, member_id, member_index, member_name};
 use crate::coverage::CoveragePoint;
 use crate::invariants::Violation;
 use keel_core::auth::Token;
+use keel_core::raft::Message;
 use keel_core::watch::{Hub, HubInput};
 use keel_core::{Input, Instant, Note, Output, SpillBatch};
 
@@ -22,7 +23,8 @@ impl Walk {
         let Some(mut life) = self.members[at].running_process.take() else { return Ok(()) };
         life.steps.on_step(self.env.now(), clock, self.env.knobs().election_timeout());
         if let Some(input) = input {
-            if matches!(&input, Input::Peer { message, .. } if !message.is_extension()) {
+            if matches!(&input, Input::Peer { message, .. } if !message.is_extension() || *message == Message::progress())
+            {
                 life.last_contact = self.env.now();
             }
             life.node.step(clock, input);
@@ -249,6 +251,9 @@ impl Walk {
             }
             NetworkEvent::Message { from, message } => {
                 Input::Peer { from: member_id(from), message }
+            }
+            NetworkEvent::Progress { from } => {
+                Input::Peer { from: member_id(from), message: Message::progress() }
             }
             NetworkEvent::State { from, term, state } => {
                 Input::State { from: member_id(from), term, state }

@@ -23,6 +23,7 @@ mod disk;
 mod driver;
 mod environment;
 mod faults;
+mod gray_link;
 mod member;
 mod members;
 mod object_store;

@@ -72,7 +72,8 @@ impl Walk {
         let (since, version) = (self.oracle.reference().index(), config.version.clone());
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
         let memory = memory_of_start(at, member.boot, knobs);
-        let resources = Resources::new(memory, planner.is_disk_full());
+        let resources = Resources::new(memory, planner.is_disk_full())
+            .with_leader_priority(knobs.leader_priority(at));
         let resources = if is_monitored { resources.monitored().spilling() } else { resources };
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {

@@ -166,6 +166,7 @@ pub(super) fn record_sent(
         NetworkEvent::State { term, .. } => MessageContent::State(term.0),
         // Notifications from a runtime to its own node are no messages.
         NetworkEvent::StateSent { .. }
+        | NetworkEvent::Progress { .. }
         | NetworkEvent::Lost { .. }
         | NetworkEvent::Up { .. }
         | NetworkEvent::Down { .. }

@@ -33,7 +33,8 @@ impl Machine {
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
         let (way_back, autopilot) = (self.rollback(knobs), self.autopilot.borrow().clone());
-        let usual = Config { way_back, autopilot, ..self.usual_config(context) };
+        let usual = Config { way_back, autopilot, ..self.usual_config(context) }
+            .with_leader_priority(knobs.leader_priority(self.at));
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
     }
 

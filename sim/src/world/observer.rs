@@ -20,6 +20,7 @@ impl World {
                 self.read(&machine, line)?;
             }
             self.applied(&machine)?;
+            self.check_health(&machine)?;
             machine.check_scrub(&self.context)?;
             self.film(&machine);
             self.check_power(&machine);
@@ -30,6 +31,24 @@ impl World {
             self.try_again(&machine);
         }
         Ok(())
+    }
+
+    /// Only a member that redirects ends streams and connections.
+    fn check_health(&self, machine: &Machine) -> Result<(), Violation> {
+        match machine.handle.borrow().as_ref().map(keel_server::Handle::health) {
+            Some(health) if health.redirects && self.are_members_alike() => {
+                let what = format!(
+                    "{} redirects to members that are no better: {health:?}",
+                    machine.name()
+                );
+                Err(Violation::new("health", what))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn are_members_alike(&self) -> bool {
+        !self.context.quiet.get() && self.context.monitor.borrow().are_members_alike()
     }
 
     /// Ends a process whose power has failed during a disk operation.
@@ -145,6 +164,10 @@ impl World {
             }
             _ if message.starts_with("suspended rollback") => {
                 self.context.log_event(&format!("{} suspends rollback", machine.name()));
+            }
+            _ if message.ends_with("to lead; handing over") && self.are_members_alike() => {
+                let what = format!("{} hands over to a member that is no better", machine.name());
+                return Err(Violation::new("handover", what));
             }
             _ if line.contains("the disk is full") => {
                 self.context.count_reached(CoveragePoint::DiskFull)

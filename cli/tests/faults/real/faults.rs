@@ -31,8 +31,14 @@ fn faults_of_the_network_stop_writes_until_they_end() {
 
 #[test]
 fn faults_of_a_member_stop_writes_until_they_end() {
-    let actions =
-        ["kill n1", "pause n1 1m", "throttle-cpu n1 1ms of 1m", "slow-disk n1 1m", "fail-disk n1"];
+    let actions = [
+        "kill n1",
+        "stop n1",
+        "pause n1 1m",
+        "throttle-cpu n1 1ms of 1m",
+        "slow-disk n1 1m",
+        "fail-disk n1",
+    ];
     in_parallel(&actions, |action| {
         outage(action).passes_on("keel");
     });
@@ -86,4 +92,13 @@ fn lost_writes_fail_the_run() {
         Sandbox::new("members 1\nwatchers 0\nreads 0%\nleases 0%\nrun 5s\nat 5s wipe-disk n1");
     let output = sandbox.run(&mut sandbox.unprivileged("real"), 1).expect("any machine can do it");
     assert!(output.contains("FAILED") && output.contains("keel: linearizable: "), "{output}");
+}
+
+#[test]
+fn a_graceful_stop_is_no_crash() {
+    let scenario = "think 100ms\nrun 6s\nat 0s stop leader\nat 5s start all";
+    Sandbox::new(scenario).passes_on("keel");
+    if let Some(sandbox) = Sandbox::new(scenario).with_etcd() {
+        sandbox.passes_on("./upstream");
+    }
 }

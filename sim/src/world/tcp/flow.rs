@@ -2,6 +2,7 @@
 //! retransmission gets through.
 
 use super::NEVER;
+use crate::link::{BURST, SlowStart};
 use crate::world::links::{HostPair, Links, Passage};
 use crate::world::scheduler::round_up;
 use bytes::Bytes;
@@ -31,6 +32,7 @@ pub(super) struct Flow {
     in_flight: VecDeque<(Instant, Segment)>,
     /// When the next segment may be sent.
     sends_at: Instant,
+    slow_start: SlowStart,
     /// Losses since the last delivery.
     pub(super) losses: u32,
 }
@@ -38,6 +40,14 @@ pub(super) struct Flow {
 impl Flow {
     pub(super) fn push(&mut self, segment: Segment) {
         self.unsent.push_back(segment);
+    }
+
+    /// Adds bytes to a segment that still waits, since TCP keeps no boundaries of writes. Returns how many fit.
+    pub(super) fn fill_last_segment(&mut self, bytes: &[u8]) -> usize {
+        let Some(Segment::Data(data)) = self.unsent.back_mut() else { return 0 };
+        let count = bytes.len().min(BURST.saturating_sub(data.len()));
+        *data = [data, &bytes[..count]].concat().into();
+        count
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -56,6 +66,9 @@ impl Flow {
             };
             // A step early, so that the link is never idle.
             self.sends_at = now.after(left.since(now).saturating_sub(links.step));
+            let faults = links.faults(hosts);
+            self.slow_start.admit(now, bytes, faults);
+            self.sends_at = self.sends_at.max(self.slow_start.admit(now, 0, faults));
             self.in_flight.push_back((arrives, segment));
         }
     }

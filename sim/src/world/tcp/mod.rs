@@ -1,5 +1,5 @@
 //! TCP between the hosts, as their kernels do it: it goes on while a process is suspended, and after its
-//! end. It has handshakes, retransmission, flow control and resets, but neither congestion control nor
+//! end. It has handshakes, retransmission, flow control, slow start and resets, but no
 //! acknowledgements: data still flows against a cut in one direction.
 
 mod flow;
@@ -7,7 +7,7 @@ mod flow;
 mod tests;
 
 use super::links::{HostPair, Links, Passage};
-use crate::faults::SMALL_PACKET_BYTES;
+use crate::link::BURST;
 use bytes::{Buf, Bytes};
 use flow::{BACKOFFS_MAX, Flow, Segment};
 use keel_core::Instant;
@@ -19,8 +19,6 @@ use tokio::io::ReadBuf;
 
 /// The most bytes that are written and not yet read.
 const WINDOW: usize = 1 << 20;
-/// The size of segments on a link with limited bandwidth, at which its connections take turns.
-const BURST: usize = 2 * SMALL_PACKET_BYTES;
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 const NEVER: Instant = Instant(u64::MAX);
 
@@ -281,8 +279,11 @@ impl Network {
         }
         let count = bytes.len().min(WINDOW - socket.unread);
         socket.unread += count;
-        let size = self.links.faults(self.hosts(id)).bandwidth.map_or(WINDOW, |_| BURST);
-        for data in bytes[..count].chunks(size) {
+        let (size, joined) = match self.links.faults(self.hosts(id)).is_paced() {
+            true => (BURST, self.socket(id).outgoing.fill_last_segment(&bytes[..count])),
+            false => (WINDOW, 0),
+        };
+        for data in bytes[joined..count].chunks(size) {
             self.send(id, Segment::Data(Bytes::copy_from_slice(data)));
         }
         Poll::Ready(Ok(count))
