@@ -1,0 +1,109 @@
+"""Drives one of the programs in `apps`, each of which holds several independent clients of one library.
+
+A program reads commands from its input, and starts each at once, even while earlier ones are pending:
+
+    open CLIENT ENDPOINTS    connect, keep the key lease/CLIENT on a lease of TTL seconds, and watch the key /ticks/now
+    put CLIENT ID            write a key within TIMEOUT seconds; the Go program takes the value's size as a fourth word
+    get CLIENT ID            read it, linearizably
+
+It reopens watches and renewals that fail, unless its library does. It prints:
+
+    opened CLIENT
+    ok CLIENT ID
+    event CLIENT VALUE
+    ended CLIENT REASON      a stream has ended
+    error CLIENT REASON
+
+TTL, TIMEOUT and PASSWORD are environment variables. IDs and watched values are times of the monotonic clock.
+"""
+
+import math
+import os
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from cluster import Member, encode
+from sandbox import RunError, Sandbox, until
+
+LEASE_SECONDS = 10
+
+
+@dataclass
+class Call:
+    verb: str
+    client: str
+    start: float
+    # It stays infinite unless the call succeeds.
+    latency: float = math.inf
+    succeeded: threading.Event = field(default_factory=threading.Event)
+
+
+class Application:
+    def __init__(self, sandbox: Sandbox, name: str, command: Sequence[str], timeout: int, password: str = "") -> None:
+        self.sandbox = sandbox
+        self.name = name
+        self.clients: list[str] = []
+        self.calls: dict[str, Call] = {}
+        # When the newest value that each client's watch has delivered was written.
+        self.watched: dict[str, float] = {}
+        self.ended_streams = 0
+        env = {"TTL": str(LEASE_SECONDS), "TIMEOUT": str(timeout), "PASSWORD": password}
+        self.process = sandbox.spawn(name, command, env, piped=True)
+        threading.Thread(target=self.read, daemon=True).start()
+
+    def open(self, endpoints: Mapping[str, Sequence[str]]) -> None:
+        """Opens a client of each name."""
+        for client, its_endpoints in endpoints.items():
+            self.send(f"open {client} {','.join(its_endpoints)}")
+
+        def opened() -> bool:
+            self.check_running()
+            return endpoints.keys() <= set(self.clients)
+
+        until(f"the clients of {self.name} are open", opened, 120)
+
+    def call(self, verb: str, client: str, value_bytes: int = 16) -> Call:
+        call = Call(verb, client, time.monotonic())
+        self.calls[str(call.start)] = call
+        self.send(f"{verb} {client} {call.start} {value_bytes}")
+        return call
+
+    def calls_between(self, start: float, end: float) -> list[Call]:
+        return [call for call in self.calls.copy().values() if start <= call.start < end]
+
+    def check_running(self) -> None:
+        if self.process.poll() is not None:
+            raise RunError(f"{self.name} has exited")
+
+    def send(self, line: str) -> None:
+        self.check_running()
+        assert self.process.stdin
+        os.write(self.process.stdin.fileno(), f"{line}\n".encode())
+
+    def read(self) -> None:
+        assert self.process.stdout
+        for line in map(bytes.decode, self.process.stdout):
+            match line.split():
+                case ["opened", client]:
+                    self.clients.append(client)
+                case ["ok", _, call_id]:
+                    call = self.calls[call_id]
+                    call.latency = time.monotonic() - call.start
+                    call.succeeded.set()
+                case ["event", client, value]:
+                    self.watched[client] = float(value)
+                case [kind, *_]:
+                    self.ended_streams += kind == "ended"
+                    self.sandbox.note(self.name, line.rstrip())
+
+
+def feed_watches(sandbox: Sandbox, member: Member) -> None:
+    sandbox.every(1, lambda: member.try_call("kv/put", key=encode("/ticks/now"), value=encode(str(time.monotonic()))))
+
+
+def wait_for(calls: Sequence[Call], timeout: float) -> None:
+    """Waits until each call has succeeded, or is as old as the timeout."""
+    for call in calls:
+        call.succeeded.wait(call.start + timeout - time.monotonic())

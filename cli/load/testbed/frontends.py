@@ -1,0 +1,127 @@
+"""What stands between clients and members: a Service, proxies and an API server."""
+
+import socket
+import ssl
+import threading
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+from http.client import HTTPException, HTTPSConnection
+
+from cluster import CLIENT_PORT, METRICS_PORT, PASSWORD, Member
+from network import ROUTER
+from sandbox import SCRATCH, Sandbox, run, until
+
+# The readiness probe of the Helm chart.
+PROBE_PATH, PROBE_PERIOD, PROBE_TIMEOUT, PROBE_FAILURES = "/readyz?quorum", 2, 5, 2
+NGINX_PORT, HAPROXY_PORT, APISERVER_PORT = 8001, 8002, 6443
+
+
+class Service:
+    """A Kubernetes Service. As with kube-proxy, readiness affects only new connections."""
+
+    endpoint = f"{ROUTER}:{CLIENT_PORT}"
+
+    def __init__(self, sandbox: Sandbox, members: Sequence[Member]) -> None:
+        self.sandbox = sandbox
+        self.failures = dict.fromkeys(members, 0)
+        self.ready: list[str] = []
+        self.lock = threading.Lock()
+        self.route()
+
+    def follow_readiness(self) -> None:
+        for member in self.failures:
+            self.sandbox.every(PROBE_PERIOD, partial(self.probe, member))
+
+    def probe(self, member: Member) -> None:
+        failed = member.fetch(METRICS_PORT, PROBE_PATH, timeout=PROBE_TIMEOUT) is None
+        with self.lock:
+            self.failures[member] = self.failures[member] + 1 if failed else 0
+            self.route()
+
+    def route(self) -> None:
+        ready = [member.address for member, failures in self.failures.items() if failures < PROBE_FAILURES]
+        if ready == self.ready:
+            return
+        self.ready = ready
+        self.sandbox.note("run", f"the Service routes to {ready}")
+        # Round robin, where kube-proxy draws at random, gives each member the same clients in every run.
+        targets = ", ".join(f"{at}: {address}" for at, address in enumerate(ready))
+        action = f"dnat to numgen inc mod {len(ready)} map {{ {targets} }}" if ready else "reject"
+        rules = f"""add table ip service
+            add chain ip service clients {{ type nat hook output priority -100; }}
+            flush chain ip service clients
+            add rule ip service clients ct state new ip daddr {ROUTER} tcp dport {CLIENT_PORT} {action}"""
+        run("nft -f -", rules)
+
+
+def nginx(sandbox: Sandbox, members: Sequence[Member]) -> str:
+    servers = " ".join(f"server {member.endpoint};" for member in members)
+    config = SCRATCH / "nginx.conf"
+    config.write_text(f"""daemon off; master_process off; pid {SCRATCH}/nginx.pid; error_log stderr warn;
+        events {{}}
+        http {{
+            access_log off;
+            upstream members {{ {servers} }}
+            server {{ listen {ROUTER}:{NGINX_PORT} http2; location / {{ grpc_pass members; }} }}
+        }}""")
+    return serve(sandbox, "nginx", ["nginx", "-e", "stderr", "-c", str(config)], NGINX_PORT)
+
+
+def haproxy(sandbox: Sandbox, members: Sequence[Member]) -> str:
+    servers = "".join(f"server {member.address} {member.endpoint} check\n" for member in members)
+    config = SCRATCH / "haproxy.cfg"
+    config.write_text(f"""listen members
+        bind {ROUTER}:{HAPROXY_PORT}
+        mode tcp
+        balance roundrobin
+        option httpchk GET /readyz
+        option redispatch
+        timeout connect 5s
+        timeout client 1h
+        timeout server 1h
+        {servers}""")
+    return serve(sandbox, "haproxy", ["haproxy", "-db", "-n", "256", "-f", str(config)], HAPROXY_PORT)
+
+
+def apiserver(sandbox: Sandbox, members: Sequence[Member], program: str) -> str:
+    key, tokens = SCRATCH / "accounts.key", SCRATCH / "tokens.csv"
+    run(f"openssl ecparam -name prime256v1 -genkey -noout -out {key}")
+    tokens.write_text(f"{PASSWORD},admin,admin,system:masters\n")
+    flags = [
+        "--etcd-servers=" + ",".join(f"http://{member.endpoint}" for member in members),
+        f"--advertise-address={ROUTER}",
+        f"--secure-port={APISERVER_PORT}",
+        f"--cert-dir={SCRATCH}",
+        f"--token-auth-file={tokens}",
+        f"--service-account-key-file={key}",
+        f"--service-account-signing-key-file={key}",
+        "--service-account-issuer=testbed",
+        "--service-cluster-ip-range=10.96.0.0/24",
+        "--enable-priority-and-fairness=false",
+        # Without the cache, every list is a RangeStream, and every watch is a watch at a member.
+        "--watch-cache=false",
+    ]
+    sandbox.spawn("apiserver", [program, *flags])
+    until("the API server is ready", apiserver_is_ready, 120)
+    return f"{ROUTER}:{APISERVER_PORT}"
+
+
+def apiserver_is_ready() -> bool:
+    try:
+        tls = ssl.create_default_context(cafile=SCRATCH / "apiserver.crt")
+        with closing(HTTPSConnection(ROUTER, APISERVER_PORT, timeout=5, context=tls)) as connection:
+            connection.request("GET", "/readyz", headers={"Authorization": f"Bearer {PASSWORD}"})
+            return connection.getresponse().status == 200
+    except (OSError, HTTPException):
+        return False
+
+
+def serve(sandbox: Sandbox, name: str, command: Sequence[str], port: int) -> str:
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((ROUTER, port)) == 0
+
+    sandbox.spawn(name, command)
+    until(f"{name} listens", listens)
+    return f"{ROUTER}:{port}"
