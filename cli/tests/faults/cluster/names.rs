@@ -124,6 +124,33 @@ fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
 }
 
 #[test]
+fn autopilot_members_that_call_from_another_address_become_idle() {
+    // Their calls come from 127.0.0.1, where none listens.
+    let Some(machine) = Machine::with_hosts("127.0.0.2 a.test\n") else { return };
+    let mut members = [0, 1].map(|nth| {
+        let flags = [
+            format!("--listen-peer-urls=http://127.0.0.2:238{nth}"),
+            format!("--initial-advertise-peer-urls=http://a.test:238{nth}"),
+            String::from("--autopilot-peers=http://a.test:2380,http://a.test:2381"),
+        ];
+        machine.member(nth, "m0=http://a.test:2380,m1=http://a.test:2381", &flags)
+    });
+    members.iter_mut().for_each(Server::ready_blocking);
+    let failed_dials = || {
+        let table = std::fs::read_to_string(format!("/proc/{}/net/snmp", members[0].pid()))
+            .expect("it runs");
+        let rows: Vec<_> = table.lines().filter(|line| line.starts_with("Tcp:")).collect();
+        let mut counters = rows[0].split(' ').zip(rows[1].split(' '));
+        counters.find(|(name, _)| *name == "AttemptFails").expect("Linux counts them").1.to_owned()
+    };
+    until_blocking("no dial fails during several surveys", || {
+        let before = failed_dials();
+        thread::sleep(std::time::Duration::from_secs(3));
+        failed_dials() == before
+    });
+}
+
+#[test]
 fn a_silent_name_server_delays_no_exit() {
     let Some(machine) = Machine::with_hosts("") else { return };
     let silent = UdpSocket::bind("127.0.0.1:53").expect("the port is free");

@@ -70,6 +70,8 @@ struct CallingPeer {
     called: Instant,
     /// Until when the address of a call is being checked.
     checking_until: Instant,
+    /// An address from which it calls but at which it does not listen, as behind NAT.
+    translated: Option<SocketAddr>,
     /// Such a one is not asked, or two deployments that have met would call each other back for ever.
     is_stranger: bool,
 }
@@ -148,12 +150,16 @@ impl Exchange {
 
     /// The headers with which this member asks for reports.
     pub(super) fn request_headers(&self) -> HeaderMap {
+        self.headers_naming(Some(self.url.clone()))
+    }
+
+    fn headers_naming(&self, url: Option<String>) -> HeaderMap {
         let (cluster, member) = match self.report().stage {
             MemberStage::Running(Running { id, cluster, .. }) => (cluster.id, id),
             MemberStage::Empty { id, .. } => (0, id),
             MemberStage::Damaged | MemberStage::Recovering => (0, NodeId::NONE),
         };
-        let peer_urls = [self.url.clone()].into();
+        let peer_urls = url.into_iter().collect();
         PeerIdentity { cluster, member, peer_urls }.request_headers(NodeId::NONE)
     }
 
@@ -162,6 +168,13 @@ impl Exchange {
         let (now, mut callers) = (self.host.time().now(), self.callers.borrow_mut());
         callers.retain(|_, caller| now.since(caller.called) < self.timeout * CALLER_TIMEOUTS);
         callers.iter().filter(|(_, it)| !it.is_stranger).map(|(url, _)| url.clone()).collect()
+    }
+
+    /// Has the address of a peer's next call checked, since its name no longer leads to it.
+    pub(super) fn recheck_caller(&self, url: &str) {
+        if let Some(caller) = self.callers.borrow_mut().get_mut(url) {
+            caller.translated = None;
+        }
     }
 
     /// Stops calling a stranger back, and dialling its address in place of a member's name.
@@ -229,13 +242,14 @@ impl Exchange {
         let caller = callers.entry(url.clone()).or_insert(CallingPeer {
             called: now,
             checking_until: now,
+            translated: None,
             is_stranger: false,
         });
         if !caller.is_stranger {
             caller.called = now;
         }
-        let address =
-            address_of_name(&url, from).filter(|it| self.host.address(&place) != Some(*it));
+        let address = address_of_name(&url, from)
+            .filter(|it| ![self.host.address(&place), caller.translated].contains(&Some(*it)));
         if let Some(address) = address.filter(|_| caller.checking_until <= now) {
             caller.checking_until = now.after(self.timeout);
             self.host.spawn(Rc::clone(&self).check_address(
@@ -250,16 +264,19 @@ impl Exchange {
     async fn check_address(self: Rc<Self>, url: String, place: String, address: SocketAddr) {
         let trial = PeerHost::new(self.host.runtime.clone());
         trial.learn(&place, address);
-        let headers = self.request_headers();
+        // With this member's URL the peer would check in return, and so on for ever.
+        let headers = self.headers_naming(None);
         let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
-        if matches!(answer, Ok(Ok(it)) if !it.is_from_stranger(&self, &url))
-            && trial.address(&place).is_some()
-        {
+        let has_answered = matches!(answer, Ok(Ok(it)) if !it.is_from_stranger(&self, &url));
+        // A trial forgets an address that fails, and dials the name.
+        let is_by_name = trial.address(&place).is_none();
+        if has_answered && !is_by_name {
             self.host.learn(&place, address);
             self.note_address(&url, address);
         }
         if let Some(caller) = self.callers.borrow_mut().get_mut(&url) {
             caller.checking_until = self.host.time().now();
+            caller.translated = (has_answered && is_by_name).then_some(address);
         }
     }
 

@@ -146,6 +146,9 @@ async fn ask_peer(
     let asked = ask(host, &url, exchange.request_headers(), &mut connection);
     let answer = host.time().within(exchange.timeout, asked).await;
     let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    if answer.is_err() {
+        exchange.recheck_caller(&url);
+    }
     if let (Err(_), Some(address)) = (&answer, known) {
         host.forget(&place, address);
     }
