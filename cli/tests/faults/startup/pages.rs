@@ -67,6 +67,7 @@ fn assert_alive_and_not_ready<S: Read + Write>(connect: impl Fn() -> S) {
         ("/livez", 200, "ok\n"),
         ("/health?exclude=NOSPACE&serializable=true", 200, "\"health\":\"true\""),
         ("/metrics", 200, "\netcd_server_has_leader 0\n"),
+        ("/metrics", 200, ",state=\"unavailable\"} 1\n"),
         ("/readyz", 503, "[-]linearizable_read failed: the member is starting"),
         ("/health", 503, "\"health\":\"false\""),
     ] {

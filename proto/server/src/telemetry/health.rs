@@ -54,12 +54,19 @@ fn advice(cause: HealthCause) -> &'static str {
 
 /// The gauge, as text that follows the member's other metrics.
 pub(crate) fn exposition(health: MemberHealth) -> String {
+    gauge_text(health.state(), health.cause.map_or("none", HealthCause::name))
+}
+
+/// The same for a member that has no state yet.
+pub(crate) fn exposition_while_starting() -> String {
+    gauge_text("unavailable", "starting")
+}
+
+fn gauge_text(state: &str, cause: &str) -> String {
     const VALID: &str = "the names are valid";
     let options = Opts::new("keel_member_health", "1 for the state of this member and its cause.");
     let gauge = IntGaugeVec::new(options, &["state", "cause"]).expect(VALID);
-    gauge
-        .with_label_values(&[health.state(), health.cause.map_or("none", HealthCause::name)])
-        .set(1);
+    gauge.with_label_values(&[state, cause]).set(1);
     TextEncoder::new().encode_to_string(&gauge.collect()).expect(VALID)
 }
 

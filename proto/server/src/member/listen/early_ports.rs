@@ -20,6 +20,7 @@ use crate::member::runtime::{ServerRuntime, Socket};
 use crate::member::service::BoxedService;
 use crate::telemetry::audit::ClientInfo;
 use crate::telemetry::autopilot::AutopilotStatus;
+use crate::telemetry::health;
 use crate::telemetry::metrics::Process;
 use crate::{Metrics, Services};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
@@ -191,7 +192,9 @@ impl Startup {
             Some(services) => services.context().exposition(),
             None => {
                 let autopilot = autopilot.as_ref().map(AutopilotStatus::exposition);
-                self.0.metrics.exposition_without_state() + &autopilot.unwrap_or_default()
+                self.0.metrics.exposition_without_state()
+                    + &health::exposition_while_starting()
+                    + &autopilot.unwrap_or_default()
             }
         };
         let access = (traffic != Traffic::Metrics).then_some(&*access);
