@@ -1,7 +1,9 @@
 //! `--feature-gates`: etcd's feature gates, and their effect here.
 
 use super::settings::Settings;
-use keel_server::config::{FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR, UNSAFE_NO_FSYNC};
+use keel_server::config::{
+    DISCONNECT_CLIENTS, FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR, UNSAFE_NO_FSYNC,
+};
 use keel_tools::command_line::values::boolean;
 use keel_tools::exit::ExitError;
 
@@ -65,6 +67,8 @@ impl FeatureGates {
         let mut gates = FeatureGates::parse(settings.text(flag!("feature-gates")))?;
         let redirects: bool = settings.parsed(flag!("redirect-clients"))?;
         gates.all.extend((!redirects).then_some(NO_REDIRECTS));
+        let disconnects: bool = settings.parsed(flag!("disconnect-clients"))?;
+        gates.all.extend(disconnects.then_some(DISCONNECT_CLIENTS));
         let no_fsync: bool = settings.parsed(flag!("unsafe-no-fsync"))?;
         gates.all.extend(no_fsync.then_some(UNSAFE_NO_FSYNC));
         Ok(gates)

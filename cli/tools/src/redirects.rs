@@ -2,6 +2,7 @@
 
 use crate::connection::goes_on;
 use keel_wire::messages::health::{CANNOT_SERVE, NEVER_SENT};
+use std::error::Error;
 use tonic::{Code, Status};
 
 /// How often a redirected stream is opened in vain before "no leader" is final. With the callers' pause of
@@ -12,6 +13,13 @@ const LEADERLESS_ATTEMPTS: u32 = 50;
 #[must_use]
 pub fn is_refusal(status: &Status) -> bool {
     status.code() == Code::Unavailable && status.message() == NEVER_SENT
+}
+
+/// Whether a request was still queued when its connection stopped taking any, so that even a write can be repeated.
+#[must_use]
+pub fn is_unsent(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |it| (*it).source())
+        .any(|it| it.downcast_ref().is_some_and(hyper::Error::is_canceled))
 }
 
 /// Whether the member has ended a stream that is to resume elsewhere.

@@ -91,6 +91,7 @@ pub struct Http2Connection<H> {
     /// Streams whose response was complete before the request.
     answered: VecDeque<u32>,
     has_settings: bool,
+    is_acknowledged: bool,
     /// How many bytes of data the client may send.
     window: i64,
     /// Bytes that have arrived since the last update of that window.
@@ -187,6 +188,7 @@ impl<H> Http2Connection<H> {
             ended_early: VecDeque::new(),
             answered: VecDeque::new(),
             has_settings: false,
+            is_acknowledged: false,
             window: i64::from(CONNECTION_WINDOW),
             released: 0,
             output,
@@ -429,6 +431,12 @@ impl<H> Http2Connection<H> {
             self.go_away(WINDOW_MAX as u32, ErrorCode::No);
             self.ping_frame(FAREWELL);
         }
+    }
+
+    /// Whether the client has acknowledged the server's settings.
+    #[doc(hidden)]
+    pub fn is_acknowledged(&self) -> bool {
+        self.is_acknowledged
     }
 
     /// Whether nothing more will come of the connection.

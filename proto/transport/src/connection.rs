@@ -1,6 +1,7 @@
 //! Serves one connection of a listener: HTTP/2, or hyper's HTTP/1.1, on one port.
 
 use crate::admission::Account;
+use crate::control::ConnectionControl;
 use crate::deadline::respond_within_timeout;
 use crate::http1_pacing::Pacer;
 pub use crate::http1_pacing::ReadLimit;
@@ -26,6 +27,7 @@ use std::future::poll_fn;
 use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, join};
@@ -174,9 +176,11 @@ impl<T: Time> ClientConnection<'_, T> {
         if let Some(name) = &who {
             account.set_user(&name.0);
         }
-        let (marked, marker) = (account.clone(), Rc::clone(&service));
+        let control = Arc::<ConnectionControl>::default();
+        let (marked, marker) = ((account.clone(), Arc::clone(&control)), Rc::clone(&service));
         let mark = move |extensions: &mut Extensions| {
-            extensions.insert(marked.clone());
+            extensions.insert(marked.0.clone());
+            extensions.insert(Arc::clone(&marked.1));
             marker.mark(extensions);
             if secure {
                 extensions.insert(OverTls);
@@ -195,16 +199,22 @@ impl<T: Time> ClientConnection<'_, T> {
         let result = match read {
             Err(error) => Err(error.to_string()),
             Ok(read) if read == PREFACE => {
-                let (caller, time) = ((service, account.clone()), self.time.clone());
+                let (caller, time) = (
+                    (Rc::clone(&service), account.clone(), Arc::clone(&control)),
+                    self.time.clone(),
+                );
                 let served =
                     http2::serve(self.transport, stream, caller, mark, time, self.stop, turned);
-                Box::pin(served).await.map_err(|error| error.to_string())
+                self.supervised(&*service, &control, Box::pin(served))
+                    .await
+                    .map_err(|error| error.to_string())
             }
             Ok(read) => {
                 let _http1 = account.charge_layer();
                 let stream = SharedStream::new(stream);
                 let stream = join(Cursor::new(read).chain(stream.clone()), stream);
-                Box::pin(self.serve_http1(stream, service, mark, turned)).await
+                let served = self.serve_http1(stream, Rc::clone(&service), &control, mark, turned);
+                self.supervised(&*service, &control, Box::pin(served)).await
             }
         };
         if let Err(error) = result {
@@ -214,13 +224,28 @@ impl<T: Time> ClientConnection<'_, T> {
         }
     }
 
+    async fn supervised<E>(
+        &self,
+        service: &impl Service,
+        control: &ConnectionControl,
+        served: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        tokio::select! {
+            biased;
+            () = service.supervise(control, self.time) => Ok(()),
+            result = served => result,
+        }
+    }
+
     async fn serve_http1<A: Service>(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
         service: Rc<A>,
+        control: &ConnectionControl,
         mark: impl Fn(&mut Extensions),
         mut turned: impl FnMut(&mut Context<'_>),
     ) -> Result<(), String> {
+        control.on_request(false);
         let stream = SharedStream::new(stream);
         let (upgrade, pacer) = (Cell::new(None), &Pacer::default());
         let service = service_fn(|mut request: Request<Incoming>| {
@@ -254,7 +279,7 @@ impl<T: Time> ClientConnection<'_, T> {
             let mut asked = pin!(self.stop.triggered());
             let mut closing = false;
             poll_fn(|cx| {
-                if !closing && asked.as_mut().poll(cx).is_ready() {
+                if !closing && (control.is_draining() || asked.as_mut().poll(cx).is_ready()) {
                     // It completes its request.
                     closing = true;
                     connection.as_mut().graceful_shutdown();

@@ -4,6 +4,7 @@
 use crate::rpcs::{self, RPCS};
 use bytes::{BufMut, Bytes};
 use http::{HeaderName, Method, Request, header};
+use keel_wire::messages::convert::request::is_serializable;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use prost::{DecodeError, Message};
 use std::pin::Pin;
@@ -92,10 +93,9 @@ fn decode<M: Message + Default>(
 
 impl KvRequest {
     pub fn needs_quorum(&self) -> bool {
-        let is_local = |op: &pb::RequestOp| matches!(&op.request, Some(pb::request_op::Request::RequestRange(range)) if range.serializable);
         match self {
             KvRequest::Range(range) => !range.serializable,
-            KvRequest::Txn(txn) => !txn.success.iter().chain(&txn.failure).all(is_local),
+            KvRequest::Txn(txn) => !is_serializable(txn),
             KvRequest::Put(_) | KvRequest::DeleteRange(_) => true,
         }
     }

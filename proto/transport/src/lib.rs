@@ -19,6 +19,8 @@ pub mod budget;
 #[doc(hidden)]
 pub mod connection;
 #[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
 pub mod deadline;
 #[doc(hidden)]
 pub mod frequent;

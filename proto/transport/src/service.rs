@@ -1,10 +1,11 @@
 //! What a connection needs from whoever answers its requests.
 
 use crate::admission::Account;
+use crate::control::ConnectionControl;
 use crate::frequent::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod};
 use bytes::Bytes;
 use http::{Extensions, Request, Response};
-use keel_host::Stop;
+use keel_host::{Stop, Time};
 use keel_wire::messages::grpc_call::RequestBody;
 use std::convert::Infallible;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,6 +25,15 @@ pub trait Service: 'static {
 
     /// Adds what every request of the connection carries.
     fn mark(&self, _extensions: &mut Extensions) {}
+
+    /// Runs beside the connection, which is closed if this returns.
+    fn supervise(
+        &self,
+        _control: &ConnectionControl,
+        _time: &impl Time,
+    ) -> impl Future<Output = ()> {
+        std::future::pending()
+    }
 
     /// The largest request of `KV` with its prefix, if it takes frequent calls.
     fn framed_max(&self) -> Option<usize> {

@@ -6,6 +6,7 @@ use crate::availability::{CallKind, CallRecord};
 use crate::client_model::ClientModel;
 use crate::history::{Call, Outcome};
 use keel_core::Instant;
+use keel_tools::redirects::is_unsent;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -127,6 +128,8 @@ impl<T: Testbed> LoadClient<T> {
                 match send_call(connection, call, deadline - tokio::time::Instant::now()).await {
                     // A balancer has made its own retries.
                     response if self.testbed.is_balanced() => return response,
+                    // After GOAWAY, gRPC sends it over another connection.
+                    Err(status) if is_unsent(&status) => continue,
                     Err(status) if status.message() == NEVER_SENT => {
                         redirections += 1;
                         if redirections == ATTEMPTS_MAX {

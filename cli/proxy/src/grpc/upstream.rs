@@ -18,6 +18,7 @@ use keel_tools::redirects::is_refusal;
 use keel_wire::messages::health::FAILOVER_HEADER;
 use keel_wire::messages::urls::authority;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -164,7 +165,9 @@ impl Upstream {
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
         request.headers_mut().insert(header::CONTENT_TYPE, GRPC);
         let mut why = String::from("there is no endpoint");
-        for member in self.in_turn() {
+        // That a member has drained a connection only shows when a request comes back unsent.
+        let mut members: VecDeque<_> = self.in_turn().into_iter().map(|it| (it, true)).collect();
+        while let Some((member, may_redial)) = members.pop_front() {
             let mut slot = match member.slot(pool, &self.dial, self.bounds).await {
                 Ok(slot) => slot,
                 Err(error) => {
@@ -185,7 +188,10 @@ impl Upstream {
                 }
                 Err(mut error) => match error.take_message() {
                     // The request was not sent: another connection may succeed.
-                    Some(back) => (request, why) = (back, error.into_error().to_string()),
+                    Some(back) => {
+                        (request, why) = (back, error.into_error().to_string());
+                        members.extend(may_redial.then_some((member, false)));
+                    }
                     None => return Err(lost(&error.into_error())),
                 },
             }
@@ -259,8 +265,8 @@ impl Upstream {
         for name in PACKED {
             request.headers_mut().remove(name);
         }
-        if !matches!(pool, Pool::Calls | Pool::WideCalls) && self.width() > 1 {
-            // A sick member ends such streams, so that they resume at another.
+        if !matches!(pool, Pool::Calls | Pool::WideCalls) {
+            // A sick member ends such streams, and tells watches where to resume.
             request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
         }
         let (head, body) = self.send(pool, request).await?.into_parts();

@@ -2,7 +2,7 @@
 
 use super::connect::Dialer;
 use http_body_util::{BodyExt, Full};
-use keel_tools::redirects::{is_member_sick, is_refusal};
+use keel_tools::redirects::{is_member_sick, is_refusal, is_unsent};
 use keel_wire::messages::health::FAILOVER_HEADER;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,23 +36,35 @@ impl FailoverChannel {
     /// The last attempt does not offer to fail over, so it is taken, and waits as it does with etcd.
     pub(super) async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
         if STREAMS.contains(&request.uri().path()) {
-            if self.dialer.endpoint_count() > 1 {
-                request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
-            }
+            request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
             return self.send_once(request).await;
         }
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let copy = || Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
         for _ in 1..self.dialer.endpoint_count() {
-            let mut request = copy();
-            request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
-            let response = self.send_once(request).await?;
+            let offer = || {
+                let mut request = copy();
+                request.headers_mut().insert(FAILOVER_HEADER, HeaderValue::from_static("true"));
+                request
+            };
+            let response = self.send_copy(offer).await?;
             if !Status::from_header_map(response.headers()).is_some_and(|it| is_refusal(&it)) {
                 return Ok(response);
             }
         }
-        self.send_once(copy()).await
+        self.send_copy(copy).await
+    }
+
+    /// That a member has drained the connection only shows when a request stays unsent. The next one reconnects.
+    async fn send_copy(
+        &self,
+        copy: impl Fn() -> Request<Body>,
+    ) -> Result<Response<Body>, StdError> {
+        match self.send_once(copy()).await {
+            Err(error) if is_unsent(&*error) => self.send_once(copy()).await,
+            result => result,
+        }
     }
 
     async fn send_once(&self, request: Request<Body>) -> Result<Response<Body>, StdError> {

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use keel_tools::exit::ExitError;
-use keel_tools::redirects::is_redirected_stream;
+use keel_tools::redirects::{is_redirected_stream, is_unsent};
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -245,7 +245,7 @@ async fn renewed(client: &CtlClient, id: i64) -> Result<pb::LeaseKeepAliveRespon
     };
     let mut answer = renew().await;
     for _ in 0..RENEWAL_RETRIES {
-        if !answer.as_ref().is_err_and(is_redirected_stream) {
+        if !answer.as_ref().is_err_and(|it| is_redirected_stream(it) || is_unsent(it)) {
             break;
         }
         tokio::time::sleep(session::PAUSE).await;

@@ -482,6 +482,12 @@ const OWN: &[Flag] = &[
          they wait, as with etcd.",
     ),
     switch(
+        "disconnect-clients",
+        "false",
+        "Looks dead to clients while this member cannot serve, so that every client library fails over. \
+         Not for clients that can reach only this member. No effect with --redirect-clients=false.",
+    ),
+    switch(
         "self-repair",
         "false",
         "Lets a member whose files are damaged or lost restore its state from the others.",

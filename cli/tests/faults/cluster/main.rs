@@ -18,6 +18,7 @@ mod memory;
 mod names;
 mod partition;
 mod quarantine;
+mod redirection;
 mod repair;
 mod scrub;
 mod slow;

@@ -278,6 +278,7 @@ impl<H> Http2Connection<H> {
             return Err(ErrorCode::FrameSize);
         };
         if frame.has(flag::ACK) {
+            self.is_acknowledged = true;
             return if settings.is_empty() { Ok(()) } else { Err(ErrorCode::FrameSize) };
         }
         for [high, low, value @ ..] in settings {

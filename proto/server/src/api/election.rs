@@ -74,7 +74,7 @@ impl ElectionService for ServiceContext {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Observation>, Status> {
-        let stream_end = self.open_streams.register_stream(request.metadata());
+        let stream_end = self.open_streams.register_observer(request.metadata());
         let by = self.extract_caller(&request);
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let queue = queue_of(&request.into_inner().name);

@@ -41,8 +41,7 @@ impl Services {
         let context = &self.context;
         let begun = self.begin(Some(rpc), request, client);
         context
-            .check_call(request, Some(false))
-            .and_then(|()| context.refuse_if_damaged(&RPCS[rpc]))
+            .admit_call(&RPCS[rpc], request, true, &[])
             .inspect_err(|status| begun.done.end(status))?;
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);

@@ -109,6 +109,7 @@ where
         };
         let response = ready!(current.poll(&this.context, cx));
         this.current = None;
+        this.stream_end.record_renewal();
         Poll::Ready(Some(response))
     }
 }

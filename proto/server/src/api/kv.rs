@@ -4,7 +4,9 @@ use super::ServiceContext;
 use super::identity::CallerIdentity;
 use super::pieces::{LargeResponse, Outlined, WithRecords};
 use super::range_stream::RangeStream;
+use super::redirect::CallHead;
 use crate::admission::Account;
+use crate::rpcs::{self, RPCS};
 use keel_core::command::{
     Command, DeleteReply, Kind, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn,
     TxnReply,
@@ -25,6 +27,7 @@ impl pb::KvService for ServiceContext {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
+        self.redirect_decoded("Range", &request, request.get_ref().serializable)?;
         self.serve_for_tonic(request, |by, request| self.serve_range(by, request)).await
     }
 
@@ -34,6 +37,7 @@ impl pb::KvService for ServiceContext {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        self.redirect_decoded("RangeStream", &request, request.get_ref().serializable)?;
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let by = self.extract_caller(&request).streaming(request.get_ref());
         let request = request.into_inner();
@@ -70,6 +74,7 @@ impl pb::KvService for ServiceContext {
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
+        self.redirect_decoded("Txn", &request, request::is_serializable(request.get_ref()))?;
         self.serve_for_tonic(request, |by, request| self.serve_txn(by, request)).await
     }
 
@@ -88,6 +93,23 @@ impl pb::KvService for ServiceContext {
 }
 
 impl ServiceContext {
+    /// Redirects a call of which only the message tells whether it needs a quorum.
+    fn redirect_decoded(
+        &self,
+        method: &str,
+        request: &Request<impl prost::Message>,
+        is_serializable: bool,
+    ) -> Result<(), Status> {
+        let (headers, extensions) = (request.metadata().as_ref(), request.extensions());
+        // A request of another service is part of a call that may have had an effect already.
+        if is_serializable || !self.is_redirecting() || extensions.get::<CallerIdentity>().is_some()
+        {
+            return Ok(());
+        }
+        let rpc = &RPCS[rpcs::find(rpcs::KV, method).expect("the table has every method")];
+        self.redirect(CallHead { rpc, headers, extensions }, &request.get_ref().encode_to_vec())
+    }
+
     async fn serve_for_tonic<Q, R: WithRecords, F: Future<Output = Result<Outlined<R>, Status>>>(
         &self,
         request: Request<Q>,

@@ -41,14 +41,14 @@ pub use keel_transport::OverTls;
 pub(crate) use pages::StartupPages;
 pub(crate) use paths::page_response;
 pub use paths::redirect;
-pub(crate) use redirect::ConnectionRedirects;
+pub(crate) use redirect::{ConnectionRedirects, RedirectMode, Redirection};
 
 use crate::admission::Admission;
 use crate::identity::Authentication;
 use crate::node::LeaderClient;
 use crate::node::handle::Handle;
 use crate::node::hub::HubHandle;
-use crate::rpcs::{self, RPCS};
+use crate::rpcs::{self, Kind, RPCS, Rpc};
 use crate::telemetry::audit::{AuditLog, CallRecord, CallRecorder, ClientInfo};
 use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::metrics::{Call, Metrics};
@@ -60,7 +60,7 @@ use cleanup::Cleanups;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
-use keel_core::{Instant, NodeId, Refusal, Term, View};
+use keel_core::{Instant, Refusal, Term, View};
 use keel_host::{Host, Logger};
 use keel_transport::frequent::ENCODING;
 use keel_transport::paths;
@@ -69,6 +69,7 @@ use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{etcdserverpb as pb, tree};
 use open_streams::OpenStreams;
 use pieces::LargeResponse;
+use redirect::CallHead;
 use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -146,7 +147,7 @@ pub(crate) struct ServiceContext {
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
     admission: Admission,
-    redirects_clients: bool,
+    redirection: Arc<Redirection>,
     /// What the autopilot shows, if there is one.
     autopilot: Option<AutopilotStatus>,
 }
@@ -169,7 +170,7 @@ impl Services {
             open_streams: leaderless,
             cleanups,
             admission: Admission::default(),
-            redirects_clients: false,
+            redirection: Arc::default(),
             autopilot: None,
         })
     }
@@ -180,8 +181,8 @@ impl Services {
     }
 
     /// The same services, which may redirect clients while the member is sick.
-    pub(crate) fn with_redirects(&self, redirects_clients: bool) -> Services {
-        Services::of(ServiceContext { redirects_clients, ..ServiceContext::clone(&self.context) })
+    pub(crate) fn with_redirection(&self, redirection: Arc<Redirection>) -> Services {
+        Services::of(ServiceContext { redirection, ..ServiceContext::clone(&self.context) })
     }
 
     /// The same services, which also show what an autopilot does.
@@ -233,7 +234,7 @@ impl Services {
     /// clients that require a leader end after too long without one.
     pub fn look_for_leader(&self) {
         let context = &self.context;
-        context.open_streams.record_leader_check(context.handle.status().leader != NodeId::NONE);
+        context.open_streams.record_leader_check(context.reaches_leader());
     }
 
     /// Does what is due for admission, and keeps the shard's hub from holding an old state.
@@ -351,21 +352,25 @@ impl Services {
             request.extensions_mut().insert(large.clone());
         }
         let timing = &context.info.timing;
-        let checked = context.check_call(&request, done.is_unary()).and_then(|()| {
-            let Some(rpc) = rpc.map(|at| &RPCS[at]) else { return Ok(()) };
-            if redirect::is_always_redirected(rpc) {
-                context.redirect(rpc, &request, &[])?;
+        let head = rpc.map(|at| CallHead::of(&RPCS[at], &request));
+        let checked = match head {
+            Some(head) => {
+                context.admit_call(head.rpc, &request, redirect::always_needs_quorum(head.rpc), &[])
             }
-            context.refuse_if_damaged(rpc)
-        });
+            None => context.check_call(&request, None),
+        };
+        let finish = match head.is_some_and(CallHead::is_retried_by_grpc) {
+            true => redirect::mark_refusal,
+            false => std::convert::identity,
+        };
         let is_resumable_login =
             method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
             Ok(response) if is_resumable_login => context.keep_login_resumable(response.await),
-            Ok(response) => response.await,
+            Ok(response) => finish(response.await),
             Err(status) => {
                 done.end(&status);
-                return status.into_http();
+                return finish(status.into_http());
             }
         };
         // The service `KV` reports its own calls, with more details.
@@ -442,6 +447,24 @@ fn to_etcd_error(response: Response<Body>) -> Response<Body> {
 }
 
 impl ServiceContext {
+    /// All checks before a known method. Redirection comes first, since clients do not repeat a write after the
+    /// other errors.
+    fn admit_call<B>(
+        &self,
+        rpc: &Rpc,
+        request: &Request<B>,
+        needs_quorum: bool,
+        message: &[u8],
+    ) -> Result<(), Status> {
+        let checked = self
+            .check_call(request, Some(rpc.kind == Kind::Unary))
+            .and_then(|()| self.refuse_if_damaged(rpc));
+        if needs_quorum || checked.is_err() && rpc.service == rpcs::KV {
+            self.redirect(CallHead::of(rpc, request), message)?;
+        }
+        checked
+    }
+
     /// etcd's checks before any method, in its order. `unary` is `None` for an unknown one.
     fn check_call<B>(&self, request: &Request<B>, unary: Option<bool>) -> Result<(), Status> {
         let headers = request.headers();
@@ -453,15 +476,19 @@ impl ServiceContext {
         if let Some(unary) = unary {
             self.metrics.client(version, unary);
         }
-        let wants_leader = headers.get("hasleader").is_some_and(|value| value == "true");
-        let leads = || self.handle.status().leader != NodeId::NONE;
-        let comes_back = || {
-            unary == Some(false) && redirect::fails_over(headers) && self.open_streams.readmits()
-        };
-        if wants_leader && !leads() && self.open_streams.is_past_grace() && !comes_back() {
-            return Err(refusal::status(Refusal::NoLeader));
+        match self.lacks_required_leader(headers, unary == Some(false)) {
+            true => Err(refusal::status(Refusal::NoLeader)),
+            false => Ok(()),
         }
-        Ok(())
+    }
+
+    fn lacks_required_leader(&self, headers: &HeaderMap, is_stream: bool) -> bool {
+        let comes_back =
+            || is_stream && redirect::fails_over(headers) && self.open_streams.readmits();
+        headers.get("hasleader").is_some_and(|value| value == "true")
+            && !self.reaches_leader()
+            && self.open_streams.is_past_grace()
+            && !comes_back()
     }
 
     /// A response's header at a revision, with the view's term.

@@ -1,13 +1,15 @@
 //! Ends streams so that their clients continue at another member: all of them when this member
 //! stops, and those that require a leader (metadata `hasleader`) when it has known none for too
-//! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives of
-//! etcd's own clients also end while the member [redirects](super::redirect).
+//! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives
+//! also end while the member [redirects](super::redirect).
 
 use super::redirect::fails_over;
-use keel_core::Refusal;
+use keel_core::{Instant, Refusal};
 use keel_wire::messages::refusal;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -45,12 +47,35 @@ impl StreamRegistry {
 /// An open stream.
 #[derive(Debug)]
 struct OpenStream {
+    kind: StreamKind,
+    /// When an eviction has first found it.
+    noticed: Option<Instant>,
     wants_leader: bool,
     /// Whether its client opens it again after an error.
     resumes: bool,
     /// Whether it ends as soon as the member stops.
     stops: bool,
     end: oneshot::Sender<Status>,
+}
+
+#[derive(Clone, Debug)]
+enum StreamKind {
+    Health,
+    Observer,
+    Watches,
+    KeepAlives { has_renewed: Arc<AtomicBool> },
+}
+
+/// One round in which an unavailable member ends streams.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Eviction {
+    pub(super) now: Instant,
+    /// Since when the member is unavailable.
+    pub(super) since: Instant,
+    /// How long a stream stays whose client may not resume it.
+    pub(super) grace: Duration,
+    /// If renewals may still work: how long a stream of them has to show that.
+    pub(super) renewal_timeout: Option<Duration>,
 }
 
 impl OpenStreams {
@@ -66,36 +91,48 @@ impl OpenStreams {
 
     /// The early end of a stream that has no end of its own.
     pub(super) fn register_stream(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, false, true)
+        self.register(metadata, StreamKind::Health, true)
+    }
+
+    pub(super) fn register_observer(&self, metadata: &MetadataMap) -> StreamEnd {
+        self.register(metadata, StreamKind::Observer, true)
     }
 
     pub(super) fn register_keep_alives(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, true, true)
+        self.register(metadata, StreamKind::KeepAlives { has_renewed: Arc::default() }, true)
     }
 
     /// The early end of a watch stream: when the member stops, it ends with its hub instead.
     pub(super) fn register_watch_stream(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, true, wants_leader(metadata))
+        self.register(metadata, StreamKind::Watches, wants_leader(metadata))
     }
 
-    fn register(&self, metadata: &MetadataMap, can_resume: bool, stops: bool) -> StreamEnd {
+    fn register(&self, metadata: &MetadataMap, kind: StreamKind, stops: bool) -> StreamEnd {
         let (end, ended) = oneshot::channel();
+        let can_resume = matches!(kind, StreamKind::Watches | StreamKind::KeepAlives { .. });
         let resumes = can_resume && fails_over(metadata.as_ref());
-        let open = OpenStream { wants_leader: wants_leader(metadata), resumes, stops, end };
+        let open = OpenStream {
+            kind: kind.clone(),
+            noticed: None,
+            wants_leader: wants_leader(metadata),
+            resumes,
+            stops,
+            end,
+        };
         let mut inner = self.lock();
         if inner.stopping && stops {
             open.end(Refusal::Stopped);
         } else {
             inner.streams.push(open);
         }
-        StreamEnd(Some(ended))
+        StreamEnd { ended: Some(ended), kind }
     }
 
-    /// Ends the streams that their clients resume. Returns how many were still open.
-    pub(super) fn redirect(&self, why: &Status) -> usize {
+    /// Ends the streams that are due. Returns how many were still open.
+    pub(super) fn redirect(&self, eviction: Eviction, why: &Status) -> usize {
         let mut inner = self.lock();
         inner.has_redirected = true;
-        let streams = inner.streams.extract_if(.., |stream| stream.resumes);
+        let streams = inner.streams.extract_if(.., |stream| stream.is_due(eviction));
         streams.filter_map(|stream| stream.end.send(why.clone()).ok()).count()
     }
 
@@ -135,6 +172,18 @@ impl OpenStreams {
 }
 
 impl OpenStream {
+    fn is_due(&mut self, Eviction { now, since, grace, renewal_timeout }: Eviction) -> bool {
+        let waited = now.since(since.max(*self.noticed.get_or_insert(now)));
+        let is_stuck = match (&self.kind, renewal_timeout) {
+            (StreamKind::Health, _) => false,
+            (StreamKind::KeepAlives { has_renewed }, Some(timeout)) => {
+                !has_renewed.load(Ordering::Relaxed) && waited >= timeout
+            }
+            _ => true,
+        };
+        is_stuck && (self.resumes || waited >= grace)
+    }
+
     fn end(self, why: Refusal) {
         // The client may have gone.
         let _ = self.end.send(refusal::status(why));
@@ -147,13 +196,24 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
 
 /// The signal that ends a stream early.
 #[derive(Debug)]
-pub(super) struct StreamEnd(Option<oneshot::Receiver<Status>>);
+pub(super) struct StreamEnd {
+    ended: Option<oneshot::Receiver<Status>>,
+    kind: StreamKind,
+}
 
 impl StreamEnd {
+    pub(super) fn record_renewal(&self) {
+        if let StreamKind::KeepAlives { has_renewed } = &self.kind {
+            has_renewed.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// The status that ends the stream, once it has to end.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Option<Status> {
-        let Poll::Ready(ended) = std::pin::Pin::new(self.0.as_mut()?).poll(cx) else { return None };
-        self.0 = None;
+        let Poll::Ready(ended) = std::pin::Pin::new(self.ended.as_mut()?).poll(cx) else {
+            return None;
+        };
+        self.ended = None;
         // If the services are gone, so is the server.
         Some(ended.unwrap_or_else(|_| refusal::status(Refusal::Stopped)))
     }
@@ -161,9 +221,16 @@ impl StreamEnd {
 
 #[cfg(test)]
 mod tests {
-    use super::{OpenStreams, StreamEnd};
-    use std::task::{Context, Waker};
-    use tonic::metadata::MetadataMap;
+    use super::*;
+    use std::task::Waker;
+
+    /// An eviction at this second of an outage that began at another.
+    fn evict(streams: &OpenStreams, (since, now): (u64, u64), may_renew: bool) {
+        let [since, now] = [since, now].map(|it| Instant(0).after(Duration::from_secs(it)));
+        let renewal_timeout = may_renew.then_some(Duration::from_secs(1));
+        let eviction = Eviction { now, since, grace: Duration::from_secs(3), renewal_timeout };
+        streams.redirect(eviction, &Status::unavailable("sick"));
+    }
 
     fn ends(leaving: &mut StreamEnd) -> Option<String> {
         let mut cx = Context::from_waker(Waker::noop());
@@ -197,7 +264,7 @@ mod tests {
         let (streams, mut failover) = (OpenStreams::default(), wants_leader());
         failover.insert("keel-failover", "true".parse().expect("a value"));
         let mut both = [&failover, &wants_leader()].map(|it| streams.register_watch_stream(it));
-        streams.redirect(&tonic::Status::unavailable("sick"));
+        evict(&streams, (0, 0), false);
         assert_eq!(both.each_mut().map(ends), [Some(String::from("sick")), None]);
 
         both[0] = streams.register_watch_stream(&failover);
@@ -212,6 +279,38 @@ mod tests {
                 (both.each_mut().map(|it| ends(it).is_some()), streams.readmits()),
                 (ended, readmits)
             );
+        }
+    }
+
+    #[test]
+    fn other_clients_keep_their_streams_through_short_outages() {
+        let (streams, plain) = (OpenStreams::default(), MetadataMap::new());
+        let mut health = streams.register_stream(&plain);
+        let mut open = [
+            streams.register_watch_stream(&plain),
+            streams.register_observer(&plain),
+            streams.register_keep_alives(&plain),
+        ];
+        for (time, has_ended) in
+            [((0, 0), false), ((0, 2), false), ((9, 11), false), ((9, 12), true)]
+        {
+            evict(&streams, time, false);
+            assert_eq!(open.each_mut().map(|it| ends(it).is_some()), [has_ended; 3], "at {time:?}");
+        }
+        assert_eq!(ends(&mut health), None);
+    }
+
+    #[test]
+    fn keep_alives_that_work_stay_while_there_is_a_path_to_the_leader() {
+        let (streams, mut failover) = (OpenStreams::default(), MetadataMap::new());
+        failover.insert("keel-failover", "true".parse().expect("a value"));
+        let mut open = [(); 2].map(|()| streams.register_keep_alives(&failover));
+        open[0].record_renewal();
+        for (now, may_renew, ended) in
+            [(0, true, [false, false]), (60, true, [false, true]), (61, false, [true, false])]
+        {
+            evict(&streams, (0, now), may_renew);
+            assert_eq!(open.each_mut().map(|it| ends(it).is_some()), ended, "after {now} s");
         }
     }
 

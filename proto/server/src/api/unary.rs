@@ -37,11 +37,9 @@ impl Services {
         let begun = self.begin(Some(method.rpc), request, client);
         let context = Arc::clone(&self.context);
         let done = begun.done;
-        let mut checked = context.check_call(request, Some(true));
-        if context.is_redirecting() && (message.needs_quorum() || context.handle.is_damaged()) {
-            checked = checked.and_then(|()| context.redirect(&RPCS[method.rpc], request, body));
-        }
-        if let Err(status) = checked.and_then(|()| context.refuse_if_damaged(&RPCS[method.rpc])) {
+        if let Err(status) =
+            context.admit_call(&RPCS[method.rpc], request, message.needs_quorum(), body)
+        {
             done.end(&status);
             return Some(Box::pin(std::future::ready(Err(status))));
         }

@@ -16,7 +16,7 @@ use keel_core::watch::{
 };
 use keel_core::{Event, Refusal};
 use keel_wire::messages::convert::keys;
-use keel_wire::messages::health::CANNOT_SERVE;
+use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{Change, etcdserverpb as pb};
 use pb::watch_request::RequestUnion;
@@ -47,6 +47,7 @@ impl pb::WatchService for ServiceContext {
         let stream = self.hub.open_for(Some(&by.account));
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let stream_end = self.open_streams.register_watch_stream(request.metadata());
+        let wants_resume_points = request.metadata().contains_key(FAILOVER_HEADER);
         let requests = Some(request.into_inner());
         let context = self.clone();
         let (permission_check, encoded, watches) = (None, None, StreamWatches::default());
@@ -60,6 +61,7 @@ impl pb::WatchService for ServiceContext {
             permission_check,
             stream_end,
             is_redirected: false,
+            wants_resume_points,
             stream,
             large,
             has_sent_large: false,
@@ -85,6 +87,8 @@ pub(crate) struct WatchStream {
     stream_end: StreamEnd,
     /// Whether it ends as soon as its watches know where to resume.
     is_redirected: bool,
+    /// Whether all its watches take a progress notification then, as those of keel's tools do.
+    wants_resume_points: bool,
     stream: hub::HubStream,
     /// Takes the responses that are sent in pieces.
     large: LargeResponse,
@@ -110,8 +114,7 @@ struct StreamWatches {
 struct OpenWatch {
     _span: Span,
     _memory: Charge,
-    /// Its client would resume from this revision or a later one; zero if it knows none.
-    resumes_from: i64,
+    wants_progress: bool,
 }
 
 impl StreamWatches {
@@ -130,12 +133,7 @@ impl StreamWatches {
                     watch._span = Span::default();
                 }
             }
-            WatchResponse::Events { events, .. } => {
-                if let Some((watch, last)) = self.begun.get_mut(&id).zip(events.last()) {
-                    watch.resumes_from = last.revision.main + 1;
-                }
-            }
-            WatchResponse::Progress => {}
+            WatchResponse::Events { .. } | WatchResponse::Progress => {}
         }
     }
 }
@@ -187,7 +185,7 @@ impl WatchStream {
         self.watches.pending.push_back(OpenWatch {
             _span: span,
             _memory: memory,
-            resumes_from: create.start_revision,
+            wants_progress: create.progress_notify || self.wants_resume_points,
         });
         self.stream.create_permitted(watch(create), permit);
     }
@@ -211,16 +209,12 @@ impl WatchStream {
         Poll::Ready(())
     }
 
-    /// Whether a watch resumes well without this progress notification, for which it has not asked. Go's client
-    /// resumes an idle watch from its start, which may be compacted by now. Without a start, it would even get the
-    /// last event from before the watch.
-    fn is_needless(&self, delivery: &Delivery) -> bool {
-        let can_resume = |watch: &OpenWatch| {
-            watch.resumes_from > self.context.handle.latest().kv.compacted().max(0)
-        };
+    /// Whether this is a progress notification for a watch that has asked for none. Programs take the first event
+    /// of such a watch's responses unchecked.
+    fn is_unrequested(&self, delivery: &Delivery) -> bool {
         self.is_redirected
             && matches!(delivery.answer, WatchResponse::Progress)
-            && self.watches.begun.get(&delivery.id).is_some_and(can_resume)
+            && self.watches.begun.get(&delivery.id).is_some_and(|watch| !watch.wants_progress)
     }
 
     /// The response for tonic; `None` if it is sent in pieces.
@@ -396,7 +390,7 @@ impl Stream for WatchStream {
                 this.over = true;
                 return Poll::Ready(Some(Err(Status::unavailable(reason))));
             }
-            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_needless(&delivery) => {
+            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_unrequested(&delivery) => {
                 cx.waker().wake_by_ref()
             }
             Poll::Ready(Some(Outgoing::Whole(delivery))) => match this.answer(delivery) {

@@ -2,7 +2,7 @@
 
 use super::client_write::ClientWrite;
 use super::latest::{LatestState, ShardCopy};
-use super::published_health::PublishedHealth;
+use super::published_health::{HealthCondition, PublishedHealth};
 use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
 use bytes::Bytes;
@@ -219,12 +219,24 @@ impl Handle {
 
     /// [`MemberHealth::is_damaged`], without a lock while the member is healthy.
     pub(crate) fn is_damaged(&self) -> bool {
-        self.redirects() && self.health().is_damaged()
+        self.redirects_with(MemberHealth::is_damaged)
     }
 
-    /// Waits for [`MemberHealth::ends_streams`].
-    pub(crate) async fn until_streams_must_end(&self) {
-        let _closed = self.shared.health.end_of_streams().await;
+    /// Whether the member redirects because it cannot serve, rather than because it is slow.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.redirects_with(|health| !health.is_serving())
+    }
+
+    pub(crate) async fn until_unavailable(&self) {
+        self.until_redirects_with(|health| !health.is_serving()).await;
+    }
+
+    pub(crate) fn redirects_with(&self, condition: HealthCondition) -> bool {
+        self.redirects() && condition(self.health())
+    }
+
+    pub(crate) async fn until_redirects_with(&self, condition: HealthCondition) {
+        let _closed = self.shared.health.redirection(condition).await;
     }
 
     /// The peer that takes requests for the leader, while they cannot go directly.

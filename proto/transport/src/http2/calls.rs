@@ -11,6 +11,7 @@ use super::respond::{
 use super::wakers::CallWakers;
 use crate::admission::{Account, Charge, Grant, Outcome, Resource, StallTimer};
 use crate::connection::Transport;
+use crate::control::ConnectionControl;
 use crate::deadline::{self, respond_within_timeout};
 use crate::frequent::{KeepAliveCall, KvCall};
 use crate::service::Service;
@@ -27,6 +28,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,6 +114,7 @@ pub(super) struct Http2Calls<A, T: Time> {
     next_read: Option<Pin<Box<dyn Future<Output = ()>>>>,
     service: Rc<A>,
     account: Account,
+    control: Arc<ConnectionControl>,
     time: T,
     sends_dates: bool,
 }
@@ -120,6 +123,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
     pub(super) fn new(
         service: Rc<A>,
         account: Account,
+        control: Arc<ConnectionControl>,
         time: T,
         transport: &Transport,
         mark: impl Fn(&mut Extensions) + 'static,
@@ -151,6 +155,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
             next_read: None,
             service,
             account,
+            control,
             time,
             sends_dates,
         }
@@ -159,6 +164,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
     fn handle(&mut self, event: Event<'_, CallHead>) {
         match event {
             Event::Head { key, head, ends } => {
+                self.control.on_request(self.connection.is_acknowledged());
                 if self.calls.len() <= key {
                     self.calls.resize_with(key + 1, || None);
                 }
@@ -584,6 +590,10 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
         cx: &mut Context<'_>,
         io: &mut ConnectionIo<S>,
     ) -> Poll<Result<(), ConnectionError>> {
+        // The supervisor closes the connection unless a request comes, so nothing else has to wake the task.
+        if self.control.is_handshake_withheld() {
+            return Poll::Pending;
+        }
         loop {
             self.woken.extend(self.connection.fill());
             let output = self.connection.output();

@@ -19,6 +19,7 @@ mod wakers;
 
 use crate::admission::Account;
 use crate::connection::Transport;
+use crate::control::ConnectionControl;
 use crate::service::Service;
 use calls::Http2Calls;
 use http::Extensions;
@@ -29,6 +30,7 @@ use keep_alive::KeepAlive;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Context;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -37,7 +39,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) async fn serve(
     transport: &Transport,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    (service, account): (Rc<impl Service>, Account),
+    (service, account, control): (Rc<impl Service>, Account, Arc<ConnectionControl>),
     mark: impl Fn(&mut Extensions) + 'static,
     time: impl Time,
     stop: &Stop,
@@ -45,11 +47,11 @@ pub(super) async fn serve(
 ) -> Result<(), ConnectionError> {
     let mut io = ConnectionIo::new(stream, transport.input.clone());
     let mut keep_alive = transport.keep_alive.map(|spans| KeepAlive::new(time.clone(), spans));
-    let mut calls = Http2Calls::new(service, account, time, transport, mark);
+    let mut calls = Http2Calls::new(service, account, Arc::clone(&control), time, transport, mark);
     let mut asked = pin!(stop.triggered());
     let mut is_closing = false;
     let result = poll_fn(|cx| {
-        if !is_closing && asked.as_mut().poll(cx).is_ready() {
+        if !is_closing && (control.is_draining() || asked.as_mut().poll(cx).is_ready()) {
             is_closing = true;
             calls.shut_down();
         }

@@ -1,6 +1,7 @@
 //! Sends the responses of calls.
 
 use super::head::CallHead;
+use crate::control::Unprocessed;
 use crate::frequent::{KeepAliveCall, KvOutput};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as HttpBody;
@@ -94,6 +95,11 @@ pub(super) fn respond(
         let body = match response {
             HttpResponse::Awaited(awaited) => {
                 let Poll::Ready(mut answer) = awaited.as_mut().poll(cx) else { return false };
+                if answer.extensions().get::<Unprocessed>().is_some() {
+                    connection.shut_down();
+                    connection.reset(key, ErrorCode::RefusedStream);
+                    return true;
+                }
                 complete(&mut answer);
                 let ends = answer.body().is_end_stream();
                 connection.respond(key, answer.status(), answer.headers(), ends);

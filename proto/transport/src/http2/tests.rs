@@ -61,7 +61,8 @@ fn first_turn(put_bytes: usize) -> usize {
     sent.extend((1..).step_by(2).take(MIB / put_bytes).flat_map(|stream| put(stream, put_bytes)));
     let transport = Transport::new(u32::MAX, Default::default(), false, TokioTimer::new(), false);
     let (service, time) = (Rc::new(NeverAnswers), FixedHost(Duration::ZERO));
-    let mut calls = Http2Calls::new(service, Account::default(), time, &transport, |_| {});
+    let mut calls =
+        Http2Calls::new(service, Account::default(), Arc::default(), time, &transport, |_| {});
     let stream = tokio::io::join(&sent[..], tokio::io::sink());
     let mut io = ConnectionIo::new(stream, InputBuffer::new());
     let end = calls.poll(&mut Context::from_waker(Waker::noop()), &mut io);

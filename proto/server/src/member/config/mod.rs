@@ -16,6 +16,7 @@ pub use root_password::RootPassword;
 
 use super::archive::ArchiveWriter;
 use crate::api::Access;
+use crate::api::RedirectMode;
 use crate::identity::Authentication;
 pub use crate::telemetry::audit::AuditLevel;
 use crate::telemetry::audit::AuditWriter;
@@ -125,6 +126,11 @@ pub const DRAIN: Duration = Duration::from_secs(7);
 pub const NO_REDIRECTS: FeatureGate =
     FeatureGate { name: "RedirectClients", stage: "BETA", on: false };
 
+/// Among [`Config::gates`], it makes a member that cannot serve look dead (`--disconnect-clients`).
+#[doc(hidden)]
+pub const DISCONNECT_CLIENTS: FeatureGate =
+    FeatureGate { name: "DisconnectClients", stage: "BETA", on: true };
+
 /// Among [`Config::gates`], it acknowledges writes that are not durable (`--unsafe-no-fsync`).
 pub const UNSAFE_NO_FSYNC: FeatureGate =
     FeatureGate { name: "UnsafeNoFsync", stage: "ALPHA", on: true };
@@ -167,6 +173,14 @@ pub fn check_intervals(heartbeat: Duration, election: Duration) -> Result<(), St
 pub const LISTEN_PEER: &str = "--listen-peer-urls";
 
 impl Config {
+    pub(super) fn redirect_mode(&self) -> RedirectMode {
+        match [NO_REDIRECTS, DISCONNECT_CLIENTS].map(|gate| self.gates.contains(&gate)) {
+            [true, _] => RedirectMode::Off,
+            [false, false] => RedirectMode::Redirect,
+            [false, true] => RedirectMode::Disconnect,
+        }
+    }
+
     /// A member with the settings of an etcd without flags, which listens nowhere yet.
     #[must_use]
     pub fn new(

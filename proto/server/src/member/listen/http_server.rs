@@ -10,10 +10,11 @@ use crate::telemetry::audit::ClientInfo;
 use bytes::Bytes;
 use http::{Extensions, Request, Response};
 use keel_host::tls::Acceptor;
-use keel_host::{Logger, Stop};
+use keel_host::{Logger, Stop, Time};
 use keel_transport::acceptor::PortServer;
 use keel_transport::balancer::{ShardConnections, new_shard_connections};
 use keel_transport::connection::Transport;
+use keel_transport::control::ConnectionControl;
 use keel_transport::frequent::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod};
 use keel_transport::service::Service;
 use prometheus::IntCounter;
@@ -32,6 +33,12 @@ pub trait Answer: Clone + 'static {
 
     /// The services, if their calls can be made directly.
     fn services(&self) -> Option<&Services> {
+        None
+    }
+
+    /// The services, if its connections end while they are unavailable.
+    #[doc(hidden)]
+    fn supervisor(&self) -> Option<&Services> {
         None
     }
 
@@ -103,10 +110,10 @@ pub(in crate::member) fn serve<R: ServerRuntime, A: Answer>(
         logger,
         stop,
     };
-    server.serve(port, share, move |peer, certificate| ConnectionService {
-        answer: answer.clone(),
-        client: Arc::new(ClientInfo::new(peer, certificate)),
-        redirects: ConnectionRedirects::default(),
+    server.serve(port, share, move |peer, certificate| {
+        let client = Arc::new(ClientInfo::new(peer, certificate));
+        let redirects = ConnectionRedirects::new(client.ip());
+        ConnectionService { answer: answer.clone(), client, redirects }
     })
 }
 
@@ -143,6 +150,13 @@ impl<A: Answer> Service for ConnectionService<A> {
 
     fn mark(&self, extensions: &mut Extensions) {
         extensions.insert(self.redirects.clone());
+    }
+
+    async fn supervise(&self, control: &ConnectionControl, time: &impl Time) {
+        match self.answer.supervisor() {
+            Some(services) => services.supervise_connection(&self.redirects, control, time).await,
+            None => std::future::pending().await,
+        }
     }
 
     fn framed_max(&self) -> Option<usize> {

@@ -66,6 +66,10 @@ impl Answer for ClientTraffic {
         matches!(self.traffic, Traffic::Both | Traffic::Grpc).then_some(&self.services)
     }
 
+    fn supervisor(&self) -> Option<&Services> {
+        (self.traffic != Traffic::Metrics).then_some(&self.services)
+    }
+
     fn admission(&self) -> Admission {
         self.services.admission().clone()
     }

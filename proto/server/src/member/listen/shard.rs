@@ -147,7 +147,7 @@ impl<R: ServerRuntime> Shard<R> {
         host.spawn(supervise_streams(time.clone(), stop.clone(), services.clone(), election));
         let _redirects = host.spawn_guarded({
             let (services, time) = (services.clone(), time.clone());
-            async move { services.redirect_streams(time, election).await }
+            async move { services.redirect_streams(time).await }
         });
         let mut acceptors = Vec::new();
         for (((traffic, listen), port), share) in

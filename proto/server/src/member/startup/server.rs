@@ -7,9 +7,10 @@
 
 use super::engine::Engine;
 use crate::admission::Admission;
+use crate::api::Redirection;
 use crate::member::archive::ArchiveEnd;
 use crate::member::autopilot::{PeerHost, Pilot, PilotEnd};
-use crate::member::config::{Config, NO_REDIRECTS};
+use crate::member::config::Config;
 use crate::member::driver::Driver;
 use crate::member::driver::recorder::OpenRecorder;
 use crate::member::listen::early_ports::Handover;
@@ -110,10 +111,11 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         let (first, users) = (config.limits.memory_bytes, (admission.clone(), handle.clone()));
         host.spawn(memory_limit::follow(host.clone(), first, users, logger.clone(), stop.clone()));
     }
+    let redirection = Arc::new(Redirection::new(config.redirect_mode(), config.node.election));
     let services = |hub| {
         Services::new(handle.clone(), hub, Arc::clone(&info), metrics.clone())
             .with_admission(admission.clone())
-            .with_redirects(!config.gates.contains(&NO_REDIRECTS))
+            .with_redirection(Arc::clone(&redirection))
             .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
     };
     let first = services(hubs[0].clone());

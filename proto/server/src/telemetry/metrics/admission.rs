@@ -45,7 +45,7 @@ impl AdmissionMetrics {
                 registry,
                 IntCounterVec,
                 "keel_redirected_total",
-                "Calls and streams that were sent to another endpoint because this member was sick.",
+                "Calls, streams and connections that were sent to another endpoint because this member was sick.",
                 ["kind"]
             ),
             clients: metric!(
@@ -62,7 +62,7 @@ impl AdmissionMetrics {
                 metrics.total.with_label_values(&[resource, outcome]);
             }
         }
-        for kind in ["call", "stream"] {
+        for kind in ["call", "stream", "connection"] {
             metrics.redirected.with_label_values(&[kind]);
         }
         metrics
@@ -75,7 +75,7 @@ impl super::Metrics {
         self.0.admission.total.clone()
     }
 
-    /// Counts redirected calls or streams.
+    /// Counts redirected calls, streams or connections.
     pub(crate) fn redirected(&self, kind: &str, count: usize) {
         self.0.admission.redirected.with_label_values(&[kind]).inc_by(count as u64);
     }

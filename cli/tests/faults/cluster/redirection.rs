@@ -1,0 +1,219 @@
+//! What each kind of client sees of a member whose peers are silent, on each runtime.
+
+use keel_testing::calls::{get, get_request, put, put_request};
+use keel_testing::cluster::Cluster;
+use keel_testing::files::temp_dir;
+use keel_testing::http::http_exchange;
+use keel_testing::server::{Server, Signal};
+use keel_testing::wait::{TIMEOUT, until};
+use keel_testing::{assert_contains, block_on, ours, runtimes};
+use keel_wire::messages::health::{CANNOT_SERVE, NEVER_SENT};
+use keel_wire::messages::pb::etcdserverpb::{self as pb, kv_client::KvClient};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+use tonic::Request;
+use tonic::codec::CompressionEncoding;
+use tonic::transport::{Channel, Endpoint};
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
+const ACK: u8 = 1;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
+
+/// Runs a test with the first of three members, and the other two.
+fn with_member(flag: &str, test: impl AsyncFn(&Server, &[Server])) {
+    for runtime in runtimes() {
+        block_on(async {
+            let dir = temp_dir();
+            let cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[runtime, flag]).await;
+            put(cluster.addr(0), "key", "before").await;
+            test(&cluster.members[0], &cluster.members[1..]).await;
+        });
+    }
+}
+
+async fn isolate(member: &Server, peers: &[Server]) {
+    peers.iter().for_each(|peer| peer.signal(Signal::STOP));
+    member.wait_for_page("/readyz?quorum&exclude=linearizable_read", "[-]quorum failed").await;
+}
+
+/// An HTTP/2 connection, frame by frame.
+struct RawConnection(TcpStream);
+
+impl RawConnection {
+    /// Waits for the server's settings, as gRPC does. `None` if the server closes the connection instead.
+    fn open(member: &Server) -> Option<RawConnection> {
+        let mut connection = RawConnection(send(member, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"));
+        connection.send(SETTINGS, 0, 0, &[]);
+        connection.next_of(&[SETTINGS])?;
+        connection.send(SETTINGS, ACK, 0, &[]);
+        Some(connection)
+    }
+
+    fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let len = payload.len().to_be_bytes();
+        let frame = [&len[len.len() - 3..], &[kind, flags], &stream.to_be_bytes(), payload];
+        self.0.write_all(&frame.concat()).expect("the connection is open");
+    }
+
+    /// The next frame of one of these kinds; `None` at the end of the connection.
+    fn next_of(&mut self, kinds: &[u8]) -> Option<(u8, Vec<u8>)> {
+        while self.0.peek(&mut [0]).expect("the server sends or closes") > 0 {
+            let mut head = [0; 9];
+            self.0.read_exact(&mut head).expect("a whole frame");
+            let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+            self.0.read_exact(&mut payload).expect("a whole frame");
+            if kinds.contains(&head[3]) {
+                return Some((head[3], payload));
+            }
+        }
+        None
+    }
+
+    /// Asks for a `RangeStream` of the key `k`.
+    fn list_like_go(&mut self) {
+        let fields = [
+            [":method", "POST"],
+            [":scheme", "http"],
+            [":authority", "etcd"],
+            [":path", "/etcdserverpb.KV/RangeStream"],
+            ["content-type", "application/grpc"],
+            ["user-agent", "grpc-go/1"],
+            ["client-api-version", "3.7"],
+        ];
+        let string = |text: &str| [&text.len().to_le_bytes()[..1], text.as_bytes()].concat();
+        let head = fields.map(|[name, value]| [vec![0], string(name), string(value)].concat());
+        self.send(HEADERS, END_HEADERS, 1, &head.concat());
+        self.send(DATA, END_STREAM, 1, b"\0\0\0\0\x03\x0a\x01k");
+    }
+}
+
+fn send(member: &Server, text: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(member.endpoint()).expect("the member listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("the socket is open");
+    stream.write_all(text.as_bytes()).expect("the socket is open");
+    stream
+}
+
+fn json_call(path: &str, body: &str) -> String {
+    format!("POST /v3/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
+/// Returns once the watch is created.
+fn json_watch(member: &Server, wants_progress: bool) -> TcpStream {
+    let body =
+        format!(r#"{{"create_request":{{"key":"aw==","progress_notify":{wants_progress}}}}}"#);
+    let stream = send(member, &json_call("watch", &body));
+    stream.peek(&mut [0]).expect("the member answers");
+    stream
+}
+
+/// A new connection, such as nginx opens for each call of Go's client.
+fn go_client(member: &Server) -> KvClient<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", member.endpoint()));
+    KvClient::new(endpoint.and_then(|it| it.user_agent("grpc-go/1")).expect("a URL").connect_lazy())
+}
+
+fn like_go<T>(message: T, requires_leader: bool) -> Request<T> {
+    let mut request = Request::new(message);
+    for (name, value) in
+        [("client-api-version", "3.7"), ("hasleader", &requires_leader.to_string())]
+    {
+        request.metadata_mut().insert(name, value.parse().expect("it is ASCII"));
+    }
+    request
+}
+
+async fn assert_serves_what_needs_no_quorum(member: &Server) {
+    member.wait_for_page("/livez", "200 OK").await;
+    assert_contains(&member.ctl().retry("get key --consistency=s"), "before");
+    member.ctl().retry("endpoint status");
+    member.ctl().retry("snapshot save copy.db");
+}
+
+#[test]
+fn connections_and_watches_of_any_client_end_without_unrequested_progress() {
+    with_member("--redirect-clients=true", async |member, peers| {
+        let mut idle = RawConnection::open(member).expect("it is healthy");
+        let watches =
+            [(false, 1), (true, 2)].map(|(progress, count)| (json_watch(member, progress), count));
+        isolate(member, peers).await;
+        assert!(idle.next_of(&[GOAWAY]).is_some());
+        for (watch, responses) in watches {
+            let lines = std::io::read_to_string(watch).expect("the watch ends");
+            assert_contains(&lines, CANNOT_SERVE);
+            assert_eq!(lines.matches("result").count(), responses, "{lines}");
+        }
+        assert!(RawConnection::open(member).is_some());
+        assert_serves_what_needs_no_quorum(member).await;
+    });
+}
+
+#[test]
+fn calls_of_the_go_client_are_refused_until_they_have_nowhere_else_to_go() {
+    with_member("--redirect-clients=true", async |member, peers| {
+        isolate(member, peers).await;
+        let mut list = RawConnection::open(member).expect("handshakes succeed");
+        list.list_like_go();
+        assert!(matches!(list.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((GOAWAY, _))));
+        assert_eq!(list.next_of(&[RST_STREAM, HEADERS]), Some((RST_STREAM, REFUSED_STREAM.into())));
+
+        let gzip = || go_client(member).send_compressed(CompressionEncoding::Gzip);
+        let refusal = gzip().range(like_go(get_request("key"), false)).await;
+        assert_eq!(refusal.expect_err("it needs a quorum").message(), NEVER_SENT);
+        let local = pb::RangeRequest { serializable: true, ..get_request("key") };
+        gzip().range(like_go(local, false)).await.expect("it needs no quorum");
+
+        // This returns once calls that require a leader fail.
+        member.ctl().run("watch key").fails();
+        let mut errors = Vec::new();
+        while errors.len() < 100 && errors.last().is_none_or(|last| last == NEVER_SENT) {
+            let result = go_client(member).put(like_go(put_request("key", "refused"), true)).await;
+            errors.push(result.expect_err("there is no leader").message().to_owned());
+        }
+        errors.dedup();
+        assert_eq!(errors, [NEVER_SENT, "etcdserver: no leader"]);
+
+        peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+        assert_eq!(get(member.endpoint(), "key").await.as_deref(), Some("before"));
+    });
+}
+
+#[test]
+fn a_member_that_disconnects_clients_answers_only_probes_and_tools_until_it_recovers() {
+    with_member("--disconnect-clients", async |member, peers| {
+        let mut idle = RawConnection::open(member).expect("it is healthy");
+        isolate(member, peers).await;
+        assert!(idle.next_of(&[GOAWAY]).is_some());
+        assert_eq!(idle.next_of(&[]), None);
+        assert!(RawConnection::open(member).is_none());
+        for path in ["kv/put", "kv/range", "watch", "lease/keepalive"] {
+            let response = http_exchange(member.endpoint(), &json_call(path, r#"{"key":"a2V5"}"#));
+            assert_contains(&response.expect("the member answers"), CANNOT_SERVE);
+        }
+        assert_serves_what_needs_no_quorum(member).await;
+
+        peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+        until("handshakes succeed again", async || RawConnection::open(member).is_some()).await;
+        assert_eq!(get(member.endpoint(), "key").await.as_deref(), Some("before"));
+    });
+}
+
+#[test]
+fn without_redirection_clients_stay_and_wait() {
+    with_member("--redirect-clients=false", async |member, peers| {
+        let mut connection = RawConnection::open(member).expect("it is healthy");
+        isolate(member, peers).await;
+        connection.list_like_go();
+        // Longer than any client would be left alone.
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+        assert!(matches!(connection.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((HEADERS, _))));
+    });
+}

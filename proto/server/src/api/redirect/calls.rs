@@ -1,0 +1,136 @@
+//! Refuses single calls, always before the member has done anything for them.
+//!
+//! etcd's Go client repeats a unary call at its next endpoint, even a write, if it gets gRPC's own error for a call
+//! that was never sent.
+
+use super::attempts::{Attempt, Retries};
+use super::{ConnectionRedirects, RedirectMode, cannot_serve, fails_over, is_go_client};
+use crate::api::ServiceContext;
+use crate::deadline;
+use crate::rpcs::{self, Kind, Rpc};
+use http::{Extensions, HeaderMap, Response};
+use keel_transport::control::{ConnectionControl, Unprocessed};
+use keel_wire::messages::health::{FAILOVER_HEADER, NEVER_SENT};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+/// For how long a slow member serves a connection without refusals, once a call has found no other endpoint.
+const STAY: Duration = Duration::from_secs(5);
+
+/// A call without its message.
+#[derive(Clone, Copy)]
+pub(in crate::api) struct CallHead<'a> {
+    pub(in crate::api) rpc: &'a Rpc,
+    pub(in crate::api) headers: &'a HeaderMap,
+    pub(in crate::api) extensions: &'a Extensions,
+}
+
+impl<'a> CallHead<'a> {
+    pub(in crate::api) fn of<B>(rpc: &'a Rpc, request: &'a http::Request<B>) -> CallHead<'a> {
+        CallHead { rpc, headers: request.headers(), extensions: request.extensions() }
+    }
+
+    /// Whether it is a `RangeStream` of Go's client, which only gRPC itself repeats. A proxy in between would
+    /// turn that refusal into an error.
+    pub(in crate::api) fn is_retried_by_grpc(self) -> bool {
+        let control = || self.extensions.get::<Arc<ConnectionControl>>();
+        self.rpc.name == "RangeStream"
+            && is_go_client(self.headers)
+            && control().is_some_and(|it| it.has_awaited_handshake())
+    }
+}
+
+impl ServiceContext {
+    /// Refuses a call that needs a quorum, if its client should get that elsewhere. The `message` is empty if it
+    /// was not read yet.
+    pub(in crate::api) fn redirect(
+        &self,
+        call: CallHead<'_>,
+        message: &[u8],
+    ) -> Result<(), Status> {
+        if !self.is_redirecting() {
+            return Ok(());
+        }
+        let is_stream = call.rpc.kind == Kind::BidiStream;
+        let is_retried = match is_go_client(call.headers) {
+            true => self.will_go_retry(call, message),
+            // keel's tools leave the header out of their last attempt.
+            false => call.headers.contains_key(FAILOVER_HEADER) && !is_stream,
+        };
+        let looks_dead = self.redirection.disconnects()
+            && self.handle.is_unavailable()
+            && !(call.rpc.name == "LeaseKeepAlive" && self.may_renew_leases());
+        let refusal = match (is_retried, looks_dead) {
+            (false, false) => return Ok(()),
+            _ if fails_over(call.headers) && !is_stream => Status::unavailable(NEVER_SENT),
+            _ => cannot_serve(self.handle.health()),
+        };
+        self.metrics.redirected("call", 1);
+        Err(refusal)
+    }
+
+    /// Records an attempt of Go's client, and returns whether the next one may reach another member.
+    fn will_go_retry(&self, call: CallHead<'_>, message: &[u8]) -> bool {
+        let Some(client) = call.extensions.get::<ConnectionRedirects>() else { return false };
+        let (mut client, now) = (client.lock(), self.info.timing.now());
+        client.is_go = true;
+        let is_only_slow = !self.handle.is_unavailable();
+        let retries = match call.rpc.kind {
+            Kind::Unary if is_only_slow && now < client.stays_until => return false,
+            Kind::Unary => Retries::Many,
+            _ if is_only_slow => return false,
+            _ if call.is_retried_by_grpc() => Retries::One,
+            // "No leader" would end the watch for good.
+            _ if call.rpc.service == rpcs::WATCH
+                && self.lacks_required_leader(call.headers, true) =>
+            {
+                Retries::Many
+            }
+            _ => return false,
+        };
+        let mut digest = DefaultHasher::new();
+        (client.ip, call.rpc.name, message).hash(&mut digest);
+        let timeout = deadline::timeout(call.headers).ok().flatten();
+        let attempt = Attempt { digest: digest.finish(), timeout, retries };
+        let mut refused = self.redirection.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refuses = refused.refuses(now, attempt);
+        if !refuses {
+            client.stays_until = now.after(STAY);
+        }
+        refuses
+    }
+
+    /// Go's client logs in before it opens a stream again, and closes its watches for good if that fails with
+    /// one of etcd's errors. So a login that times out gets the error with which the stream has ended.
+    pub(in crate::api) fn keep_login_resumable(&self, response: Response<Body>) -> Response<Body> {
+        let has_timed_out = Status::from_header_map(response.headers())
+            .is_some_and(|it| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded));
+        let health = self.handle.health();
+        match has_timed_out && self.redirection.mode != RedirectMode::Off && health.cause.is_some()
+        {
+            true => cannot_serve(health).into_http(),
+            false => response,
+        }
+    }
+}
+
+/// Turns a refusal into the one after which gRPC [repeats the call](CallHead::is_retried_by_grpc).
+pub(in crate::api) fn mark_refusal(mut response: Response<Body>) -> Response<Body> {
+    if Status::from_header_map(response.headers()).is_some_and(|it| it.message() == NEVER_SENT) {
+        response.extensions_mut().insert(Unprocessed);
+    }
+    response
+}
+
+/// Whether every call of a method needs a quorum, and any member gives the same answer.
+pub(in crate::api) fn always_needs_quorum(rpc: &Rpc) -> bool {
+    match rpc.service {
+        rpcs::KV => !matches!(rpc.name, "Range" | "RangeStream" | "Txn"),
+        rpcs::LEASE => rpc.name != "LeaseLeases",
+        rpcs::AUTH | rpcs::LOCK | rpcs::ELECTION | rpcs::WATCH => true,
+        _ => false,
+    }
+}
