@@ -37,6 +37,9 @@ commonAnnotations: {}
 logLevel: info
 autoCompactionMode: ""
 autoCompactionRetention: ""
+# A member that cannot serve looks dead, so that every client library fails over (docs/reference/sick-members.md).
+# auto: on after `helm install`, and an existing cluster keeps what it has; off under `helm template`.
+disconnectClients: auto
 # Any other flag of docs/reference/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
 extraEnvVars: []
 extraEnvVarsCM: ""

@@ -14,6 +14,9 @@
 {{- if ne .Values.logLevel "info" }}
 - --log-level={{ .Values.logLevel }}
 {{- end }}
+{{- if include "keel.disconnectsClients" . }}
+- --disconnect-clients
+{{- end }}
 {{- with .Values.autoCompactionMode }}
 - --auto-compaction-mode={{ . }}
 {{- end }}
@@ -66,4 +69,19 @@
 - --archive-identity=/identity/identity.txt
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* Not empty if members get --disconnect-clients. The clients of an existing cluster may depend on one member each. */}}
+{{- define "keel.disconnectsClients" -}}
+{{- $live := include "keel.live" . | fromJson -}}
+{{- if ne (toString .Values.disconnectClients) "auto" -}}
+  {{- if .Values.disconnectClients }}true{{ end -}}
+{{- else if $live -}}
+  {{- range dig "spec" "template" "spec" "containers" list $live -}}
+    {{- if has "--disconnect-clients" (.args | default list) }}true{{ end -}}
+  {{- end -}}
+{{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+  {{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
+  true
+{{- end -}}
 {{- end -}}
