@@ -17,6 +17,7 @@ It reopens watches and renewals that fail, unless its library does. It prints:
 TTL, TIMEOUT and PASSWORD are environment variables. IDs and watched values are times of the monotonic clock.
 """
 
+import json
 import math
 import os
 import threading
@@ -24,6 +25,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from apps.kinds import KINDS, Kind
 from cluster import Member, encode
 from sandbox import RunError, Sandbox, until
 
@@ -101,6 +103,18 @@ class Application:
 
 def feed_watches(sandbox: Sandbox, member: Member) -> None:
     sandbox.every(1, lambda: member.try_call("kv/put", key=encode("/ticks/now"), value=encode(str(time.monotonic()))))
+
+
+def feed_kubernetes_watches(sandbox: Sandbox, member: Member) -> None:
+    """Writes past the API server, whose failed updates would otherwise look like silent watches."""
+
+    def put(kind: Kind) -> object:
+        metadata = {"name": "tick", "namespace": "default", "annotations": {"written": str(time.monotonic())}}
+        key = f"/registry/{kind.resource}/default/tick"
+        value = json.dumps({"apiVersion": kind.version, "kind": kind.name, "metadata": metadata})
+        return {"request_put": {"key": encode(key), "value": encode(value)}}
+
+    sandbox.every(1, lambda: member.try_call("kv/txn", success=[put(kind) for kind in KINDS]))
 
 
 def wait_for(calls: Sequence[Call], timeout: float) -> None:

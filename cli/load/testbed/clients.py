@@ -1,6 +1,7 @@
 """What a fault of one of three members costs each client library, by the way it connects."""
 
 import itertools
+import random
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ import cluster
 import faults
 import frontends
 import network
-from application import Application, feed_watches
+from application import Application, feed_kubernetes_watches, feed_watches
 from cluster import Member, Server
 from report import Cell, Figures, Table, percent_served
 from sandbox import RunError, Sandbox, until
@@ -101,8 +102,10 @@ class Experiment:
         apps = {row: self.place(sandbox, row, members, victim) for row in self.rows}
 
         feed_watches(sandbox, healthy)
-        for app in apps.values():
+        for row, app in apps.items():
             self.keep_calling(sandbox, app)
+            if row.is_kubernetes:
+                feed_kubernetes_watches(sandbox, healthy)
         until("all watches deliver", lambda: all(len(app.watched) == CLIENTS_PER_ROW for app in apps.values()))
         # Starting here gives the probes the same phase against the fault in each run.
         service.follow_readiness()
@@ -157,8 +160,9 @@ class Experiment:
                 return [[members[(first + at) % SIZE].endpoint for at in range(count)] for first in range(SIZE)]
 
     def keep_calling(self, sandbox: Sandbox, app: Application) -> None:
-        turns = itertools.cycle(itertools.product(["put", "get"], sorted(app.clients)))
-        sandbox.every(1 / self.calls_per_second, lambda: app.call(*next(turns)))
+        # Alternating verbs would fall in step with a library's round robin, and send all reads to one member.
+        verbs, clients = random.Random(0), itertools.cycle(sorted(app.clients))
+        sandbox.every(1 / self.calls_per_second, lambda: app.call(verbs.choice(["put", "get"]), next(clients)))
 
     def figures(self, apps: Mapping[Row, Application], healthy: Member, start: float, end: float) -> Figures:
         leased = healthy.call("kv/range", key=cluster.encode("lease/"), range_end=cluster.encode("lease0"))
@@ -180,9 +184,11 @@ def warm_up(apps: Sequence[Application]) -> None:
     for _ in range(ATTEMPTS):
         time.sleep(frontends.PROBE_PERIOD)
         now = time.monotonic()
-        if all(call.latency <= DEADLINE for app in apps for call in app.calls_between(now - WARM_UP, now - DEADLINE)):
+        recent = {app.name: app.calls_between(now - WARM_UP, now - DEADLINE) for app in apps}
+        failing = [name for name, calls in recent.items() if any(call.latency > DEADLINE for call in calls)]
+        if not failing:
             return
-    raise RunError("calls are missed without a fault; lower --jobs or --rate if the machine is overloaded")
+    raise RunError(f"calls are missed without a fault in {', '.join(failing)}; try fewer --jobs or a lower --rate")
 
 
 def note_timeline(sandbox: Sandbox, app: Application, start: float, end: float) -> None:

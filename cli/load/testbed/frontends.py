@@ -99,6 +99,8 @@ def apiserver(sandbox: Sandbox, members: Sequence[Member], program: str) -> str:
         "--service-account-issuer=testbed",
         "--service-cluster-ip-range=10.96.0.0/24",
         "--enable-priority-and-fairness=false",
+        # These would watch kinds that the clients use.
+        "--disable-admission-plugins=LimitRanger,ResourceQuota",
         # Without the cache, every list is a RangeStream, and every watch is a watch at a member.
         "--watch-cache=false",
     ]

@@ -89,8 +89,9 @@ def rust(cache: Path) -> list[str]:
     return [str(folder / "target/debug/client")]
 
 
-def kubernetes(_cache: Path) -> list[str]:
-    return [sys.executable, "-B", str(APPS / "with_kubernetes.py")]
+def kubernetes(cache: Path) -> list[str]:
+    # Patroni brings urllib3.
+    return [str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_kubernetes.py")]
 
 
 def apiserver(cache: Path) -> list[str]:

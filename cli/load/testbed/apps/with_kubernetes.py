@@ -1,53 +1,53 @@
-"""Clients of kube-apiserver. Each updates, lists and watches objects of its own kind, and none has a lease."""
+"""Clients of kube-apiserver. Each patches, lists and watches objects of its own kind, and none has a lease."""
 
 import json
-import ssl
-from http.client import HTTPResponse
 from pathlib import Path
-from urllib.request import Request, urlopen
+from typing import Any
 
+import urllib3  # type: ignore[import-not-found]
 from commands import TIMEOUT, repeat, say, serve
+from kinds import KINDS
 
-# The API server has a watch stream for each kind. These kinds need nothing but metadata.
-KINDS = iter(["configmaps", "secrets", "serviceaccounts", "endpoints", "limitranges", "resourcequotas"])
-TLS = ssl.create_default_context(cafile="apiserver.crt")
+UNUSED_KINDS = iter(KINDS)
+POOL = urllib3.PoolManager(ca_certs="apiserver.crt", maxsize=32, retries=False)
 TOKEN = Path("tokens.csv").read_text().partition(",")[0]
 
 
 class Client:
     def __init__(self, name: str, endpoints: list[str]) -> None:
         self.name = name
-        self.url = f"https://{endpoints[0]}/api/v1/namespaces/default/{next(KINDS)}"
-        with self.request("POST", "", {"metadata": {"generateName": "testbed-"}}, timeout=None) as response:
-            metadata = json.load(response)["metadata"]
+        self.url = f"https://{endpoints[0]}{next(UNUSED_KINDS).url_path}"
+        metadata = self.request("POST", json={"metadata": {"generateName": "testbed-"}}).json()["metadata"]
         self.object, self.version = metadata["name"], metadata["resourceVersion"]
         repeat(name, self.watch)
-        self.get()
+        # The API server takes the three members in turn, so each of them gets a list.
+        for _ in range(3):
+            self.get()
 
-    def request(self, method: str, suffix: str, body: object = None, timeout: float | None = TIMEOUT) -> HTTPResponse:
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-        request = Request(self.url + suffix, json.dumps(body).encode() if body else None, headers, method=method)
-        response: HTTPResponse = urlopen(request, timeout=timeout, context=TLS)
+    def request(self, method: str, suffix: str = "", **options: object) -> Any:
+        content = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": content}
+        response = POOL.request(method, self.url + suffix, headers=headers, **options)
+        if response.status >= 300:
+            raise ConnectionError(response.data)
         return response
 
     def watch(self) -> None:
-        with self.request("GET", f"?watch=true&resourceVersion={self.version}", timeout=None) as response:
+        with self.request("GET", f"?watch=true&resourceVersion={self.version}", preload_content=False) as response:
             for event in map(json.loads, response):
                 if event["type"] == "ERROR":
                     raise ConnectionError(event["object"]["message"])
                 metadata = event["object"]["metadata"]
                 self.version = metadata["resourceVersion"]
-                if metadata["name"] == self.object:
+                if metadata["name"] == "tick":
                     say("event", self.name, metadata["annotations"]["written"])
 
     def put(self, value: str) -> None:
-        body = {"metadata": {"name": self.object, "annotations": {"written": value}}}
-        with self.request("PUT", f"/{self.object}", body) as response:
-            response.read()
+        body = {"metadata": {"annotations": {"written": value}}}
+        self.request("PATCH", f"/{self.object}", json=body, timeout=TIMEOUT)
 
     def get(self) -> None:
-        with self.request("GET", "") as response:
-            response.read()
+        self.request("GET", timeout=TIMEOUT)
 
 
 serve(Client)
