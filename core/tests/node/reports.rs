@@ -143,7 +143,8 @@ fn a_low_priority_or_a_long_timeout_lets_another_member_lead() {
         for (seed, end) in (0..18).zip(ends.iter().cycle()) {
             let mut trio = Trio::new(seed, [(50, ELECTION), reluctant, (50, ELECTION)]);
             end(&mut trio);
-            trio.run(ELECTION * 3);
+            // As in etcd, a voter ignores campaigns until its own timeout has passed.
+            trio.run(reluctant.1 + ELECTION * 3);
             assert_eq!(trio.leader(), THIRD, "{reluctant:?}, seed {seed}");
         }
     }
