@@ -90,15 +90,26 @@ back_up() {
   run 'Archive continuously'
 }
 
-# Without a leader these are redirected, and then pile up.
+# A member redirects its clients while its peers are silent, but not once it knows that they are dead.
+redirect_clients() {
+  for host in etcd-1 etcd-2; do ssh $host systemctl kill --signal STOP etcd; done
+  until exports etcd-0 '^keel_redirected_total.* [1-9]'; do
+    ETCDCTL_ENDPOINTS=https://etcd-0:2379 ETCDCTL_COMMAND_TIMEOUT=1s etcdctl get /probe &>/dev/null || true
+  done
+  for host in etcd-1 etcd-2; do ssh $host systemctl kill --signal CONT etcd; done
+  eventually etcdctl endpoint health
+}
+
+# Without a leader these pile up.
 pile_up_writes() (
   for _ in {1..6}; do printf '%1000000s' x | ETCDCTL_COMMAND_TIMEOUT=5s etcdctl put /big 2>/dev/null & done
   wait
-  exports etcd-0 '^keel_redirected_total.* [1-9]' && exports etcd-0 '^keel_held_back_total.* [1-9]'
+  exports etcd-0 '^keel_held_back_total.* [1-9]'
 )
 
 no_leader() {
   page=runbooks/no-leader
+  redirect_clients
   crash etcd-1 etcd-2
   diagnose Check 'no leader' '^inactive'
   eventually pile_up_writes
