@@ -18,11 +18,13 @@ const CLIENTS: usize = 6;
 const SEED: u64 = 7;
 
 /// Runs a test on three members in a network of their own.
-fn with_net<F: AsyncFnOnce(&Net, &mut Cluster)>(test: F) {
+fn with_net<F: AsyncFnOnce(&Net, &mut Cluster)>(flags: &[&str], test: F) {
     let Some(net) = Net::enter(3, SEED) else { return };
     block_on(async {
         let dir = temp_dir();
-        let launches = (0..3).map(|member| net.launch(member, &ours(), dir.path())).collect();
+        let launches = (0..3)
+            .map(|member| net.launch(member, &ours(), dir.path()).with_flags(flags))
+            .collect();
         test(&net, &mut Cluster::launch(dir.path(), launches).await).await;
     });
 }
@@ -44,7 +46,7 @@ async fn finish(cluster: &Cluster, history: History) {
 
 #[test]
 fn a_leader_that_is_cut_off_is_replaced_and_comes_back() {
-    with_net(async |net, cluster| {
+    with_net(&[], async |net, cluster| {
         let history = History::begin(cluster.addrs(), CLIENTS);
         for _ in 0..2 {
             history.wait_for_more(100).await;
@@ -61,7 +63,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_comes_back() {
 
 #[test]
 fn links_that_lose_packets_are_borne() {
-    with_net(async |net, cluster| {
+    with_net(&[], async |net, cluster| {
         let history = History::begin(cluster.addrs(), CLIENTS);
         history.wait_for_more(50).await;
         net.disturb(Duration::ZERO, 5);
@@ -76,7 +78,7 @@ fn links_that_lose_packets_are_borne() {
 
 #[test]
 fn streams_that_want_a_leader_end_where_there_is_none() {
-    with_net(async |net, cluster| {
+    with_net(&["--redirect-clients=false"], async |net, cluster| {
         let alone = (cluster.leader().await + 1) % 3;
         let channel = channel(cluster.addr(alone)).await;
         let mut streams = Vec::new();

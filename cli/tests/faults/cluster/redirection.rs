@@ -13,7 +13,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 use tonic::Request;
-use tonic::codec::CompressionEncoding;
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::{Channel, Endpoint};
 
 const DATA: u8 = 0;
@@ -76,13 +76,13 @@ impl RawConnection {
         None
     }
 
-    /// Asks for a `RangeStream` of the key `k`.
-    fn list_like_go(&mut self) {
+    /// Calls a method with a request for the key `k`.
+    fn call_like_go(&mut self, path: &str) {
         let fields = [
             [":method", "POST"],
             [":scheme", "http"],
             [":authority", "etcd"],
-            [":path", "/etcdserverpb.KV/RangeStream"],
+            [":path", path],
             ["content-type", "application/grpc"],
             ["user-agent", "grpc-go/1"],
             ["client-api-version", "3.7"],
@@ -160,11 +160,17 @@ fn calls_of_the_go_client_are_refused_until_they_have_nowhere_else_to_go() {
     with_member("--redirect-clients=true", async |member, peers| {
         isolate(member, peers).await;
         let mut list = RawConnection::open(member).expect("handshakes succeed");
-        list.list_like_go();
+        list.call_like_go("/etcdserverpb.KV/RangeStream");
         assert!(matches!(list.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((GOAWAY, _))));
         assert_eq!(list.next_of(&[RST_STREAM, HEADERS]), Some((RST_STREAM, REFUSED_STREAM.into())));
+        let mut watch = RawConnection::open(member).expect("handshakes succeed");
+        watch.call_like_go("/etcdserverpb.Watch/Watch");
+        assert_eq!(
+            watch.next_of(&[RST_STREAM, HEADERS]),
+            Some((RST_STREAM, REFUSED_STREAM.into()))
+        );
 
-        let gzip = || go_client(member).send_compressed(CompressionEncoding::Gzip);
+        let gzip = || go_client(member).send_compressed(Gzip).accept_compressed(Gzip);
         let refusal = gzip().range(like_go(get_request("key"), false)).await;
         assert_eq!(refusal.expect_err("it needs a quorum").message(), NEVER_SENT);
         let local = pb::RangeRequest { serializable: true, ..get_request("key") };
@@ -210,7 +216,7 @@ fn without_redirection_clients_stay_and_wait() {
     with_member("--redirect-clients=false", async |member, peers| {
         let mut connection = RawConnection::open(member).expect("it is healthy");
         isolate(member, peers).await;
-        connection.list_like_go();
+        connection.call_like_go("/etcdserverpb.KV/RangeStream");
         // Longer than any client would be left alone.
         tokio::time::sleep(Duration::from_secs(4)).await;
         peers.iter().for_each(|peer| peer.signal(Signal::CONT));

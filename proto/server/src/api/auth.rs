@@ -55,8 +55,13 @@ impl pb::AuthService for ServiceContext {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         CallRecord::of(&request).add_detail("name", &request.get_ref().name);
+        let early_end = self.open_streams.register_login(request.metadata());
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        self.handle.read().await.map_err(refusal::status)?;
+        tokio::select! {
+            biased;
+            read = self.handle.read() => drop(read.map_err(refusal::status)?),
+            why = early_end.wait() => return Err(why),
+        }
         loop {
             let checked = self.check_password(&name, &password).await?;
             let simple_token = match self.info.authentication.tokens {

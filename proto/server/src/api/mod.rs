@@ -359,18 +359,15 @@ impl Services {
             }
             None => context.check_call(&request, None),
         };
-        let finish = match head.is_some_and(CallHead::is_retried_by_grpc) {
-            true => redirect::mark_refusal,
-            false => std::convert::identity,
-        };
+        let stream_refusal = head.and_then(CallHead::stream_refusal);
         let is_resumable_login =
             method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
             Ok(response) if is_resumable_login => context.keep_login_resumable(response.await),
-            Ok(response) => finish(response.await),
+            Ok(response) => redirect::mark_refusal(response.await, stream_refusal),
             Err(status) => {
                 done.end(&status);
-                return finish(status.into_http());
+                return redirect::mark_refusal(status.into_http(), stream_refusal);
             }
         };
         // The service `KV` reports its own calls, with more details.

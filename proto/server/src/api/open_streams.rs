@@ -61,9 +61,13 @@ struct OpenStream {
 #[derive(Clone, Debug)]
 enum StreamKind {
     Health,
+    /// Not a stream, but Go's client opens none while it waits for one.
+    Login,
     Observer,
     Watches,
-    KeepAlives { has_renewed: Arc<AtomicBool> },
+    KeepAlives {
+        has_renewed: Arc<AtomicBool>,
+    },
 }
 
 /// One round in which an unavailable member ends streams.
@@ -74,8 +78,10 @@ pub(super) struct Eviction {
     pub(super) since: Instant,
     /// How long a stream stays whose client may not resume it.
     pub(super) grace: Duration,
-    /// If renewals may still work: how long a stream of them has to show that.
-    pub(super) renewal_timeout: Option<Duration>,
+    /// How long a login or a stream's first renewal may take.
+    pub(super) timeout: Duration,
+    /// Whether there is a path to the leader.
+    pub(super) may_renew: bool,
 }
 
 impl OpenStreams {
@@ -94,6 +100,14 @@ impl OpenStreams {
         self.register(metadata, StreamKind::Health, true)
     }
 
+    /// The early end of a login, if its client would repeat it.
+    pub(super) fn register_login(&self, metadata: &MetadataMap) -> StreamEnd {
+        match fails_over(metadata.as_ref()) {
+            true => self.register(metadata, StreamKind::Login, false),
+            false => StreamEnd { ended: None, kind: StreamKind::Login },
+        }
+    }
+
     pub(super) fn register_observer(&self, metadata: &MetadataMap) -> StreamEnd {
         self.register(metadata, StreamKind::Observer, true)
     }
@@ -109,7 +123,7 @@ impl OpenStreams {
 
     fn register(&self, metadata: &MetadataMap, kind: StreamKind, stops: bool) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let can_resume = matches!(kind, StreamKind::Watches | StreamKind::KeepAlives { .. });
+        let can_resume = !matches!(kind, StreamKind::Health | StreamKind::Observer);
         let resumes = can_resume && fails_over(metadata.as_ref());
         let open = OpenStream {
             kind: kind.clone(),
@@ -172,11 +186,12 @@ impl OpenStreams {
 }
 
 impl OpenStream {
-    fn is_due(&mut self, Eviction { now, since, grace, renewal_timeout }: Eviction) -> bool {
+    fn is_due(&mut self, Eviction { now, since, grace, timeout, may_renew }: Eviction) -> bool {
         let waited = now.since(since.max(*self.noticed.get_or_insert(now)));
-        let is_stuck = match (&self.kind, renewal_timeout) {
-            (StreamKind::Health, _) => false,
-            (StreamKind::KeepAlives { has_renewed }, Some(timeout)) => {
+        let is_stuck = match &self.kind {
+            StreamKind::Health => false,
+            StreamKind::Login => !may_renew && waited >= timeout,
+            StreamKind::KeepAlives { has_renewed } if may_renew => {
                 !has_renewed.load(Ordering::Relaxed) && waited >= timeout
             }
             _ => true,
@@ -208,6 +223,10 @@ impl StreamEnd {
         }
     }
 
+    pub(super) async fn wait(mut self) -> Status {
+        std::future::poll_fn(|cx| self.poll(cx).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
     /// The status that ends the stream, once it has to end.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Option<Status> {
         let Poll::Ready(ended) = std::pin::Pin::new(self.ended.as_mut()?).poll(cx) else {
@@ -227,8 +246,8 @@ mod tests {
     /// An eviction at this second of an outage that began at another.
     fn evict(streams: &OpenStreams, (since, now): (u64, u64), may_renew: bool) {
         let [since, now] = [since, now].map(|it| Instant(0).after(Duration::from_secs(it)));
-        let renewal_timeout = may_renew.then_some(Duration::from_secs(1));
-        let eviction = Eviction { now, since, grace: Duration::from_secs(3), renewal_timeout };
+        let timeout = Duration::from_secs(1);
+        let eviction = Eviction { now, since, grace: Duration::from_secs(3), timeout, may_renew };
         streams.redirect(eviction, &Status::unavailable("sick"));
     }
 
@@ -311,6 +330,21 @@ mod tests {
         {
             evict(&streams, (0, now), may_renew);
             assert_eq!(open.each_mut().map(|it| ends(it).is_some()), ended, "after {now} s");
+        }
+    }
+
+    #[test]
+    fn a_login_that_is_repeated_does_not_wait_long_at_a_member_that_is_cut_off() {
+        let (streams, mut failover) = (OpenStreams::default(), MetadataMap::new());
+        failover.insert("keel-failover", "true".parse().expect("a value"));
+        let mut open = [failover, MetadataMap::new()].map(|it| streams.register_login(&it));
+        for (now, may_renew, has_ended) in [(0, false, false), (5, true, false), (6, false, true)] {
+            evict(&streams, (0, now), may_renew);
+            assert_eq!(
+                open.each_mut().map(|it| ends(it).is_some()),
+                [has_ended, false],
+                "after {now} s"
+            );
         }
     }
 

@@ -1,6 +1,6 @@
 //! etcd's HTTP pages.
 
-use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths, redirect};
+use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths};
 use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::health;
 use crate::telemetry::metrics::{CONTENT_TYPE, RequestKind};
@@ -279,13 +279,12 @@ impl ServiceContext {
                 Ok(())
             }
             "serializable_read" => self.read_check(true).await,
-            "linearizable_read" => {
-                let health = self.handle.health();
-                if self.is_redirecting() && !health.is_serving() {
-                    return Err(redirect::cannot_serve(health).message().to_owned());
-                }
-                self.read_check(false).await
-            }
+            // A probe that began just before the diagnosis must not keep the member in its balancer.
+            "linearizable_read" => tokio::select! {
+                biased;
+                why = self.unavailability() => Err(why.message().to_owned()),
+                checked = self.read_check(false) => checked,
+            },
             "non_learner" => {
                 let (view, id) = (self.handle.latest(), self.handle.status().id);
                 if view.cluster.members.get(&id).is_some_and(|member| member.learner) {

@@ -561,6 +561,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
             self.next_read = None;
         }
         let read = io.read(cx, |input| {
+            self.control.on_frames();
             while let Some(event) = self.connection.receive(input)? {
                 self.handle(event);
             }
@@ -590,7 +591,7 @@ impl<A: Service, T: Time> Http2Calls<A, T> {
         cx: &mut Context<'_>,
         io: &mut ConnectionIo<S>,
     ) -> Poll<Result<(), ConnectionError>> {
-        // The supervisor closes the connection unless a request comes, so nothing else has to wake the task.
+        // A request or the supervisor ends this wait, and either wakes the task.
         if self.control.is_handshake_withheld() {
             return Poll::Pending;
         }

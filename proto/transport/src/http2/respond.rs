@@ -95,8 +95,10 @@ pub(super) fn respond(
         let body = match response {
             HttpResponse::Awaited(awaited) => {
                 let Poll::Ready(mut answer) = awaited.as_mut().poll(cx) else { return false };
-                if answer.extensions().get::<Unprocessed>().is_some() {
-                    connection.shut_down();
+                if let Some(&Unprocessed { drains_connection }) = answer.extensions().get() {
+                    if drains_connection {
+                        connection.shut_down();
+                    }
                     connection.reset(key, ErrorCode::RefusedStream);
                     return true;
                 }

@@ -4,7 +4,7 @@
 //! that was never sent.
 
 use super::attempts::{Attempt, Retries};
-use super::{ConnectionRedirects, RedirectMode, cannot_serve, fails_over, is_go_client};
+use super::{ConnectionRedirects, RedirectMode, cannot_serve, is_go_client};
 use crate::api::ServiceContext;
 use crate::deadline;
 use crate::rpcs::{self, Kind, Rpc};
@@ -33,13 +33,15 @@ impl<'a> CallHead<'a> {
         CallHead { rpc, headers: request.headers(), extensions: request.extensions() }
     }
 
-    /// Whether it is a `RangeStream` of Go's client, which only gRPC itself repeats. A proxy in between would
-    /// turn that refusal into an error.
-    pub(in crate::api) fn is_retried_by_grpc(self) -> bool {
-        let control = || self.extensions.get::<Arc<ConnectionControl>>();
-        self.rpc.name == "RangeStream"
+    /// How a stream of Go's client is refused, so that gRPC itself repeats it. Nothing else repeats a
+    /// `RangeStream`. A watch would log in first, and with two endpoints always return to the same one.
+    /// `None` behind a proxy, which would turn this refusal into an error.
+    pub(in crate::api) fn stream_refusal(self) -> Option<Unprocessed> {
+        let control = self.extensions.get::<Arc<ConnectionControl>>()?;
+        (self.rpc.kind != Kind::Unary
             && is_go_client(self.headers)
-            && control().is_some_and(|it| it.has_awaited_handshake())
+            && control.has_awaited_handshake())
+        .then_some(Unprocessed { drains_connection: self.rpc.kind == Kind::ServerStream })
     }
 }
 
@@ -54,18 +56,17 @@ impl ServiceContext {
         if !self.is_redirecting() {
             return Ok(());
         }
-        let is_stream = call.rpc.kind == Kind::BidiStream;
-        let is_retried = match is_go_client(call.headers) {
-            true => self.will_go_retry(call, message),
-            // keel's tools leave the header out of their last attempt.
-            false => call.headers.contains_key(FAILOVER_HEADER) && !is_stream,
-        };
+        let is_go = is_go_client(call.headers);
+        // keel's tools leave the header out of a call's last attempt. Their streams always have it.
+        let is_offered =
+            call.headers.contains_key(FAILOVER_HEADER) && call.rpc.kind != Kind::BidiStream;
+        let is_retried = is_offered || is_go && self.will_go_retry(call, message);
         let looks_dead = self.redirection.disconnects()
             && self.handle.is_unavailable()
             && !(call.rpc.name == "LeaseKeepAlive" && self.may_renew_leases());
         let refusal = match (is_retried, looks_dead) {
             (false, false) => return Ok(()),
-            _ if fails_over(call.headers) && !is_stream => Status::unavailable(NEVER_SENT),
+            _ if is_offered || is_go => Status::unavailable(NEVER_SENT),
             _ => cannot_serve(self.handle.health()),
         };
         self.metrics.redirected("call", 1);
@@ -81,12 +82,8 @@ impl ServiceContext {
         let retries = match call.rpc.kind {
             Kind::Unary if is_only_slow && now < client.stays_until => return false,
             Kind::Unary => Retries::Many,
-            _ if is_only_slow => return false,
-            _ if call.is_retried_by_grpc() => Retries::One,
-            // "No leader" would end the watch for good.
-            _ if call.rpc.service == rpcs::WATCH
-                && self.lacks_required_leader(call.headers, true) =>
-            {
+            Kind::ServerStream if !is_only_slow && call.stream_refusal().is_some() => Retries::One,
+            Kind::BidiStream if call.rpc.service == rpcs::WATCH && !self.reaches_leader() => {
                 Retries::Many
             }
             _ => return false,
@@ -117,10 +114,15 @@ impl ServiceContext {
     }
 }
 
-/// Turns a refusal into the one after which gRPC [repeats the call](CallHead::is_retried_by_grpc).
-pub(in crate::api) fn mark_refusal(mut response: Response<Body>) -> Response<Body> {
-    if Status::from_header_map(response.headers()).is_some_and(|it| it.message() == NEVER_SENT) {
-        response.extensions_mut().insert(Unprocessed);
+/// Turns a refusal into [that of a stream](CallHead::stream_refusal), if there is one.
+pub(in crate::api) fn mark_refusal(
+    mut response: Response<Body>,
+    refusal: Option<Unprocessed>,
+) -> Response<Body> {
+    if let Some(refusal) = refusal
+        && Status::from_header_map(response.headers()).is_some_and(|it| it.message() == NEVER_SENT)
+    {
+        response.extensions_mut().insert(refusal);
     }
     response
 }

@@ -132,23 +132,26 @@ impl Services {
         }
     }
 
-    /// A gRPC channel avoids only an address whose handshake fails. Probes and keel's tools send their request
-    /// without waiting for the handshake, so they are still answered.
+    /// A gRPC channel avoids only an address whose handshake fails. Probes send their request without waiting
+    /// for it, and keel's `etcdctl` sends no settings before the server's, so both are still answered.
     async fn disconnect_when_unavailable(&self, control: &ConnectionControl, clock: &impl Time) {
-        let ServiceContext { handle, redirection, metrics, .. } = &*self.context;
+        let ServiceContext { handle, metrics, .. } = &*self.context;
         // A starved member needs as long to refuse a call as to serve it, so only this helps its clients.
         let is_due =
             |it: MemberHealth| !it.is_serving() || it.cause == Some(HealthCause::CpuStarved);
         if handle.redirects_with(is_due) {
-            control.withhold_handshake();
+            metrics.redirected("connection", 1);
+            control.withhold_handshake(true);
             clock.sleep(REVIEW_INTERVAL).await;
-            if control.is_handshake_withheld() {
-                return metrics.redirected("connection", 1);
+            if control.awaits_handshake() {
+                return;
             }
-            while handle.redirects_with(is_due) {
-                clock.sleep(redirection.election).await;
-                control.drain();
+            control.withhold_handshake(false);
+            while !control.has_request() {
+                clock.sleep(REVIEW_INTERVAL).await;
             }
+            control.drain();
+            return std::future::pending().await;
         }
         handle.until_redirects_with(is_due).await;
         metrics.redirected("connection", 1);
@@ -173,10 +176,13 @@ impl Services {
             while handle.is_unavailable() {
                 let (now, why) = (clock.now(), cannot_serve(handle.health()));
                 if redirection.mode != RedirectMode::Off {
-                    let renewal_timeout =
-                        self.context.may_renew_leases().then_some(redirection.election);
-                    let eviction =
-                        Eviction { now, since, grace: redirection.grace(), renewal_timeout };
+                    let eviction = Eviction {
+                        now,
+                        since,
+                        grace: redirection.grace(),
+                        timeout: redirection.election,
+                        may_renew: self.context.may_renew_leases(),
+                    };
                     metrics.redirected("stream", open_streams.redirect(eviction, &why));
                 }
                 if handle.is_damaged() {
@@ -193,6 +199,15 @@ impl Services {
 impl ServiceContext {
     pub(super) fn is_redirecting(&self) -> bool {
         self.handle.redirects() && self.redirection.mode != RedirectMode::Off
+    }
+
+    /// Waits until the member sends its clients away because it cannot serve, and returns the reason.
+    pub(super) async fn unavailability(&self) -> Status {
+        match self.redirection.mode {
+            RedirectMode::Off => std::future::pending().await,
+            _ => self.handle.until_unavailable().await,
+        }
+        cannot_serve(self.handle.health())
     }
 
     /// Renewals need neither the disk nor a current store, only a path to the leader.
@@ -229,7 +244,7 @@ fn is_go_client(headers: &HeaderMap) -> bool {
     headers.contains_key(CLIENT_VERSION) && agent.is_some_and(|agent| agent.contains("grpc-go/"))
 }
 
-pub(super) fn cannot_serve(health: MemberHealth) -> Status {
+fn cannot_serve(health: MemberHealth) -> Status {
     let cause = health.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     Status::unavailable(format!("{CANNOT_SERVE}{cause}"))
 }
