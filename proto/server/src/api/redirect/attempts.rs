@@ -6,10 +6,10 @@ use keel_core::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For how long a call with a deadline is refused. Go's client pauses 25 ms before it tries an endpoint again.
+/// A call is taken after so many refusals, and once its deadline shows that it has been trying for so long. Go's
+/// client pauses 25 ms before it tries an endpoint again.
+const REFUSALS_MAX: u32 = 6;
 const TRYING_MAX: Duration = Duration::from_millis(150);
-/// How often one without is refused. Its attempts cannot be told from other calls with the same content.
-const REFUSALS_MAX: u32 = 12;
 /// The attempts of a call have the same deadline, apart from changes in the network's delay.
 const JITTER: Duration = Duration::from_millis(10);
 /// How many calls are remembered, and for how long at least. Further calls are taken.
@@ -50,7 +50,10 @@ impl RefusedCalls {
         (call.attempts, call.last) = (call.attempts.wrapping_add(1), now);
         match (attempt.retries, attempt.timeout) {
             (Retries::One, _) => call.attempts == 1,
-            (Retries::Many, Some(_)) => now.since(call.first) < TRYING_MAX,
+            (Retries::Many, Some(_)) => {
+                call.attempts <= REFUSALS_MAX || now.since(call.first) < TRYING_MAX
+            }
+            // These attempts cannot be told from other calls with the same content.
             (Retries::Many, None) => !call.attempts.is_multiple_of(REFUSALS_MAX + 1),
         }
     }
@@ -98,9 +101,10 @@ mod tests {
         for (client, attempts, timeout, retries, expected) in [
             ("goes elsewhere", "ABCDEFGH", second, Many, "--------"),
             ("polls one key elsewhere", "AAAAAAAAAAAAAA", second, Many, "--------------"),
+            ("was held up", "ABCDEFGHa", second, Many, "---------"),
             ("has bad luck", "BAaaaaC", second, Many, "-------"),
             ("has one endpoint", "AaaaaaaB", second, Many, "------+-"),
-            ("has one endpoint and no deadline", "AaaaaaaaaaaaaA", None, Many, "------------+-"),
+            ("has one endpoint and no deadline", "AaaaaaaA", None, Many, "------+-"),
             ("lists elsewhere", "AAA", second, One, "---"),
             ("lists at one endpoint", "AaAa", second, One, "-+-+"),
             ("lists there without a deadline", "AAaa", None, One, "-+++"),

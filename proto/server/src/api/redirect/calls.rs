@@ -94,7 +94,9 @@ impl ServiceContext {
         let attempt = Attempt { digest: digest.finish(), timeout, retries };
         let mut refused = self.redirection.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let refuses = refused.refuses(now, attempt);
-        if !refuses {
+        // Calls that merely look alike are no evidence that their client has one endpoint.
+        let is_distinct = !message.is_empty() && (call.rpc.writes || timeout.is_some());
+        if !refuses && is_distinct {
             client.stays_until = now.after(STAY);
         }
         refuses
