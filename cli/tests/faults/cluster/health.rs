@@ -124,6 +124,9 @@ fn etcdctl_and_the_proxy_leave_an_isolated_member() {
         for at in [&all, proxied, proxied, proxied] {
             patient_ctl(at).run("put key after").says(0, "OK");
         }
+        for line in ["member list", "alarm list"] {
+            patient_ctl(&all).run(line).exits_with(0);
+        }
         patient_ctl(&all).run("get key -w json").says(0, r#""version":5"#);
         patient_ctl(&all).run(&format!("lease keep-alive --once {lease}")).says(0, "TTL(600)");
         for watch in &watches {

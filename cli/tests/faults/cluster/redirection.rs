@@ -223,3 +223,15 @@ fn without_redirection_clients_stay_and_wait() {
         assert!(matches!(connection.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((HEADERS, _))));
     });
 }
+
+#[test]
+fn an_idle_watch_whose_start_is_compacted_learns_where_to_resume() {
+    with_member("--disconnect-clients", async |member, peers| {
+        let watch = json_watch(member, false);
+        put(member.endpoint(), "key", "after").await;
+        member.ctl().retry("compact 3");
+        isolate(member, peers).await;
+        let lines = std::io::read_to_string(watch).expect("the watch ends");
+        assert_eq!(lines.matches("result").count(), 2, "{lines}");
+    });
+}

@@ -355,7 +355,8 @@ impl Services {
         let head = rpc.map(|at| CallHead::of(&RPCS[at], &request));
         let checked = match head {
             Some(head) => {
-                context.admit_call(head.rpc, &request, redirect::always_needs_quorum(head.rpc), &[])
+                head.protect_maintenance();
+                context.admit_call(head.rpc, &request, head.always_needs_quorum(), &[])
             }
             None => context.check_call(&request, None),
         };

@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 /// Consecutive checks without a leader that end streams; there is one check per election timeout.
-const LEADERLESS_CHECKS_MAX: u32 = 3;
+pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
 /// Consecutive checks without a leader after which requests that require one are refused. etcd's
 /// members believe in a dead leader for one or two election timeouts; this server notices at once,
 /// which is when that leader's clients arrive. Watches of etcd's client do not survive a refusal.

@@ -115,15 +115,21 @@ struct OpenWatch {
     _span: Span,
     _memory: Charge,
     wants_progress: bool,
+    /// Its client would resume from this revision or a later one.
+    resumes_from: i64,
 }
 
 impl StreamWatches {
     /// Follows the responses of the hub, which answers requests in order.
-    fn record_response(&mut self, id: i64, answer: &WatchResponse) {
-        match answer {
+    fn record_response(&mut self, delivery: &Delivery) {
+        let id = delivery.id;
+        match &delivery.answer {
             WatchResponse::Created => {
-                let watch = self.pending.pop_front();
-                self.begun.extend(watch.map(|watch| (id, watch)));
+                let Some(mut watch) = self.pending.pop_front() else { return };
+                if watch.resumes_from == 0 {
+                    watch.resumes_from = delivery.revision;
+                }
+                self.begun.insert(id, watch);
             }
             WatchResponse::Refused { .. } => drop(self.pending.pop_front()),
             WatchResponse::Canceled { compacted: 0, .. } => drop(self.begun.remove(&id)),
@@ -133,7 +139,12 @@ impl StreamWatches {
                     watch._span = Span::default();
                 }
             }
-            WatchResponse::Events { .. } | WatchResponse::Progress => {}
+            WatchResponse::Events { events, .. } => {
+                if let Some((watch, last)) = self.begun.get_mut(&id).zip(events.last()) {
+                    watch.resumes_from = last.revision.main + 1;
+                }
+            }
+            WatchResponse::Progress => {}
         }
     }
 }
@@ -186,6 +197,7 @@ impl WatchStream {
             _span: span,
             _memory: memory,
             wants_progress: create.progress_notify || self.wants_resume_points,
+            resumes_from: create.start_revision,
         });
         self.stream.create_permitted(watch(create), permit);
     }
@@ -210,17 +222,22 @@ impl WatchStream {
     }
 
     /// Whether this is a progress notification for a watch that has asked for none. Programs take the first event
-    /// of such a watch's responses unchecked.
-    fn is_unrequested(&self, delivery: &Delivery) -> bool {
+    /// of such a watch's responses unchecked. But a watch that would resume at a compacted revision needs it, and
+    /// its cancellation would have no events either.
+    fn is_needless(&self, delivery: &Delivery) -> bool {
+        let does_without = |watch: &OpenWatch| {
+            !watch.wants_progress
+                && watch.resumes_from >= self.context.handle.latest().kv.compacted()
+        };
         self.is_redirected
             && matches!(delivery.answer, WatchResponse::Progress)
-            && self.watches.begun.get(&delivery.id).is_some_and(|watch| !watch.wants_progress)
+            && self.watches.begun.get(&delivery.id).is_some_and(does_without)
     }
 
     /// The response for tonic; `None` if it is sent in pieces.
     fn answer(&mut self, delivery: Delivery) -> Option<pb::WatchResponse> {
         self.sent.add(&self.context.info.timing, &delivery.answer);
-        self.watches.record_response(delivery.id, &delivery.answer);
+        self.watches.record_response(&delivery);
         let mut response = pb::WatchResponse {
             header: self.context.header_now(delivery.revision),
             watch_id: delivery.id,
@@ -390,7 +407,7 @@ impl Stream for WatchStream {
                 this.over = true;
                 return Poll::Ready(Some(Err(Status::unavailable(reason))));
             }
-            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_unrequested(&delivery) => {
+            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_needless(&delivery) => {
                 cx.waker().wake_by_ref()
             }
             Poll::Ready(Some(Outgoing::Whole(delivery))) => match this.answer(delivery) {

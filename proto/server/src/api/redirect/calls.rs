@@ -33,6 +33,31 @@ impl<'a> CallHead<'a> {
         CallHead { rpc, headers: request.headers(), extensions: request.extensions() }
     }
 
+    /// Whether the call needs a quorum whatever its message is, and any member gives the same answer.
+    pub(in crate::api) fn always_needs_quorum(self) -> bool {
+        match (self.rpc.service, self.rpc.name) {
+            (rpcs::KV, "Range" | "RangeStream" | "Txn") | (rpcs::LEASE, "LeaseLeases") => false,
+            (
+                rpcs::KV | rpcs::LEASE | rpcs::AUTH | rpcs::LOCK | rpcs::ELECTION | rpcs::WATCH,
+                _,
+            ) => true,
+            // Operators may mean this very member, so these move only if their tool offers that.
+            (rpcs::CLUSTER, _) | (rpcs::MAINTENANCE, "Alarm") => {
+                self.headers.contains_key(FAILOVER_HEADER)
+            }
+            _ => false,
+        }
+    }
+
+    /// Keeps the connection from being closed under a long call that needs no leader.
+    pub(in crate::api) fn protect_maintenance(self) {
+        if matches!(self.rpc.name, "Snapshot" | "Defragment" | "Hash" | "HashKV")
+            && let Some(client) = self.extensions.get::<ConnectionRedirects>()
+        {
+            client.lock().does_maintenance = true;
+        }
+    }
+
     /// How a stream of Go's client is refused, so that gRPC itself repeats it. Nothing else repeats a
     /// `RangeStream`. A watch would log in first, and with two endpoints always return to the same one.
     /// `None` behind a proxy, which would turn this refusal into an error.
@@ -127,14 +152,4 @@ pub(in crate::api) fn mark_refusal(
         response.extensions_mut().insert(refusal);
     }
     response
-}
-
-/// Whether every call of a method needs a quorum, and any member gives the same answer.
-pub(in crate::api) fn always_needs_quorum(rpc: &Rpc) -> bool {
-    match rpc.service {
-        rpcs::KV => !matches!(rpc.name, "Range" | "RangeStream" | "Txn"),
-        rpcs::LEASE => rpc.name != "LeaseLeases",
-        rpcs::AUTH | rpcs::LOCK | rpcs::ELECTION | rpcs::WATCH => true,
-        _ => false,
-    }
 }

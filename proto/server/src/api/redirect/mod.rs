@@ -7,11 +7,11 @@
 mod attempts;
 mod calls;
 
-use super::open_streams::Eviction;
+use super::open_streams::{Eviction, LEADERLESS_CHECKS_MAX};
 use super::{ServiceContext, Services};
 use crate::rpcs::{self, Rpc};
 use attempts::RefusedCalls;
-pub(super) use calls::{CallHead, always_needs_quorum, mark_refusal};
+pub(super) use calls::{CallHead, mark_refusal};
 use http::{HeaderMap, header};
 use keel_core::{HealthCause, Instant, MemberHealth, NodeId};
 use keel_host::Time;
@@ -25,8 +25,6 @@ use tonic::Status;
 /// The header with which etcd's own clients name their version.
 pub(super) const CLIENT_VERSION: &str = "client-api-version";
 
-/// The election timeouts for which clients that would see an error are left to ride out a short outage.
-const GRACE_TIMEOUTS: u32 = 3;
 /// How often an unavailable member looks at its connections and streams.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -59,8 +57,9 @@ impl Redirection {
         self.mode == RedirectMode::Disconnect
     }
 
+    /// Clients that would see an error ride out as long an outage as those that require a leader do with etcd.
     fn grace(&self) -> Duration {
-        if self.disconnects() { Duration::ZERO } else { self.election * GRACE_TIMEOUTS }
+        if self.disconnects() { Duration::ZERO } else { self.election * LEADERLESS_CHECKS_MAX }
     }
 }
 
@@ -73,6 +72,7 @@ struct ConnectedClient {
     ip: Option<IpAddr>,
     /// Whether Go's client has called while the member was sick.
     is_go: bool,
+    does_maintenance: bool,
     /// Until when a slow member takes all its calls.
     stays_until: Instant,
 }
@@ -99,7 +99,7 @@ impl Services {
             RedirectMode::Off => {}
             RedirectMode::Redirect => self.drain_when_unavailable(client, control, clock).await,
             RedirectMode::Disconnect => {
-                return self.disconnect_when_unavailable(control, clock).await;
+                return self.disconnect_when_unavailable(client, control, clock).await;
             }
         }
         std::future::pending().await
@@ -134,7 +134,12 @@ impl Services {
 
     /// A gRPC channel avoids only an address whose handshake fails. Probes send their request without waiting
     /// for it, and keel's `etcdctl` sends no settings before the server's, so both are still answered.
-    async fn disconnect_when_unavailable(&self, control: &ConnectionControl, clock: &impl Time) {
+    async fn disconnect_when_unavailable(
+        &self,
+        client: &ConnectionRedirects,
+        control: &ConnectionControl,
+        clock: &impl Time,
+    ) {
         let ServiceContext { handle, metrics, .. } = &*self.context;
         // A starved member needs as long to refuse a call as to serve it, so only this helps its clients.
         let is_due =
@@ -160,7 +165,7 @@ impl Services {
         loop {
             clock.sleep(REVIEW_INTERVAL).await;
             handle.until_unavailable().await;
-            if !self.context.may_renew_leases() {
+            if !self.context.may_renew_leases() && !client.lock().does_maintenance {
                 return;
             }
         }
