@@ -57,8 +57,13 @@ impl Raft {
                 best.is_some() || self.may_others_have_quorum() || mutant!(RedirectsWithoutQuorum)
             }
             Some(delay) => {
-                (self.is_network_sick() || self.is_starved())
-                    && best.is_some_and(|best| best * BETTER_FACTOR <= delay)
+                // A burst of work looks like starvation for a while after it has ended.
+                let is_late = self.monitor.lateness.newest() >= self.slow_threshold();
+                let is_sick = match self.is_starved() {
+                    true => is_late || self.health().redirects,
+                    false => self.is_network_sick(),
+                };
+                is_sick && best.is_some_and(|best| best * BETTER_FACTOR <= delay)
             }
         }
     }

@@ -43,6 +43,10 @@ impl Samples {
         self.typical
     }
 
+    pub(super) fn newest(&self) -> Duration {
+        self.kept.front().copied().unwrap_or_default()
+    }
+
     pub(super) fn worst(&self) -> Duration {
         self.kept.iter().copied().fold(self.pending, Duration::max)
     }

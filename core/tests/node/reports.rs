@@ -121,6 +121,21 @@ fn a_follower_that_nobody_hears_redirects() {
 }
 
 #[test]
+fn a_member_without_cpu_time_redirects_but_not_after_one_burst_of_work() {
+    for (pauses, redirects) in [(2, false), (6, true)] {
+        let mut trio = Trio::alike();
+        for _ in 0..pauses {
+            let paused = trio.nodes.remove(&THIRD).expect("it runs");
+            trio.run(ELECTION * 6 / 10);
+            trio.nodes.insert(THIRD, paused);
+            trio.run(ELECTION / 20);
+        }
+        trio.run(ELECTION);
+        assert_eq!(trio.nodes[&THIRD].health().redirects, redirects, "{pauses} pauses");
+    }
+}
+
+#[test]
 fn a_member_redirects_to_silent_peers_but_not_to_dead_ones() {
     for (silence, redirects) in [(Duration::ZERO, false), (ELECTION * 5, true)] {
         let mut trio = Trio { loses: |_, _, _| true, ..Trio::alike() };
