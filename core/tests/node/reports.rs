@@ -67,6 +67,17 @@ impl Trio {
         IDS.into_iter().for_each(|id| self.step(id, Input::Gone { peer }));
     }
 
+    fn pause(&mut self, id: NodeId, span: Duration) {
+        let (node, until) = (self.nodes.remove(&id).expect("it runs"), self.now.after(span));
+        let mut waiting = Vec::new();
+        while self.now < until {
+            waiting.extend(self.network.extract_if(.., |(_, to, _)| *to == id));
+            self.run(TURN);
+        }
+        self.network.splice(..0, waiting);
+        self.nodes.insert(id, node);
+    }
+
     fn run(&mut self, span: Duration) {
         let until = self.now.after(span);
         while self.now < until {
@@ -125,9 +136,7 @@ fn a_member_without_cpu_time_redirects_but_not_after_one_burst_of_work() {
     for (pauses, redirects) in [(2, false), (6, true)] {
         let mut trio = Trio::alike();
         for _ in 0..pauses {
-            let paused = trio.nodes.remove(&THIRD).expect("it runs");
-            trio.run(ELECTION * 6 / 10);
-            trio.nodes.insert(THIRD, paused);
+            trio.pause(THIRD, ELECTION * 6 / 10);
             trio.run(ELECTION / 20);
         }
         trio.run(ELECTION);
