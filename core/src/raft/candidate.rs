@@ -50,7 +50,7 @@ impl Candidate {
 impl Raft {
     /// Starts a campaign after an election timeout.
     pub(super) fn on_election_due(&mut self) {
-        let defers = self.defers_campaign();
+        let defers = self.defers_campaign() || self.awaits_first_append();
         let due = match defers {
             true => self.now.after(self.options.heartbeat),
             false => election_deadline(&self.options, &mut self.rng, self.now),

@@ -288,6 +288,14 @@ impl Raft {
         }
     }
 
+    /// Whether the first message of a new leader may be arriving. It has all writes that waited for the election.
+    pub(super) fn awaits_first_append(&self) -> bool {
+        let is_old_leader_gone = self.fast_campaigns.is_some() || self.has_leader_stepped_down();
+        self.leader == NodeId::NONE
+            && !is_old_leader_gone
+            && self.monitor.links.values().any(|link| link.is_receiving)
+    }
+
     pub(crate) fn on_report(&mut self, from: NodeId, report: PeerReport) {
         let Some(link) = self.monitor.links.get_mut(&from) else { return };
         let has_resigned = link.last.is_some_and(|(before, _)| {
@@ -296,6 +304,13 @@ impl Raft {
         });
         link.on_report(self.now, report);
         link.fetch.on_report(&report);
+        if let RaftRole::Leader(leader) = &mut self.role
+            && report.receives
+            && report.term == self.term
+        {
+            // It cannot answer the heartbeats that wait behind this leader's own backlog.
+            leader.peers.entry(from).and_modify(|peer| peer.active = true);
+        }
         if report.interval < self.review_interval() {
             // A peer with a shorter election timeout expects reports at its own pace.
             self.send_report(from, self.own_report());
