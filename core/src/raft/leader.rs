@@ -1,5 +1,6 @@
 //! How a leader processes messages and replicates its log.
 
+use super::link::ReportedLink;
 use super::message::Hint;
 use super::{Body, ChangeStep, Feed, Progress, Raft, RaftRole, Ready, Reason};
 use crate::command::Refusal;
@@ -209,8 +210,8 @@ impl Raft {
         }
     }
 
-    /// Sends an append without entries to a peer whose window is full. The response shows whether those in
-    /// flight were lost.
+    /// Sends an append without entries to a peer whose window or link is full. The response shows whether
+    /// those in flight were lost.
     fn send_empty_append(&mut self, peer: NodeId, prev: Index) {
         let Some(prev_term) = self.log.term(prev) else { return self.send_snapshot(peer) };
         let commit = self.log.commit;
@@ -380,10 +381,15 @@ impl Raft {
     /// heartbeat named and for all earlier ones.
     fn on_heartbeat_ack(&mut self, from: NodeId, context: &[u8]) {
         let (now, last) = (self.now, self.log.last());
+        let is_busy = self.monitor.links.get(&from).is_some_and(ReportedLink::is_busy);
         let Some(progress) = self.leader_mut().peers.get_mut(&from) else { return };
         (progress.active, progress.heard_at) = (true, Some(now));
-        progress.unpause();
-        if progress.is_throttled() {
+        // On a busy link a probe is late rather than lost, and a copy for each heartbeat would fill the link.
+        let is_probe_late = progress.feed == Feed::Probe && is_busy;
+        if !is_probe_late {
+            progress.unpause();
+        }
+        if is_probe_late || progress.is_throttled() {
             let prev = progress.next.prev();
             self.send_empty_append(from, prev);
         } else if progress.matched < last || progress.feed == Feed::Probe {
