@@ -34,7 +34,7 @@ impl Authority {
 
     fn with(dir: &Path, name: &str, mut params: CertificateParams) -> Authority {
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let authority = Authority { issuer, dir: dir.to_owned(), name: name.to_owned() };
         fs::write(authority.file(), authority.issuer.pem()).expect("it can be written");
@@ -84,7 +84,7 @@ impl Authority {
         params.serial_number = Some(SerialNumber::from(number));
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let cert = params.signed_by(&key, &self.issuer).expect("a certificate");
         let files = ["crt", "key"].map(|ending| self.path(&format!("{name}.{ending}")));
         fs::write(&files[0], cert.pem()).expect("it can be written");
@@ -127,4 +127,9 @@ impl Authority {
     fn path(&self, file: &str) -> String {
         self.dir.join(file).display().to_string()
     }
+}
+
+/// On the library's default curve, P-384, unoptimised handshakes take so long that members time out.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }
