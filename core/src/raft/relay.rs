@@ -16,9 +16,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// The most bytes of entries in one message, besides the first.
-const RELAYED_BYTES: usize = 512 * 1024;
-
 #[derive(Debug, Default)]
 pub(super) struct RelayState {
     /// The relay, and the term in which it was chosen.
@@ -231,7 +228,7 @@ impl Raft {
             if prev >= commit {
                 continue;
             }
-            let mut entries = self.log.slice(prev.next(), RELAYED_BYTES);
+            let mut entries = self.log.slice(prev.next(), self.options.append_bytes);
             entries.retain(|entry| entry.index <= commit);
             let Some(last) = entries.last() else { continue };
             link.fetch = Fetch::Sent { last: last.index, at: self.now };

@@ -13,12 +13,8 @@ use keel_transport::control::{ConnectionControl, Unprocessed};
 use keel_wire::messages::health::{FAILOVER_HEADER, NEVER_SENT};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 use tonic::body::Body;
 use tonic::{Code, Status};
-
-/// For how long a slow member serves a connection without refusals, once a call has found no other endpoint.
-const STAY: Duration = Duration::from_secs(5);
 
 /// A call without its message.
 #[derive(Clone, Copy)]
@@ -122,7 +118,7 @@ impl ServiceContext {
         // Calls that merely look alike are no evidence that their client has one endpoint.
         let is_distinct = !message.is_empty() && (call.rpc.writes || timeout.is_some());
         if !refuses && is_distinct {
-            client.stays_until = now.after(STAY);
+            client.stays_until = now.after(self.redirection.outage());
         }
         refuses
     }

@@ -50,16 +50,21 @@ pub(crate) struct Redirection {
 
 impl Redirection {
     pub(crate) fn new(mode: RedirectMode, election: Duration) -> Redirection {
-        Redirection { mode, election, refused: Mutex::default() }
+        Redirection { mode, election, refused: Mutex::new(RefusedCalls::new(election)) }
     }
 
     fn disconnects(&self) -> bool {
         self.mode == RedirectMode::Disconnect
     }
 
-    /// Clients that would see an error ride out as long an outage as those that require a leader do with etcd.
+    /// The time after which etcd gives up on clients that require a leader.
+    fn outage(&self) -> Duration {
+        self.election * LEADERLESS_CHECKS_MAX
+    }
+
+    /// For how long clients that would see an error are left alone.
     fn grace(&self) -> Duration {
-        if self.disconnects() { Duration::ZERO } else { self.election * LEADERLESS_CHECKS_MAX }
+        if self.disconnects() { Duration::ZERO } else { self.outage() }
     }
 }
 
