@@ -39,7 +39,7 @@ pub(super) fn signing_key(
 }
 
 /// The first key in a PEM file. As in Go, its bytes tell its form, whatever its label says.
-fn decode(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+pub(super) fn decode(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let text = String::from_utf8_lossy(text);
     let mut why = String::from("there is no section with a private key");
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(with_one_label(&text).as_bytes()) {

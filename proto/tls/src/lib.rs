@@ -35,6 +35,8 @@ mod reloading;
 mod stream;
 mod suites;
 mod system;
+#[doc(hidden)]
+pub mod token_keys;
 mod verifiers;
 mod x509;
 

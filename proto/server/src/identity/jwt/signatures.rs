@@ -1,19 +1,19 @@
 //! The signature methods of tokens (RFC 7518, RFC 8037), with the cryptography that TLS uses.
 //!
 //! `jsonwebtoken` lacks ES512, and needs either a second library in C or the crate `rsa`, which has an
-//! open advisory about timing and would sign at each login.
+//! open advisory about timing and would sign with every RSA key.
 
+use keel_host::tls::token_keys::{self, SignatureScheme};
 use keel_host::tls::{KeyKind, public_key};
 use p521::ecdsa::signature::{Signer, Verifier};
 use p521::pkcs8::DecodePrivateKey;
 use ring::hmac;
 use ring::rand::SystemRandom;
-use ring::signature::{
-    self as sig, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair, UnparsedPublicKey,
-};
+use ring::signature::{self as sig, EcdsaKeyPair, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject;
+use std::panic::AssertUnwindSafe;
 
+const OTHER_KIND: &str = "it is another kind of key";
 const MISSING: &str = "auth: missing key data";
 
 /// Signs and verifies with one method. A token never chooses the method.
@@ -65,14 +65,7 @@ impl TokenSigner {
     pub(super) fn sign(&self, text: &[u8]) -> Option<Vec<u8>> {
         Some(match self.private.as_ref()? {
             SigningKey::Hmac(key) => hmac::sign(key, text).as_ref().to_vec(),
-            SigningKey::Rsa(key) => {
-                let Method::Rsa(padding, _) = self.method() else {
-                    unreachable!("the method has read the key")
-                };
-                let mut signature = vec![0; key.public().modulus_len()];
-                key.sign(padding, &SystemRandom::new(), text, &mut signature).ok()?;
-                signature
-            }
+            SigningKey::Rsa(key) => key.0.sign(text).ok()?,
             SigningKey::Ecdsa(key) => key.sign(&SystemRandom::new(), text).ok()?.as_ref().to_vec(),
             SigningKey::P521(key) => {
                 let signature: p521::ecdsa::Signature = key.sign(text);
@@ -89,7 +82,9 @@ impl TokenSigner {
                 return hmac::verify(&hmac::Key::new(hash, key), text, signature).is_ok();
             }
             Method::P521 => return verify_p521(key, text, signature).is_some(),
-            Method::Rsa(_, algorithm) => algorithm,
+            Method::Rsa(scheme) => {
+                return token_keys::is_rsa_signature(scheme, key, text, signature);
+            }
             Method::Ecdsa(_, algorithm) => algorithm,
             Method::Ed25519 => &sig::ED25519,
         };
@@ -104,7 +99,8 @@ fn verify_p521(key: &[u8], text: &[u8], signature: &[u8]) -> Option<()> {
 
 enum SigningKey {
     Hmac(hmac::Key),
-    Rsa(RsaKeyPair),
+    /// It never changes, so a panic cannot leave it broken.
+    Rsa(AssertUnwindSafe<Box<dyn token_keys::Signer>>),
     Ecdsa(EcdsaKeyPair),
     P521(p521::ecdsa::SigningKey),
     Ed25519(Ed25519KeyPair),
@@ -113,7 +109,7 @@ enum SigningKey {
 #[derive(Clone, Copy)]
 enum Method {
     Hmac(hmac::Algorithm),
-    Rsa(&'static dyn sig::RsaEncoding, &'static sig::RsaParameters),
+    Rsa(SignatureScheme),
     Ecdsa(&'static sig::EcdsaSigningAlgorithm, &'static sig::EcdsaVerificationAlgorithm),
     /// ring does not have this curve.
     P521,
@@ -127,12 +123,12 @@ impl Method {
             "HS256" => Hmac(hmac::HMAC_SHA256),
             "HS384" => Hmac(hmac::HMAC_SHA384),
             "HS512" => Hmac(hmac::HMAC_SHA512),
-            "RS256" => Rsa(&sig::RSA_PKCS1_SHA256, &sig::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => Rsa(&sig::RSA_PKCS1_SHA384, &sig::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => Rsa(&sig::RSA_PKCS1_SHA512, &sig::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => Rsa(&sig::RSA_PSS_SHA256, &sig::RSA_PSS_2048_8192_SHA256),
-            "PS384" => Rsa(&sig::RSA_PSS_SHA384, &sig::RSA_PSS_2048_8192_SHA384),
-            "PS512" => Rsa(&sig::RSA_PSS_SHA512, &sig::RSA_PSS_2048_8192_SHA512),
+            "RS256" => Rsa(SignatureScheme::RSA_PKCS1_SHA256),
+            "RS384" => Rsa(SignatureScheme::RSA_PKCS1_SHA384),
+            "RS512" => Rsa(SignatureScheme::RSA_PKCS1_SHA512),
+            "PS256" => Rsa(SignatureScheme::RSA_PSS_SHA256),
+            "PS384" => Rsa(SignatureScheme::RSA_PSS_SHA384),
+            "PS512" => Rsa(SignatureScheme::RSA_PSS_SHA512),
             "ES256" => Ecdsa(&sig::ECDSA_P256_SHA256_FIXED_SIGNING, &sig::ECDSA_P256_SHA256_FIXED),
             "ES384" => Ecdsa(&sig::ECDSA_P384_SHA384_FIXED_SIGNING, &sig::ECDSA_P384_SHA384_FIXED),
             "ES512" => Method::P521,
@@ -148,28 +144,22 @@ impl Method {
             | (Method::Ecdsa(..), KeyKind::Curve(_))
             | (Method::P521, KeyKind::Curve(521))
             | (Method::Ed25519, KeyKind::Ed25519) => Ok(key),
-            _ => Err("it is another kind of key"),
+            _ => Err(OTHER_KIND),
         }
     }
 
     /// A private key, and the key that verifies its signatures.
     fn read_private(self, file: &[u8]) -> Result<(SigningKey, Vec<u8>), String> {
-        let der = || PrivateKeyDer::from_pem_slice(file).map_err(reason);
+        let der = || token_keys::private_key(file);
         match self {
             Method::Hmac(hash) => Ok((SigningKey::Hmac(hmac::Key::new(hash, file)), file.to_vec())),
-            Method::Rsa(..) => {
-                let pair = match der()? {
-                    PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()),
-                    key => RsaKeyPair::from_pkcs8(key.secret_der()),
-                };
-                Ok(with_public_key(pair.map_err(reason)?, SigningKey::Rsa))
+            Method::Rsa(scheme) => {
+                let (signer, public) = token_keys::rsa_signer(&der()?, scheme)
+                    .ok_or("expected RSA with 1024 to 8192 bits, for PS512 with more than 1024")?;
+                Ok((SigningKey::Rsa(AssertUnwindSafe(signer)), public))
             }
             Method::Ecdsa(algorithm, _) => {
-                let pkcs8 = match der()? {
-                    // As `openssl ecparam -genkey` writes it.
-                    PrivateKeyDer::Sec1(key) => wrapped(key.secret_sec1_der()),
-                    key => key.secret_der().to_vec(),
-                };
+                let pkcs8 = token_keys::whole_curve_key(&der()?).ok_or(OTHER_KIND)?;
                 let pair = EcdsaKeyPair::from_pkcs8(algorithm, &pkcs8, &SystemRandom::new());
                 Ok(with_public_key(pair.map_err(reason)?, SigningKey::Ecdsa))
             }
@@ -199,32 +189,4 @@ fn with_public_key<P: KeyPair>(pair: P, kind: fn(P) -> SigningKey) -> (SigningKe
 
 fn reason(error: impl ToString) -> String {
     error.to_string()
-}
-
-/// Wraps an elliptic curve's key like other keys (RFC 5208 around RFC 5915). The wrapping names the
-/// curve, which is told here by the key's length.
-fn wrapped(sec1: &[u8]) -> Vec<u8> {
-    const CURVE: [u8; 9] = [0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-    const P256: [u8; 10] = [0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-    const P384: [u8; 7] = [0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
-    let named = if sec1.len() < 150 { &P256[..] } else { &P384[..] };
-    let algorithm = framed(0x30, &[&CURVE[..], named].concat());
-    let key = framed(0x04, sec1);
-    framed(0x30, &[&[0x02, 0x01, 0x00][..], &algorithm, &key].concat())
-}
-
-/// A DER value: its tag, its length and the body.
-fn framed(tag: u8, body: &[u8]) -> Vec<u8> {
-    let length = body.len().to_be_bytes();
-    let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];
-    let mut out = vec![tag];
-    match body.len() {
-        0..0x80 => out.push(body.len() as u8),
-        _ => {
-            out.push(0x80 | length.len() as u8);
-            out.extend_from_slice(length);
-        }
-    }
-    out.extend_from_slice(body);
-    out
 }
