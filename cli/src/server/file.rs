@@ -4,6 +4,7 @@
 //! Unknown keys get a warning.
 
 use super::flags::{ExperimentalFlag, Flag, experimental_flags, flags};
+use keel_host::text::without_marks;
 use keel_tools::exit::ExitError;
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,20 +20,21 @@ pub(super) struct FileValues {
 
 /// Reads the file at `path`.
 pub(super) fn read(path: &str) -> Result<FileValues, ExitError> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let file = std::fs::read(path).map_err(|error| {
         let why = match error.kind() {
             std::io::ErrorKind::NotFound => String::from("no such file or directory"),
             _ => error.to_string(),
         };
         ExitError::new(format!("--config-file: open {path}: {why}"))
     })?;
-    parse(&text).map_err(|why| ExitError::new(format!("--config-file: {path}: {why}")))
+    parse(file).map_err(|why| ExitError::new(format!("--config-file: {path}: {why}")))
 }
 
-fn parse(text: &str) -> Result<FileValues, String> {
+fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
     let mut values = FileValues::default();
-    // Some editors add a byte-order mark. Documents after the first one are ignored.
-    let text = text.trim_start_matches('\u{feff}');
+    let file = without_marks(file.as_ref());
+    let text = str::from_utf8(&file).map_err(|error| format!("{error}: save it as UTF-8"))?;
+    // Documents after the first one are ignored.
     let Some(first) = serde_yaml_ng::Deserializer::from_str(text).next() else {
         return Ok(values);
     };
@@ -105,6 +107,14 @@ mod tests {
         let typed = "\u{feff}name: abc\r\npre-vote: off\r\n---\r\n";
         let expected = [("name", "abc"), ("pre-vote", "false")];
         assert_eq!(set(typed), expected.map(|(name, value)| (name, value.to_owned())));
+    }
+
+    #[test]
+    fn a_file_may_be_in_utf_16() {
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file: Vec<u8> = "\u{feff}name: é\r\n".encode_utf16().flat_map(bytes).collect();
+            assert_eq!(parse(file).expect("it is valid").flags[0].1, "é");
+        }
     }
 
     #[test]

@@ -42,6 +42,8 @@ fn choose(place: &str, proxy: &str, exceptions: &str) -> Option<Intercept> {
         }
     }
     let proxy = if proxy.contains("://") { proxy.to_owned() } else { format!("http://{proxy}") };
+    // The host follows the last `@`, so the others belong to the login.
+    let proxy = proxy.replacen('@', "%40", proxy.matches('@').count().saturating_sub(1));
     let matcher = Matcher::builder().https(proxy).no(hosts.join(",")).build();
     matcher.intercept(&format!("https://{place}").parse().ok()?)
 }
@@ -117,6 +119,13 @@ mod tests {
             let proxy = choose(place, "proxy.test:3128/", exceptions);
             assert_eq!(proxy.is_some(), is_proxied, "{place} {exceptions}");
         }
+    }
+
+    #[test]
+    fn a_password_may_have_an_at_sign() {
+        let proxy = choose("a.test:1", "user:p@ss@proxy.test", "").expect("it is used");
+        assert_eq!(proxy.uri().host(), Some("proxy.test"));
+        assert_eq!(proxy.basic_auth().expect("it has a login"), "Basic dXNlcjpwQHNz");
     }
 
     #[tokio::test]

@@ -102,10 +102,12 @@ fn find_addresses(host: &str) -> Resolved {
     if found.is_empty() {
         // Such as `127.1`, which is no name.
         let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        if is_numeric || needs_system_resolver() {
-            return ask_system(host);
-        }
-        found = ask_dns()?;
+        found = match (is_numeric || needs_system_resolver()).then(|| ask_system(host)) {
+            None => ask_dns()?,
+            // The C library gives up at a search domain that is refused, where Go tries the next one.
+            Some(Err(why)) if !is_numeric && is_dns_a_source() => ask_dns().map_err(|_| why)?,
+            Some(result) => return result,
+        };
     } else if prefers_dns(&read_text(NSSWITCH)) {
         found = ask_dns().unwrap_or(found);
     }
@@ -137,6 +139,10 @@ fn needs_system_resolver() -> bool {
     !cfg!(target_os = "linux")
         || ["LOCALDOMAIN", "RES_OPTIONS", "HOSTALIASES"].iter().any(|it| env::var_os(it).is_some())
         || has_other_sources(&read_text(NSSWITCH))
+}
+
+fn is_dns_a_source() -> bool {
+    cfg!(target_os = "linux") && sources(&read_text(NSSWITCH)).any(|source| source == "dns")
 }
 
 fn has_other_sources(nsswitch: &str) -> bool {
