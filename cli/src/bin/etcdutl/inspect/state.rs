@@ -3,6 +3,7 @@
 use super::{InspectFormat, Page, RevisionArgs};
 use crate::common::{Common, alarm_name};
 use keel_core::state::Checkpoint;
+use keel_host::text::readable_json;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::human;
 use serde_json::{Value, json};
@@ -50,11 +51,11 @@ fn persons(page: &mut Page, kind: &str, state: &Checkpoint) -> Result<(), ExitEr
     page.line(format_args!("cluster{cluster}, version {version}"))?;
     for (id, member) in &state.cluster.members {
         let votes = if state.config.votes(*id) { "votes" } else { "is a learner" };
-        let clients = match member.client_urls.join(",") {
+        let clients = match readable_json(&member.client_urls.join(",")) {
             urls if urls.is_empty() => String::from("not started yet"),
             urls => format!("clients at {urls}"),
         };
-        let peers = member.peer_urls.join(",");
+        let peers = readable_json(&member.peer_urls.join(","));
         page.line(format_args!(
             "member {id} {:?} {votes}, peers at {peers}, {clients}",
             member.name
