@@ -12,7 +12,7 @@ const recorded = "epoch" in facts;
 const LEFT = recorded ? 150 : 56;
 const AXIS = 22, FAULT = 16, LANE = 74, BAND = 20, CLIENT = 15;
 const MESSAGES_MAX = 6000;
-const member = (n) => recorded ? facts.ids[n] : "n" + (n + 1);
+const member = (n) => recorded ? facts.names[n] : "n" + (n + 1);
 const seconds = (ms) => (ms / 1000).toFixed(3);
 const clock = (ms) => recorded ? date(ms, 3) + "Z" : seconds(ms);
 
@@ -226,7 +226,7 @@ function drawNames() {
     const name = recorded ? "at " + member(client) : client < facts.clients ? "client " + client : "plan";
     pen.fillText(name, 6, clientTop + CLIENT * client + CLIENT / 2 - 1);
   }
-  facts.names?.forEach((name, who) => pen.fillText(name ?? "", 6, laneMid(who) + 15, LEFT - 12));
+  facts.ids?.forEach((id, who) => pen.fillText(id, 6, laneMid(who) + 15, LEFT - 12));
   pen.fillStyle = css("ink");
   pen.font = "bold 13px system-ui, sans-serif";
   for (let who = 0; who < facts.members; who++) pen.fillText(member(who), 6, laneMid(who), LEFT - 12);

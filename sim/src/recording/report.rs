@@ -133,6 +133,7 @@ impl ReplayPrinter {
         self.line.clear();
         // Writing to a string does not fail.
         let _ = write!(self.line, "{what:?}");
+        hide_token(&mut self.line);
         let shown = self.line.chars().take(SHOWN).collect::<String>();
         let more = if shown.len() < self.line.len() { " ..." } else { "" };
         println!("{mark} {shown}{more}");
@@ -167,6 +168,30 @@ impl ReplayObserver for ReplayPrinter {
                 println!("    -> SendState {{ to: {to}, index: {:?} }}", state.index);
             }
             other => self.print_line("    ->", other),
+        }
+    }
+}
+
+/// A token may still be valid. An entry also has it among its bytes, so only the kind of the line is kept.
+fn hide_token(line: &mut String) {
+    if line.contains("Authenticate {") || line.contains("Token(") {
+        line.truncate(line.find([' ', '(']).unwrap_or_default());
+        line.push_str(" { a login, whose token is not shown }");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keel_core::auth::Request;
+    use keel_core::auth::Response;
+
+    #[test]
+    fn a_trace_shows_no_token() {
+        let login = Request::Authenticate { user: "root".into(), prefix: "secret".into() };
+        for mut line in [format!("{login:?}"), format!("{:?}", Response::Token("secret.7".into()))]
+        {
+            super::hide_token(&mut line);
+            assert!(!line.contains("secret"), "{line}");
         }
     }
 }

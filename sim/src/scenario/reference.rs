@@ -3,7 +3,7 @@
 use super::KNOBS;
 use super::action::{ACTIONS, CHANGEABLE_KNOBS};
 use super::expectation::EXPECTATIONS;
-use super::platform::{EVERYWHERE, Platforms, names};
+use super::platform::{EVERYWHERE, Platforms, REAL, names};
 use crate::coverage::CoveragePoint;
 
 /// All actions, expectations and knobs, as Markdown.
@@ -16,7 +16,8 @@ pub fn reference() -> String {
         actions = actions().join("\n"),
         changeable = code_list(CHANGEABLE_KNOBS),
         expectations = expectations.join("\n"),
-        knobs = knobs().join("\n"),
+        real_knobs = knobs(true).join("\n"),
+        simulated_knobs = knobs(false).join("\n"),
         points = code_list(CoveragePoint::ALL),
     )
 }
@@ -30,8 +31,8 @@ fn actions() -> Vec<String> {
     rows.collect()
 }
 
-fn knobs() -> Vec<String> {
-    let rows = KNOBS.iter().map(|knob| {
+fn knobs(are_real: bool) -> Vec<String> {
+    let rows = KNOBS.iter().filter(|knob| (knob.platforms & REAL != 0) == are_real).map(|knob| {
         let (names, default) = (code_list(knob.names), knob.default_value());
         let limits = (knob.limits)().join(" to ");
         format!("| {names} | {default} |{} | {limits} | {} |", knob.description, on(knob.platforms))

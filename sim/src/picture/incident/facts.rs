@@ -31,7 +31,7 @@ impl Axes {
 }
 
 pub(super) fn facts(incident: &Incident) -> Value {
-    let Incident { lanes, names, .. } = incident;
+    let lanes = &incident.lanes;
     let dates = || lanes.values().flat_map(|lane| &lane.roles.items).map(|(at, _)| *at);
     let (begin, end) = (dates().min().unwrap_or(0), dates().max().unwrap_or(0));
     let axes = Axes { begin, ids: members(incident) };
@@ -44,7 +44,7 @@ pub(super) fn facts(incident: &Incident) -> Value {
         "lasted": axes.millis(end.max(begin.saturating_add(1))),
         "members": all,
         "ids": axes.ids.iter().map(NodeId::to_string).collect::<Vec<_>>(),
-        "names": axes.ids.iter().map(|id| names.get(id)).collect::<Vec<_>>(),
+        "names": axes.ids.iter().map(|id| label(incident, *id)).collect::<Vec<_>>(),
         "clients": all,
         "kinds": KINDS,
         "story": events(incident, &axes),
@@ -71,6 +71,17 @@ fn members(Incident { lanes, names, .. }: &Incident) -> Vec<NodeId> {
     ids
 }
 
+/// A member's name, with its id where that does not tell it apart: a replacement takes the same name.
+fn label(Incident { names, .. }: &Incident, id: NodeId) -> String {
+    match names.get(&id).filter(|name| !name.is_empty()) {
+        Some(name) if names.values().filter(|it| *it == name).count() == 1 => {
+            name.escape_debug().to_string()
+        }
+        Some(name) => format!("{}/{id}", name.escape_debug()),
+        None => id.to_string(),
+    }
+}
+
 fn leader(role: Role) -> Option<NodeId> {
     if let Role::Follows(leader) = role { Some(leader) } else { None }
 }
@@ -93,7 +104,16 @@ fn events(incident: &Incident, axes: &Axes) -> Vec<String> {
         events.extend(lane.events.items.iter().map(|(at, text)| (*at, id, text)));
     }
     events.sort_by_key(|(at, ..)| *at);
-    let line = |(at, id, text)| format!("{:.6} {id} {text}", axes.millis(at) / 1000.0);
+    let names: BTreeMap<_, _> =
+        axes.ids.iter().map(|id| (id.to_string(), label(incident, *id))).collect();
+    let name = |word: &str| {
+        let id = word.trim_end_matches(',');
+        names.get(id).map_or_else(|| word.to_owned(), |name| word.replacen(id, name, 1))
+    };
+    let line = |(at, id, text)| {
+        let words: Vec<_> = format!("{id} {text}").split(' ').map(name).collect();
+        format!("{:.6} {}", axes.millis(at) / 1000.0, words.join(" "))
+    };
     events.into_iter().map(line).collect()
 }
 

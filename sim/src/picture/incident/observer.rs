@@ -6,7 +6,7 @@ use crate::picture::words::{message, snapshot};
 use crate::recording::{ReplayEnd, ReplayObserver};
 use crate::walk::Role;
 use keel_core::recording::{RecordedEvent, Replay};
-use keel_core::{Input, Instant, Mark, NodeId, Output, Ticket};
+use keel_core::{Input, Instant, Mark, NodeId, Output, Term, Ticket, Write};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
@@ -31,6 +31,8 @@ pub(super) struct LaneObserver {
     /// Whether each peer is connected.
     links: BTreeMap<NodeId, bool>,
     open_requests: BTreeMap<Ticket, (Micros, String)>,
+    /// The term and the vote that were last written.
+    vote: Option<(Term, NodeId)>,
     open_writes: VecDeque<(Mark, Micros)>,
 }
 
@@ -47,6 +49,7 @@ impl LaneObserver {
             shown: None,
             links: BTreeMap::new(),
             open_requests: BTreeMap::new(),
+            vote: None,
             open_writes: VecDeque::new(),
         }
     }
@@ -134,6 +137,16 @@ impl LaneObserver {
         }
     }
 
+    /// A write that only advances the commit index is not synced, so nothing waits for it.
+    fn begin_write(&mut self, mark: Mark, write: &Write) {
+        let vote = write.hard.map(|hard| (hard.term, hard.vote));
+        let is_new_vote =
+            vote.is_some_and(|new| self.vote.replace(new).is_some_and(|old| old != new));
+        if is_new_vote || !write.entries.is_empty() {
+            self.open_writes.push_back((mark, self.now));
+        }
+    }
+
     fn end_writes(&mut self, durable: Mark, at: Micros) {
         let ended = self.open_writes.partition_point(|(mark, _)| *mark <= durable);
         let took =
@@ -177,7 +190,7 @@ impl ReplayObserver for LaneObserver {
             Output::Reply { ticket, reply } => {
                 return self.end_request(*ticket, self.now, Some(words::result(reply)));
             }
-            Output::Persist { mark, .. } => return self.open_writes.push_back((*mark, self.now)),
+            Output::Persist { mark, write } => return self.begin_write(*mark, write),
             Output::Note(note) => return self.add_event(self.now, words::note(note)),
             _ if !self.window.contains(&self.now) => return,
             Output::Send { to, message: it } => (*to, message(it, |id| id.to_string())),
@@ -185,5 +198,23 @@ impl ReplayObserver for LaneObserver {
             _ => return,
         };
         self.lane.sent.push(self.now, PeerMessage { peer, kind, text });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keel_core::{HardState, Index};
+
+    #[test]
+    fn a_member_waits_for_its_vote_but_not_for_its_commit_index() {
+        let mut observer = LaneObserver::new(0, &IncidentOptions::default());
+        let waits = [(1, 1), (2, 1), (3, 2)].map(|(nth, term)| {
+            let hard = Some(HardState { term: Term(term), vote: NodeId(1), commit: Index(nth) });
+            observer.begin_write(Mark(nth), &Write { hard, cut_from: None, entries: Vec::new() });
+            observer.end_writes(Mark(nth), SLOW_WRITE);
+            observer.lane.events.items.len()
+        });
+        assert_eq!(waits, [0, 0, 1]);
     }
 }
