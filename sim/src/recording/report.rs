@@ -182,13 +182,12 @@ fn hide_token(line: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use keel_core::auth::Request;
-    use keel_core::auth::Response;
+    use keel_core::auth::{AuthReply, Request};
 
     #[test]
     fn a_trace_shows_no_token() {
         let login = Request::Authenticate { user: "root".into(), prefix: "secret".into() };
-        for mut line in [format!("{login:?}"), format!("{:?}", Response::Token("secret.7".into()))]
+        for mut line in [format!("{login:?}"), format!("{:?}", AuthReply::Token("secret.7".into()))]
         {
             super::hide_token(&mut line);
             assert!(!line.contains("secret"), "{line}");
