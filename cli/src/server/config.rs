@@ -20,7 +20,7 @@ use keel_process::listen_address;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
     CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits, Listen,
-    QUOTA_DEFAULT, RecorderConfig, RollbackSetting, check_intervals,
+    PEERS_RESTRICTED, QUOTA_DEFAULT, RecorderConfig, RollbackSetting, check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
@@ -147,7 +147,7 @@ fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {
     }
 }
 
-/// Settings that etcd's first log line shows, too.
+/// Further settings for the first log line.
 fn shown(settings: &Settings) -> Vec<(String, serde_json::Value)> {
     let flags = [
         flag!("initial-cluster-state"),
@@ -157,7 +157,18 @@ fn shown(settings: &Settings) -> Vec<(String, serde_json::Value)> {
     let mut shown = flags.map(|flag| (flag.to_owned(), settings.text(flag).into())).to_vec();
     // As in etcd, another value has no effect.
     shown.push((String::from("v2-deprecation"), "write-only".into()));
+    shown.push((PEERS_RESTRICTED.to_owned(), are_peers_restricted(settings).into()));
     shown
+}
+
+/// Whether a peer needs a certificate that a client does not have.
+fn are_peers_restricted(settings: &Settings) -> bool {
+    let names = [flag!("peer-cert-allowed-cn"), flag!("peer-cert-allowed-hostname")];
+    let has_names = names.iter().any(|flag| !settings.text(flag).is_empty());
+    let [peers, clients] = [flag!("peer-trusted-ca-file"), flag!("trusted-ca-file")]
+        .map(|flag| std::fs::read(settings.text(flag)).ok());
+    let is_plain = settings.text(flag!("listen-peer-urls")).contains("http://");
+    !is_plain && (has_names || peers.is_some() && peers != clients)
 }
 
 /// The interval of progress notifications. As in etcd, zero means the default, and there is a

@@ -9,6 +9,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::formats::{human, table};
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// Subcommands of `endpoint`.
@@ -164,6 +165,7 @@ fn show_health(output: Output, all: &[Health]) -> Result<(), ExitError> {
 }
 
 async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
+    let is_text = matches!(output.format, OutputFormat::Simple | OutputFormat::Table);
     let (mut all, mut warnings) = (Vec::new(), Vec::new());
     let mut failed = false;
     for endpoint in &client.endpoints {
@@ -179,7 +181,10 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
             Err(error) => return Err(error),
         };
         match asked {
-            Ok(health) => {
+            Ok(mut health) => {
+                if is_text && std::io::stdout().is_terminal() {
+                    health.name_implementation();
+                }
                 warnings.extend(health.warning(endpoint));
                 all.push((endpoint.clone(), health.status));
             }
@@ -191,7 +196,7 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
     }
     show_status(output, &all)?;
     // The rows are wider than a screen, and scripts parse them.
-    if matches!(output.format, OutputFormat::Simple | OutputFormat::Table) {
+    if is_text {
         warnings.iter().for_each(|line| eprintln!("{line}"));
     }
     if failed { Err(ExitError::silent()) } else { Ok(()) }

@@ -3,7 +3,7 @@
 use super::client::CtlClient;
 use super::fields::plain;
 use keel_tools::exit::ExitError;
-use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY};
+use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY, VERSION_HEADER};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use tonic::Response;
 
@@ -11,12 +11,21 @@ pub(super) struct MemberHealth {
     pub(super) status: pb::StatusResponse,
     /// If it is sick: its state, the cause, and what to do.
     pub(super) summary: Option<String>,
+    /// If it is keel, after 0.3.0.
+    keel_version: Option<String>,
 }
 
 impl MemberHealth {
     pub(super) async fn ask(member: &CtlClient) -> Result<MemberHealth, ExitError> {
         let mut service = member.maintenance().await?;
         member.in_time(async { Ok(service.status(pb::StatusRequest {}).await?.into()) }).await
+    }
+
+    /// Adds keel's version to that of the API. It is for people, since scripts compare versions.
+    pub(super) fn name_implementation(&mut self) {
+        if let Some(own) = self.keel_version.take() {
+            self.status.version = format!("{} (keel {own})", self.status.version);
+        }
     }
 
     /// Why it fails health checks, even if it serves reads.
@@ -33,7 +42,8 @@ impl MemberHealth {
 
 impl From<Response<pb::StatusResponse>> for MemberHealth {
     fn from(response: Response<pb::StatusResponse>) -> MemberHealth {
-        let summary = response.metadata().get(HEALTH_HEADER).map(|it| plain(it.as_bytes()));
-        MemberHealth { status: response.into_inner(), summary }
+        let [summary, keel_version] = [HEALTH_HEADER, VERSION_HEADER]
+            .map(|name| response.metadata().get(name).map(|it| plain(it.as_bytes())));
+        MemberHealth { status: response.into_inner(), summary, keel_version }
     }
 }

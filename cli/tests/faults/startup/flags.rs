@@ -1,8 +1,11 @@
-//! Flags that only matter to a new member.
+//! Flags that only matter at the start of a member.
 
 use crate::{on_each_runtime, waiting};
 use keel_testing::calls::{put, retry};
-use keel_testing::server::Server;
+use keel_testing::certificates::Authority;
+use keel_testing::files::temp_dir;
+use keel_testing::server::{Server, alone};
+use keel_testing::{block_on, ours, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
 /// A third of the store is garbage, so no chunk was worth rewriting before.
@@ -50,6 +53,27 @@ fn a_member_that_has_begun_starts_with_outdated_flags_of_its_first_start() {
             let [member] = &list.members[..] else { panic!("{flags:?}: {list:?}") };
             assert_eq!(member.peer_ur_ls, [peer.as_str()], "{flags:?}");
             assert!(["r", name].contains(&member.name.as_str()), "{flags:?}: {}", member.name);
+        }
+    });
+}
+
+#[test]
+fn a_member_with_authentication_warns_if_users_can_pass_for_peers() {
+    let dir = temp_dir();
+    let authority = Authority::new(dir.path(), "ca");
+    let launch =
+        alone(&ours(), dir.path(), &strs(&authority.peer_flags(&authority.sign("member", 1))));
+    block_on(async {
+        let mut server =
+            Server::launch(launch.with_flags(&["--log-level=warn", "--bcrypt-cost=4"])).await;
+        for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
+            server.ctl().run(words).exits_with(0);
+        }
+        let shared = format!("--trusted-ca-file={}", authority.file());
+        for (flag, warns) in [(shared.as_str(), true), ("--peer-cert-allowed-cn=member", false)] {
+            server.launch.add_flags(&[flag]);
+            server.restart().await;
+            assert_eq!(server.log().contains("reaches the peer port"), warns, "{flag}");
         }
     });
 }

@@ -13,7 +13,7 @@ use keel_wire::files::bbolt::{
     Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, survey,
 };
 use keel_wire::messages::convert::request;
-use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY};
+use keel_wire::messages::health::{HEALTH_HEADER, UNHEALTHY, VERSION_HEADER};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use std::pin::Pin;
@@ -98,6 +98,8 @@ impl pb::MaintenanceService for ServiceContext {
             db_size_quota: self.info.quota_bytes,
             downgrade_info: Some(downgrade::info(&view.cluster)),
         });
+        let version = env!("CARGO_PKG_VERSION").parse().expect("it is ASCII");
+        response.metadata_mut().insert(VERSION_HEADER, version);
         if health::own_cause(health).is_some() {
             let summary = health::summary(health).parse().expect("it is ASCII");
             response.metadata_mut().insert(HEALTH_HEADER, summary);

@@ -2,6 +2,9 @@
 
 /// Metadata of a response of `Maintenance.Status`, if the member is sick: its state, the cause, and what to do.
 pub const HEALTH_HEADER: &str = "keel-health";
+/// Metadata of every such response: keel's own version. The response itself names that of etcd's API.
+#[doc(hidden)]
+pub const VERSION_HEADER: &str = "keel-version";
 /// The start of the entry in that response's `errors` for a member that has failed. The cause follows.
 pub const UNHEALTHY: &str = "etcdserver: member is unhealthy";
 

@@ -86,7 +86,9 @@ impl MemberStatus {
         let begun = Instant::now();
         let status = timeout(PATIENCE, service.status(pb::StatusRequest::default())).await;
         let took = begun.elapsed();
-        let MemberHealth { status, summary: sickness } = status.ok()?.ok()?.into();
+        let mut health = MemberHealth::from(status.ok()?.ok()?);
+        health.name_implementation();
+        let MemberHealth { status, summary: sickness, .. } = health;
         Some(MemberStatus { status, sickness, took, metrics: MetricsPage::of(&member).await })
     }
 }

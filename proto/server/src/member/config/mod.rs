@@ -138,6 +138,10 @@ pub const UNSAFE_NO_FSYNC: FeatureGate =
 /// The field of [`Config::shown`] that holds the leader priority: the released struct can get no new one.
 const LEADER_PRIORITY: &str = "leader-priority";
 
+/// The field of [`Config::shown`] that says whether the peer port refuses the certificates of clients.
+#[doc(hidden)]
+pub const PEERS_RESTRICTED: &str = "peers-restricted";
+
 /// The longest election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(50);
 

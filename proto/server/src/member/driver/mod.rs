@@ -333,7 +333,10 @@ impl<H: Host> Driver<H> {
                 Input::State { from, term, state }
             }
             PeerInput::SnapshotSent { peer, arrived } => {
-                self.notes.snapshot_sent(peer, arrived);
+                // The sender logs a failure, since it knows the reason.
+                if arrived {
+                    self.notes.snapshot_sent(peer, arrived);
+                }
                 Input::StateSent { peer, arrived }
             }
             PeerInput::RejectedByPeer { peer, why } => {

@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::body::Body;
 
-/// The largest page of versions, in bytes.
-const VERSION_PAGE_MAX: usize = 64 * 1024;
+/// The largest page of versions or of an error, in bytes.
+const PAGE_MAX: usize = 64 * 1024;
 
 /// The pieces of a snapshot that may wait for the disk. etcd's have 32 KiB. On a busy host each change of
 /// threads means a wait for a core, so both need work for a whole time slice.
@@ -30,12 +30,16 @@ const QUEUED_PIECES: usize = 64;
 /// Sends a snapshot to a peer, and reports whether it has arrived.
 pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: Arc<Checkpoint>) {
     let (transfer, begun) = (way.metrics.sends_state(way.peer), way.time().now());
-    let arrived = post(&way, &message, &state).await.is_ok();
-    if arrived {
-        transfer.arrived(way.time().now().since(begun).as_secs_f64());
-    } else {
+    let result = post(&way, &message, &state).await;
+    if let Err(error) = &result {
         way.metrics.lost(way.peer);
+        let fields =
+            [("remote-peer-id", way.peer.to_string().into()), ("error", error.to_string().into())];
+        way.logger.warn("failed to send database snapshot", &fields);
+    } else {
+        transfer.arrived(way.time().now().since(begun).as_secs_f64());
     }
+    let arrived = result.is_ok();
     way.report_input(PeerInput::SnapshotSent { peer: way.peer, arrived }).await;
 }
 
@@ -61,7 +65,12 @@ async fn post<H: Host>(
     let response = connection.send(Method::POST, PATH, headers, Body::new(sending)).await?;
     match response.status() {
         StatusCode::NO_CONTENT => Ok(()),
-        other => Err(io::Error::other(other.to_string())),
+        other => {
+            let page =
+                way.time().within(SILENCE_TIMEOUT, read_response_body(response, PAGE_MAX)).await;
+            let why = page.ok().and_then(Result::ok).unwrap_or_default();
+            Err(io::Error::other(format!("{other}: {}", String::from_utf8_lossy(&why).trim())))
+        }
     }
 }
 
@@ -70,7 +79,7 @@ async fn takes_native(connection: &mut Connection) -> io::Result<bool> {
     let response =
         connection.send(Method::GET, "/version", HeaderMap::new(), Body::empty()).await?;
     let is_offered = headers::offers_native_transfer(response.headers());
-    read_response_body(response, VERSION_PAGE_MAX).await.map(|_| is_offered)
+    read_response_body(response, PAGE_MAX).await.map(|_| is_offered)
 }
 
 /// Receives a snapshot in the form of etcd's database, and passes it to the driver once it is complete.

@@ -94,6 +94,7 @@ impl Engine {
             node.step(now, Input::CompactionPace { versions, pause });
         }
         lifecycle_log::recovered(logger, &config.authentication.tokens, &mine, &node.view());
+        lifecycle_log::warn_of_open_peer_port(logger, config, &node.view());
         let shared = PublishedState::new(
             node.view(),
             node.status(),
