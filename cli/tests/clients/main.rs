@@ -13,6 +13,7 @@ mod install;
 mod program;
 mod seen;
 mod series;
+#[cfg(target_os = "linux")]
 mod workloads;
 
 use install::Source;

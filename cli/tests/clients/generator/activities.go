@@ -245,3 +245,20 @@ func (a manyKeys) prepare() func() {
 		}
 	}
 }
+
+// A store of constant size, which is overwritten and compacted again and again.
+type overwrites struct{ keys, bytes, rounds int }
+
+func (a overwrites) prepare() func() {
+	const parts = 4
+	c := connect()
+	return func() {
+		for n := range a.rounds * parts {
+			c.fill(fmt.Sprintf("constant/%d/", n%parts), a.keys/parts, a.bytes)
+			newest, err := c.Get(ctx, "constant/")
+			check("a read of the revision", err)
+			_, err = c.Compact(ctx, newest.Header.Revision, clientv3.WithCompactPhysical())
+			check("a compaction", err)
+		}
+	}
+}

@@ -88,7 +88,7 @@ func (c *client) putBatch(prefix string, first, count, bytes int) {
 }
 
 func (c *client) fill(prefix string, keys, bytes int) {
-	batch := min(100, 500_000/bytes)
+	batch := max(1, min(100, 500_000/bytes))
 	for first := 0; first < keys; first += batch {
 		c.putBatch(prefix, first, min(batch, keys-first), bytes)
 	}

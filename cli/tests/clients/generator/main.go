@@ -18,11 +18,12 @@ import (
 )
 
 var (
-	seed      = flag.Uint64("seed", 0, "chooses the workload")
-	megabytes = flag.Int("megabytes", 128, "the server's memory limit, with which the workload grows")
-	grpcAddr  = flag.String("grpc", "", "host:port of a member or a proxy; without it the plan is printed")
-	httpAddr  = flag.String("http", "", "host:port of the member, for JSON and health checks")
-	timeout   = flag.Duration("timeout", 2*time.Minute, "the deadline of the whole workload")
+	seed        = flag.Uint64("seed", 0, "chooses the workload")
+	megabytes   = flag.Int("megabytes", 128, "the server's memory limit, with which the workload grows")
+	descriptors = flag.Int("descriptors", 1024, "the server's limit of open files")
+	grpcAddr    = flag.String("grpc", "", "host:port of a member or a proxy; without it the plan is printed")
+	httpAddr    = flag.String("http", "", "host:port of the member, for JSON and health checks")
+	timeout     = flag.Duration("timeout", 2*time.Minute, "the deadline of the whole workload")
 )
 
 // Ends at the deadline.
@@ -74,6 +75,11 @@ func plan(rng *rand.Rand) []activity {
 		// More than etcd holds. A member that takes them has to survive them.
 		return []activity{manyKeys{thousands: between(600, 900), deleted: oneIn(2)}}
 	}
+	if oneIn(5) {
+		// Alone, since its compactions would end the watches and lists of others.
+		bytes := []int{1, 4000, 100_000, 1_400_000}[rng.IntN(4)]
+		return []activity{overwrites{keys: min(scaled(10, 40)<<20/bytes, 10_000), bytes: bytes, rounds: between(6, 12)}}
+	}
 	all := []activity{
 		idleWatches{clients: scaled(90, 120), each: between(350, 450)},
 		fanOut{clients: scaled(10, 60), events: between(50, 200), bytes: between(100, 4000)},
@@ -86,6 +92,14 @@ func plan(rng *rand.Rand) []activity {
 		largeDelete{megabytes: scaled(20, 24)},
 		backups{clients: between(1, 2), megabytes: scaled(4, 16)},
 		jsonCalls{clients: scaled(10, 60), bytes: between(100, 20_000)},
+		[]activity{
+			leakedConnections{count: min(*descriptors-between(0, 400), scaled(1000, 2000))},
+			leakedStreams{count: scaled(500, 3000)},
+		}[rng.IntN(2)],
+		[]activity{
+			leakedWatches{count: scaled(50_000, 150_000)},
+			leakedLeases{count: scaled(5000, 50_000)},
+		}[rng.IntN(2)],
 	}
 	// The first activity goes round, so that a few seeds have all.
 	first := int(*seed % uint64(len(all)))

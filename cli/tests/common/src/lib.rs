@@ -9,7 +9,8 @@
 //!   history, kill, large_state         workloads with their checks
 //!   certificates, openssl, disks,      what surrounds them
 //!   chains, collector, minio, azurite,
-//!   helm, prometheus, cgroup, net
+//!   helm, prometheus, cgroup, net,
+//!   seccomp
 //!   transcripts, sessions              the languages of expected responses and outputs
 //! ```
 
@@ -37,6 +38,8 @@ pub mod openssl;
 pub mod prometheus;
 pub mod proxy;
 pub mod releases;
+#[cfg(target_os = "linux")]
+pub mod seccomp;
 pub mod server;
 pub mod sessions;
 pub mod shells;

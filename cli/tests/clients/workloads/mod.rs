@@ -1,27 +1,38 @@
-//! What etcd serves within a memory limit, keel serves; and what keel has accepted, it restarts with.
+//! What etcd serves in some place, keel serves there; and what keel has accepted, it restarts with.
 //!
-//! A seed chooses the limit, the route and the kind of stop here, and the workload in the program in
-//! `cli/tests/clients/generator`. etcd gets a workload only if keel's clients saw an error. `KEEL_SEEDS=0..100`
-//! sets the seeds; most need optimised programs.
+//! A seed chooses the place, the route and the kind of stop here, and the workload in the program in
+//! `cli/tests/clients/generator`. etcd runs first, and keel gets half as much disk space again as that has used.
+//! `KEEL_SEEDS=0..100` sets the seeds; most need optimised programs.
+
+mod place;
+mod volume;
 
 use crate::install;
 use keel_testing::calls::call_within;
 use keel_testing::cgroup::MemoryCgroup;
+use keel_testing::files::temp_dir;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::Tool;
 use keel_testing::wait::TIMEOUT;
 use keel_testing::{block_on, ours, releases, skipped};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use place::MemberPlace;
 use std::ops::Range;
 use std::path::Path;
-use std::{env, fmt, io};
+use std::time::Duration;
+use std::{env, fmt, io, thread};
+use volume::{FileSystemKind, SizedVolume};
 
 /// Light enough for unoptimised programs on a busy machine.
 const DEFAULT_SEEDS: Range<u64> = 105..107;
 
 /// The generator's exit code if a client saw an error. Any other is a fault of its own.
 const NOT_SERVED: i32 = 1;
+
+/// The room of a volume that no workload fills, and that of the smallest one.
+const ROOM_MAX: u64 = 4 << 30;
+const ROOM_MIN: u64 = 64 << 20;
 
 #[test]
 fn keel_serves_what_etcd_serves_and_restarts() {
@@ -37,15 +48,14 @@ fn keel_serves_what_etcd_serves_and_restarts() {
     for seed in seeds() {
         let workload = Workload::new(&generator, seed);
         println!("{workload}");
-        let run = |name, binary: &Path| {
-            let outcome = block_on(workload.run(binary));
-            println!("  {name}: {outcome:?}");
-            outcome
+        let outcomes = match workload.compare(&etcd.etcd) {
+            Ok(outcomes) => outcomes,
+            Err(error) => return skipped(format!("a volume cannot be mounted: {error}")),
         };
-        match run("keel", &ours()) {
-            Ok(()) => served += 1,
-            Err(Fault::Client(_)) if run("etcd", &etcd.etcd).is_err() => excused.push(seed),
-            Err(_) => failed.push(seed),
+        match outcomes {
+            (_, Ok(())) => served += 1,
+            (Err(_), Err(Fault::Client(_))) => excused.push(seed),
+            _ => failed.push(seed),
         }
     }
     println!("{served} served; served by neither: {excused:?}");
@@ -61,6 +71,8 @@ fn seeds() -> Range<u64> {
         None => number(&text)..number(&text) + 1,
     }
 }
+
+type Served = Result<(), Fault>;
 
 enum Fault {
     /// A client saw an error, which is excused if etcd fails, too.
@@ -79,6 +91,7 @@ impl fmt::Debug for Fault {
 struct Workload<'a> {
     generator: &'a Path,
     seed: u64,
+    place: MemberPlace,
     /// The limit of the member, and that of the proxy.
     megabytes: u64,
     is_proxied: bool,
@@ -91,19 +104,56 @@ impl Workload<'_> {
         Workload {
             generator,
             seed,
+            place: MemberPlace::draw(seed),
             megabytes: if seed % 3 == 2 { 512 } else { 128 },
             is_proxied: seed & 1 != 0,
             ends_with_kill: seed & 2 != 0,
         }
     }
 
-    async fn run(&self, binary: &Path) -> Result<(), Fault> {
-        // The system's temporary directory may be in memory.
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))
-            .expect("the target directory can be written");
-        let cgroup = self.cgroup();
-        let mut member =
-            Server::launch(alone(binary, dir.path(), &[]).wrapped_in(&self.enter(&cgroup))).await;
+    /// The outcomes of etcd and of keel. An error is one of the volumes.
+    fn compare(&self, etcd: &Path) -> io::Result<(Served, Served)> {
+        let mut rooms = vec![ROOM_MAX; 1 + usize::from(self.place.has_wal_volume)];
+        let (theirs, needs) = self.measure("etcd", etcd, &rooms)?;
+        if theirs.is_ok() {
+            rooms = needs.iter().map(|need| (need * 3 / 2).max(ROOM_MIN)).collect();
+        }
+        Ok((theirs, self.measure("keel", &ours(), &rooms)?.0))
+    }
+
+    /// Runs on new volumes. Also returns the most bytes that were in use on each.
+    fn measure(&self, name: &str, binary: &Path, rooms: &[u64]) -> io::Result<(Served, Vec<u64>)> {
+        let mount = |room: &u64| SizedVolume::mount(self.place.file_system, *room);
+        let volumes = rooms.iter().map(mount).collect::<io::Result<Vec<_>>>()?;
+        let mut peaks = vec![0; volumes.len()];
+        let served = thread::scope(|scope| {
+            let run = scope.spawn(|| block_on(self.run(binary, &volumes)));
+            while !run.is_finished() {
+                thread::sleep(Duration::from_millis(20));
+                peaks.iter_mut().zip(&volumes).for_each(|(peak, it)| *peak = it.used().max(*peak));
+            }
+            run.join().expect("the harness works")
+        });
+        println!(
+            "  {name}: {served:?} on {:?} MiB",
+            Vec::from_iter(peaks.iter().map(|it| it >> 20))
+        );
+        Ok((served, peaks))
+    }
+
+    async fn run(&self, binary: &Path, volumes: &[SizedVolume]) -> Served {
+        // The files of a tmpfs count as memory.
+        let files = if self.place.file_system == FileSystemKind::Tmpfs { ROOM_MAX } else { 0 };
+        let (logs, cgroup) = (temp_dir(), self.cgroup(files));
+        let mut launch = alone(binary, logs.path(), &["--log-level=warn"])
+            .with_flags(&self.place.flags)
+            .wrapped_in(&self.enter(&cgroup))
+            .wrapped_in(&self.place.enter());
+        for (kind, volume) in ["data", "wal"].iter().zip(volumes) {
+            launch.add_flags(&[format!("--{kind}-dir={}/{kind}", volume.path().display())]);
+        }
+        let mut member = self.place.spawn(launch);
+        member.try_ready().await.map_err(Fault::Server)?;
         let served = match self.is_proxied {
             true => self.generate_through_proxy(binary, member.endpoint()),
             false => self.generate(member.endpoint(), member.endpoint()),
@@ -111,13 +161,15 @@ impl Workload<'_> {
         check_oom("the member, under load,", &cgroup)?;
         let restarted = self.restart(&mut member).await;
         check_oom("the member, at its restart,", &cgroup)?;
-        let failed = |error| format!("restart after {served:?}: {error} {}", member.log());
+        let log = member.log();
+        let last = log.lines().last().unwrap_or_default();
+        let failed = |error| format!("restart after {served:?}: {error} {last}");
         restarted.map_err(failed).map_err(Fault::Server)?;
         served
     }
 
-    fn generate_through_proxy(&self, binary: &Path, member: &str) -> Result<(), Fault> {
-        let cgroup = self.cgroup();
+    fn generate_through_proxy(&self, binary: &Path, member: &str) -> Served {
+        let cgroup = self.cgroup(0);
         let words = self.enter(&cgroup);
         let start = Tool::new(&words[0]).args(&words[1..]).command(&[binary]);
         let proxy = Proxy::start_with(start, "grpc-proxy", member, &[]);
@@ -125,7 +177,7 @@ impl Workload<'_> {
         check_oom("the proxy", &cgroup).and(served)
     }
 
-    fn generate(&self, grpc: &str, http: &str) -> Result<(), Fault> {
+    fn generate(&self, grpc: &str, http: &str) -> Served {
         let output = self.generator().run(&["-grpc", grpc, "-http", http]);
         match output.status.code() {
             Some(0) => Ok(()),
@@ -141,13 +193,15 @@ impl Workload<'_> {
         } else {
             member.stop_patiently();
         }
-        member.respawn().try_ready().await.map_err(io::Error::other)?;
+        *member = self.place.spawn(member.launch.clone());
+        member.try_ready().await.map_err(io::Error::other)?;
         let after = hash(member, before.hash_revision).await?;
         if after.hash == before.hash { Ok(()) } else { Err(io::Error::other("the data differs")) }
     }
 
-    fn cgroup(&self) -> MemoryCgroup {
-        MemoryCgroup::create(self.megabytes << 20).expect("another cgroup can be created")
+    fn cgroup(&self, extra_bytes: u64) -> MemoryCgroup {
+        MemoryCgroup::create((self.megabytes << 20) + extra_bytes)
+            .expect("another cgroup can be created")
     }
 
     /// Go does not read a cgroup's limit. When it is told, etcd serves more and excuses less.
@@ -160,6 +214,7 @@ impl Workload<'_> {
     fn generator(&self) -> Tool {
         Tool::new(self.generator)
             .args(&format!("-seed={} -megabytes={}", self.seed, self.megabytes))
+            .args(&format!("-descriptors={}", self.place.descriptors))
     }
 }
 
@@ -168,11 +223,12 @@ impl fmt::Display for Workload<'_> {
         let plan = self.generator().ok("");
         let route = if self.is_proxied { "proxy" } else { "direct" };
         let stop = if self.ends_with_kill { "SIGKILL" } else { "SIGTERM" };
-        write!(f, "seed {}, {} MB, {route}, {stop}: {}", self.seed, self.megabytes, plan.trim())
+        write!(f, "seed {}, {} MB, {route}, {stop}: {}", self.seed, self.megabytes, plan.trim())?;
+        write!(f, "\n  {:?}", self.place)
     }
 }
 
-fn check_oom(who: &str, cgroup: &MemoryCgroup) -> Result<(), Fault> {
+fn check_oom(who: &str, cgroup: &MemoryCgroup) -> Served {
     if cgroup.has_oom_kill() {
         Err(Fault::Server(format!("{who} ran out of memory")))
     } else {
