@@ -13,6 +13,7 @@ from pathlib import Path
 
 import clients
 import distances
+import endurance
 import install
 import report
 import runs
@@ -62,6 +63,10 @@ def plan_sites(options: argparse.Namespace) -> Iterator[runs.Experiment]:
             yield from (sites.Experiment(program, layout, lost, options.seconds) for lost in options.lost)
 
 
+def plan_endurance(options: argparse.Namespace) -> Iterator[runs.Experiment]:
+    yield endurance.Experiment(install.go(options.cache, "control_plane"), options.seconds, options.rate)
+
+
 def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog="testbed", description=__doc__)
     commands = top.add_subparsers(required=True)
@@ -94,6 +99,10 @@ def parser() -> argparse.ArgumentParser:
     it.set_defaults(plan=plan_sites)
     add_selection(it, "--layouts", [layout.name for layout in sites.LAYOUTS], "*")
     add_selection(it, "--lost", ["none", *sites.PRIORITIES], "*")
+
+    it = command("endurance", endurance.__doc__, seconds=3600)
+    it.set_defaults(plan=plan_endurance)
+    it.add_argument("--rate", type=int, default=100, help="updates per second")
     return top
 
 

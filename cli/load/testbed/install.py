@@ -48,9 +48,9 @@ def go_module(requirement: str) -> str:
     return f"module app\n\ngo 1.26\n\nrequire {requirement}\n"
 
 
-def go(cache: Path) -> list[str]:
-    files = {"go.mod": go_module(GO_CLIENT), **copies(APPS / "go/main.go")}
-    return [str(build(cache / "go", files, "go build -mod=mod -buildvcs=false -gcflags=all=-dwarf=false") / "app")]
+def go(cache: Path, app: str = "go") -> list[str]:
+    files = {"go.mod": go_module(GO_CLIENT), **copies(APPS / app / "main.go")}
+    return [str(build(cache / app, files, "go build -mod=mod -buildvcs=false -gcflags=all=-dwarf=false") / "app")]
 
 
 def jetcd(cache: Path) -> list[str]:
