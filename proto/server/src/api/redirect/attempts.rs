@@ -12,8 +12,8 @@ const REFUSALS_MAX: u32 = 6;
 const TRYING_MAX: Duration = Duration::from_millis(150);
 /// The attempts of a call have the same deadline, apart from changes in the network's delay.
 const JITTER: Duration = Duration::from_millis(10);
-/// How many calls are remembered. Further calls are taken.
-const CALLS_MAX: usize = 1 << 15;
+/// How many calls are remembered, and for how long at least. Further calls are taken.
+const REMEMBERED: (usize, Duration) = (1 << 15, Duration::from_secs(1));
 
 /// How often a client repeats a refused call.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +34,6 @@ pub(super) struct Attempt {
 pub(super) struct RefusedCalls {
     /// By digest and deadline.
     calls: BTreeMap<(u64, Option<Duration>), RefusedCall>,
-    /// For how long a call is remembered at least. It must cover a round trip, as an election timeout does.
-    retention: Duration,
     pruned: Instant,
 }
 
@@ -47,10 +45,6 @@ struct RefusedCall {
 }
 
 impl RefusedCalls {
-    pub(super) fn new(retention: Duration) -> RefusedCalls {
-        RefusedCalls { retention, ..RefusedCalls::default() }
-    }
-
     pub(super) fn refuses(&mut self, now: Instant, attempt: Attempt) -> bool {
         let Some(call) = self.find_or_insert(now, attempt) else { return false };
         (call.attempts, call.last) = (call.attempts.wrapping_add(1), now);
@@ -65,15 +59,16 @@ impl RefusedCalls {
     }
 
     fn find_or_insert(&mut self, now: Instant, attempt: Attempt) -> Option<&mut RefusedCall> {
-        if now.since(self.pruned) >= self.retention {
-            self.calls.retain(|_, call| now.since(call.last) < self.retention);
+        let (most, remembered) = REMEMBERED;
+        if now.since(self.pruned) >= remembered {
+            self.calls.retain(|_, call| now.since(call.last) < remembered);
             self.pruned = now;
         }
         let deadline = attempt.timeout.map(|left| now.since(Instant(0)).saturating_add(left));
         let earliest = (attempt.digest, deadline.map(|it| it.saturating_sub(JITTER)));
         let latest = (attempt.digest, deadline.map(|it| it.saturating_add(JITTER)));
         let known = self.calls.range(earliest..=latest).next().map(|(key, _)| *key);
-        let key = known.or((self.calls.len() < CALLS_MAX).then_some((attempt.digest, deadline)))?;
+        let key = known.or((self.calls.len() < most).then_some((attempt.digest, deadline)))?;
         Some(self.calls.entry(key).or_insert(RefusedCall { attempts: 0, first: now, last: now }))
     }
 }
@@ -83,12 +78,10 @@ mod tests {
     use super::Retries::{Many, One};
     use super::*;
 
-    const RETENTION: Duration = Duration::from_secs(1);
-
     /// `-` for each refusal and `+` for each call that is taken. Letters are contents, 25 ms apart. A capital
     /// begins a call, and a small letter repeats it.
     fn verdicts(attempts: &str, timeout: Option<Duration>, retries: Retries) -> String {
-        let (mut refused, mut begun) = (RefusedCalls::new(RETENTION), BTreeMap::new());
+        let (mut refused, mut begun) = (RefusedCalls::default(), BTreeMap::new());
         let verdict = |(letter, nth): (char, u32)| {
             let sent = Instant(0).after(Duration::from_millis(25) * nth);
             let digest = letter.to_ascii_lowercase().into();
@@ -122,7 +115,7 @@ mod tests {
 
     #[test]
     fn calls_that_look_alike_are_taken_together() {
-        let mut refused = RefusedCalls::new(RETENTION);
+        let mut refused = RefusedCalls::default();
         let refusals = [0, 50, 100, 150].map(Duration::from_millis).map(|age| {
             let attempt =
                 Attempt { digest: 1, timeout: Some(Duration::from_secs(15) - age), retries: Many };
@@ -133,12 +126,11 @@ mod tests {
 
     #[test]
     fn a_burst_beyond_what_is_remembered_is_taken_until_there_is_room() {
-        let mut refused = RefusedCalls::new(RETENTION);
+        let (mut refused, (most, remembered)) = (RefusedCalls::default(), REMEMBERED);
         let attempt = |digest| Attempt { digest, timeout: Some(Duration::MAX), retries: Many };
-        let burst =
-            (1..).take(CALLS_MAX + 10).filter(|it| refused.refuses(Instant(0), attempt(*it)));
-        assert_eq!(burst.count(), CALLS_MAX);
-        assert!(refused.refuses(Instant(0).after(RETENTION), attempt(0)));
+        let burst = (1..).take(most + 10).filter(|it| refused.refuses(Instant(0), attempt(*it)));
+        assert_eq!(burst.count(), most);
+        assert!(refused.refuses(Instant(0).after(remembered), attempt(0)));
         assert_eq!(refused.calls.len(), 1);
     }
 }

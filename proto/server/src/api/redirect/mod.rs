@@ -50,7 +50,7 @@ pub(crate) struct Redirection {
 
 impl Redirection {
     pub(crate) fn new(mode: RedirectMode, election: Duration) -> Redirection {
-        Redirection { mode, election, refused: Mutex::new(RefusedCalls::new(election)) }
+        Redirection { mode, election, refused: Mutex::default() }
     }
 
     fn disconnects(&self) -> bool {
