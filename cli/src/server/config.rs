@@ -166,9 +166,16 @@ fn are_peers_restricted(settings: &Settings) -> bool {
     let names = [flag!("peer-cert-allowed-cn"), flag!("peer-cert-allowed-hostname")];
     let has_names = names.iter().any(|flag| !settings.text(flag).is_empty());
     let [peers, clients] = [flag!("peer-trusted-ca-file"), flag!("trusted-ca-file")]
-        .map(|flag| std::fs::read(settings.text(flag)).ok());
+        .map(|flag| pem_blocks(settings.text(flag)));
     let is_plain = settings.text(flag!("listen-peer-urls")).contains("http://");
-    !is_plain && (has_names || peers.is_some() && peers != clients)
+    !is_plain && (has_names || !peers.is_empty() && !peers.iter().any(|it| clients.contains(it)))
+}
+
+/// The blocks of a PEM file, without white space. TLS reports a file that cannot be read.
+fn pem_blocks(path: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let blocks = text.split("-----BEGIN").skip(1).filter_map(|rest| rest.split("-----END").next());
+    blocks.map(|block| block.split_whitespace().collect()).collect()
 }
 
 /// The interval of progress notifications. As in etcd, zero means the default, and there is a

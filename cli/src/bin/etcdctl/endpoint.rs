@@ -165,7 +165,6 @@ fn show_health(output: Output, all: &[Health]) -> Result<(), ExitError> {
 }
 
 async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
-    let is_text = matches!(output.format, OutputFormat::Simple | OutputFormat::Table);
     let (mut all, mut warnings) = (Vec::new(), Vec::new());
     let mut failed = false;
     for endpoint in &client.endpoints {
@@ -182,7 +181,7 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
         };
         match asked {
             Ok(mut health) => {
-                if is_text && std::io::stdout().is_terminal() {
+                if matches!(output.format, OutputFormat::Table) && std::io::stdout().is_terminal() {
                     health.name_implementation();
                 }
                 warnings.extend(health.warning(endpoint));
@@ -196,7 +195,7 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
     }
     show_status(output, &all)?;
     // The rows are wider than a screen, and scripts parse them.
-    if is_text {
+    if matches!(output.format, OutputFormat::Simple | OutputFormat::Table) {
         warnings.iter().for_each(|line| eprintln!("{line}"));
     }
     if failed { Err(ExitError::silent()) } else { Ok(()) }
