@@ -41,6 +41,7 @@ class Experiment:
             load.stdin.flush()
             peaks = {column: str(max(sample[column] for sample in samples)) for column in samples[0]}
             peaks["p99 of updates, ms"] = load.stdout.readline().decode().strip()
+            peaks["archive, MB"] = str(shutil.disk_usage(SCRATCH / "archive").used // MEGABYTE)
             sandbox.note("run", str(peaks))
             row = (f"{self.seconds * period / PERIODS / 60:g}",)
             figures |= {Cell(TABLE, row, column): text for column, text in peaks.items()}

@@ -93,7 +93,7 @@ func plan(rng *rand.Rand) []activity {
 		backups{clients: between(1, 2), megabytes: scaled(4, 16)},
 		jsonCalls{clients: scaled(10, 60), bytes: between(100, 20_000)},
 		[]activity{
-			leakedConnections{count: min(*descriptors-between(0, 400), scaled(1000, 2000))},
+			leakedConnections{count: min(*descriptors+between(-400, 400), 5000)},
 			leakedStreams{count: scaled(500, 3000)},
 		}[rng.IntN(2)],
 		[]activity{

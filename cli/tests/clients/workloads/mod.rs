@@ -39,6 +39,9 @@ fn keel_serves_what_etcd_serves_and_restarts() {
     if let Err(error) = MemoryCgroup::create(128 << 20) {
         return skipped(format!("no memory cgroup can be created: {error}; set KEEL_CGROUP"));
     }
+    if let Err(error) = SizedVolume::mount(FileSystemKind::Xfs, ROOM_MIN) {
+        return skipped(format!("no volume can be mounted: {error}"));
+    }
     let Some(etcd) = releases::newest() else { return };
     let generator = match install::go(releases::RELEASES[0], "generator") {
         Ok(generator) => generator,
@@ -48,13 +51,10 @@ fn keel_serves_what_etcd_serves_and_restarts() {
     for seed in seeds() {
         let workload = Workload::new(&generator, seed);
         println!("{workload}");
-        let outcomes = match workload.compare(&etcd.etcd) {
-            Ok(outcomes) => outcomes,
-            Err(error) => return skipped(format!("a volume cannot be mounted: {error}")),
-        };
+        let outcomes = workload.compare(&etcd.etcd).expect("volumes can be mounted");
         match outcomes {
             (_, Ok(())) => served += 1,
-            (Err(_), Err(Fault::Client(_))) => excused.push(seed),
+            (Err(_), Err(Fault::Client(_))) if !workload.is_only_a_leak() => excused.push(seed),
             _ => failed.push(seed),
         }
     }
@@ -170,7 +170,8 @@ impl Workload<'_> {
 
     fn generate_through_proxy(&self, binary: &Path, member: &str) -> Served {
         let cgroup = self.cgroup(0);
-        let words = self.enter(&cgroup);
+        let limit = vec![String::from("prlimit"), format!("--nofile={}", self.place.descriptors)];
+        let words = [self.enter(&cgroup), limit].concat();
         let start = Tool::new(&words[0]).args(&words[1..]).command(&[binary]);
         let proxy = Proxy::start_with(start, "grpc-proxy", member, &[]);
         let served = self.generate(&proxy.endpoint, member);
@@ -208,6 +209,14 @@ impl Workload<'_> {
     fn enter(&self, cgroup: &MemoryCgroup) -> Vec<String> {
         let limit = format!("GOMEMLIMIT={}MiB", self.megabytes * 2 / 3);
         [cgroup.enter(), vec![String::from("env"), limit]].concat()
+    }
+
+    /// keel has to serve the others beside a leak, even if etcd does not.
+    fn is_only_a_leak(&self) -> bool {
+        self.generator()
+            .ok("")
+            .split_terminator("} ")
+            .all(|activity| activity.starts_with("leaked"))
     }
 
     /// Without addresses the generator prints its plan.
