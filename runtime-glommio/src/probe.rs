@@ -1,6 +1,7 @@
 //! Checks whether this process may use io_uring, and says what to change if not.
 
 use keel_host::Failure;
+use keel_storage::tuning::TuningCall;
 use rustix::io::Errno;
 use rustix::io_uring::IoringRegisterOp::RegisterProbe;
 use rustix::io_uring::{
@@ -72,6 +73,9 @@ fn check_ring() -> Result<(), Failure> {
 /// Creates the smallest ring and makes the first system calls that glommio makes: a seccomp profile
 /// may allow one of them and forbid another.
 fn try_ring() -> rustix::io::Result<()> {
+    if !TuningCall::IoUring.is_survivable() {
+        return Err(Errno::PERM);
+    }
     let mut params = io_uring_params::default();
     // SAFETY: the parameters are zero, so they refer to no memory of this process and to no other
     // descriptor. They live through the call, which writes only to them.

@@ -30,9 +30,9 @@ fn tune_memory() {
     /// seconds, the peaks of several checkpoints would add up.
     const DECAY_MS: isize = 1000;
 
-    // For the arena of this thread, and for those to come.
+    // For the arena of this thread, and for those to come. If that fails, memory only returns later.
     for key in ["arena.0.dirty_decay_ms\0", "arenas.dirty_decay_ms\0"] {
-        key.name().write(DECAY_MS).expect("jemalloc has this setting");
+        let _ = key.name().write(DECAY_MS);
     }
     // The kernel backs a fragmented heap with huge pages again and again, so a server with many
     // clients would grow to nearly twice its size. A kernel that does not know the call makes none.

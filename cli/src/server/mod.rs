@@ -73,6 +73,7 @@ fn run() -> Result<(), ExitError> {
 
 /// Runs the server. From the moment that its settings are accepted, its log has the reason of any end.
 fn serve(settings: Settings) -> Result<(), ExitError> {
+    keel_storage::tuning::try_calls();
     // Errors are reported before discovery waits for other members, which then count on this one.
     let (runtime, config) =
         prepared(&settings).inspect_err(|error| ending::log_refusal(&settings, error))?;

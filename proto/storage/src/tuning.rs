@@ -20,6 +20,43 @@ use std::io::{self, ErrorKind, Seek};
 use std::path::Path;
 use std::sync::LazyLock;
 
+/// The calls that a seccomp filter may forbid although it lets etcd run.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TuningCall {
+    Mincore,
+    SetPriority,
+    GetRusage,
+    Fadvise,
+    SyncFileRange,
+    IoUring,
+}
+
+/// The calls for which this process would be killed, as it is by systemd's filters. A process cannot ask what its
+/// filter allows, so a child tries each one. If none can, those count that usual units forbid.
+static FATAL_CALLS: LazyLock<Vec<TuningCall>> = LazyLock::new(|| {
+    use TuningCall::{Fadvise, GetRusage, IoUring, Mincore, SetPriority, SyncFileRange};
+    let is_fatal =
+        |call: &TuningCall| os::is_fatal(*call).unwrap_or(matches!(call, Mincore | SetPriority));
+    [Mincore, SetPriority, GetRusage, Fadvise, SyncFileRange, IoUring]
+        .into_iter()
+        .filter(is_fatal)
+        .collect()
+});
+
+impl TuningCall {
+    /// Whether the call returns, if only with an error.
+    pub fn is_survivable(self) -> bool {
+        !FATAL_CALLS.contains(&self)
+    }
+}
+
+/// Finds the fatal calls now, and not at the first use: a child costs least while the process is small.
+#[doc(hidden)]
+pub fn try_calls() {
+    LazyLock::force(&FATAL_CALLS);
+}
+
 /// What to do with a file's dirty pages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writeback {
@@ -51,16 +88,9 @@ pub(crate) fn thread_blocks() -> ThreadBlocks {
     os::thread_blocks().unwrap_or_default()
 }
 
-/// Whether a seccomp filter may be in force. A process cannot ask what its filter allows, and systemd's kill it
-/// for any other call. So it then avoids those that usual units forbid: `mincore` and `setpriority`.
-pub(crate) fn may_be_filtered() -> bool {
-    static IS_FILTERED: LazyLock<bool> = LazyLock::new(|| os::has_seccomp_filter().unwrap_or(true));
-    *IS_FILTERED
-}
-
-/// Sets the priority of this thread. With zero, or under a seccomp filter, it keeps that of the process.
+/// Sets the priority of this thread. With zero it keeps that of the process.
 pub fn set_thread_niceness(niceness: i32) {
-    if niceness != 0 && !may_be_filtered() {
+    if niceness != 0 {
         let _ = os::set_thread_niceness(niceness);
     }
 }

@@ -2,10 +2,12 @@
 
 use crate::{launch, on_each_runtime};
 use keel_testing::calls::{get, put};
-use keel_testing::files::temp_dir;
+use keel_testing::files::{self, temp_dir};
 use keel_testing::server::{Launch, Server};
+use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, apply_filter};
+use std::path::{Path, PathBuf};
 
 const TUNING_CALLS: [i64; 7] = [
     libc::SYS_sync_file_range,
@@ -98,6 +100,36 @@ fn a_filter_that_kills_as_systemds_do_ends_no_member() {
         write_and_kill(&mut start()).await;
         assert_recovers(start()).await;
     });
+}
+
+#[test]
+fn a_filter_that_kills_for_other_tuning_calls_costs_no_thread_its_priority() {
+    let calls = [
+        libc::SYS_mincore,
+        libc::SYS_getrusage,
+        libc::SYS_fadvise64,
+        libc::SYS_sync_file_range,
+        libc::SYS_io_uring_setup,
+    ];
+    let dir = temp_dir();
+    let archive = format!("--archive-url=file://{}/archive", dir.path().display());
+    let launch = with_all_files(launch(dir.path(), "--runtime=auto")).with_flags(&[archive]);
+    block_on(async {
+        let start = || launch_filtered(&calls, SeccompAction::KillProcess, launch.clone());
+        let mut server = start();
+        until("a thread has lowered its priority", async || has_nice_thread(&server)).await;
+        write_and_kill(&mut server).await;
+        assert_recovers(start()).await;
+    });
+}
+
+fn has_nice_thread(server: &Server) -> bool {
+    let niceness = |thread: &PathBuf| {
+        let stat = std::fs::read_to_string(thread.join("stat")).ok()?;
+        stat.rsplit_once(") ")?.1.split(' ').nth(16)?.parse::<i32>().ok()
+    };
+    let threads = files::list(Path::new(&format!("/proc/{}/task", server.pid())));
+    threads.iter().filter_map(niceness).any(|niceness| niceness > 0)
 }
 
 #[test]

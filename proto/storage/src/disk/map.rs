@@ -7,7 +7,7 @@
 
 use super::fault::NamedMapping;
 use crate::mapped::too_short;
-use crate::tuning::{self, ThreadBlocks, thread_blocks};
+use crate::tuning::{self, ThreadBlocks, TuningCall, thread_blocks};
 use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -61,7 +61,7 @@ impl MappedTail {
     /// Whether all pages of a batch are in memory, so that a copy would not wait for the device. Where the
     /// kernel must not be asked they are presumed to be, and the copy shows whether they were.
     pub(super) fn is_in_memory(&self, at: u64, len: usize) -> bool {
-        if tuning::may_be_filtered() {
+        if !TuningCall::Mincore.is_survivable() {
             return true;
         }
         let (at, page) = (usize::try_from(at).expect("a segment fits in memory"), page_size());

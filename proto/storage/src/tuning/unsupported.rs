@@ -1,6 +1,6 @@
 //! Other systems answer as a Linux does that lacks all tuning calls.
 
-use super::{ThreadBlocks, Writeback};
+use super::{ThreadBlocks, TuningCall, Writeback};
 use memmap2::MmapRaw;
 use std::fs::File;
 use std::io::{self, ErrorKind::Unsupported};
@@ -10,7 +10,7 @@ pub(super) fn thread_blocks() -> io::Result<ThreadBlocks> {
     Err(Unsupported.into())
 }
 
-pub(super) fn has_seccomp_filter() -> io::Result<bool> {
+pub(super) fn is_fatal(_: TuningCall) -> io::Result<bool> {
     Err(Unsupported.into())
 }
 
