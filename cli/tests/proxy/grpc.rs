@@ -4,10 +4,11 @@ use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
 use keel_testing::http::http_get;
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{Server, free_addr};
+use keel_testing::server::{Server, Signal, free_addr};
 use keel_testing::tool::{Tool, etcdctl};
 use keel_testing::wait::{such_that, until_blocking};
 use keel_testing::{assert_contains, ours, strs};
+use std::time::Duration;
 
 #[test]
 fn what_was_read_is_read_again_until_somebody_changes_it_here() {
@@ -39,6 +40,22 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
     }
     let metrics = http_get(at, "/metrics").expect("the page is served");
     assert!(metrics.contains("\netcd_server_has_leader 1\n"), "the cluster's own: {metrics}");
+}
+
+#[test]
+fn a_change_that_bypasses_the_proxy_shows_soon_and_a_hung_cluster_does_not() {
+    let server = Server::start(&ours());
+    let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+    let read = || etcdctl(&proxy.endpoint).ok("get a --consistency=s --print-value-only");
+    server.ctl().ok("put a 1");
+    assert_eq!(read(), "1\n");
+    server.ctl().ok("del a");
+    until_blocking("the proxy has noticed", || read().is_empty());
+
+    server.signal(Signal::STOP);
+    // By then the cached response is stale.
+    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(read(), "");
 }
 
 #[test]

@@ -1,10 +1,15 @@
 //! Cached responses, for reads that do not need the latest state. A response is valid until its
-//! keys are changed through this proxy, as in etcd's; changes by other clients go unnoticed.
+//! keys are changed through this proxy, as in etcd's. Other changes, such as the end of a lease, go unnoticed, so
+//! after a second it is only a fallback for a cluster that does not answer.
 
 use bytes::Bytes;
 use keel_core::Keys;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
 
+/// How long a response is served without asking the cluster.
+const FRESH_FOR: Duration = Duration::from_secs(1);
 /// Maximum number of responses, as in etcd.
 const ANSWERS_MAX: usize = 2048;
 /// The most bytes of all requests and responses, and of one pair.
@@ -37,6 +42,9 @@ pub(super) struct Cache {
 #[derive(Debug)]
 struct CachedResponse {
     message: Bytes,
+    arrived: Instant,
+    /// How long the cluster took for it.
+    latency: Duration,
     turn: u64,
     /// The keys that it depends on; `None` if it cannot change.
     keys: Option<Keys>,
@@ -55,7 +63,10 @@ pub(super) enum CacheLookup {
 
 /// When a read began: its response must not be cached if its keys have changed since.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReadStart(u64);
+pub(super) struct ReadStart {
+    changes: u64,
+    at: Instant,
+}
 
 impl Cache {
     /// The number of cached responses.
@@ -76,9 +87,15 @@ impl Cache {
         CacheLookup::Answer(answer.message.clone())
     }
 
+    /// If the response to a request is stale, how long to wait for a new one before it is served anyway.
+    pub(super) fn refresh_timeout(&self, request: &Bytes, now: Instant) -> Option<Duration> {
+        let answer = self.answers.get(request)?;
+        (now >= answer.arrived + FRESH_FOR).then(|| FRESH_FOR + 4 * answer.latency)
+    }
+
     /// Marks the beginning of a read.
     pub(super) fn begin(&self) -> ReadStart {
-        ReadStart(self.forgotten + self.changes.len() as u64)
+        ReadStart { changes: self.forgotten + self.changes.len() as u64, at: Instant::now() }
     }
 
     /// Caches the response to a read that began at `began`.
@@ -118,12 +135,14 @@ impl Cache {
         self.bytes += bytes;
         // A copy, since the message may be part of a larger buffer.
         let message = Bytes::copy_from_slice(message);
-        self.answers.insert(request, CachedResponse { message, turn: self.turn, keys });
+        let (arrived, latency) = (Instant::now(), began.at.elapsed());
+        self.answers
+            .insert(request, CachedResponse { message, arrived, latency, turn: self.turn, keys });
     }
 
     /// Whether the response to a read is still valid, since its keys have not changed.
     fn holds_since(&self, began: ReadStart, keys: &Keys, revision: i64) -> bool {
-        let Some(known) = began.0.checked_sub(self.forgotten) else { return revision > 0 };
+        let Some(known) = began.changes.checked_sub(self.forgotten) else { return revision > 0 };
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         revision > 0 || !self.changes.iter().skip(known).any(|changed| meet(changed, keys))
     }
@@ -295,5 +314,12 @@ mod tests {
         assert_eq!(cache.len(), BYTES_MAX / PAIR_BYTES_MAX);
         cache.keep(cache.begin(), "99".into(), Keys::All, 0, &large);
         assert_eq!(cache.find(&"99".into(), 0), CacheLookup::Nothing);
+    }
+
+    #[test]
+    fn an_answer_is_stale_after_a_second() {
+        let (before, cache) = (Instant::now(), cache());
+        assert_eq!(cache.refresh_timeout(&"b".into(), before + FRESH_FOR / 2), None);
+        assert!(cache.refresh_timeout(&"b".into(), Instant::now() + FRESH_FOR).is_some());
     }
 }

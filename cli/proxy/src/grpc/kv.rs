@@ -1,4 +1,4 @@
-//! Keys and values through a proxy: reads are cached until the keys change.
+//! Keys and values through a proxy: reads are cached for a second, or until the keys change.
 
 use super::cache::{Cache, CacheLookup};
 use super::leasing::{Leasing, writes};
@@ -16,9 +16,11 @@ use keel_wire::messages::refusal;
 use pb::request_op::Request;
 use prost::Message;
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
-use tonic::Status;
+use tokio::time::{Instant, timeout};
 use tonic::codegen::http::{HeaderMap, header};
+use tonic::{Code, Status};
 
 /// The start of the paths of its methods.
 pub(super) const SERVICE: &str = "/etcdserverpb.KV/";
@@ -105,35 +107,65 @@ impl Kv {
         }
         let serializable = std::mem::replace(&mut request.serializable, true);
         let name = Bytes::from(request.encode_to_vec());
-        if serializable && anybody {
-            match self.cache.borrow_mut().find(&name, request.revision) {
-                CacheLookup::Answer(answer) if self.is_new(&answer)? => {
-                    self.metrics.hit();
-                    return Ok(UnaryResponse::Whole(answer));
-                }
-                CacheLookup::Compacted => {
-                    self.metrics.hit();
-                    return Err(refusal::status(Refusal::Compacted));
-                }
-                CacheLookup::Answer(_) | CacheLookup::Nothing => self.metrics.missed(),
-            }
-        }
         request.serializable = serializable;
+        let revision = request.revision;
+        let mut fetch = pin!(self.fetch(path, &headers, request, anybody.then_some(&name), window));
+        if !serializable || !anybody {
+            return fetch.await;
+        }
+        let refresh = self.cache.borrow().refresh_timeout(&name, Instant::now());
+        let fetched = match refresh {
+            Some(span) => timeout(span, &mut fetch).await.ok(),
+            None => None,
+        };
+        if fetched.as_ref().is_none_or(|it| it.as_ref().is_err_and(is_outage))
+            && let Some(answer) = self.cached(&name, revision).transpose()
+        {
+            self.metrics.hit();
+            return answer.map(UnaryResponse::Whole);
+        }
+        self.metrics.missed();
+        match fetched {
+            Some(answer) => answer,
+            None => fetch.await,
+        }
+    }
+
+    fn cached(&self, name: &Bytes, revision: i64) -> Result<Option<Bytes>, Status> {
+        match self.cache.borrow_mut().find(name, revision) {
+            CacheLookup::Answer(answer) => Ok(self.is_new(&answer)?.then_some(answer)),
+            CacheLookup::Compacted => Err(refusal::status(Refusal::Compacted)),
+            CacheLookup::Nothing => Ok(None),
+        }
+    }
+
+    /// Reads from the cluster, and caches the response if it has a name.
+    async fn fetch(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        mut request: pb::RangeRequest,
+        name: Option<&Bytes>,
+        window: &mut Window,
+    ) -> Result<UnaryResponse, Status> {
         let read = copied_keys(&request.key, &request.range_end);
         let (revision, began) = (request.revision, self.cache.borrow().begin());
         if !self.namespace.is_all() {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
         }
-        let answer = self.ask_for_new(path, &headers, &request.encode_to_vec(), window).await?;
-        let answer = self.shown(answer, Namespace::ranged, window).await?;
+        let answer = match self.ask_for_new(path, headers, &request.encode_to_vec(), window).await {
+            Ok(answer) => self.shown(answer, Namespace::ranged, window).await,
+            failed => failed,
+        };
+        let Some(name) = name else { return answer };
         match &answer {
-            _ if !anybody => {}
-            UnaryResponse::Whole(message) => {
-                self.cache.borrow_mut().keep(began, name, read, revision, message);
+            Ok(UnaryResponse::Whole(message)) => {
+                self.cache.borrow_mut().keep(began, name.clone(), read, revision, message);
             }
-            UnaryResponse::Arriving { .. } => self.cache.borrow_mut().forget(&name),
+            Err(status) if is_outage(status) => {}
+            Ok(UnaryResponse::Arriving { .. }) | Err(_) => self.cache.borrow_mut().forget(name),
         }
-        Ok(answer)
+        answer
     }
 
     /// Whether a response is at least as new as all before it.
@@ -301,6 +333,11 @@ impl Drop for PendingChange<'_> {
         let mut cache = self.cache.borrow_mut();
         self.keys.drain(..).for_each(|keys| cache.change(keys));
     }
+}
+
+/// Whether an error says nothing about the keys, or about who may read them.
+fn is_outage(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 /// Keys for the cache. Slices would keep their whole request in memory, with its values.
