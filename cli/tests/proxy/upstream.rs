@@ -3,7 +3,7 @@
 use crate::client::{MB, Watches, connect, prefix, put};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use keel_testing::calls::{Rpc, range_request};
+use keel_testing::calls::{Rpc, ask, range_request};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::wait::TIMEOUT;
@@ -152,4 +152,22 @@ async fn relaying<T>(
         result = call => result,
         end = tokio::time::timeout(TIMEOUT, forward) => panic!("the call has no connection of its own: {end:?}"),
     }
+}
+
+#[test]
+fn a_watch_whose_token_a_restart_has_ended_is_told_to_reconnect() {
+    block_on(async {
+        let mut server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+        for words in ["user add root:p", "user grant-role root root", "auth enable"] {
+            server.ctl().ok(words);
+        }
+        let root = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
+        let token = ask(server.endpoint(), &root).await.token;
+        let mut watches = Watches::open(&proxy.endpoint, Some(&token)).await;
+        watches.create(prefix("a")).await.expect("the watch is accepted");
+        server.restart().await;
+        let end = watches.next().await.expect_err("the stream ends, and cancels no watch");
+        assert_eq!(end.code(), Code::Unavailable);
+    });
 }

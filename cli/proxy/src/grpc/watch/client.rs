@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use tokio::sync::oneshot;
+use tonic::Status;
 
 /// The watch id in a response about all watchers of a stream, or about one that was refused.
 pub(super) const ALL: i64 = -1;
@@ -187,6 +188,12 @@ impl Watcher {
 
     pub(super) fn on_canceled(&self, head: &pb::WatchResponse) {
         let created = self.creation.take().is_some();
+        if head.created && !created {
+            // The cluster refuses to resume it, as when a restart has ended its token. Without the proxy the stream
+            // would have broken, after which a client logs in again. A cancellation would be final.
+            let text = format!("the proxy cannot resume a watch: {}", head.cancel_reason);
+            return self.client.outbox.fail(Status::unavailable(text));
+        }
         // A refusal has no id, and leaves it free.
         let watch_id = if created { ALL } else { self.id };
         if created {
