@@ -1,4 +1,4 @@
-//! What etcd serves within 128 MB is served, and at a cap only the newcomer is refused.
+//! What etcd serves within 128 MB is served, and at a cap only the largest holder is refused.
 
 use crate::neighbours::{FLAGS, metric, responses, txn};
 use crate::{connect, put_sized, with_flags};
@@ -6,7 +6,8 @@ use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
 use keel_load::http2::{Conn, ConnectionEvent, dial};
 use keel_testing::assert_contains;
-use keel_testing::calls::{Rpc, ask, sized_put_request, watch_request};
+use keel_testing::calls::{Rpc, ask, retry, sized_put_request, watch_request};
+use keel_testing::cluster::with_cluster;
 use keel_testing::open_calls::channel;
 use keel_testing::server::Server;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -184,5 +185,20 @@ fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
             pb::DeleteRangeRequest { key: "a/".into(), range_end: "a0".into(), prev_kv: true };
         let deleted = client.send_compressed(Gzip).accept_compressed(Gzip).delete_range(all).await;
         assert_eq!(deleted.expect("the deletion is answered").into_inner().prev_kvs.len(), 20);
+    });
+}
+
+#[test]
+fn a_follower_lists_all_keys_of_a_large_lease() {
+    with_cluster(2, &[], async |cluster| {
+        retry(cluster.addr(0), &pb::LeaseGrantRequest { id: 7, ttl: 900 }).await;
+        for nth in 0..17 {
+            let key = format!("{nth}{}", "k".repeat(1 << 20));
+            retry(cluster.addr(0), &pb::PutRequest { lease: 7, ..sized_put_request(&key, 0) })
+                .await;
+        }
+        let follower = cluster.addr(1 - cluster.leader().await);
+        let life = retry(follower, &pb::LeaseTimeToLiveRequest { id: 7, keys: true }).await;
+        assert_eq!(life.keys.len(), 17);
     });
 }

@@ -15,14 +15,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 /// The pause between two attempts, as in etcd.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The response about leases of a member that does not lead.
 const NOT_PRIMARY: &[u8] = b"not a primary lessor";
-/// The largest response, in bytes.
-const ANSWER_MAX: usize = 16 * 1024 * 1024;
+/// The largest response, in bytes. It may have all keys of a lease, so it is what gRPC can pass on.
+const ANSWER_MAX: usize = i32::MAX as usize;
+/// The page with the remaining time of a lease, and the most requests for it at once. Each takes a descriptor here
+/// and at the leader, and a client can ask thousands of times over one connection.
+const LOOKUP_PAGE: &str = "/leases/internal";
+const LOOKUPS_MAX: usize = 32;
 
 /// Forwards the requests of services, each with this timeout.
 pub async fn serve_leader_calls<H: Host>(
@@ -38,6 +42,7 @@ pub async fn serve_leader_calls<H: Host>(
         handle,
         request_timeout: patience,
         idle: RefCell::default(),
+        lookups: Semaphore::new(LOOKUPS_MAX),
         renewals: KeepAliveBatch::default(),
     });
     while let Some(LeaderCall { request: what, reply_to: answer }) = asks.recv().await {
@@ -86,6 +91,7 @@ pub(super) struct LeaderRequester<H> {
     request_timeout: Duration,
     /// Idle connections, by URL.
     idle: RefCell<BTreeMap<String, Vec<Connection>>>,
+    lookups: Semaphore,
     pub(super) renewals: KeepAliveBatch,
 }
 
@@ -95,6 +101,10 @@ impl<H: Host> LeaderRequester<H> {
         let host = self.host.clone();
         host.spawn(async move {
             let asked = async {
+                let _permit = match request.path.as_str() {
+                    LOOKUP_PAGE => self.lookups.acquire().await.ok(),
+                    _ => None,
+                };
                 loop {
                     let response = self.once(&request).await;
                     if let Some(LeaderResponse::Page(..)) = &response {
