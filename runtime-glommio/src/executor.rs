@@ -6,6 +6,7 @@ use glommio::{
     GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
 };
 use keel_host::Failure;
+use keel_process::usage::count_descriptors;
 use std::io;
 use std::time::Duration;
 
@@ -28,6 +29,17 @@ pub(crate) fn block_on<F: Future>(main: F) -> Result<F::Output, Failure> {
         let _dispatcher = spawn(sockets.dispatch());
         main.await
     })?))
+}
+
+/// Measures how many file descriptors an executor holds.
+#[doc(hidden)]
+#[must_use]
+pub fn executor_descriptors() -> Option<usize> {
+    let before = count_descriptors()?;
+    // An executor leaves state behind in its thread.
+    let trial =
+        std::thread::Builder::new().spawn(|| block_on(async { count_descriptors() }).ok()?);
+    trial.ok()?.join().ok()??.checked_sub(before)
 }
 
 /// Spawns a task in the queue of the one that runs, and polls it at once. Dropping the result cancels it.

@@ -44,6 +44,8 @@ mod tests;
 mod workarounds;
 
 pub use disk::ring_lane;
+#[doc(hidden)]
+pub use executor::executor_descriptors;
 pub use keel_server::Ready;
 pub use probe::probe;
 pub use run::{resume, serve};

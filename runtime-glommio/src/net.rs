@@ -7,8 +7,9 @@ use glommio::{Latency, Shares, TaskQueueHandle};
 use hyper_util::rt::TokioIo;
 use keel_host::net::{dial, resolve_first, tune};
 use keel_host::tls::Connector;
-use keel_host::{BoxedTask, Host, Time, yield_now};
+use keel_host::{BoxedTask, Host, Logger, Time, yield_now};
 use keel_process::ports::bind_socket;
+use keel_process::usage::{self, Supervisor};
 use keel_server::config::{ListenAddress, SOCKET_CLIENT};
 use keel_server::{Listener, ServerRuntime, SocketFile};
 use keel_wire::messages::urls::socket_path;
@@ -108,6 +109,10 @@ impl ServerRuntime for Ring {
 
     fn memory_budget(&self, first: usize) -> Option<usize> {
         keel_process::current_budget(first)
+    }
+
+    fn supervise(&self, supervisor: Supervisor, budget: usize, logger: &Logger) {
+        usage::supervise(supervisor, keel_process::is_share_of_limit(budget), logger);
     }
 
     fn timer(&self) -> MovableTimer {

@@ -4,8 +4,9 @@ use crate::clock::Clock;
 use crate::timer::MovableTimer;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_host::tls::Connector;
-use keel_host::{BoxedTask, Host};
+use keel_host::{BoxedTask, Host, Logger};
 pub use keel_machine::net::{Connected, MachineListener, Net, TcpNet};
+use keel_process::usage::{self, Supervisor};
 pub use keel_server::Listener;
 use keel_server::ServerRuntime;
 use keel_server::config::ListenAddress;
@@ -78,6 +79,10 @@ impl<N: Net> ServerRuntime for TokioHost<N> {
 
     fn memory_budget(&self, first: usize) -> Option<usize> {
         keel_process::current_budget(first)
+    }
+
+    fn supervise(&self, supervisor: Supervisor, budget: usize, logger: &Logger) {
+        usage::supervise(supervisor, keel_process::is_share_of_limit(budget), logger);
     }
 
     fn timer(&self) -> MovableTimer {

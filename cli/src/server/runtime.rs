@@ -3,6 +3,7 @@
 use super::settings::Settings;
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger};
+use keel_process::usage::count_descriptors;
 use keel_server::Config;
 use keel_server::startup::Startup;
 use keel_tools::exit::ExitError;
@@ -43,7 +44,10 @@ impl Runtime {
         };
         let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         config.shards = runtime.shards(cores, std::env::var("GOMAXPROCS").ok().as_deref());
-        config.fit_shards_to(getrlimit(Resource::Nofile).current);
+        if config.shards.get() > 1 {
+            config
+                .fit_shards_to(getrlimit(Resource::Nofile).current, runtime.executor_descriptors());
+        }
         let mut show = |key: &str, value: Value| config.shown.push((key.into(), value));
         show("max-cpu-set", config.shards.get().into());
         show("max-cpu-available", cores.get().into());
@@ -69,6 +73,20 @@ impl Runtime {
             #[cfg(has_glommio)]
             Runtime::Glommio => cores,
         })
+    }
+
+    /// Measures how many file descriptors the executor of a further shard holds.
+    fn executor_descriptors(self) -> Option<usize> {
+        match self {
+            Runtime::Tokio => {
+                // The first one also opens what all of them share.
+                let (_first, before) = (keel_process::executor().ok()?, count_descriptors()?);
+                let _second = keel_process::executor().ok()?;
+                count_descriptors()?.checked_sub(before)
+            }
+            #[cfg(has_glommio)]
+            Runtime::Glommio => keel_runtime_glommio::executor_descriptors(),
+        }
     }
 
     fn name(self) -> &'static str {

@@ -2,7 +2,7 @@
 
 use crate::client::{BUDGET_FLAG, MB, Watches, connect, metric, prefix, put};
 use keel_load::http2::{Conn, ConnectionEvent};
-use keel_testing::calls::{Rpc, ask, put_request, range_request};
+use keel_testing::calls::{Rpc, ask, put_request, range_request, watch_request};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, Signal};
 use keel_testing::tool::etcdctl;
@@ -249,13 +249,31 @@ fn a_watch_beyond_the_cap_is_refused_and_the_others_go_on() {
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let mut watches = Watches::of(&proxy.endpoint, prefix("key")).await;
         let mut result = Ok(());
-        for _ in 0..50 {
+        for _ in 0..100 {
             result = watches.create(prefix(&"k".repeat(MB / 2))).await;
+            if result.is_err() {
+                break;
+            }
         }
         let refusal = result.expect_err("a watch beyond the cap is refused");
         assert_contains(&refusal, "too many watches for the memory limit of 128 MiB");
         put(&proxy.endpoint, "key", 1).await;
         assert_eq!(watches.revisions(1).await, [2]);
+    });
+}
+
+#[test]
+fn idle_watch_streams_count_only_what_they_hold() {
+    block_on(async {
+        let server = Server::start(&ours());
+        let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
+        let mut conn = Conn::connect(&proxy.endpoint).await.expect("the proxy accepts connections");
+        let streams: Vec<_> = (0..3000).map(|_| conn.open(&pb::WatchRequest::method())).collect();
+        conn.send(streams[2999], &watch_request("key").encode_to_vec());
+        let Ok(ConnectionEvent::Message(_, response)) = conn.next().await else {
+            panic!("expected that no stream is refused")
+        };
+        assert!(pb::WatchResponse::decode(response).is_ok_and(|it| it.created && !it.canceled));
     });
 }
 

@@ -21,5 +21,7 @@ cfg_if::cfg_if! {
         pub mod net;
         #[doc(hidden)]
         pub mod ports;
+        #[doc(hidden)]
+        pub mod usage;
     }
 }

@@ -14,6 +14,9 @@ const REQUESTS_MIN: usize = 8;
 /// The first budget that was derived from the limit of the process, and the least that it may become.
 static DERIVED: OnceLock<(usize, usize)> = OnceLock::new();
 
+/// The budget that was derived from `--memory-limit-bytes`.
+static DECLARED: OnceLock<usize> = OnceLock::new();
+
 /// The budget for a value of `--client-memory-bytes`, and the size of the largest request.
 ///
 /// # Errors
@@ -47,7 +50,15 @@ pub fn budget_within(limit: usize, request_bytes: usize) -> Result<usize, String
             "--memory-limit-bytes[{limit}] is too small, and should be at least {least} bytes"
         ));
     }
+    DECLARED.get_or_init(|| limit / SHARE);
     Ok(limit / SHARE)
+}
+
+/// Whether a budget is a share of a limit for the whole process. One that was set directly says nothing about how
+/// large the heap may be.
+#[doc(hidden)]
+pub fn is_share_of_limit(budget: usize) -> bool {
+    DECLARED.get() == Some(&budget) || DERIVED.get().is_some_and(|(first, _)| *first == budget)
 }
 
 /// What a budget is now, if [`client_memory`] has derived it from the limit of the process, and that is known.
@@ -82,6 +93,11 @@ fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
         {
             [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
             [_, controllers, group] if controllers.split(',').any(|name| name == "memory") => {
+                // A container cannot see the groups above its own, but this has the least of their limits.
+                limits.push(number_after(
+                    "/sys/fs/cgroup/memory/memory.stat",
+                    "hierarchical_memory_limit ",
+                ));
                 ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
             }
             _ => continue,
@@ -106,12 +122,20 @@ mod tests {
             ("/proc/self/cgroup", "0::/pod/etcd\n"),
             ("/proc/self/cgroup", "3:cpu:/\n4:memory:/x\n"),
         );
-        let table: [(&[(&str, &str)], u64); 7] = [
+        let table: [(&[(&str, &str)], u64); 8] = [
             (&[], u64::MAX),
             (&[machine, v2, ("/sys/fs/cgroup/pod/etcd/memory.high", "400\n")], 400),
             (&[machine, v2, ("/sys/fs/cgroup/pod/etcd/memory.max", "max\n")], 1_024_000),
             (&[machine, v2, ("/sys/fs/cgroup/pod/memory.max", "500\n")], 500),
             (&[machine, v1, ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "600\n")], 600),
+            (
+                &[
+                    machine,
+                    v1,
+                    ("/sys/fs/cgroup/memory/memory.stat", "rss 1\nhierarchical_memory_limit 650\n"),
+                ],
+                650,
+            ),
             (
                 &[machine, ("/proc/self/limits", "Max data size    700    unlimited    bytes\n")],
                 700,

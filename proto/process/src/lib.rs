@@ -18,6 +18,8 @@ pub use entropy::seed;
 pub use keel_machine::init_daemon::InitDaemon;
 pub use keel_machine::listen_address::{in_both_families, listen_address};
 pub use keel_machine::memory_limit::{budget_within, client_memory, current_budget};
+#[doc(hidden)]
+pub use keel_machine::{memory_limit::is_share_of_limit, usage};
 pub use password_threads::aside;
 pub use recorder::Recorder;
 pub use setup::{

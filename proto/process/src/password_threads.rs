@@ -27,15 +27,10 @@ fn queue() -> MutexGuard<'static, JobQueue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The most pending jobs: about a minute's work.
-const PENDING_JOBS_MAX: usize = 1024;
-
+/// The queue needs no bound: logins wait for a slot before they get here, and the other jobs are root's or a peer's.
 fn enqueue_job(job: Job) -> io::Result<()> {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut queue = queue();
-    if queue.jobs.len() >= PENDING_JOBS_MAX {
-        return Err(io::ErrorKind::WouldBlock.into());
-    }
     if queue.threads < cores {
         let spawned = thread::Builder::new().name(String::from("keel-aside")).spawn(run_jobs);
         match spawned {
@@ -69,13 +64,13 @@ mod tests {
     #[test]
     fn everything_is_done_and_no_thread_stays() {
         let (done, answers) = mpsc::channel();
-        for nth in 0..100 {
+        for nth in 0..2000 {
             let done = done.clone();
             enqueue_job(Box::new(move || done.send(nth).expect("it is waited for")))
                 .expect("a thread");
         }
         drop(done);
-        assert_eq!(answers.iter().sum::<i32>(), 4950);
+        assert_eq!(answers.iter().sum::<i32>(), 1_999_000);
         while queue().threads > 0 {
             thread::yield_now();
         }

@@ -140,7 +140,9 @@ impl<H: Host> PortServer<H> {
     ) -> Infallible {
         let Some((mut listener, waiting)) = port else { return pending().await };
         for (socket, peer) in waiting {
-            limit.admit(AcceptedConnection { socket, peer, permit: limit.acquire_permit().await });
+            let permit = limit.acquire_permit().await;
+            let slot = self.admission.connection_slot().await;
+            limit.admit(AcceptedConnection { socket, peer, permit, slot });
         }
         let mut failed = 0;
         loop {
@@ -148,7 +150,9 @@ impl<H: Host> PortServer<H> {
             match listener.accept().await {
                 Ok((socket, peer)) => {
                     failed = 0;
-                    limit.admit(AcceptedConnection { socket, peer, permit });
+                    // Not before the accept, or idle listeners would keep slots from busy ones.
+                    let slot = self.admission.connection_slot().await;
+                    limit.admit(AcceptedConnection { socket, peer, permit, slot });
                 }
                 Err(error) => self.pause_after_accept_error(error, &mut failed).await,
             }

@@ -9,45 +9,21 @@
 //!   shard 0..n  accept ──► shard 0: which has the fewest? ──► shard 0..n  serve
 //! ```
 
+use crate::admission::Slot;
 use keel_host::yield_now;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
-
-/// File descriptors that are not for clients, as in etcd.
-const RESERVED_DESCRIPTORS: u64 = 150;
-
-/// File descriptors that a shard's executor and timers hold at most, on either runtime.
-const SHARD_DESCRIPTORS: usize = 8;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// The most connections of a listener, whatever the limit of file descriptors.
 const CONNECTIONS_MAX: u32 = 1 << 24;
-
-/// Connections that each listener may hold whatever the others do, besides one for each shard that
-/// waits there for a client. So health pages with a listener of their own still answer when clients
-/// have used up the common limit.
-const OWN_CONNECTIONS: u16 = 8;
 
 /// Whether the first of so many shards serves no connections, because its driver limits the rate of writes. With
 /// fewer, reads would lose more than writes gain.
 pub fn has_dedicated_driver(shards: usize) -> bool {
     shards >= 4
-}
-
-/// How many connections all listeners may hold, in a process with this limit of file descriptors.
-pub fn connections(descriptors: Option<u64>) -> usize {
-    let clients = descriptors.unwrap_or(u64::MAX).saturating_sub(RESERVED_DESCRIPTORS);
-    usize::try_from(clients).unwrap_or(usize::MAX).max(1)
-}
-
-/// The most shards that leave three quarters of those descriptors to clients.
-#[doc(hidden)]
-#[must_use]
-pub fn shards_max(listeners: usize, descriptors: Option<u64>) -> NonZeroUsize {
-    NonZeroUsize::MIN.saturating_add(connections(descriptors) / 4 / (SHARD_DESCRIPTORS + listeners))
 }
 
 /// An accepted connection.
@@ -59,6 +35,8 @@ pub struct AcceptedConnection<S> {
     pub peer: SocketAddr,
     /// The connection's permit, valid on every shard.
     pub permit: OwnedSemaphorePermit,
+    /// Counts it among the connections of all listeners.
+    pub slot: Slot,
 }
 
 /// A connection that this shard is to serve.
@@ -77,7 +55,7 @@ pub(crate) struct AssignedConnection<S> {
 pub(crate) struct ConnectionSlot {
     taken: Arc<[AtomicUsize]>,
     shard: usize,
-    _room: OwnedSemaphorePermit,
+    _room: (OwnedSemaphorePermit, Slot),
 }
 
 impl Drop for ConnectionSlot {
@@ -86,43 +64,19 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// Permits for connections; clones share them.
-#[derive(Clone, Debug)]
-struct Permits {
-    free: Arc<Semaphore>,
-    /// Their number.
-    most: u32,
-}
-
-impl Permits {
-    fn new(most: usize) -> Permits {
-        let most = u32::try_from(most).map_or(CONNECTIONS_MAX, |most| most.min(CONNECTIONS_MAX));
-        Permits { free: Arc::new(Semaphore::new(most as usize)), most }
-    }
-
-    async fn one(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.free).acquire_owned().await.expect("nobody closes it")
-    }
-
-    async fn all(&self) -> SemaphorePermit<'_> {
-        self.free.acquire_many(self.most).await.expect("nobody closes it")
-    }
-}
-
 /// The connection limit of a listener, common to all shards.
 #[derive(Debug)]
 pub struct ConnectionLimit<S> {
     accepted: mpsc::UnboundedSender<AcceptedConnection<S>>,
-    /// The listener's own permits.
-    own: Permits,
-    /// Those that it shares with the other listeners.
-    common: Permits,
+    permits: Arc<Semaphore>,
+    /// Their number.
+    most: u32,
 }
 
 impl<S> Clone for ConnectionLimit<S> {
     fn clone(&self) -> ConnectionLimit<S> {
-        let ConnectionLimit { accepted, own, common } = self;
-        ConnectionLimit { accepted: accepted.clone(), own: own.clone(), common: common.clone() }
+        let ConnectionLimit { accepted, permits, most } = self;
+        ConnectionLimit { accepted: accepted.clone(), permits: Arc::clone(permits), most: *most }
     }
 }
 
@@ -131,13 +85,9 @@ impl<S> ConnectionLimit<S> {
     ///
     /// # Panics
     ///
-    /// Never: the semaphores are not closed.
+    /// Never: the semaphore is not closed.
     pub async fn acquire_permit(&self) -> OwnedSemaphorePermit {
-        tokio::select! {
-            biased;
-            permit = self.own.one() => permit,
-            permit = self.common.one() => permit,
-        }
+        Arc::clone(&self.permits).acquire_owned().await.expect("nobody closes it")
     }
 
     /// Sends a connection to the shard that assigns it.
@@ -146,16 +96,13 @@ impl<S> ConnectionLimit<S> {
         let _ = self.accepted.send(accepted);
     }
 
-    /// Waits until every connection has ended, on all shards, and those of listeners with the same
-    /// common permits, too.
+    /// Waits until every connection has ended, on all shards.
     ///
     /// # Panics
     ///
-    /// Never: the semaphores are not closed.
+    /// Never: the semaphore is not closed.
     pub async fn wait_until_empty(&self) {
-        // In this order nobody who has the common permits waits for others.
-        let _own = self.own.all().await;
-        drop(self.common.all().await);
+        drop(self.permits.acquire_many(self.most).await.expect("nobody closes it"));
     }
 }
 
@@ -200,11 +147,12 @@ impl<S> ShardQueue<S> {
     /// Sends each waiting connection to the shard with the fewest, the first among equals.
     fn assign_waiting(&mut self) {
         let first = usize::from(has_dedicated_driver(self.shards.len()));
-        for AcceptedConnection { socket, peer, permit: room } in self.next.drain(..) {
+        for AcceptedConnection { socket, peer, permit, slot } in self.next.drain(..) {
             let count = |shard: &usize| self.taken[*shard].load(Ordering::Relaxed);
             let shard = (first..self.shards.len()).min_by_key(count).expect("there is a shard");
             self.taken[shard].fetch_add(1, Ordering::Relaxed);
-            let slot = ConnectionSlot { taken: Arc::clone(&self.taken), shard, _room: room };
+            let slot =
+                ConnectionSlot { taken: Arc::clone(&self.taken), shard, _room: (permit, slot) };
             // If that shard has ended, the server is stopping.
             let _ = self.shards[shard].send(AssignedConnection { socket, peer, slot });
         }
@@ -238,25 +186,23 @@ impl<S> ShardConnections<S> {
 /// The parts of all shards in one listener, with at most about this many connections each.
 #[must_use]
 pub fn new_shard_connections<S>(shards: usize, connections: usize) -> Vec<ShardConnections<S>> {
-    with_permits(shards, Permits::new(shards.saturating_mul(connections)), &Permits::new(0), 1)
+    let most = u32::try_from(shards.saturating_mul(connections)).unwrap_or(u32::MAX);
+    with_permits(shards, most.min(CONNECTIONS_MAX), connections)
 }
 
-/// The same, for one of `listeners` that share permits.
-fn with_permits<S>(
-    shards: usize,
-    own: Permits,
-    common: &Permits,
-    listeners: usize,
-) -> Vec<ShardConnections<S>> {
-    let (count, part) = (shards, own.most as usize + common.most as usize / listeners);
+fn with_permits<S>(shards: usize, most: u32, connections: usize) -> Vec<ShardConnections<S>> {
     let (shards, arrivals): (Vec<_>, Vec<_>) =
         (0..shards).map(|_| mpsc::unbounded_channel()).unzip();
     let (sender, accepted) = mpsc::unbounded_channel();
     let taken = shards.iter().map(|_| AtomicUsize::new(0)).collect();
     let mut queue = Some(ShardQueue { accepted, next: Vec::new(), taken, shards });
-    let limit = ConnectionLimit { accepted: sender, own, common: common.clone() };
+    let limit = ConnectionLimit {
+        accepted: sender,
+        permits: Arc::new(Semaphore::new(most as usize)),
+        most,
+    };
     let share = |arrivals| ShardConnections {
-        connections: part.div_ceil(count),
+        connections,
         limit: limit.clone(),
         arrivals,
         queue: queue.take(),
@@ -264,21 +210,22 @@ fn with_permits<S>(
     arrivals.into_iter().map(share).collect()
 }
 
-/// The parts of each shard in every listener, in a process with this limit of file descriptors. All
-/// listeners share most of it: clients often use only one of them.
+/// The parts of each shard in every listener, for about so many connections in all. Only their admission limits
+/// them: clients often use just one listener.
 #[must_use]
 pub fn shares<S>(
     shards: usize,
     listeners: usize,
-    descriptors: Option<u64>,
+    connections: usize,
 ) -> Vec<Vec<ShardConnections<S>>> {
-    let own = shards + usize::from(OWN_CONNECTIONS);
-    // The reserve covers the first shard. Each further one also has a socket for every listener.
-    let held = shards.saturating_sub(1) * (SHARD_DESCRIPTORS + listeners);
-    let common = Permits::new(connections(descriptors).saturating_sub(held + listeners * own));
-    let mut spreads: Vec<_> = (0..listeners)
-        .map(|_| with_permits(shards, Permits::new(own), &common, listeners).into_iter())
-        .collect();
+    let spread = |_| {
+        with_permits(
+            shards,
+            CONNECTIONS_MAX,
+            connections.min(CONNECTIONS_MAX as usize).div_ceil(shards * listeners),
+        )
+    };
+    let mut spreads: Vec<_> = (0..listeners).map(spread).map(Vec::into_iter).collect();
     (0..shards).map(|_| spreads.iter_mut().filter_map(Iterator::next).collect()).collect()
 }
 
@@ -297,7 +244,12 @@ mod tests {
     fn accept(share: &ShardConnections<u16>, number: u16) {
         let room = now(share.limit.acquire_permit()).expect("there is room");
         let peer = ([127, 0, 0, 1], number).into();
-        share.limit.admit(AcceptedConnection { socket: number, peer, permit: room });
+        share.limit.admit(AcceptedConnection {
+            socket: number,
+            peer,
+            permit: room,
+            slot: Slot::default(),
+        });
     }
 
     /// Accepts connections on alternating shards, and returns the shards that serve them.
@@ -358,49 +310,6 @@ mod tests {
         let mut shares = new_shard_connections(1, 10);
         accept(&shares[0], 1);
         assert_eq!(now(shares[0].next()).expect("it is placed at once").socket, 1);
-    }
-
-    #[test]
-    fn one_listener_may_use_the_room_of_all_but_for_a_few_places() {
-        let own = OWN_CONNECTIONS + 1;
-        let descriptors = u64::from(150 + 3 * own + 4);
-        let mut listeners: Vec<Vec<ShardConnections<u16>>> = shares(1, 3, Some(descriptors));
-        let shard = &mut listeners[0];
-        let all = come(&mut shard[1..2], own + 4);
-        assert!(now(shard[1].limit.acquire_permit()).is_none(), "no descriptor is left");
-        let others = come(&mut shard[0..1], own);
-        assert!(now(shard[0].limit.acquire_permit()).is_none(), "its own are taken, too");
-        assert!(now(shard[2].limit.wait_until_empty()).is_none(), "the others share its limit");
-        drop(all);
-        drop(now(shard[0].limit.acquire_permit()).expect("they are free again"));
-        now(shard[2].limit.wait_until_empty()).expect("the common ones are free");
-        assert!(now(shard[0].limit.wait_until_empty()).is_none(), "some are still there");
-        drop(others);
-        now(shard[0].limit.wait_until_empty()).expect("nobody is left");
-    }
-
-    #[test]
-    fn a_low_limit_of_descriptors_allows_fewer_shards() {
-        let shards = [100, 1024, 4096].map(|limit| shards_max(2, Some(limit)).get());
-        assert_eq!(shards, [1, 22, 99]);
-    }
-
-    #[test]
-    fn clients_get_no_descriptor_that_a_shard_needs() {
-        for (shards, listeners, clients) in [(1, 2, 874), (2, 1, 865), (31, 2, 574), (64, 2, 244)] {
-            let all = shares::<u16>(shards, listeners, Some(1024));
-            let permits =
-                all[0].iter().flat_map(|it| std::iter::from_fn(|| now(it.limit.acquire_permit())));
-            let held: Vec<_> = permits.collect();
-            assert_eq!(held.len(), clients, "{shards} shards");
-        }
-    }
-
-    #[test]
-    fn a_listener_serves_clients_however_few_descriptors_there_are() {
-        let listeners: Vec<Vec<ShardConnections<u16>>> = shares(2, 3, Some(1));
-        let waiting = listeners.iter().flatten().map(|share| now(share.limit.acquire_permit()));
-        assert!(waiting.collect::<Vec<_>>().iter().all(Option::is_some));
     }
 
     #[test]

@@ -104,6 +104,23 @@ impl ClientShare {
         Ok(HeldBytes { charge: self.account.admit_watch(bytes)?, grant: None })
     }
 
+    /// Counts what a service adds to the state of a new call.
+    ///
+    /// # Errors
+    ///
+    /// The connection may begin no further call.
+    #[doc(hidden)]
+    pub fn admit_call(&self, bytes: usize) -> Result<HeldBytes, Status> {
+        Ok(HeldBytes { charge: self.account.admit_call(bytes)?, grant: None })
+    }
+
+    /// Counts buffers that established watches fill as lasting state, whether there is room or not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hold_for_watches(&self, bytes: usize) -> HeldBytes {
+        HeldBytes { charge: self.account.charge_watches(bytes), grant: None }
+    }
+
     /// Waits until there is room for bytes that are not there yet. Whoever holds them may wait for more only
     /// at the [`second`](ClientShare::second) share.
     ///

@@ -148,9 +148,11 @@ impl<T: Time> ClientConnection<'_, T> {
     ) {
         let account = &self.account;
         let Some(_memory) = account.admit_connection() else { return };
+        let registration = account.register();
         let end = account.check_admitted().is_err().then(|| self.time.sleep(REFUSED_LIFETIME));
         tokio::select! {
             biased;
+            () = registration.shed() => {}
             () = self.serve_admitted(stream, service, turned) => {}
             Some(()) = OptionFuture::from(end) => {}
         }

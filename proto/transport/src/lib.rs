@@ -23,6 +23,8 @@ pub mod control;
 #[doc(hidden)]
 pub mod deadline;
 #[doc(hidden)]
+pub mod descriptors;
+#[doc(hidden)]
 pub mod frequent;
 mod http1_pacing;
 mod http2;

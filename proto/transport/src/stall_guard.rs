@@ -4,7 +4,7 @@ use crate::admission::{Account, StallTimer};
 use keel_host::Time;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A client's stream, whose writes fail below the least rate.
@@ -40,7 +40,9 @@ impl<S: AsyncRead + Unpin, T: Time> AsyncRead for StallGuard<S, T> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
+        self.account.note_activity();
+        Poll::Ready(read)
     }
 }
 

@@ -33,7 +33,7 @@ pub use watch_proxy::WatchProxy;
 
 use bytes::Bytes;
 use cluster::Listing;
-use keel_transport::budget::{ClientBudget, ClientShare};
+use keel_transport::budget::{ClientBudget, ClientShare, HeldBytes};
 use keel_transport::service::Service;
 use keel_transport::timing::Timing;
 use keel_wire::messages::grpc_call::{RequestBody, is_grpc};
@@ -98,10 +98,19 @@ impl Service for ProxyService {
         // A connection stops polling the calls of a client that does not read. In a task of its own, a call
         // cannot stop while it has what others wait for, such as the turn to dial. The set aborts it.
         let mut task = JoinSet::new();
-        task.spawn_local(async move {
-            if is_call { proxy.answer(request).await } else { proxy.page(&request).await }
-        });
+        let memory = if is_call {
+            let share = ClientShare::of(request.extensions());
+            let call = async move { proxy.answer(request).await };
+            share.admit_call(size_of_val(&call)).inspect(|_| drop(task.spawn_local(call)))
+        } else {
+            task.spawn_local(async move { proxy.page(&request).await });
+            Ok(HeldBytes::default())
+        };
         async move {
+            let _memory = match memory {
+                Ok(memory) => memory,
+                Err(refusal) => return refusal.into_http(),
+            };
             let response = task.join_next().await.and_then(Result::ok);
             response.unwrap_or_else(|| Status::unavailable("the proxy is stopping").into_http())
         }
@@ -118,7 +127,7 @@ impl Proxy {
         let call = self.metrics.calls.begin(service, method, &self.timing);
         let share = ClientShare::of(request.extensions());
         let response = if path == "/etcdserverpb.Watch/Watch" {
-            watch::watch(&self.hub, request.map(|body| call.receiving(body)))
+            Ok(watch::watch(&self.hub, request.map(|body| call.receiving(body))))
         } else if path == "/etcdserverpb.Lease/LeaseKeepAlive" {
             let request = request.map(|body| call.receiving(body));
             Ok(renewals::keep_alive(&self.upstream, request, REQUEST_MAX))

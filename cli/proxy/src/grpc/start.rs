@@ -22,12 +22,14 @@ use keel_machine::init_daemon::InitDaemon;
 use keel_machine::listen_address::in_both_families;
 use keel_machine::memory_limit::client_memory;
 use keel_machine::net::{Net, TcpNet};
+use keel_machine::usage::{Supervisor, supervise};
 use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_transport::acceptor::{PortServer, unread_counters};
-use keel_transport::balancer::new_shard_connections;
+use keel_transport::balancer::shares;
 use keel_transport::budget::ClientBudget;
 use keel_transport::connection::Transport;
+use keel_transport::descriptors;
 use keel_transport::listener::ListenAddress;
 use keel_transport::timing::{SlowThresholds, Timing};
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
@@ -37,8 +39,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 
-/// Maximum number of client connections.
-const CONNECTIONS: usize = 1 << 16;
+/// The most listeners: one for clients, and one for metrics.
+const LISTENERS: usize = 2;
 
 impl GrpcProxy {
     /// Serves until it is dropped.
@@ -56,6 +58,9 @@ impl GrpcProxy {
         tls.log_to(&logger);
         let bytes = client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
         let budget = ClientBudget::new(bytes);
+        budget.admission().limit_connections(assumed_connections());
+        // A proxy has no store, so its whole heap counts, however the budget was set.
+        supervise(Supervisor::new(&budget.admission(), LISTENERS, logger.clone()), true, &logger);
         let mut upstream = Upstream::new(&urls, tls, self.bounds())?;
         upstream.windows = Windows::within(budget.clone());
         let upstream = Rc::new(upstream);
@@ -264,14 +269,16 @@ impl GrpcProxy {
     ) -> Result<(), ExitError> {
         let streams = u32::try_from(self.max_concurrent_streams).unwrap_or(u32::MAX);
         let pings = (self.grpc_keepalive_interval, self.grpc_keepalive_timeout);
+        let share = shares(1, 1, assumed_connections()).swap_remove(0).swap_remove(0);
+        let admission = service.proxy.budget.admission();
         let server = PortServer {
             host: ClientHost::new(None),
             spawn: ClientHost::spawn_boxed,
             interrupts_loops: true,
             transport: Transport::new(streams, pings, server.is_some(), TokioTimer::new(), true),
             tls: server.map(|server| Acceptor::new(server, Endpoint::Client)),
-            connections: CONNECTIONS,
-            admission: service.proxy.budget.admission(),
+            connections: share.connections,
+            admission: if service.serves_grpc { admission } else { admission.for_probes() },
             traffic: unread_counters()?,
             logger: logger.clone(),
             stop: Stop::new(),
@@ -279,10 +286,13 @@ impl GrpcProxy {
         let unbound = |error| unbound(address, &error);
         TcpNet::probe(address).map_err(unbound)?;
         let listener = TcpNet.listen_on(address).await.map_err(unbound)?;
-        let share = new_shard_connections(1, CONNECTIONS).swap_remove(0);
         spawn_local(server.serve(Some((listener, Vec::new())), share, move |_, _| service.clone()));
         Ok(())
     }
+}
+
+fn assumed_connections() -> usize {
+    descriptors::assumed_connections(descriptors::limit(), 1, LISTENERS)
 }
 
 /// Keeps the budget in step with the limit of a container that is resized.

@@ -15,7 +15,6 @@ use std::future::{Ready, ready};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
@@ -66,6 +65,6 @@ impl Service<Request<Body>> for WatchProxy {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        ready(Ok(watch(&self.0, request).unwrap_or_else(Status::into_http)))
+        ready(Ok(watch(&self.0, request)))
     }
 }

@@ -78,7 +78,7 @@ impl Windows {
         fits.then(|| (pool, Some(Arc::clone(kind))))
     }
 
-    /// A narrow window was counted with the client's stream.
+    /// A narrow window counts only while its feed is blocked.
     pub(super) fn for_feed(&self) -> (Pool, Option<Permit>) {
         self.permit(&self.wide_feeds, Pool::WideWatches).unwrap_or((Pool::Watches, None))
     }

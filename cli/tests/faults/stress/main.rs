@@ -2,6 +2,7 @@
 
 mod buffers;
 mod garbage;
+mod leaks;
 mod limit;
 mod load;
 mod neighbours;

@@ -2,6 +2,7 @@
 //! passwords are handled here and never reach it.
 
 use super::ServiceContext;
+use crate::admission::Account;
 use crate::identity::TokenKind;
 use crate::telemetry::audit::CallRecord;
 use base64::Engine;
@@ -55,6 +56,7 @@ impl pb::AuthService for ServiceContext {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         CallRecord::of(&request).add_detail("name", &request.get_ref().name);
+        let account = request.extensions().get::<Account>().cloned().unwrap_or_default();
         let early_end = self.open_streams.register_login(request.metadata());
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         tokio::select! {
@@ -63,7 +65,9 @@ impl pb::AuthService for ServiceContext {
             why = early_end.wait() => return Err(why),
         }
         loop {
+            let slot = account.login_slot().await;
             let checked = self.check_password(&name, &password).await?;
+            drop(slot);
             let simple_token = match self.info.authentication.tokens {
                 TokenKind::Simple => self.info.authentication.passwords.prefix()?,
                 TokenKind::None | TokenKind::Signed(_) => String::new(),

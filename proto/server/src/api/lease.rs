@@ -29,11 +29,13 @@ impl pb::LeaseService for ServiceContext {
             request.id = (self.handle.next_id() & (u64::MAX >> 1)).cast_signed();
         }
         let by = by.granting(&request);
+        by.account.admit_lease()?;
         let command = Command::Grant { lease: LeaseId(request.id), ttl: request.ttl };
         let operation =
             pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
         match self.propose_and_wait(&by, command, operation).await? {
             Reply::Grant { lease, ttl, revision } => {
+                by.account.on_lease_granted(ttl);
                 let header = self.header_now(revision);
                 let error = String::new();
                 Ok(Response::new(pb::LeaseGrantResponse { header, id: lease.0, ttl, error }))
@@ -54,6 +56,7 @@ impl pb::LeaseService for ServiceContext {
             pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
         match self.propose_and_wait(&by, command, operation).await? {
             Reply::Revoke { revision } => {
+                by.account.on_lease_revoked();
                 let header = self.header_now(revision);
                 Ok(Response::new(pb::LeaseRevokeResponse { header }))
             }

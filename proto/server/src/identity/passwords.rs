@@ -24,7 +24,7 @@ const PREFIX: usize = 16;
 /// What the runtime supplies for passwords.
 #[derive(Clone, Copy, Debug)]
 pub struct PasswordThreads {
-    /// Runs a job on a background thread; an error if too many jobs wait there already.
+    /// Runs a job on a background thread; an error if there is none for it.
     pub run: fn(Job) -> std::io::Result<()>,
     /// Random bytes that cannot be guessed.
     pub secret: fn() -> std::io::Result<[u8; 16]>,

@@ -3,7 +3,8 @@
 
 use super::config::ListenAddress;
 use keel_core::Instant;
-use keel_host::{BoxedTask, Host, LoopBudget};
+use keel_host::{BoxedTask, Host, Logger, LoopBudget};
+use keel_transport::admission::Supervisor;
 pub use keel_transport::listener::Listener;
 use std::io;
 
@@ -43,6 +44,11 @@ pub trait ServerRuntime: Host {
     fn memory_budget(&self, _first: usize) -> Option<usize> {
         None
     }
+
+    /// Runs the reviews of a server with this budget, which has the process to itself. Without them its caps rest
+    /// on estimates.
+    #[doc(hidden)]
+    fn supervise(&self, _supervisor: Supervisor, _budget: usize, _logger: &Logger) {}
 
     /// The runtime for a shard that serves clients, on whose thread this is called.
     #[must_use]

@@ -1,10 +1,18 @@
-//! Caps on lasting state: watches, open calls and connections. Waiting would not free it, so the newcomer is refused.
+//! The cap on lasting state: watches, open calls and connections. Waiting would not free it, so somebody is refused.
 //!
-//! Watches reach their cap first and connections last, so a member that is full of watches still takes calls.
+//! Each item is charged an estimate, which tells who holds how much. How much fits is measured: the cap is the sum
+//! of estimates at which the process's heap reaches its target. Beyond the cap lies a reserve, where the largest
+//! holder is refused and the others are served.
 
-use super::memory::{BLOCK_BYTES, Pool};
-use super::{Account, AccountState, Charge, Outcome, Resource};
+use super::memory::{BLOCK_BYTES, LIGHT_BYTES, Pool};
+use super::supervisor::Shortage;
+use super::{Account, AccountState, Charge, MemberShares, Outcome, Resource};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use tonic::Status;
+
+/// The heap's target without the bytes in transit, and the reserve, in eighths of the budget.
+const TARGET_EIGHTHS: usize = 18;
+const RESERVE_EIGHTHS: usize = 4;
 
 /// The memory of a connection without calls, and of each further layer.
 const CONNECTION_BYTES: usize = 16 * 1024;
@@ -32,29 +40,132 @@ impl From<Overloaded> for Status {
     }
 }
 
+/// What follows from the last measurement of the heap.
+#[derive(Debug, Default)]
+pub(super) struct MeasuredCap {
+    /// Zero if there was none.
+    bytes: AtomicUsize,
+    is_filled_by_store: AtomicBool,
+}
+
+impl MeasuredCap {
+    /// Whether the heap is beyond its target even without what connections hold.
+    pub(super) fn is_filled_by_store(&self) -> bool {
+        self.is_filled_by_store.load(Relaxed)
+    }
+}
+
+impl MemberShares {
+    /// Moves the cap by what a heap of this size lacks of its target.
+    pub(super) fn calibrate_cap(&self, heap_bytes: usize) {
+        let (lasting, target) = (self.memory.used.lasting(), self.eighths(TARGET_EIGHTHS));
+        let held = heap_bytes.saturating_sub(self.memory.used.of(Pool::Transit));
+        let cap = match target.checked_sub(held) {
+            Some(room) => lasting + room,
+            // The excess may be a burst of writes. It stops growth, but takes nothing from the reserve.
+            None => lasting.min(self.cap_bytes()),
+        };
+        // However large the store's index is, clients get one budget.
+        self.cap.bytes.store(cap.max(self.memory.bytes()), Relaxed);
+        self.cap.is_filled_by_store.store(held > target + lasting, Relaxed);
+    }
+
+    fn cap_bytes(&self) -> usize {
+        match self.cap.bytes.load(Relaxed) {
+            0 => self.eighths(TARGET_EIGHTHS),
+            measured => measured,
+        }
+    }
+
+    pub(super) fn reserve_bytes(&self) -> usize {
+        self.eighths(RESERVE_EIGHTHS)
+    }
+
+    /// What is left up to the end of the reserve.
+    pub(super) fn room_bytes(&self) -> usize {
+        (self.cap_bytes() + self.reserve_bytes()).saturating_sub(self.memory.used.lasting())
+    }
+
+    /// What has to go for half of the reserve to be free; `None` below the cap.
+    pub(super) fn excess_bytes(&self) -> Option<usize> {
+        let beyond_cap = self.memory.used.lasting().checked_sub(self.cap_bytes())?;
+        Some(beyond_cap.saturating_sub(self.reserve_bytes() / 2))
+    }
+
+    fn eighths(&self, eighths: usize) -> usize {
+        self.memory.bytes() / 8 * eighths
+    }
+}
+
+impl AccountState {
+    fn fits(&self, pool: Pool, bytes: usize) -> bool {
+        let (member, own) = (&self.member, self.memory.held.of(pool) + bytes);
+        match pool {
+            Pool::Calls if own > member.memory.bytes() => false,
+            Pool::Watches | Pool::Calls | Pool::Connections => {
+                let Some(room) = member.room_bytes().checked_sub(bytes) else { return false };
+                room >= member.reserve_bytes() || self.may_use_reserve(own, room)
+            }
+            Pool::Allowance => {
+                let most = member.eighths(1 + usize::from(self.is_for_probes));
+                own < BLOCK_BYTES
+                    || own <= ALLOWANCE_BYTES && member.memory.used.of(pool) + bytes <= most
+            }
+            Pool::Transit => unreachable!("bytes in transit wait, and are not refused"),
+        }
+    }
+
+    /// Whether it may hold `own` bytes of one pool, if that leaves `room` of the reserve.
+    fn may_use_reserve(&self, own: usize, room: usize) -> bool {
+        // A client that is full of watches still makes calls.
+        let is_hoard = self.is_largest.load(Relaxed) && 3 * own > self.memory.held.lasting();
+        // Even before a review, the more a connection holds, the more it has to leave.
+        own <= LIGHT_BYTES || !is_hoard && own <= 4 * room
+    }
+
+    /// Whether an established stream may hold more unread requests. It has a margin beyond all newcomers.
+    fn fits_backlog(&self, pool: Pool, bytes: usize) -> bool {
+        let (member, own) = (&self.member, self.memory.held.of(pool) + bytes);
+        let (used, margin) = (&member.memory.used, member.eighths(1));
+        match pool {
+            Pool::Allowance => own <= ALLOWANCE_BYTES && used.of(pool) + bytes <= 2 * margin,
+            _ => {
+                own <= member.memory.bytes() + margin
+                    && used.lasting() + bytes
+                        <= member.cap_bytes() + member.reserve_bytes() + margin
+            }
+        }
+    }
+}
+
 impl Account {
     /// Admits a watch, or a caller that waits for a lock.
     pub fn admit_watch(&self, bytes: usize) -> Result<Charge, Overloaded> {
-        self.admit(Pool::Watches, bytes).ok_or_else(|| self.refuse("too many watches"))
+        self.admit(Pool::Watches, bytes)
+            .ok_or_else(|| self.refuse_at_cap(Shortage::Memory, "too many watches"))
     }
 
     /// Admits a call that may stay open for ever.
     pub(crate) fn admit_stream(&self, bytes: usize) -> Result<Charge, Overloaded> {
-        self.admit(Pool::Calls, bytes).ok_or_else(|| self.refuse("too many streams"))
+        self.admit(Pool::Calls, bytes)
+            .ok_or_else(|| self.refuse_at_cap(Shortage::Memory, "too many streams"))
     }
 
     /// Admits a short call, or a stream of renewals. These have an allowance beyond the cap.
     pub fn admit_call(&self, bytes: usize) -> Result<Charge, Overloaded> {
         let admitted =
             self.admit(Pool::Calls, bytes).or_else(|| self.admit(Pool::Allowance, bytes));
-        admitted.ok_or_else(|| self.refuse("too many requests"))
+        admitted.ok_or_else(|| self.refuse_at_cap(Shortage::Memory, "too many requests"))
     }
 
     /// Counts the connection itself. Beyond the cap it is [refused](Account::check_admitted), but may stay for a
     /// health check, or to learn why. `None` if there is no room even for that.
     pub fn admit_connection(&self) -> Option<Charge> {
         self.admit(Pool::Connections, CONNECTION_BYTES).or_else(|| {
-            self.0.as_ref()?.refusal.get_or_init(|| self.refuse("too many connections"));
+            self.0
+                .as_ref()?
+                .refusal
+                .get_or_init(|| self.refuse_at_cap(Shortage::Memory, "too many connections"));
             self.admit(Pool::Allowance, CONNECTION_BYTES)
         })
     }
@@ -62,6 +173,11 @@ impl Account {
     /// Counts the buffers of a further layer of the connection, TLS or HTTP/1.
     pub fn charge_layer(&self) -> Charge {
         self.charge_to(Pool::Connections, LAYER_BYTES)
+    }
+
+    /// Counts buffers that established watches fill, whether there is room or not.
+    pub(crate) fn charge_watches(&self, bytes: usize) -> Charge {
+        self.charge_to(Pool::Watches, bytes)
     }
 
     /// Fails if the connection came beyond the cap.
@@ -87,23 +203,19 @@ impl Account {
     }
 
     fn admit(&self, pool: Pool, bytes: usize) -> Option<Charge> {
-        self.is_within_cap(pool, bytes, 0).then(|| self.charge_to(pool, bytes))
+        self.fits(pool, bytes).then(|| self.charge_to(pool, bytes))
     }
 
-    /// Whether more bytes fit. The caps and `margin` are in eighths of the budget.
-    fn is_within_cap(&self, pool: Pool, bytes: usize, margin: usize) -> bool {
-        let Some(AccountState { member, memory, .. }) = self.0.as_deref() else { return true };
-        let cap = |eighths| member.memory.bytes() / 8 * (eighths + margin);
-        let used = &member.memory.used;
-        let [own, all, lasting] =
-            [memory.held.of(pool), used.of(pool), used.lasting()].map(|held| held + bytes);
-        match pool {
-            Pool::Watches => lasting <= cap(18),
-            Pool::Calls => lasting <= cap(19) && all <= cap(12) && own <= cap(8),
-            Pool::Connections => lasting <= cap(20),
-            Pool::Allowance => own < BLOCK_BYTES || all <= cap(1) && own <= ALLOWANCE_BYTES,
-            Pool::Transit => unreachable!("bytes in transit wait, and are not refused"),
+    fn fits(&self, pool: Pool, bytes: usize) -> bool {
+        self.0.as_ref().is_none_or(|account| account.fits(pool, bytes))
+    }
+
+    /// Also has the next review name the largest holder.
+    pub(super) fn refuse_at_cap(&self, shortage: Shortage, what: &'static str) -> Overloaded {
+        if let Some(account) = &self.0 {
+            account.member.has_refused[shortage as usize].store(true, Relaxed);
         }
+        self.refuse(what)
     }
 
     fn refuse(&self, what: &'static str) -> Overloaded {
@@ -117,7 +229,7 @@ impl Charge {
     /// Changes the bytes of a call that has not begun, and is still a newcomer.
     pub(crate) fn readmit_call(&mut self, bytes: usize) -> Result<(), Overloaded> {
         let more = bytes.saturating_sub(self.bytes());
-        if more == 0 || self.account().is_within_cap(self.pool, more, 0) {
+        if more == 0 || self.account().fits(self.pool, more) {
             self.set(bytes);
         } else {
             self.set(0);
@@ -130,7 +242,8 @@ impl Charge {
     /// in streams, well beyond the cap.
     pub fn resize_stream(&mut self, bytes: usize) -> Result<(), Overloaded> {
         let more = bytes.saturating_sub(self.bytes());
-        if more > 0 && bytes > BACKLOG_BYTES && !self.account().is_within_cap(self.pool, more, 2) {
+        let fits = |account: &AccountState| account.fits_backlog(self.pool, more);
+        if more > 0 && bytes > BACKLOG_BYTES && !self.account().0.as_deref().is_none_or(fits) {
             return Err(self.account().refuse("too many unread requests"));
         }
         self.set(bytes);

@@ -20,6 +20,7 @@ pub enum Resource {
     Time,
     /// Room in the log's pipeline.
     Log,
+    Descriptors,
 }
 
 impl Resource {
@@ -28,6 +29,7 @@ impl Resource {
             Resource::Memory => "memory",
             Resource::Time => "time",
             Resource::Log => "log",
+            Resource::Descriptors => "descriptors",
         }
     }
 }

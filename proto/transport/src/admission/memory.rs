@@ -28,13 +28,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::Se
 pub(super) const BLOCK_BYTES: usize = 8 * 1024;
 
 /// A connection that holds no more than this may use all that is free.
-const LIGHT_BYTES: usize = 64 * 1024;
+pub(super) const LIGHT_BYTES: usize = 64 * 1024;
 
 /// No call waits for less than it takes itself.
 const NEGLIGIBLE_BYTES: usize = 2 * 1024;
 
 /// The eighths of the budget that only the first call of each connection may use.
 const FIRST_CALL_EIGHTHS: usize = 2;
+
+/// The claims that do not fit after which a release of memory stops searching a queue.
+const MISSES_MAX: usize = 16;
 
 const STAGES: usize = Stage::Backup as usize + 1;
 
@@ -105,7 +108,7 @@ pub(super) struct MemoryBudget {
     bytes: AtomicUsize,
     pub(super) used: PoolUsage,
     is_overdrawn: [AtomicBool; STAGES],
-    waiters: Waiters<Claim, Grant>,
+    waiters: [Waiters<Claim, Grant>; STAGES],
 }
 
 /// A call's request for more bytes.
@@ -159,23 +162,34 @@ impl MemoryBudget {
         (bound / 8 * eighths).saturating_sub(self.used.of(Pool::Transit))
     }
 
-    pub(super) fn serve_waiters(&self) {
-        if !self.waiters.has_any() {
-            return;
+    fn serve_waiters(&self) {
+        self.search_waiters(MISSES_MAX);
+    }
+
+    /// Also finds the claims that fit far back in a long queue.
+    pub(super) fn serve_all_waiters(&self) {
+        self.search_waiters(usize::MAX);
+    }
+
+    fn search_waiters(&self, misses: usize) {
+        // The calls of later stages return their memory sooner.
+        for waiters in self.waiters.iter().rev() {
+            waiters.grant(misses, |claim| self.decide(claim));
         }
-        self.waiters.grant(usize::MAX, |claim @ Claim { account, stage, bytes, .. }| {
-            if claim.fits() {
-                return Some(account.grant(*stage, *bytes));
-            }
-            // It is set only here, under the lock of the queue.
-            let is_overdrawn = &self.is_overdrawn[*stage as usize];
-            (!is_overdrawn.load(SeqCst)).then(|| {
-                is_overdrawn.store(true, SeqCst);
-                let mut grant = account.grant(*stage, *bytes);
-                grant.has_overdraft = true;
-                grant
-            })
-        });
+    }
+
+    fn decide(&self, claim @ Claim { account, stage, bytes, .. }: &Claim) -> Option<Grant> {
+        if claim.fits() {
+            return Some(account.grant(*stage, *bytes));
+        }
+        // It is set only here, under the lock of the stage's queue.
+        let is_overdrawn = &self.is_overdrawn[*stage as usize];
+        (!is_overdrawn.load(SeqCst)).then(|| {
+            is_overdrawn.store(true, SeqCst);
+            let mut grant = account.grant(*stage, *bytes);
+            grant.has_overdraft = true;
+            grant
+        })
     }
 }
 
@@ -257,7 +271,8 @@ impl Account {
 
     /// Whether the connection has a grant while somebody waits for one.
     pub(super) fn keeps_others_waiting(&self) -> bool {
-        self.has_grants() && self.0.as_ref().is_some_and(|it| it.member.memory.waiters.has_any())
+        self.has_grants()
+            && self.0.iter().flat_map(|it| &it.member.memory.waiters).any(Waiters::has_any)
     }
 }
 
@@ -314,7 +329,8 @@ impl Grant {
             };
             account.count_held_back(Resource::Memory, Outcome::Waited);
             let budget = &account.0.as_ref().expect("without a budget all fits").member.memory;
-            budget.waiters.wait((account.flow(), bytes), claim, |_| budget.serve_waiters()).await
+            let waiters = &budget.waiters[stage as usize];
+            waiters.wait((account.flow(), bytes), claim, |_| budget.serve_waiters()).await
         }
     }
 

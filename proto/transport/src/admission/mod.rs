@@ -3,18 +3,24 @@
 //! | what is short | who waits | where |
 //! |---|---|---|
 //! | memory in transit | large requests and sorted lists; stalled ones are ended | `memory`, `stall` |
-//! | memory for lasting state | nobody: the newcomer is refused | `caps` |
+//! | memory for lasting state | nobody: the largest holder is refused | `caps`, `leases` |
+//! | descriptors; threads for passwords | new connections; logins | `slots` |
 //! | a shard's time | large reads, whose steps take turns between everything else | `turns` |
 //! | the log | writes beyond what the node allows in flight | `proto/server/src/member/driver/write_gate.rs` |
 //!
-//! Those who wait are served by `queue`: fairly by user and connection, and by cost.
+//! Those who wait are served by `queue`: fairly by user and connection, and by cost. The `supervisor` sets the caps
+//! from measurements, and makes room at the cost of the largest of the `holders`.
 
 mod caps;
 mod held_back;
+mod holders;
+mod leases;
 mod listings;
 mod memory;
 mod queue;
+mod slots;
 mod stall;
+mod supervisor;
 mod turns;
 mod views;
 mod waiters;
@@ -23,18 +29,25 @@ pub use caps::Overloaded;
 pub use held_back::{HeldBack, Outcome, Resource};
 pub use memory::{Charge, Grant, Stage};
 pub use queue::{FairQueue, Flow, Place};
+pub use slots::Slot;
 pub use stall::StallTimer;
+pub use supervisor::{ProcessUsage, Supervisor};
 pub use views::KeptView;
 
+use caps::MeasuredCap;
 use held_back::HeldBackClients;
+use holders::OpenConnections;
 use keel_core::Instant;
 use keel_core::mvcc::KvView;
-use keel_host::Host;
+use keel_host::{Host, Stop};
+use leases::LeaseExpiries;
 use listings::ListingTurns;
 use memory::{ConnectionMemory, MemoryBudget, Pool};
 use prometheus::IntCounterVec;
-use std::sync::atomic::{AtomicU64, Ordering};
+use slots::{PROBE_SLOTS, Slots};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use supervisor::Shortage;
 use turns::Turns;
 use views::KeptViews;
 
@@ -44,6 +57,7 @@ pub struct Admission {
     member: Option<Arc<MemberShares>>,
     /// Those of one shard.
     turns: Option<Turns>,
+    is_for_probes: bool,
 }
 
 #[derive(Debug)]
@@ -53,6 +67,15 @@ struct MemberShares {
     listings: ListingTurns,
     held_back: HeldBackClients,
     connections: AtomicU64,
+    open: OpenConnections,
+    cap: MeasuredCap,
+    connection_slots: Arc<Slots>,
+    probe_slots: Arc<Slots>,
+    login_slots: Arc<Slots>,
+    /// The number of the supervisor's reviews, which serves as a coarse clock.
+    reviews: AtomicU64,
+    /// Whether a cap has refused anybody since the last review.
+    has_refused: [AtomicBool; Shortage::COUNT],
 }
 
 /// What one connection holds and waits for; clones share it. The default one has no limits.
@@ -71,6 +94,14 @@ struct AccountState {
     user: Mutex<Arc<str>>,
     /// Set if the connection came beyond the cap.
     refusal: OnceLock<Overloaded>,
+    is_for_probes: bool,
+    leases: Mutex<LeaseExpiries>,
+    /// The review after which the client last sent something.
+    last_active: AtomicU64,
+    /// Whether it belongs to the largest holder of memory.
+    is_largest: AtomicBool,
+    /// Closes it.
+    shed: Stop,
 }
 
 impl Admission {
@@ -82,14 +113,26 @@ impl Admission {
             listings: ListingTurns::default(),
             held_back: HeldBackClients::new(held_back),
             connections: AtomicU64::new(1),
+            open: OpenConnections::default(),
+            cap: MeasuredCap::default(),
+            connection_slots: Slots::new(usize::MAX),
+            probe_slots: Slots::new(PROBE_SLOTS),
+            login_slots: Slots::new(usize::MAX),
+            reviews: AtomicU64::new(0),
+            has_refused: Default::default(),
         };
         member.memory.resize(memory_bytes);
-        Admission { member: Some(Arc::new(member)), turns: None }
+        Admission { member: Some(Arc::new(member)), ..Admission::default() }
     }
 
     /// The same for one shard, on whose thread this is called.
     pub fn on_shard(&self, host: &impl Host) -> Admission {
-        Admission { member: self.member.clone(), turns: Some(Turns::run_by(host)) }
+        Admission { turns: Some(Turns::run_by(host)), ..self.clone() }
+    }
+
+    /// The same for a port that serves only probes and metrics. It has room that no other port can take.
+    pub fn for_probes(&self) -> Admission {
+        Admission { is_for_probes: true, ..self.clone() }
     }
 
     /// The account of a new connection from an address.
@@ -103,6 +146,11 @@ impl Admission {
                 host: address.rsplit_once(':').map_or(address, |(host, _)| host).into(),
                 user: Mutex::default(),
                 refusal: OnceLock::new(),
+                is_for_probes: self.is_for_probes,
+                leases: Mutex::default(),
+                last_active: AtomicU64::new(0),
+                is_largest: AtomicBool::new(false),
+                shed: Stop::new(),
             })
         }))
     }
@@ -117,7 +165,7 @@ impl Admission {
     /// Hands out room that lasting state has left, and forgets old waits. To be called about once a second.
     pub fn tick(&self, now: Instant) {
         if let Some(member) = &self.member {
-            member.memory.serve_waiters();
+            member.memory.serve_all_waiters();
             member.held_back.tick(now);
         }
     }

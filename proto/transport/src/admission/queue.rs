@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 /// Who waits.
@@ -14,8 +15,8 @@ pub struct Flow {
     pub(super) user: Arc<str>,
 }
 
-/// An item's place: its virtual time, and its number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// An item's place: its virtual time, and its number. The default one is before all items.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place(u128, u64);
 
 /// The items that wait.
@@ -82,6 +83,11 @@ impl<T> FairQueue<T> {
     /// The items in the order in which they are due.
     pub fn iter(&self) -> impl Iterator<Item = (Place, &T)> {
         self.items.iter().map(|(place, (_, item))| (*place, item))
+    }
+
+    /// Those that are due after a place.
+    pub(super) fn after(&self, place: Place) -> impl Iterator<Item = (Place, &T)> {
+        self.items.range((Excluded(place), Unbounded)).map(|(place, (_, item))| (*place, item))
     }
 
     /// Takes an item to serve it.

@@ -10,11 +10,21 @@ use tonic::Status;
 /// What has to move in each period.
 const PROGRESS_BYTES: u64 = 16 * 1024;
 
+/// The last part of a period. It begins only when the rest has been seen to pass, so after a pause of this process
+/// the client still has this long.
+const GRACE: Duration = Duration::from_secs(1);
+
 /// Watches a transfer while it waits for the client.
 pub struct StallTimer<T: Time> {
     period_secs: u64,
-    /// The end of this period, and the bytes that had moved at its start.
-    period: Option<(Pin<Box<T::Sleep>>, u64)>,
+    period: Option<StallPeriod<T>>,
+}
+
+struct StallPeriod<T: Time> {
+    end: Pin<Box<T::Sleep>>,
+    /// The bytes that had moved at its start.
+    moved: u64,
+    is_in_grace: bool,
 }
 
 impl<T: Time> StallTimer<T> {
@@ -45,10 +55,16 @@ impl<T: Time> StallTimer<T> {
         }
         let secs = self.period_secs;
         loop {
-            let begin = || (Box::pin(time.sleep(Duration::from_secs(secs))), moved);
-            let (end, before) = self.period.get_or_insert_with(begin);
-            ready!(end.as_mut().poll(cx));
-            let is_stalled = moved.abs_diff(*before) < PROGRESS_BYTES;
+            let period = self.period.get_or_insert_with(|| {
+                let end = Box::pin(time.sleep(Duration::from_secs(secs) - GRACE));
+                StallPeriod { end, moved, is_in_grace: false }
+            });
+            ready!(period.end.as_mut().poll(cx));
+            let is_stalled = moved.abs_diff(period.moved) < PROGRESS_BYTES;
+            if is_stalled && !std::mem::replace(&mut period.is_in_grace, true) {
+                period.end.set(time.sleep(GRACE));
+                continue;
+            }
             self.stop();
             if is_stalled && account.keeps_others_waiting() {
                 account.count_held_back(Resource::Memory, Outcome::Refused);

@@ -153,14 +153,14 @@ fn read_after_a_wait<T>(
 }
 
 #[test]
-fn at_every_cap_only_newcomers_are_refused() {
+fn at_every_cap_what_is_established_goes_on() {
     let admission = admission();
     let (old, rude) = (admission.open("a:1"), admission.open("b:1"));
     let mut stream = old.admit_stream(4096).expect("it is the first");
     let mut held: Vec<_> = from_fn(|| rude.admit_watch(4096).ok()).collect();
-    let refusal = old.admit_watch(MB).expect_err("it is full").to_string();
+    let refusal = rude.admit_watch(4096).expect_err("it is full").to_string();
     assert!(refusal.contains("too many watches for the memory limit of 128 MiB"), "{refusal}");
-    assert!(old.admit_stream(4096).is_ok());
+    assert!(old.admit_stream(4096).is_ok() && old.admit_watch(MB).is_ok());
     held.extend(from_fn(|| rude.admit_call(4096).ok()));
     let mut admitted = Vec::new();
     held.extend(from_fn(|| {
@@ -170,7 +170,8 @@ fn at_every_cap_only_newcomers_are_refused() {
     admitted.dedup();
     assert_eq!(admitted, [true, false], "the last ones stay for health checks");
     assert!(held.iter().map(|charge| charge.bytes()).sum::<usize>() < 3 * BUDGET);
-    assert!(old.admit_stream(4096).is_err());
+    assert!(admission.for_probes().open("d:1").admit_connection().is_some());
+    assert!(old.admit_stream(16 * 1024).is_err());
     assert!(old.admit_call(4096).is_ok() && old.check_admitted().is_ok());
     assert!(stream.resize_stream(MB).is_ok() && stream.resize_stream(BUDGET).is_err());
     assert!(now(old.reserve(Stage::Upload, MB)).is_some());
@@ -209,6 +210,28 @@ fn only_a_stalled_client_that_keeps_others_waiting_is_ended() {
     assert!(!is_ended(&holder, 0), "nobody waits");
     let mut waiter = pin!(other.reserve(Stage::Response, MB));
     assert!(now(waiter.as_mut()).is_none());
-    assert!(!is_ended(&watcher, 0) && !is_ended(&holder, 16 * 1024));
-    assert!(is_ended(&holder, 16 * 1024 - 1));
+    // A period has two timers.
+    assert!(!is_ended(&watcher, 0) && !is_ended(&holder, 8 * 1024));
+    assert!(is_ended(&holder, 8 * 1024 - 1));
+
+    // After a pause of the process, the timer is due before the socket is read.
+    let mut timer = StallTimer::for_request();
+    for moved in [0, 0, 16 * 1024] {
+        assert!(now(poll_fn(|cx| timer.poll(cx, &HastyTime, &holder, moved))).is_none());
+    }
+}
+
+#[test]
+fn a_burst_of_logins_waits_and_another_connection_passes_it() {
+    let admission = admission();
+    admission.limit_logins(1);
+    let (eager, other) = (admission.open("a:1"), admission.open("a:2"));
+    let first = now(eager.login_slot());
+    let callers = [&eager; 2000].into_iter().chain([&other]);
+    let mut logins: Vec<_> = callers.map(|it| Box::pin(it.login_slot())).collect();
+    assert!(logins.iter_mut().all(|login| now(login).is_none()));
+    drop(first);
+    for nth in [0, 1, 2000].into_iter().chain(2..2000) {
+        assert!(now(&mut logins[nth]).is_some(), "login {nth}");
+    }
 }

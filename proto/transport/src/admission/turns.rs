@@ -32,7 +32,7 @@ impl Turns {
         let waiters = Arc::clone(&turns.waiters);
         host.spawn(async move {
             while rung.recv().await.is_some() {
-                while waiters.grant(1, |()| Some(())) > 0 {
+                while waiters.grant_first(|()| Some(())) {
                     yield_to_sockets().await;
                 }
             }

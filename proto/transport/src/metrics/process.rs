@@ -7,7 +7,6 @@ use prometheus::{Counter, Gauge, Opts};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
-use std::io;
 
 /// Names, and what they count.
 const COUNTERS: [(&str, &str); 3] = [
@@ -88,7 +87,7 @@ fn usage() -> Option<Vec<(&'static str, f64)>> {
     let stat = ProcessStat::parse(&stat)?;
     let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
     let limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX) as f64;
-    let descriptors = count_descriptors().ok()? as f64;
+    let descriptors = crate::descriptors::count_open()? as f64;
     Some(vec![
         ("process_cpu_seconds_total", seconds(stat.cpu)),
         ("process_open_fds", descriptors),
@@ -135,15 +134,6 @@ impl ProcessStat {
 /// The Unix time at which the machine started, from `/proc/stat`.
 fn boot_time(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim_end().parse().ok()
-}
-
-/// The number of open file descriptors. Since Linux 6.2 it is the directory's size, which is much
-/// quicker than to read all entries.
-fn count_descriptors() -> io::Result<u64> {
-    match fs::metadata("/proc/self/fd")?.len() {
-        0 => Ok(fs::read_dir("/proc/self/fd")?.count() as u64),
-        open => Ok(open),
-    }
 }
 
 /// A field of the group `IpExt`: its first line has the names, its second one the values.

@@ -5,6 +5,7 @@ use super::client::{WatchClient, Watcher};
 use super::events::Events;
 use super::hub::{Subject, WatchHub};
 use super::oversized::{OversizedResponse, PASSING_BYTES};
+use crate::grpc::connection::Pool;
 use crate::grpc::message::{framed, streaming_body};
 use crate::grpc::window::EventMemory;
 use bytes::Bytes;
@@ -171,6 +172,8 @@ impl Feed {
     async fn wait_for_room(&self, hub: &WatchHub, len: usize) -> Result<EventMemory, Status> {
         let continues = self.stream.borrow().is_within_revision;
         self.is_blocked.set(true);
+        // The member fills the window meanwhile.
+        let _window = self.share.hold_for_watches(Pool::Watches.window());
         self.wait_for_a_client(continues).await;
         let share = self.neutral_share.get().unwrap_or(&self.share);
         let memory = match continues {

@@ -21,14 +21,13 @@ mod oversized;
 pub(super) use hub::WatchHub;
 
 use super::REQUEST_MAX;
-use super::connection::Pool;
 use super::message::{FramedMessages, begun, read};
 use bytes::Bytes;
 use client::{ALL, WatchClient, Watcher};
 use feed::Feed;
 use hub::{HEADERS, Subject};
 use hyper::body::Body as HttpBody;
-use keel_transport::budget::{ClientShare, HeldBytes};
+use keel_transport::budget::ClientShare;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use std::cell::{Cell, RefCell};
@@ -63,23 +62,20 @@ struct ClientStream {
     creating: VecDeque<oneshot::Receiver<()>>,
     /// The one feed that has all of these, and so answers them in order.
     creating_on: Weak<Feed>,
-    /// The window of its feed, which fills if it stops reading.
-    _window: HeldBytes,
 }
 
 /// Serves a watch stream in a task of its own, until the client leaves.
-pub(super) fn watch<B>(hub: &Rc<WatchHub>, request: Request<B>) -> Result<Response<Body>, Status>
+pub(super) fn watch<B>(hub: &Rc<WatchHub>, request: Request<B>) -> Response<Body>
 where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin + 'static,
 {
     let share = ClientShare::of(request.extensions());
-    let _window = share.admit_watch(Pool::Watches.window())?;
     let (mut connection, is_open) = oneshot::channel();
     let (client, body) = WatchClient::new(share, hub.backlog_max, is_open);
     let headers = Rc::new(HEADERS.map(|name| request.headers().get(name).cloned()));
     let (next_id, creating, creating_on) = Default::default();
     let hub = Rc::clone(hub);
-    let mut stream = ClientStream { hub, client, headers, next_id, creating, creating_on, _window };
+    let mut stream = ClientStream { hub, client, headers, next_id, creating, creating_on };
     let requests = FramedMessages::of(request.into_body(), REQUEST_MAX);
     spawn_local(async move {
         // The least rate binds those with a reservation, and this client may keep events that another has reserved.
@@ -91,7 +87,7 @@ where
         }
         connection.closed().await;
     });
-    Ok(begun(Body::new(body)))
+    begun(Body::new(body))
 }
 
 impl ClientStream {

@@ -30,7 +30,7 @@ pub use keel_host::disk::CommitMethod;
 pub use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::{Acceptor, Credentials, Endpoint};
 use keel_host::{Failure, FailureKind};
-use keel_transport::balancer::shards_max;
+use keel_transport::descriptors::shards_max;
 pub use keel_transport::listener::{ListenAddress, SOCKET_CLIENT};
 use keel_wire::messages::urls;
 use std::net::IpAddr;
@@ -312,9 +312,10 @@ impl Config {
     }
 
     /// Lowers the number of shards to what this limit of file descriptors allows, and warns if it does.
+    /// `executor` is how many of them the executor of a shard holds, if that is known.
     #[doc(hidden)]
-    pub fn fit_shards_to(&mut self, descriptors: Option<u64>) {
-        let most = shards_max(self.listeners().count(), descriptors);
+    pub fn fit_shards_to(&mut self, descriptors: Option<u64>, executor: Option<usize>) {
+        let most = shards_max(descriptors, executor, self.listeners().count());
         if self.shards > most {
             let text = "too few file descriptors to serve on all cores; raise their hard limit";
             let fields =

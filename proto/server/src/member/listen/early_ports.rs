@@ -13,6 +13,7 @@
 
 use super::http_server::{HttpServer, serve};
 use super::peers::unread_counters;
+use crate::admission::Slot;
 use crate::api::{Access, RequestBody, StartupPages, page_response};
 use crate::member::config::traffic::Traffic;
 use crate::member::config::{Config, Listen};
@@ -26,7 +27,8 @@ use crate::{Metrics, Services};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use keel_host::tls::offers_http1;
 use keel_host::{BoxedTask, Failure, Logger, Stop};
-use keel_transport::balancer::{AcceptedConnection, connections, new_shard_connections};
+use keel_transport::balancer::{AcceptedConnection, new_shard_connections};
+use keel_transport::descriptors::assumed_connections;
 use keel_transport::socket_file::SocketFile;
 use keel_wire::messages::autopilot::STATUS_PATH;
 use std::io;
@@ -163,7 +165,7 @@ impl Startup {
         let admit = async move {
             while let Some((socket, peer)) = arrivals.recv().await {
                 let permit = limit.acquire_permit().await;
-                limit.admit(AcceptedConnection { socket, peer, permit });
+                limit.admit(AcceptedConnection { socket, peer, permit, slot: Slot::default() });
             }
             limit.wait_until_empty().await;
         };
@@ -225,7 +227,7 @@ impl Startup {
 #[must_use]
 pub fn connections_per_port(config: &Config, descriptors: Option<u64>) -> usize {
     let ports = config.listeners().count().max(1);
-    (connections(descriptors) / ports / 2).clamp(1, CONNECTIONS_MAX)
+    (assumed_connections(descriptors, 1, ports) / ports / 2).clamp(1, CONNECTIONS_MAX)
 }
 
 /// Whether a connection that begins with these bytes may ask for a health page or metrics.

@@ -71,7 +71,8 @@ impl Answer for ClientTraffic {
     }
 
     fn admission(&self) -> Admission {
-        self.services.admission().clone()
+        let admission = self.services.admission();
+        if self.traffic == Traffic::Metrics { admission.for_probes() } else { admission.clone() }
     }
 }
 

@@ -6,7 +6,7 @@
 //! ```
 
 use super::engine::Engine;
-use crate::admission::Admission;
+use crate::admission::{Admission, Supervisor};
 use crate::api::Redirection;
 use crate::member::archive::ArchiveEnd;
 use crate::member::autopilot::{PeerHost, Pilot, PilotEnd};
@@ -24,6 +24,7 @@ use crate::{Handle, HubHandle, Metrics, Services};
 use keel_host::disk::{Disk, into_storage};
 use keel_host::{AnyHost, Failure, Logger, Stop};
 use keel_transport::balancer::shares;
+use keel_transport::descriptors::assumed_connections;
 use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
@@ -140,7 +141,12 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     });
     let peers = peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
     let mut peers = peers.into_iter();
-    let shares = shares(hubs.len(), config.listeners().count(), descriptors);
+    let (shards, listeners) = (hubs.len(), config.listeners().count());
+    let connections = assumed_connections(descriptors, shards, listeners);
+    admission.limit_connections(connections);
+    // Enough to keep all cores busy.
+    admission.limit_logins(2 * (shards + 1));
+    let shares = shares(shards, listeners, connections);
     let mut ready = Some(parts.ready);
     for (number, ((hub, hub_calls), connections)) in
         hubs.into_iter().zip(calls).zip(shares).enumerate()
@@ -168,6 +174,11 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         } else {
             place(shard)?;
         }
+    }
+    // An embedded or simulated server has no handover, and the usage of its process is not its own.
+    if handover.is_some() {
+        let supervisor = Supervisor::new(&admission, shards * listeners, logger.clone());
+        host.supervise(supervisor, config.limits.memory_bytes, &logger);
     }
     let audit = info.audit.clone();
     Ok(RunningServer {

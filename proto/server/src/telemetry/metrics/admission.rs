@@ -2,6 +2,7 @@
 
 use crate::admission::{Admission, HeldBack, Outcome};
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub(super) struct AdmissionMetrics {
@@ -52,12 +53,12 @@ impl AdmissionMetrics {
                 registry,
                 IntGaugeVec,
                 "keel_held_back_client",
-                "Throttled calls of each client that was throttled within the last minute.",
-                ["resource", "outcome", "address", "user"]
+                "Throttled calls of the clients that were throttled within the last minute.",
+                ["resource", "outcome"]
             ),
         };
         // `increase()` misses the event with which a series appears.
-        for resource in ["memory", "time", "log"] {
+        for resource in ["memory", "time", "log", "descriptors"] {
             for outcome in ["waited", "refused"] {
                 metrics.total.with_label_values(&[resource, outcome]);
             }
@@ -88,12 +89,16 @@ impl super::Metrics {
         {
             gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
-        clients.reset();
-        for HeldBack { host, user, resource, waited, refused, .. } in admission.held_back() {
+        // Metrics need no credentials, so only `etcdctl top` names the clients.
+        let mut sums = BTreeMap::<_, u64>::new();
+        for HeldBack { resource, waited, refused, .. } in admission.held_back() {
             for (outcome, count) in [(Outcome::Waited, waited), (Outcome::Refused, refused)] {
-                let labels = [resource.name(), outcome.name(), &host, &user];
-                clients.with_label_values(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
+                *sums.entry([resource.name(), outcome.name()]).or_default() += count;
             }
+        }
+        clients.reset();
+        for (labels, sum) in sums {
+            clients.with_label_values(&labels).set(i64::try_from(sum).unwrap_or(i64::MAX));
         }
     }
 }
@@ -106,7 +111,9 @@ mod tests {
     #[test]
     fn counters_are_exported_before_their_first_event() {
         let text = Metrics::new().exposition_without_state();
-        for resource in [Resource::Memory, Resource::Time, Resource::Log].map(Resource::name) {
+        for resource in [Resource::Memory, Resource::Time, Resource::Log, Resource::Descriptors]
+            .map(Resource::name)
+        {
             for outcome in [Outcome::Waited, Outcome::Refused].map(Outcome::name) {
                 let labels = format!("outcome={outcome:?},resource={resource:?}");
                 assert!(text.contains(&format!("keel_held_back_total{{{labels}}} 0")), "{labels}");
