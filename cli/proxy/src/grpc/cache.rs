@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use keel_core::Keys;
+use keel_host::Stop;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,9 +46,18 @@ struct CachedResponse {
     arrived: Instant,
     /// How long the cluster took for it.
     latency: Duration,
+    refresh: Option<Refresh>,
     turn: u64,
     /// The keys that it depends on; `None` if it cannot change.
     keys: Option<Keys>,
+}
+
+/// The one read that replaces a stale response.
+#[derive(Clone, Debug)]
+pub(super) struct Refresh {
+    pub(super) ended: Stop,
+    /// From then on the stale response is served meanwhile.
+    pub(super) overdue: Instant,
 }
 
 /// The result of a lookup.
@@ -87,10 +97,19 @@ impl Cache {
         CacheLookup::Answer(answer.message.clone())
     }
 
-    /// If the response to a request is stale, how long to wait for a new one before it is served anyway.
-    pub(super) fn refresh_timeout(&self, request: &Bytes, now: Instant) -> Option<Duration> {
-        let answer = self.answers.get(request)?;
-        (now >= answer.arrived + FRESH_FOR).then(|| FRESH_FOR + 4 * answer.latency)
+    /// The refresh of the response to a request, if that is stale. `start` is called unless one is running.
+    pub(super) fn refresh(
+        &mut self,
+        request: &Bytes,
+        now: Instant,
+        start: impl FnOnce(Refresh),
+    ) -> Option<Refresh> {
+        let answer = self.answers.get_mut(request).filter(|it| now >= it.arrived + FRESH_FOR)?;
+        if answer.refresh.as_ref().is_none_or(|it| it.ended.is_triggered()) {
+            let overdue = now + FRESH_FOR / 2 + 2 * answer.latency;
+            start(answer.refresh.insert(Refresh { ended: Stop::new(), overdue }).clone());
+        }
+        answer.refresh.clone()
     }
 
     /// Marks the beginning of a read.
@@ -136,8 +155,10 @@ impl Cache {
         // A copy, since the message may be part of a larger buffer.
         let message = Bytes::copy_from_slice(message);
         let (arrived, latency) = (Instant::now(), began.at.elapsed());
-        self.answers
-            .insert(request, CachedResponse { message, arrived, latency, turn: self.turn, keys });
+        self.answers.insert(
+            request,
+            CachedResponse { message, arrived, latency, refresh: None, turn: self.turn, keys },
+        );
     }
 
     /// Whether the response to a read is still valid, since its keys have not changed.
@@ -317,9 +338,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_stale_after_a_second() {
-        let (before, cache) = (Instant::now(), cache());
-        assert_eq!(cache.refresh_timeout(&"b".into(), before + FRESH_FOR / 2), None);
-        assert!(cache.refresh_timeout(&"b".into(), Instant::now() + FRESH_FOR).is_some());
+    fn an_answer_is_stale_after_a_second_and_has_one_refresh_at_a_time() {
+        let (before, mut cache, mut started) = (Instant::now(), cache(), 0);
+        let mut refresh = |at| cache.refresh(&"b".into(), at, |_| started += 1);
+        assert!(refresh(before + FRESH_FOR / 2).is_none());
+        let first = refresh(Instant::now() + FRESH_FOR).expect("it is stale");
+        assert!(refresh(first.overdue).is_some_and(|it| it.overdue == first.overdue));
+        first.ended.trigger();
+        assert!(refresh(first.overdue).is_some_and(|it| it.overdue > first.overdue));
+        assert_eq!(started, 2);
     }
 }

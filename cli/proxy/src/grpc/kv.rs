@@ -1,11 +1,11 @@
 //! Keys and values through a proxy: reads are cached for a second, or until the keys change.
 
-use super::cache::{Cache, CacheLookup};
+use super::cache::{Cache, CacheLookup, Refresh};
 use super::leasing::{Leasing, writes};
 use super::message::read;
 use super::metrics::Metrics;
 use super::namespace::Namespace;
-use super::response::UnaryResponse;
+use super::response::{RANGE, UnaryResponse};
 use super::upstream::Upstream;
 use super::window::Window;
 use bytes::Bytes;
@@ -16,9 +16,10 @@ use keel_wire::messages::refusal;
 use pb::request_op::Request;
 use prost::Message;
 use std::cell::{Cell, RefCell};
-use std::pin::pin;
 use std::rc::Rc;
-use tokio::time::{Instant, timeout};
+use std::time::Duration;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout_at};
 use tonic::codegen::http::{HeaderMap, header};
 use tonic::{Code, Status};
 
@@ -27,6 +28,9 @@ pub(super) const SERVICE: &str = "/etcdserverpb.KV/";
 
 /// Requests per endpoint, on average, in search of a revision that is new enough.
 const ROUNDS: usize = 5;
+
+/// How long an overdue refresh goes on before the next read tries another endpoint.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The proxy's service `etcdserverpb.KV`.
 pub(super) struct Kv {
@@ -67,7 +71,7 @@ impl Kv {
 
     /// Handles a call of the service `etcdserverpb.KV`; `None` for a method that is not about keys.
     pub(super) async fn call(
-        &self,
+        self: &Rc<Self>,
         path: &str,
         headers: HeaderMap,
         message: Bytes,
@@ -75,7 +79,7 @@ impl Kv {
     ) -> Option<Result<UnaryResponse, Status>> {
         let method = path.strip_prefix(SERVICE)?;
         let answer = match method {
-            "Range" => self.range(path, headers, message, window).await,
+            "Range" => self.range(headers, message, window).await,
             "Put" => self.put(path, headers, message, window).await,
             "DeleteRange" => self.delete(path, headers, message, window).await,
             "Txn" => self.txn(path, headers, message, window).await,
@@ -90,8 +94,7 @@ impl Kv {
     }
 
     async fn range(
-        &self,
-        path: &str,
+        self: &Rc<Self>,
         headers: HeaderMap,
         message: Bytes,
         window: &mut Window,
@@ -108,27 +111,29 @@ impl Kv {
         let serializable = std::mem::replace(&mut request.serializable, true);
         let name = Bytes::from(request.encode_to_vec());
         request.serializable = serializable;
-        let revision = request.revision;
-        let mut fetch = pin!(self.fetch(path, &headers, request, anybody.then_some(&name), window));
-        if !serializable || !anybody {
-            return fetch.await;
+        if serializable && anybody {
+            let start =
+                |it| drop(spawn_local(Rc::clone(self).refresh(name.clone(), request.clone(), it)));
+            let refresh = self.cache.borrow_mut().refresh(&name, Instant::now(), start);
+            if let Some(Refresh { ended, overdue }) = refresh {
+                let _ = timeout_at(overdue, ended.triggered()).await;
+            }
+            if let Some(answer) = self.cached(&name, request.revision).transpose() {
+                self.metrics.hit();
+                return answer.map(UnaryResponse::Whole);
+            }
+            self.metrics.missed();
         }
-        let refresh = self.cache.borrow().refresh_timeout(&name, Instant::now());
-        let fetched = match refresh {
-            Some(span) => timeout(span, &mut fetch).await.ok(),
-            None => None,
-        };
-        if fetched.as_ref().is_none_or(|it| it.as_ref().is_err_and(is_outage))
-            && let Some(answer) = self.cached(&name, revision).transpose()
-        {
-            self.metrics.hit();
-            return answer.map(UnaryResponse::Whole);
-        }
-        self.metrics.missed();
-        match fetched {
-            Some(answer) => answer,
-            None => fetch.await,
-        }
+        self.fetch(&headers, request, anybody.then_some(&name), window).await
+    }
+
+    /// Replaces or drops a stale response, unless the cluster does not answer. It outlives the reads that wait for
+    /// it, or a slow cluster would never be heard.
+    async fn refresh(self: Rc<Self>, name: Bytes, request: pb::RangeRequest, refresh: Refresh) {
+        let (headers, mut window) = (HeaderMap::new(), self.upstream.windows.for_own_call());
+        let fetch = self.fetch(&headers, request, Some(&name), &mut window);
+        let _ = timeout_at(refresh.overdue + REFRESH_TIMEOUT, fetch).await;
+        refresh.ended.trigger();
     }
 
     fn cached(&self, name: &Bytes, revision: i64) -> Result<Option<Bytes>, Status> {
@@ -142,7 +147,6 @@ impl Kv {
     /// Reads from the cluster, and caches the response if it has a name.
     async fn fetch(
         &self,
-        path: &str,
         headers: &HeaderMap,
         mut request: pb::RangeRequest,
         name: Option<&Bytes>,
@@ -153,17 +157,17 @@ impl Kv {
         if !self.namespace.is_all() {
             self.namespace.enter(&mut request.key, &mut request.range_end)?;
         }
-        let answer = match self.ask_for_new(path, headers, &request.encode_to_vec(), window).await {
+        let answer = match self.ask_for_new(RANGE, headers, &request.encode_to_vec(), window).await
+        {
             Ok(answer) => self.shown(answer, Namespace::ranged, window).await,
             failed => failed,
         };
-        let Some(name) = name else { return answer };
-        match &answer {
-            Ok(UnaryResponse::Whole(message)) => {
-                self.cache.borrow_mut().keep(began, name.clone(), read, revision, message);
+        if let Some(name) = name.filter(|_| !answer.as_ref().is_err_and(is_outage)) {
+            let mut cache = self.cache.borrow_mut();
+            cache.forget(name);
+            if let Ok(UnaryResponse::Whole(message)) = &answer {
+                cache.keep(began, name.clone(), read, revision, message);
             }
-            Err(status) if is_outage(status) => {}
-            Ok(UnaryResponse::Arriving { .. }) | Err(_) => self.cache.borrow_mut().forget(name),
         }
         answer
     }

@@ -13,7 +13,7 @@ use tonic::codegen::http::Response;
 const SMALL_BYTES: usize = 256 << 10;
 
 /// The only unary call with large responses that is sure to change nothing.
-const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// A response for a client.
 pub(super) enum UnaryResponse {
