@@ -72,10 +72,14 @@ fn least_budget(request_bytes: usize) -> usize {
     BYTES_MIN.max(request_bytes.min(keel_core::limits::ENTRY_BYTES_MAX) * REQUESTS_MIN)
 }
 
-/// `None` if nothing can be read, as when the process has run out of descriptors.
 fn share_of_limit() -> Option<usize> {
+    Some(process_limit()? / SHARE)
+}
+
+/// `None` if nothing can be read, as when the process has run out of descriptors.
+pub(crate) fn process_limit() -> Option<usize> {
     let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
-    (limit < u64::MAX).then(|| usize::try_from(limit).unwrap_or(usize::MAX) / SHARE)
+    (limit < u64::MAX).then(|| usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
 /// The least of the machine's memory, the limit of the process's data, and those of its cgroups.

@@ -1,5 +1,6 @@
 //! Measures this process for the supervisor of its clients.
 
+use crate::memory_limit::process_limit;
 use keel_host::Logger;
 use keel_transport::admission::ProcessUsage;
 pub use keel_transport::admission::Supervisor;
@@ -10,9 +11,12 @@ use std::{fs, thread};
 /// Kernels before 6.2 list descriptors one by one. So a count is left out of one review for each so many.
 const DESCRIPTORS_PER_REVIEW: usize = 4096;
 
+/// The limit of memory seldom changes, and is spread over many files.
+const REVIEWS_PER_LIMIT: u64 = 20;
+
 /// Runs the reviews until the server is gone. They visit every connection, so they have a thread of their own.
 pub fn supervise(mut supervisor: Supervisor, measures_heap: bool, logger: &Logger) {
-    let mut meter = ProcessMeter { measures_heap, counts_to_skip: 0 };
+    let mut meter = ProcessMeter { measures_heap, counts_to_skip: 0, reviews: 0 };
     let reviews = move || {
         while supervisor.review(|| meter.measure()) {
             thread::sleep(Supervisor::INTERVAL);
@@ -27,12 +31,16 @@ pub fn supervise(mut supervisor: Supervisor, measures_heap: bool, logger: &Logge
 struct ProcessMeter {
     measures_heap: bool,
     counts_to_skip: usize,
+    reviews: u64,
 }
 
 impl ProcessMeter {
     fn measure(&mut self) -> ProcessUsage {
         let heap = || heap_bytes(&fs::read_to_string("/proc/self/status").ok()?);
+        let reads_limit = self.measures_heap && self.reviews.is_multiple_of(REVIEWS_PER_LIMIT);
+        self.reviews += 1;
         ProcessUsage {
+            limit_bytes: reads_limit.then(process_limit).flatten(),
             heap_bytes: self.measures_heap.then(heap).flatten(),
             free_descriptors: self.free_descriptors(),
         }

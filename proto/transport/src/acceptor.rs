@@ -141,7 +141,7 @@ impl<H: Host> PortServer<H> {
         let Some((mut listener, waiting)) = port else { return pending().await };
         for (socket, peer) in waiting {
             let permit = limit.acquire_permit().await;
-            let slot = self.admission.connection_slot().await;
+            let slot = self.admission.connection_slot(&limit.own_slots).await;
             limit.admit(AcceptedConnection { socket, peer, permit, slot });
         }
         let mut failed = 0;
@@ -151,7 +151,7 @@ impl<H: Host> PortServer<H> {
                 Ok((socket, peer)) => {
                     failed = 0;
                     // Not before the accept, or idle listeners would keep slots from busy ones.
-                    let slot = self.admission.connection_slot().await;
+                    let slot = self.admission.connection_slot(&limit.own_slots).await;
                     limit.admit(AcceptedConnection { socket, peer, permit, slot });
                 }
                 Err(error) => self.pause_after_accept_error(error, &mut failed).await,

@@ -9,7 +9,8 @@
 //!   shard 0..n  accept ──► shard 0: which has the fewest? ──► shard 0..n  serve
 //! ```
 
-use crate::admission::Slot;
+use crate::admission::{Slot, Slots};
+use crate::descriptors::FEW_CONNECTIONS;
 use keel_host::yield_now;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -71,12 +72,19 @@ pub struct ConnectionLimit<S> {
     permits: Arc<Semaphore>,
     /// Their number.
     most: u32,
+    /// What it may hold whatever the other listeners do, so that probes and operators still get through.
+    pub(crate) own_slots: Arc<Slots>,
 }
 
 impl<S> Clone for ConnectionLimit<S> {
     fn clone(&self) -> ConnectionLimit<S> {
-        let ConnectionLimit { accepted, permits, most } = self;
-        ConnectionLimit { accepted: accepted.clone(), permits: Arc::clone(permits), most: *most }
+        let ConnectionLimit { accepted, permits, most, own_slots } = self;
+        ConnectionLimit {
+            accepted: accepted.clone(),
+            permits: Arc::clone(permits),
+            most: *most,
+            own_slots: Arc::clone(own_slots),
+        }
     }
 }
 
@@ -198,6 +206,7 @@ fn with_permits<S>(shards: usize, most: u32, connections: usize) -> Vec<ShardCon
     let mut queue = Some(ShardQueue { accepted, next: Vec::new(), taken, shards });
     let limit = ConnectionLimit {
         accepted: sender,
+        own_slots: Slots::new(FEW_CONNECTIONS),
         permits: Arc::new(Semaphore::new(most as usize)),
         most,
     };

@@ -14,6 +14,9 @@ use tonic::Status;
 const TARGET_EIGHTHS: usize = 18;
 const RESERVE_EIGHTHS: usize = 4;
 
+/// The part by which a peak of lasting state fades at each review: to half within a minute.
+const PEAK_FADE_DIVISOR: usize = 800;
+
 /// The memory of a connection without calls, and of each further layer.
 const CONNECTION_BYTES: usize = 16 * 1024;
 const LAYER_BYTES: usize = 8 * 1024;
@@ -45,10 +48,18 @@ impl From<Overloaded> for Status {
 pub(super) struct MeasuredCap {
     /// Zero if there was none.
     bytes: AtomicUsize,
+    /// The limit of the process; zero if it is unknown.
+    limit_bytes: AtomicUsize,
+    /// The most lasting state of late.
+    peak_bytes: AtomicUsize,
     is_filled_by_store: AtomicBool,
 }
 
 impl MeasuredCap {
+    pub(super) fn set_limit(&self, bytes: usize) {
+        self.limit_bytes.store(bytes, Relaxed);
+    }
+
     /// Whether the heap is beyond its target even without what connections hold.
     pub(super) fn is_filled_by_store(&self) -> bool {
         self.is_filled_by_store.load(Relaxed)
@@ -60,13 +71,17 @@ impl MemberShares {
     pub(super) fn calibrate_cap(&self, heap_bytes: usize) {
         let (lasting, target) = (self.memory.used.lasting(), self.eighths(TARGET_EIGHTHS));
         let held = heap_bytes.saturating_sub(self.memory.used.of(Pool::Transit));
+        let peak = self.cap.peak_bytes.load(Relaxed);
+        let peak = lasting.max(peak - peak / PEAK_FADE_DIVISOR);
+        self.cap.peak_bytes.store(peak, Relaxed);
         let cap = match target.checked_sub(held) {
             Some(room) => lasting + room,
-            // The excess may be a burst of writes. It stops growth, but takes nothing from the reserve.
-            None => lasting.min(self.cap_bytes()),
+            // The excess may be a burst of writes. It stops growth, but takes nothing from the reserve, nor from
+            // clients that reconnect.
+            None => peak.min(self.cap_bytes()),
         };
         // However large the store's index is, clients get one budget.
-        self.cap.bytes.store(cap.max(self.memory.bytes()), Relaxed);
+        self.cap.bytes.store(cap.max(self.eighths(8)), Relaxed);
         self.cap.is_filled_by_store.store(held > target + lasting, Relaxed);
     }
 
@@ -92,8 +107,22 @@ impl MemberShares {
         Some(beyond_cap.saturating_sub(self.reserve_bytes() / 2))
     }
 
-    fn eighths(&self, eighths: usize) -> usize {
-        self.memory.bytes() / 8 * eighths
+    /// Whether a cap has refused anybody since the last call.
+    pub(super) fn take_refusal(&self, shortage: Shortage) -> bool {
+        self.has_refused[shortage as usize].swap(false, Relaxed)
+    }
+
+    /// The budget is a quarter of the limit, unless it was raised to hold some of the largest requests.
+    fn limit_bytes(&self) -> usize {
+        match (self.cap.limit_bytes.load(Relaxed), 4 * self.memory.bytes()) {
+            (0, assumed) => assumed,
+            (real, assumed) => real.min(assumed),
+        }
+    }
+
+    /// So many eighths of a budget that was not raised.
+    pub(super) fn eighths(&self, eighths: usize) -> usize {
+        self.limit_bytes() / 4 / 8 * eighths
     }
 }
 
@@ -220,8 +249,10 @@ impl Account {
 
     fn refuse(&self, what: &'static str) -> Overloaded {
         self.count_held_back(Resource::Memory, Outcome::Refused);
-        // The budget is a quarter of the limit.
-        Overloaded { what, limit_mib: (4 * self.budget().unwrap_or(0)) >> 20 }
+        Overloaded {
+            what,
+            limit_mib: self.0.as_ref().map_or(0, |it| it.member.limit_bytes() >> 20),
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::memory::Pool;
 use super::{Account, AccountState, lock};
+use crate::descriptors::FEW_CONNECTIONS;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -56,8 +57,20 @@ impl Holder {
         holders
     }
 
-    /// The connections that it may lose now, longest silent first. Another client may hide among them. So the older
-    /// half stays, which has whoever came before the leak, and the more active half of the rest, which has newcomers.
+    /// The first of a ranking, if its client has over a quarter of everything, and it has many connections or more
+    /// than a `huge` amount. Among modest clients nobody is to blame.
+    pub(super) fn find_leak(holders: &[Holder], huge: usize) -> Option<&Holder> {
+        let largest = holders.first()?;
+        let of_client =
+            holders.iter().filter(|it| it.host == largest.host && it.user == largest.user);
+        let own: usize = of_client.map(|it| it.amount).sum();
+        let total: usize = holders.iter().map(|it| it.amount).sum();
+        let is_large = largest.connections.len() > FEW_CONNECTIONS || largest.amount > huge;
+        (is_large && 4 * own > total).then_some(largest)
+    }
+
+    /// The connections that it may lose in one review, longest silent first. Another client may hide among them.
+    /// So this spares the older half, with whoever came before the leak, and the more active half of the rest.
     pub(super) fn expendable(&self) -> Vec<Arc<AccountState>> {
         let mut newer = self.connections[self.connections.len() / 2..].to_vec();
         newer.sort_by_cached_key(|connection| connection.last_active.load(Relaxed));

@@ -17,7 +17,7 @@ impl Account {
     pub fn admit_lease(&self) -> Result<(), Overloaded> {
         let Some(account) = &self.0 else { return Ok(()) };
         let member = &account.member;
-        let has_many = account.count_leases() >= member.memory.bytes() / BUDGET_BYTES_PER_LEASE;
+        let has_many = account.count_leases() >= member.eighths(8) / BUDGET_BYTES_PER_LEASE;
         if has_many && member.cap.is_filled_by_store() {
             return Err(self.refuse_at_cap(Shortage::Leases, "too many leases"));
         }

@@ -30,6 +30,7 @@ pub use held_back::{HeldBack, Outcome, Resource};
 pub use memory::{Charge, Grant, Stage};
 pub use queue::{FairQueue, Flow, Place};
 pub use slots::Slot;
+pub(crate) use slots::Slots;
 pub use stall::StallTimer;
 pub use supervisor::{ProcessUsage, Supervisor};
 pub use views::KeptView;
@@ -44,7 +45,6 @@ use leases::LeaseExpiries;
 use listings::ListingTurns;
 use memory::{ConnectionMemory, MemoryBudget, Pool};
 use prometheus::IntCounterVec;
-use slots::{PROBE_SLOTS, Slots};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use supervisor::Shortage;
@@ -70,7 +70,6 @@ struct MemberShares {
     open: OpenConnections,
     cap: MeasuredCap,
     connection_slots: Arc<Slots>,
-    probe_slots: Arc<Slots>,
     login_slots: Arc<Slots>,
     /// The number of the supervisor's reviews, which serves as a coarse clock.
     reviews: AtomicU64,
@@ -116,7 +115,6 @@ impl Admission {
             open: OpenConnections::default(),
             cap: MeasuredCap::default(),
             connection_slots: Slots::new(usize::MAX),
-            probe_slots: Slots::new(PROBE_SLOTS),
             login_slots: Slots::new(usize::MAX),
             reviews: AtomicU64::new(0),
             has_refused: Default::default(),
@@ -130,7 +128,7 @@ impl Admission {
         Admission { turns: Some(Turns::run_by(host)), ..self.clone() }
     }
 
-    /// The same for a port that serves only probes and metrics. It has room that no other port can take.
+    /// The same for a port that serves only probes and metrics. It has memory that no other port can take.
     pub fn for_probes(&self) -> Admission {
         Admission { is_for_probes: true, ..self.clone() }
     }

@@ -5,12 +5,9 @@ use super::{Account, Admission, Flow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-/// The connections that the ports for probes may have beyond all others.
-pub(super) const PROBE_SLOTS: usize = 8;
-
 /// A semaphore with a fair queue. Its size may drop below what is taken.
 #[derive(Debug)]
-pub(super) struct Slots {
+pub(crate) struct Slots {
     size: AtomicUsize,
     taken: AtomicUsize,
     waiters: Waiters<(), Slot>,
@@ -21,7 +18,7 @@ pub(super) struct Slots {
 pub struct Slot(Option<Arc<Slots>>);
 
 impl Slots {
-    pub(super) fn new(size: usize) -> Arc<Slots> {
+    pub(crate) fn new(size: usize) -> Arc<Slots> {
         Arc::new(Slots { size: size.into(), taken: 0.into(), waiters: Waiters::default() })
     }
 
@@ -82,13 +79,13 @@ impl Admission {
         }
     }
 
-    /// Waits until one more connection may be served.
-    pub(crate) async fn connection_slot(&self) -> Slot {
+    /// Waits until one more connection may be served, among those of all listeners or a listener's `own`.
+    pub(crate) async fn connection_slot(&self, own: &Arc<Slots>) -> Slot {
         let Some(member) = &self.member else { return Slot::default() };
         tokio::select! {
             biased;
             slot = member.connection_slots.take(Flow::default()) => slot,
-            slot = member.probe_slots.take(Flow::default()), if self.is_for_probes => slot,
+            slot = own.take(Flow::default()) => slot,
         }
     }
 }

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 pub(super) const REVIEWS_PER_SECOND: u64 = 10;
 
-/// The descriptors that stay free for the files, peers and probes that come between two reviews.
-const SPARE_DESCRIPTORS: usize = 48;
+/// The descriptors that stay free for new files and for bursts of peers' requests: about what etcd leaves.
+const SPARE_DESCRIPTORS: usize = 120;
 
-/// The further ones that a review frees for new connections.
+/// Those of them that newcomers may borrow while a review can take as many from a leak.
 const RESERVE_DESCRIPTORS: usize = 48;
 
 /// The kernel's memory for an idle socket. A cgroup counts it, but no figure of the process does.
@@ -33,6 +33,8 @@ const NAMED_REVIEWS: u64 = 600 * REVIEWS_PER_SECOND;
 pub struct ProcessUsage {
     /// The memory that the kernel cannot drop, in bytes.
     pub heap_bytes: Option<usize>,
+    /// The most that the machine or a cgroup allows of it.
+    pub limit_bytes: Option<usize>,
     /// How many more descriptors it may open.
     pub free_descriptors: Option<usize>,
 }
@@ -115,14 +117,12 @@ impl Supervisor {
         let now = member.reviews.fetch_add(1, Relaxed);
         self.named.retain(|_, last| now < *last + NAMED_REVIEWS);
         let connections = self.set_caps(&member, measure);
-        let closing = self.relieve(&member, Shortage::Memory, member.excess_bytes());
-        // A flood waits in the kernel's backlog, or it would fill the reserve of memory before the next review.
-        let arrivals = (member.room_bytes() / LIGHT_BYTES).max(FEW_CONNECTIONS);
-        let for_memory = connections.saturating_sub(closing) + arrivals;
-        member.connection_slots.resize(self.connections_max.clamp(FEW_CONNECTIONS, for_memory));
-        let excess = (connections + RESERVE_DESCRIPTORS).checked_sub(self.connections_max);
-        self.relieve(&member, Shortage::Descriptors, excess);
-        self.relieve(&member, Shortage::Leases, None);
+        let for_memory = self.review_memory(&member, connections);
+        let for_descriptors = self.review_descriptors(&member, connections);
+        member.connection_slots.resize(for_memory.min(for_descriptors));
+        if member.take_refusal(Shortage::Leases) {
+            self.rank(&member, Shortage::Leases);
+        }
         member.memory.serve_all_waiters();
         true
     }
@@ -134,8 +134,13 @@ impl Supervisor {
         // Connections come and go during the measurement. The lower count errs on the safe side.
         let connections = before.min(slots.taken());
         if let Some(free) = usage.free_descriptors {
-            self.connections_max =
-                connections.saturating_add(free).saturating_sub(SPARE_DESCRIPTORS + self.acceptors);
+            self.connections_max = connections
+                .saturating_add(free)
+                .saturating_sub(SPARE_DESCRIPTORS + self.acceptors)
+                .max(FEW_CONNECTIONS);
+        }
+        if let Some(bytes) = usage.limit_bytes {
+            member.cap.set_limit(bytes);
         }
         if let Some(bytes) = usage.heap_bytes {
             member.calibrate_cap(bytes + connections * SOCKET_BYTES);
@@ -143,42 +148,47 @@ impl Supervisor {
         connections
     }
 
-    /// At a cap, finds the largest holder and takes the excess from it. Returns how many connections are closing.
-    fn relieve(
-        &mut self,
-        member: &MemberShares,
-        shortage: Shortage,
-        excess: Option<usize>,
-    ) -> usize {
-        let has_refused = member.has_refused[shortage as usize].swap(false, Relaxed);
-        let Some(excess) = excess.or(has_refused.then_some(0)) else { return 0 };
-        let (mut closing, open): (Vec<_>, _) =
-            member.open.list().into_iter().partition(|it| it.shed.is_triggered());
-        let holders = Holder::rank(open, |it| shortage.held_by(it));
-        let Some(largest) = holders.first() else { return closing.len() };
-        self.name(shortage, largest, member.reviews.load(Relaxed));
-        if shortage == Shortage::Memory {
+    /// Returns how many connections the memory allows until the next review.
+    fn review_memory(&mut self, member: &MemberShares, mut connections: usize) -> usize {
+        let has_refused = member.take_refusal(Shortage::Memory);
+        if let Some(excess) = member.excess_bytes().or(has_refused.then_some(0)) {
+            let holders = self.rank(member, Shortage::Memory);
             for (rank, holder) in holders.iter().enumerate() {
                 holder.connections.iter().for_each(|it| it.is_largest.store(rank == 0, Relaxed));
             }
+            if let Some(leak) = Holder::find_leak(&holders, member.reserve_bytes()) {
+                let closing = shed(member, leak.expendable(), Shortage::Memory, excess);
+                connections = connections.saturating_sub(closing);
+            }
         }
-        // Among many modest clients nobody is to blame, and those that are established go on.
-        let stands_out = |holder: &&Holder| {
-            let is_huge = shortage == Shortage::Memory && holder.amount > member.reserve_bytes();
-            2 * holder.amount > largest.amount
-                && (is_huge || holder.connections.len() > FEW_CONNECTIONS)
-        };
-        let mut freed: usize = closing.iter().map(|it| shortage.held_by(it)).sum();
-        let mut expendable = holders.iter().filter(stands_out).flat_map(Holder::expendable);
-        while freed < excess
-            && let Some(connection) = expendable.next()
-        {
-            freed += shortage.held_by(&connection);
-            connection.shed.trigger();
-            closing.push(Arc::clone(&connection));
-            Account(Some(connection)).count_held_back(shortage.resource(), Outcome::Refused);
+        // A flood waits in the kernel's backlog, or it would fill the reserve before the next review.
+        connections + (member.room_bytes() / LIGHT_BYTES).max(FEW_CONNECTIONS)
+    }
+
+    /// Returns how many connections the descriptors allow until the next review.
+    fn review_descriptors(&mut self, member: &MemberShares, connections: usize) -> usize {
+        let most = self.connections_max;
+        let Some(excess) = connections.checked_sub(most) else { return most };
+        let holders = self.rank(member, Shortage::Descriptors);
+        if let Some(leak) = Holder::find_leak(&holders, usize::MAX) {
+            shed(member, leak.expendable(), Shortage::Descriptors, excess);
+            return most + RESERVE_DESCRIPTORS.min(leak.amount / 4);
         }
-        closing.len()
+        // Nobody is to blame. But a member that cannot open its next file ends, so the newest give way to that.
+        let newest = member.open.list().into_iter().rev();
+        shed(member, newest, Shortage::Descriptors, excess.saturating_sub(RESERVE_DESCRIPTORS));
+        most
+    }
+
+    /// Lists the holders, and names the largest.
+    fn rank(&mut self, member: &MemberShares, shortage: Shortage) -> Vec<Holder> {
+        let mut open = member.open.list();
+        open.retain(|connection| !connection.shed.is_triggered());
+        let holders = Holder::rank(open, |it| shortage.held_by(it));
+        if let Some(largest) = holders.first() {
+            self.name(shortage, largest, member.reviews.load(Relaxed));
+        }
+        holders
     }
 
     fn name(&mut self, shortage: Shortage, holder: &Holder, now: u64) {
@@ -195,6 +205,28 @@ impl Supervisor {
         ];
         self.logger.warn(&format!("too many {}; {advice}", shortage.what()), &fields);
     }
+}
+
+/// Closes candidates until the connections that are closing hold the excess. Returns the number of those.
+fn shed(
+    member: &MemberShares,
+    candidates: impl IntoIterator<Item = Arc<AccountState>>,
+    shortage: Shortage,
+    excess: usize,
+) -> usize {
+    let mut closing = member.open.list();
+    closing.retain(|connection| connection.shed.is_triggered());
+    let mut freed: usize = closing.iter().map(|it| shortage.held_by(it)).sum();
+    let mut candidates = candidates.into_iter().filter(|it| !it.shed.is_triggered());
+    while freed < excess
+        && let Some(connection) = candidates.next()
+    {
+        freed += shortage.held_by(&connection);
+        connection.shed.trigger();
+        closing.push(Arc::clone(&connection));
+        Account(Some(connection)).count_held_back(shortage.resource(), Outcome::Refused);
+    }
+    closing.len()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::admission::holders::Registration;
-use crate::admission::{Charge, Slot};
+use crate::admission::{Charge, Slot, Slots};
 use keel_host::fixed::now;
 use std::iter::from_fn;
 
@@ -44,13 +44,18 @@ impl MockProcess {
     fn review(&mut self) {
         let open = self.admission.member.as_ref().expect("it has limits").connection_slots.taken();
         let free_descriptors = Some(self.descriptors.saturating_sub(open));
-        let usage = ProcessUsage { heap_bytes: Some(self.heap_bytes()), free_descriptors };
+        let usage = ProcessUsage {
+            heap_bytes: Some(self.heap_bytes()),
+            limit_bytes: Some(128 * MB),
+            free_descriptors,
+        };
         assert!(self.supervisor.review(|| usage));
     }
 
     /// A connection with a watch of so many bytes, unless it has to wait or is refused.
     fn connect(&self, host: &str, bytes: usize) -> Option<MockClient> {
-        let (_slot, account) = (now(self.admission.connection_slot())?, self.admission.open(host));
+        let (_slot, account) =
+            (now(self.admission.connection_slot(&Slots::new(0)))?, self.admission.open(host));
         let held = vec![account.admit_connection()?, account.admit_watch(bytes).ok()?];
         account.check_admitted().ok()?;
         Some(MockClient { registration: account.register(), account, held, _slot })
@@ -90,6 +95,26 @@ fn a_leak_of_watches_ends_at_the_same_heap_however_wrong_their_estimate_is() {
         assert!(process.connect("a", 5 * MB).is_some());
         assert!(leaker.is_open() && leaker.account.admit_call(MB).is_ok());
     }
+}
+
+#[test]
+fn a_budget_that_was_raised_for_large_requests_does_not_raise_the_cap() {
+    let mut process = MockProcess::new(1000);
+    process.admission.resize(256 * MB);
+    let mut leaker = process.connect("a", 0).expect("it is the first");
+    process.leak_watches(&mut leaker);
+    assert!(process.heap_bytes() < 73 * MB);
+}
+
+#[test]
+fn a_client_that_reconnects_during_a_burst_of_writes_gets_its_watches_back() {
+    let mut process = MockProcess::new(1000);
+    let client = process.connect("a", 60 * MB).expect("it fits");
+    process.store_bytes = 80 * MB;
+    process.review();
+    drop(client);
+    process.review();
+    assert!(process.connect("a", 60 * MB).is_some());
 }
 
 #[test]
@@ -154,26 +179,33 @@ fn a_flood_of_connections_never_fills_the_reserve() {
 }
 
 #[test]
-fn modest_clients_keep_their_connections_and_probes_pass_them() {
+fn modest_clients_keep_their_connections_and_another_listener_passes_them() {
     let mut process = MockProcess::new(500);
     let clients: Vec<_> =
-        (0..).map_while(|nth| process.connect(&format!("{}", nth / 3), 0)).collect();
+        (0..).map_while(|nth| process.connect(&format!("{}", nth / 20), 0)).collect();
     process.review();
     assert_eq!(clients.iter().filter(|it| it.is_open()).count(), 500 - SPARE_DESCRIPTORS);
     assert!(process.connect("late", 0).is_none());
-    assert!(now(process.admission.for_probes().connection_slot()).is_some());
+    assert!(now(process.admission.connection_slot(&Slots::new(1))).is_some());
+
+    // Only the member's own need closes any.
+    process.descriptors -= RESERVE_DESCRIPTORS + 10;
+    process.review();
+    assert_eq!(clients.iter().position(|it| !it.is_open()), Some(clients.len() - 10));
 }
 
 #[test]
 fn connections_follow_the_descriptors_that_files_leave_and_a_few_are_always_served() {
     let (mut process, mut leaked) = (MockProcess::new(500), Vec::new());
-    for (descriptors, connections) in [(500, 452), (300, 252), (0, FEW_CONNECTIONS), (600, 552)] {
+    for (descriptors, connections) in [(500, 380), (300, 180), (0, FEW_CONNECTIONS), (600, 480)] {
         process.descriptors = descriptors;
         for _ in 0..20 {
             process.review();
             leaked.retain(MockClient::is_open);
             leaked.extend(from_fn(|| process.connect("a", 0)));
         }
+        process.review();
+        leaked.retain(MockClient::is_open);
         assert_eq!(leaked.len(), connections);
     }
 }
