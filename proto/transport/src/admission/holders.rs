@@ -30,13 +30,18 @@ pub(super) struct Holder {
 }
 
 impl OpenConnections {
+    pub(super) fn count(&self) -> usize {
+        lock(&self.0).len()
+    }
+
     pub(super) fn list(&self) -> Vec<Arc<AccountState>> {
         lock(&self.0).values().filter_map(Weak::upgrade).collect()
     }
 }
 
 impl Holder {
-    /// The holders among some connections, largest first.
+    /// The holders among some connections: first those of the address and user with the most, and among these
+    /// the largest. The newest connections of a leak do not resemble the others yet.
     pub(super) fn rank(
         connections: Vec<Arc<AccountState>>,
         amount: impl Fn(&AccountState) -> usize,
@@ -53,7 +58,12 @@ impl Holder {
             Holder { host, user, connections, amount }
         });
         let mut holders: Vec<_> = holders.collect();
-        holders.sort_by_key(|holder| Reverse(holder.amount));
+        let client = |holder: &Holder| (Arc::clone(&holder.host), Arc::clone(&holder.user));
+        let mut totals = BTreeMap::<_, usize>::new();
+        for holder in &holders {
+            *totals.entry(client(holder)).or_default() += holder.amount;
+        }
+        holders.sort_by_cached_key(|holder| Reverse((totals[&client(holder)], holder.amount)));
         holders
     }
 

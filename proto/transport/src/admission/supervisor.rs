@@ -168,7 +168,9 @@ impl Supervisor {
     /// Returns how many connections the descriptors allow until the next review.
     fn review_descriptors(&mut self, member: &MemberShares, connections: usize) -> usize {
         let most = self.connections_max;
-        let Some(excess) = connections.checked_sub(most) else { return most };
+        // A connection has no holder until its task runs. Others must not be blamed for a burst of those.
+        let known = connections.min(member.open.count());
+        let Some(excess) = known.checked_sub(most) else { return most };
         let holders = self.rank(member, Shortage::Descriptors);
         if let Some(leak) = Holder::find_leak(&holders, usize::MAX) {
             shed(member, leak.expendable(), Shortage::Descriptors, excess);

@@ -179,6 +179,20 @@ fn a_flood_of_connections_never_fills_the_reserve() {
 }
 
 #[test]
+fn a_leak_of_unlike_connections_costs_a_smaller_client_nothing() {
+    let mut process = MockProcess::new(500);
+    let smaller: Vec<_> = from_fn(|| process.connect("a", 0)).take(150).collect();
+    let mut leaked = Vec::new();
+    for _ in 0..5 {
+        leaked.extend((0..).map_while(|nth| process.connect("b", nth % 2 * KB)));
+        process.review();
+        leaked.retain(MockClient::is_open);
+    }
+    assert!(smaller.iter().all(MockClient::is_open));
+    assert_eq!(process.named(), [(Shortage::Descriptors, "b")]);
+}
+
+#[test]
 fn modest_clients_keep_their_connections_and_another_listener_passes_them() {
     let mut process = MockProcess::new(500);
     let clients: Vec<_> =
