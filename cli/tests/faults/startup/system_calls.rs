@@ -3,10 +3,11 @@
 use crate::{launch, on_each_runtime};
 use keel_testing::calls::{get, put};
 use keel_testing::files::{self, temp_dir};
+use keel_testing::seccomp::{FORBIDDEN_BY_SYSTEMD, filtered};
 use keel_testing::server::{Launch, Server};
 use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on};
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, apply_filter};
+use seccompiler::SeccompAction;
 use std::path::{Path, PathBuf};
 
 const TUNING_CALLS: [i64; 7] = [
@@ -19,15 +20,6 @@ const TUNING_CALLS: [i64; 7] = [
     libc::SYS_setpriority,
 ];
 
-/// Tuning calls that systemd's `SystemCallFilter=@system-service` or `~@resources` forbids.
-const FORBIDDEN_BY_SYSTEMD: [i64; 5] = [
-    libc::SYS_mincore,
-    libc::SYS_setpriority,
-    libc::SYS_ioprio_set,
-    libc::SYS_sched_setaffinity,
-    libc::SYS_sched_setscheduler,
-];
-
 const KEYS: usize = 20;
 
 /// Starts a server whose `calls` fail with `errno`.
@@ -36,17 +28,7 @@ fn launch_without(calls: &[i64], errno: i32, launch: Launch) -> Server {
 }
 
 fn launch_filtered(calls: &[i64], deny: SeccompAction, launch: Launch) -> Server {
-    let denied = calls.iter().map(|call| (*call, Vec::new())).collect();
-    let arch = std::env::consts::ARCH.try_into().expect("an architecture that has filters");
-    let filter =
-        SeccompFilter::new(denied, SeccompAction::Allow, deny, arch).expect("a valid filter");
-    let filter: BpfProgram = filter.try_into().expect("a small filter");
-    // A filter stays with the thread and its children.
-    let start = move || {
-        apply_filter(&filter).expect("any thread may restrict itself");
-        Server::spawn(launch)
-    };
-    std::thread::spawn(start).join().expect("the thread does not panic")
+    filtered(calls, deny, || Server::spawn(launch))
 }
 
 /// Adds checkpoints and etcd's files to what a few puts cause.
