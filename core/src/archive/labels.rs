@@ -113,11 +113,14 @@ pub struct ArchiveOwner {
 }
 
 impl ArchiveOwner {
-    /// Whether the cluster lists none of the declared peer URLs, as on a volume of another deployment.
+    /// Whether the cluster was archived at none of the declared peer URLs, as on a volume of another deployment. Its
+    /// member list follows a move, so that counts only for an archive without labels.
     #[must_use]
-    pub fn may_be_clone(&self, cluster: &Cluster) -> bool {
-        let mut listed = cluster.members.values().flat_map(|member| &member.peer_urls);
-        !self.declared.is_empty() && !listed.any(|url| self.declared.contains(url))
+    pub fn may_be_clone(&self, cluster: &Cluster, stored: &BTreeSet<ArchiveLabel>) -> bool {
+        let has_peers = stored.iter().any(|it| matches!(it, ArchiveLabel::Peer(_)));
+        let known = if has_peers { stored } else { &self.labels(cluster) };
+        !self.declared.is_empty()
+            && !self.declared.iter().any(|url| known.contains(&ArchiveLabel::of_peer(url)))
     }
 
     /// All labels but that of the archive's URL.

@@ -6,6 +6,7 @@
 //! the present one began to ask. So nobody whom it hears to be empty can have joined that one's cluster, or be
 //! about to.
 
+use super::location::locate;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
 use crate::startup::{Evidence, Past};
@@ -104,7 +105,8 @@ fn repair(survey: &Survey) -> Result<Admission, Wait> {
     let cluster =
         &led().max_by_key(|it| it.applied).ok_or_else(|| wait_for_leader(survey))?.cluster;
     let mine = cluster.voters().find(|(_, member)| member.peer_urls.contains(&survey.me));
-    let Some((id, _)) = mine else {
+    // One that has moved away from here has lost nothing.
+    let Some((id, _)) = mine.filter(|(id, _)| locate(survey, *id).is_none()) else {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };

@@ -1,5 +1,6 @@
 //! The first state of a cluster: empty, restored, or recovered from a survivor.
 
+use crate::archive::digest;
 use crate::entry::Write;
 use crate::members::{Cluster, Member};
 use crate::mvcc::Store;
@@ -7,6 +8,7 @@ use crate::node::{Restored, begin_anew};
 use crate::storage::state::Checkpoint;
 use crate::types::NodeId;
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::sync::Arc;
 
 /// By how much a restore or recovery raises the revision. Clients may have seen later revisions than the state
@@ -26,6 +28,48 @@ pub fn empty_state() -> Checkpoint {
     let (index, term, leases, alarms, cluster, auth, config) = Default::default();
     Restored { index, term, store: Store::new(), leases, alarms, cluster, auth, config }
         .checkpoint()
+}
+
+/// How a cluster was made of another one's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Descent {
+    /// By `etcdctl autopilot recover` or `quarantine restore`.
+    Recovery,
+    /// By `--autopilot-restore-from`.
+    NamedRestore,
+    /// By `--autopilot-restore`, for which no operator has looked whether the source still runs.
+    AutomaticRestore,
+}
+
+impl Descent {
+    /// Every kind.
+    pub const ALL: [Descent; 3] =
+        [Descent::Recovery, Descent::NamedRestore, Descent::AutomaticRestore];
+
+    /// What stands for the id of the source, or of one of its members, among the new cluster's removed ids. etcd
+    /// and all releases keep those, and pass them on to new members.
+    #[must_use]
+    pub fn mark(self, source: NodeId) -> NodeId {
+        let name = match self {
+            Descent::Recovery => "recovery",
+            Descent::NamedRestore => "named restore",
+            Descent::AutomaticRestore => "automatic restore",
+        };
+        NodeId(digest(&format!("{name} of {source}")).max(1))
+    }
+
+    /// Prepares a state for [`first_state`]. A backup loses its ids, so that they do not count as removed: their
+    /// owners may have newer data.
+    pub fn record(self, state: &mut Checkpoint) {
+        let source = Arc::make_mut(&mut state.cluster);
+        // A snapshot names only the members.
+        let ids = source.members.keys().copied().chain([NodeId(source.id)]);
+        source.removed.extend(ids.filter(|id| *id != NodeId::NONE).map(|id| self.mark(id)));
+        if self != Descent::Recovery && !mutant!(BackupEvictsSource) {
+            source.id = 0;
+            source.members.clear();
+        }
+    }
 }
 
 /// The first log write and checkpoint of a cluster with this id and these members. The state's former cluster

@@ -48,20 +48,28 @@ impl Deployment {
         (url, report): (&String, &Report),
         stated: Option<&Deployment>,
     ) -> bool {
-        // Raft counts on a listed member anyway. So a rolling restart can set or change the name.
-        let is_listed = own.running().zip(report.running()).is_some_and(|(own, it)| {
-            let listed = own.cluster.members.get(&it.id);
-            own.cluster.id == it.cluster.id && listed.is_some_and(|it| it.peer_urls.contains(url))
+        let fellows =
+            own.running().zip(report.running()).filter(|(own, it)| own.cluster.id == it.cluster.id);
+        // The list of a member that has moved proves nothing: it may be a clone's.
+        let has_moved = own.running().is_some_and(|own| {
+            let by_peer = fellows.and_then(|(_, it)| it.lists_at(own.id, me));
+            by_peer.or(own.lists_at(own.id, me)) == Some(false)
+        });
+        // Raft counts on a listed member anyway, so a rolling restart can set or change the name. A clone must
+        // recognize its original.
+        let is_listed = fellows.is_some_and(|(own, it)| {
+            own.lists_at(it.id, url) == Some(true) && (!has_moved || it.id == own.id)
         });
         if is_listed || mutant!(StrangerCounts) {
             return false;
         }
-        if stated.is_some_and(|it| self.is_named && it.is_named && it.name != self.name) {
-            return true;
+        if let Some(stated) = stated.filter(|it| self.is_named && it.is_named) {
+            return stated.name != self.name;
         }
         // Its own URL may be a reused address, so it must share another one, unless it knows none.
-        let is_ours =
-            |it: &String| it == me || own.declared.contains(it) || listed(own).any(|url| url == it);
+        let is_ours = |it: &String| {
+            it == me || own.declared.contains(it) || !has_moved && listed(own).any(|url| url == it)
+        };
         // A cloned volume lists the URLs of its source, so a list counts only at one of these.
         let known = report.declared.iter().chain(listed(report).filter(|_| is_ours(url)));
         let mut others = known.filter(|it| *it != url).peekable();

@@ -1,7 +1,7 @@
 //! The members that a cluster shall have, and how it decides while the members' flags disagree.
 //!
 //! One member's flags are enough to grow: a rollout may wait for the new members before it restarts the old ones.
-//! Dropping a member takes the flags of all. So no flags that are heard can undo a change, and the rule needs no
+//! Dropping a live member takes the flags of all. So no flags that are heard can undo a change, and the rule needs no
 //! memory: it does not matter whether a rollout is under way, was reverted, or was overtaken by another one.
 
 use super::{Survey, Wait};
@@ -46,11 +46,10 @@ impl DesiredMembership {
         member.peer_urls.iter().any(|url| self.peers.contains(url))
     }
 
-    /// The declared URL that a member would lose with these peer URLs, and with it its place.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lost_by_update<'a>(&self, member: &'a Member, urls: &[String]) -> Option<&'a String> {
-        member.peer_urls.iter().find(|url| self.peers.contains(*url) && !urls.contains(url))
+    /// The same with a new URL in place of old ones.
+    pub(super) fn replacing(&self, old: &[String], new: &String) -> DesiredMembership {
+        let peers = self.peers.iter().filter(|url| !old.contains(url)).chain([new]);
+        DesiredMembership { peers: peers.cloned().collect(), outdated: BTreeMap::new() }
     }
 
     /// The declaration that replaces this one, by what the members of a cluster declare now. Once the leader

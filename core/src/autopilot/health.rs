@@ -1,5 +1,6 @@
 //! How many failures a cluster can take, and which survivor is best when it has had too many.
 
+use super::location::locate;
 use super::{MemberStage, Peers, Running, Survey, Wait, majority};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeSet;
@@ -23,11 +24,9 @@ impl Health {
             return Health::default();
         };
         let is_healthy = |id: &NodeId| {
-            let Some(report) = survey.at(&cluster.members[id]) else { return false };
-            report.running().is_some_and(|it| {
+            locate(survey, *id).is_some_and(|(url, it)| {
                 let follows = it.leader == *leader && it.applied >= committed;
-                let is_it = it.id == *id && it.cluster.id == cluster.id;
-                is_it && *leader != NodeId::NONE && (follows || report.declared.is_empty())
+                *leader != NodeId::NONE && (follows || survey.reports[url].declared.is_empty())
             })
         };
         let healthy: BTreeSet<NodeId> =

@@ -1,5 +1,6 @@
 //! What the leader does to bring the membership to its declaration.
 
+use super::location::locate;
 use super::{
     DesiredMembership, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority,
     wait_for_leader,
@@ -15,8 +16,8 @@ use core::time::Duration;
 /// restarts is back by then.
 const REPAIR_PATIENCE: u32 = 10;
 
-/// For how many election timeouts a silent member holds up a change: a scale-down that drops it, or as a learner
-/// the next member's join.
+/// For how many election timeouts a silent member holds up a change: a scale-down that drops it, its replacement,
+/// or as a learner the next member's join.
 const SILENCE_PATIENCE: u32 = 60;
 
 /// For how many election timeouts a drained member waits for its removal.
@@ -37,7 +38,7 @@ pub struct Autopilot {
     sick: BTreeSet<NodeId>,
     /// Since when voters are known to have lost their volumes.
     lost_since: BTreeMap<NodeId, Instant>,
-    /// Since when learners have not answered.
+    /// Since when members have not answered.
     silent_since: BTreeMap<NodeId, Instant>,
     /// The different flags among those who answer, and since when there have been just these.
     flags: (BTreeSet<Peers>, Instant),
@@ -124,7 +125,8 @@ impl Autopilot {
         let since = |id| self.lost_since.get(&id).copied().unwrap_or(now);
         self.lost_since = lost.map(|(id, _)| (id, since(id))).collect();
         let members = informed.into_iter().flat_map(|it| &it.cluster.members);
-        let silent = members.filter(|(_, it)| it.learner && survey.at(it).is_none());
+        let silent =
+            members.filter(|(id, it)| survey.at(it).is_none() && locate(survey, **id).is_none());
         let since = |id| self.silent_since.get(&id).copied().unwrap_or(now);
         self.silent_since = silent.map(|(id, _)| (*id, since(*id))).collect();
         let flags = survey.reports.values().map(|it| it.declared.clone()).collect();
@@ -196,6 +198,9 @@ impl Autopilot {
         };
         let has_waited = self.is_over(now, self.flags.1, SILENCE_PATIENCE);
         let decision = Decision { autopilot: self, me: me.id, cluster, declaration, survey };
+        if let Some(next) = decision.reassign_place(now) {
+            return Some(Step::Declare(next));
+        }
         let step = match declaration.next(cluster.id, survey, has_waited) {
             Some(next) => Step::Declare(next),
             None => decision.step(now),
@@ -229,8 +234,7 @@ impl Decision<'_> {
         if !self.has_quorum_without(NodeId::NONE) {
             return Step::Wait(Wait::Healthy);
         }
-        self.hand_over()
-            .or_else(|| self.remove_useless(now))
+        self.remove_useless(now)
             .or_else(|| self.grow())
             .or_else(|| self.shrink())
             .unwrap_or_else(|| self.wait().map_or(Step::Rest, Step::Wait))
@@ -272,12 +276,39 @@ impl Decision<'_> {
         }
     }
 
-    /// A leader that is listed at another URL than its own must go, and cannot remove itself.
-    fn hand_over(&self) -> Option<Step> {
-        let mut healthy = self.cluster.voters().map(|(id, _)| id).filter(|id| self.is_healthy(*id));
-        let is_misplaced = !self.cluster.members.get(&self.me)?.peer_urls.contains(&self.survey.me);
-        let must_go = is_misplaced && !self.declaration.includes(&self.cluster.members[&self.me]);
-        healthy.find(|id| must_go && *id != self.me).map(Step::MoveLeader)
+    /// Gives the place of a silent URL to a host whose own flags ask for that: to a member after `member update`, or
+    /// to an empty host that replaces a dead one. The others may be unable to restart without losing the quorum.
+    fn reassign_place(&self, now: Instant) -> Option<DesiredMembership> {
+        let Decision { autopilot, cluster, declaration, survey, .. } = *self;
+        let holder = |url| {
+            cluster.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, _)| *id)
+        };
+        let is_dead = |id| {
+            autopilot
+                .silent_since
+                .get(&id)
+                .is_some_and(|since| autopilot.is_over(now, *since, SILENCE_PATIENCE))
+        };
+        let mut applicants = survey
+            .reports
+            .iter()
+            .filter(|(url, it)| it.declared.contains(*url) && !declaration.peers.contains(*url));
+        applicants.find_map(|(new, Report { declared, stage })| {
+            let mut dropped = declaration
+                .peers
+                .difference(declared)
+                .filter(|url| !survey.reports.contains_key(*url));
+            let old = match stage {
+                MemberStage::Running(it) if holder(new) == Some(it.id) => {
+                    dropped.find(|url| holder(url).is_none_or(|id| id == it.id))
+                }
+                MemberStage::Empty { .. } if declared.len() == declaration.peers.len() => {
+                    dropped.find(|url| holder(url).is_none_or(is_dead))
+                }
+                _ => None,
+            };
+            Some(declaration.replacing(core::slice::from_ref(old?), new))
+        })
     }
 
     /// Removes a member that is in no healthy quorum, so the others keep theirs.
@@ -285,9 +316,12 @@ impl Decision<'_> {
         let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
         let serves = |id| self.is_healthy(id) || self.autopilot.sick.contains(&id);
         let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
+        // A voter may be on its way to a desired URL, unless an empty host is there.
+        let may_be_moving = self.unlisted().next().is_some() && self.add_learner().is_none();
         useless.find_map(|(id, member)| {
             let why = match self.declaration.includes(member) {
                 true => self.is_beyond_repair(now, *id, member).then_some(Removal::Lost)?,
+                false if may_be_moving && !member.learner => return None,
                 false => Removal::Undeclared,
             };
             Some(Step::Remove(*id, why))
@@ -373,6 +407,7 @@ impl Decision<'_> {
             Some(MemberStage::Running(it)) if it.cluster.id != self.cluster.id => {
                 Wait::Foreign(url)
             }
+            Some(MemberStage::Running(it)) if self.is_healthy(it.id) => Wait::Restart(url),
             Some(_) => Wait::CatchUp(url),
         })
     }

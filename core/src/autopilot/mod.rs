@@ -6,6 +6,11 @@
 //!                                          └─► Health      anybody: the failures that the cluster can take
 //! ```
 //!
+//! 1. A member is its id in a named deployment, wherever it runs (`deployment`, `location`).
+//! 2. Nothing starts empty or from a backup while the deployment may live (`admission`). If two of its clusters
+//!    meet all the same, one stops serving (`split`).
+//! 3. Only its cluster's log, damage or an operator's command takes a member's files away (`standing`).
+//!
 //! An empty directory draws a member id and keeps it durably until it has a state. So a cluster that lists this
 //! id has never had a vote or an acknowledgement of that member, and one that lists another id at the same URL
 //! has lost a volume there. No decision rests on silence.
@@ -20,6 +25,7 @@ mod deployment;
 mod desired_membership;
 mod health;
 mod leader;
+mod location;
 mod quarantine;
 mod report;
 mod settings;
@@ -30,6 +36,8 @@ mod tests;
 mod wait;
 
 pub use admission::{Admission, Bootstrap, Origin, admission};
+#[doc(hidden)]
+pub use bootstrap::Descent;
 pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::{Declaration, Founding, founded};
@@ -38,13 +46,15 @@ pub use desired_membership::{DesiredMembership, Peers};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
 #[doc(hidden)]
+pub use location::{Relocation, Routes, is_misplaced};
+#[doc(hidden)]
 pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
 #[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
+pub(crate) use split::{ahead_of_own_log, rival_at_start};
 #[doc(hidden)]
-pub use split::must_yield;
-pub(crate) use split::{ahead_of_own_log, has_rival, is_misplaced};
+pub use split::{must_yield, rival_to_report};
 pub(crate) use standing::has_replacement;
 #[doc(hidden)]
 pub use standing::{RecoveryWatch, Standing};

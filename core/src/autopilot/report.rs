@@ -40,7 +40,7 @@ pub enum MemberStage {
 pub struct Running {
     /// Its id.
     pub id: NodeId,
-    /// The membership that it has applied. Of the removed ids only those of the one that asks are needed.
+    /// The membership that it has applied. Of the removed ids only those about the one that asks are needed.
     pub cluster: Cluster,
     /// The leader that it knows.
     pub leader: NodeId,
@@ -82,6 +82,13 @@ impl Report {
     }
 }
 
+impl Running {
+    /// Whether its list has a member at this URL; `None` if it lacks that member.
+    pub(super) fn lists_at(&self, id: NodeId, url: &String) -> Option<bool> {
+        self.cluster.members.get(&id).map(|member| member.peer_urls.contains(url))
+    }
+}
+
 impl Survey {
     /// The report of the member that has asked.
     #[must_use]
@@ -92,6 +99,11 @@ impl Survey {
     /// The members that run, with their URLs.
     pub fn running(&self) -> impl Iterator<Item = (&String, &Running)> {
         self.reports.iter().filter_map(|(url, report)| Some((url, report.running()?)))
+    }
+
+    /// Those of them that are in a member's cluster, with that member.
+    pub(super) fn fellows(&self, member: &Running) -> impl Iterator<Item = (&String, &Running)> {
+        self.running().filter(|(_, it)| it.cluster.id == member.cluster.id)
     }
 
     /// The report from the place of a member. Another one may be there by now.
@@ -124,7 +136,7 @@ impl Survey {
     }
 
     /// The URL of a member that knows that the one that has asked, with this id, was removed: from its cluster,
-    /// or with its cluster by a recovery or restore that has made a new one.
+    /// or with its cluster by a recovery that has made a new one.
     #[must_use]
     pub fn knows_removed(&self, id: NodeId) -> Option<&String> {
         let cluster = self.own().running().map(|own| NodeId(own.cluster.id));
@@ -137,13 +149,10 @@ impl Survey {
     /// The URL of the member of whose volume the one that has asked has a copy.
     #[must_use]
     pub fn original(&self) -> Option<&String> {
-        let own = self.own().running()?;
-        let is_original = |(url, it): &(&String, &Running)| {
-            let urls = it.cluster.members.get(&it.id).map(|member| &member.peer_urls);
-            (it.cluster.id, it.id) == (own.cluster.id, own.id)
-                && urls.is_some_and(|urls| urls.contains(url) && !urls.contains(&self.me))
-        };
-        self.running().find(is_original).map(|(url, _)| url)
+        let (own, informed) = (self.own().running()?, self.best_informed()?);
+        let is_listed = |url| informed.lists_at(own.id, url) == Some(true);
+        let mut twins = self.fellows(own).filter(|(_, it)| it.id == own.id).map(|(url, _)| url);
+        twins.find(|url| is_listed(url) && !is_listed(&self.me))
     }
 
     /// The member that knows most about the cluster of the one that has asked. For one without a state that is

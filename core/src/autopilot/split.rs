@@ -1,7 +1,7 @@
-//! Old and cloned volumes can make a second cluster, or a second history of the same one. Raft cannot see that, so
-//! members look for it in their surveys. The side that yields keeps its files.
+//! New hosts, recoveries and old volumes can make a second cluster, or a second history of the same one. Raft cannot
+//! see that, so members look for it in their surveys. The side that yields keeps its files.
 
-use super::{Running, Survey, majority};
+use super::{Descent, MemberStage, Running, Survey, majority};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -11,59 +11,105 @@ pub fn must_yield(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
     let leads_alone = own.leader == own.id && own.cluster.voters().count() == 1;
     let newer = knows_later_voter(survey, own).filter(|_| leads_alone && own.applied >= own.commit);
-    let serves =
-        |(url, it): &(&String, &Running)| it.leader != NodeId::NONE && outranks(survey, url, own);
-    newer.or_else(|| unrelated(survey, own).find(serves).map(|(url, _)| url))
+    let serves = |(_, it): &(_, &Running)| it.leader != NodeId::NONE && outranks(survey, it, own);
+    newer.or_else(|| rivals(survey, own).find(serves).map(|(url, _)| url))
 }
 
-/// Whether a member that starts would serve beside another cluster. A sole voter needs nobody to serve, so a claim
-/// to its place is enough to stop it.
-pub(crate) fn has_rival(survey: &Survey, is_sole_voter: bool) -> bool {
-    let Some(own) = survey.own().running() else { return false };
-    unrelated(survey, own).any(|(url, it)| {
-        let lists_me = it.cluster.members.values().any(|it| it.peer_urls.contains(&survey.me));
-        is_sole_voter && lists_me || outranks(survey, url, own)
-    })
+/// A peer in another cluster, of which a member that goes on tells the operator.
+#[must_use]
+pub fn rival_to_report(survey: &Survey) -> Option<&String> {
+    let own = survey.own().running()?;
+    // If neither has a leader, the lost quorum matters more.
+    let is_either_led = |it: &Running| [own.leader, it.leader] != [NodeId::NONE; 2];
+    rivals(survey, own).find(|(_, it)| is_either_led(it)).map(|(url, _)| url)
+}
+
+/// The peer beside whose cluster a member that starts must not serve. That of the `last` survey stays one while its
+/// cluster restarts.
+pub(crate) fn rival_at_start(
+    survey: &Survey,
+    is_sole_voter: bool,
+    last: Option<String>,
+) -> Option<String> {
+    let own = survey.own().running()?;
+    let lists =
+        |it: &Running, url| it.cluster.members.values().any(|it| it.peer_urls.contains(url));
+    let rival = rivals(survey, own).find(|(url, it)| {
+        // A sole voter needs nobody to serve, so a claim to its place is enough to stop it.
+        let is_stopped = it.leader == NodeId::NONE && quorum(it) == 1 && lists(own, *url);
+        let can_serve = live_voters(survey, it) >= quorum(it) && !is_stopped;
+        is_sole_voter && lists(it, &survey.me) || can_serve && outranks(survey, it, own)
+    });
+    let remains = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
+        Some(MemberStage::Running(it)) => {
+            it.cluster.id != own.cluster.id && outranks(survey, it, own)
+        }
+        Some(MemberStage::Empty { .. } | MemberStage::Damaged) => false,
+        Some(MemberStage::Recovering) | None => true,
+    };
+    rival.map(|(url, _)| url.clone()).or(last.filter(remains))
 }
 
 /// For a sole voter that starts: a peer that has gone on beyond its log.
 pub(crate) fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
-    let ahead = fellows(survey, own).find(|(_, it)| it.applied > own.last.1);
+    let ahead = survey.fellows(own).find(|(_, it)| it.applied > own.last.1);
     ahead.map(|(url, _)| url).or_else(|| knows_later_voter(survey, own))
-}
-
-/// Whether the files list only members elsewhere, none of which answers. Raft would call them under the id of the
-/// member whose volume was cloned.
-pub(crate) fn is_misplaced(survey: &Survey) -> bool {
-    let Some(own) = survey.own().running() else { return false };
-    let mut listed = own.cluster.members.values().flat_map(|it| &it.peer_urls);
-    let is_known =
-        |url| survey.own().declared.contains(url) || fellows(survey, own).any(|(at, _)| at == url);
-    own.cluster.members.len() > 1
-        && own.cluster.members.contains_key(&own.id)
-        && !listed.any(is_known)
 }
 
 /// A sole voter has removed all earlier voters. A peer that lists any other has a history which this log lacks.
 fn knows_later_voter<'a>(survey: &'a Survey, own: &Running) -> Option<&'a String> {
     let is_later = |id| id != own.id && !own.cluster.removed.contains(&id);
     let knows = |it: &Running| is_later(it.id) && it.cluster.voters().any(|(id, _)| is_later(id));
-    fellows(survey, own).find(|(_, it)| knows(it)).map(|(url, _)| url)
+    survey.fellows(own).find(|(_, it)| knows(it)).map(|(url, _)| url)
 }
 
-/// Whether the cluster of the peer at `url` shares this member's places, can serve, and has at least as many voters.
-fn outranks(survey: &Survey, url: &String, own: &Running) -> bool {
-    let report = &survey.reports[url];
-    let is_stronger = |it| live_voters(survey, it) >= live_voters(survey, own).max(quorum(it));
-    survey.own().declared.contains(url)
-        && report.declared.contains(&survey.me)
-        && report.running().is_some_and(is_stronger)
+/// A cluster's right to serve in place of another one. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Precedence {
+    /// An operator has made it of the other one.
+    is_ordered: bool,
+    /// The other one is its backup, restored automatically.
+    is_source: bool,
+    /// The flags of one of its members name the other one's hosts in place of its own.
+    is_moving_in: bool,
+    live_voters: usize,
+    /// They name one of those hosts at all.
+    has_claim: bool,
+}
+
+impl Precedence {
+    fn of(survey: &Survey, member: &Running, other: &Running) -> Precedence {
+        let declares = |at: &String, hosts| {
+            survey.fellows(hosts).any(|(url, _)| survey.reports[at].declared.contains(url))
+        };
+        let claimants = || survey.fellows(member).filter(|(at, _)| declares(at, other));
+        Precedence {
+            is_ordered: [Descent::Recovery, Descent::NamedRestore]
+                .into_iter()
+                .any(|by| descends(member, other, by)),
+            is_source: descends(other, member, Descent::AutomaticRestore),
+            is_moving_in: claimants().any(|(at, _)| !declares(at, member)),
+            live_voters: live_voters(survey, member),
+            has_claim: claimants().next().is_some(),
+        }
+    }
+}
+
+/// In a tie each outranks the other, so both stop.
+fn outranks(survey: &Survey, member: &Running, other: &Running) -> bool {
+    Precedence::of(survey, member, other) >= Precedence::of(survey, other, member)
+}
+
+fn descends(new: &Running, old: &Running, by: Descent) -> bool {
+    [NodeId(old.cluster.id), old.id]
+        .into_iter()
+        .any(|id| new.cluster.removed.contains(&by.mark(id)))
 }
 
 /// The voters of a member's cluster that answer. A leader stands for a quorum, whoever has missed this survey.
 fn live_voters(survey: &Survey, member: &Running) -> usize {
-    let answers = |id| fellows(survey, member).any(|(_, it)| it.id == id);
+    let answers = |id| survey.fellows(member).any(|(_, it)| it.id == id);
     let answering = member.cluster.voters().filter(|(id, _)| answers(*id)).count();
     if member.leader == NodeId::NONE { answering } else { answering.max(quorum(member)) }
 }
@@ -72,21 +118,17 @@ fn quorum(member: &Running) -> usize {
     majority(member.cluster.voters().count())
 }
 
-fn fellows<'a>(
-    survey: &'a Survey,
-    member: &Running,
-) -> impl Iterator<Item = (&'a String, &'a Running)> {
-    survey.running().filter(|(_, it)| it.cluster.id == member.cluster.id)
-}
-
-/// The members of clusters that are neither a predecessor nor a successor of this member's.
-fn unrelated<'a>(
+/// The members of other clusters that share a history or hosts with this member's. A predecessor is left to its
+/// [`Standing`](super::Standing). So is a successor without a mark: an earlier release may have restored it.
+fn rivals<'a>(
     survey: &'a Survey,
     own: &Running,
 ) -> impl Iterator<Item = (&'a String, &'a Running)> {
     let succeeds =
         |new: &Running, old: &Running| new.cluster.removed.contains(&NodeId(old.cluster.id));
-    survey.running().filter(move |(_, it)| {
-        it.cluster.id != own.cluster.id && !succeeds(own, it) && !succeeds(it, own)
+    survey.running().filter(|(_, it)| it.cluster.id != own.cluster.id).filter(move |(_, it)| {
+        let [ours, theirs] = [Precedence::of(survey, own, it), Precedence::of(survey, it, own)];
+        let is_settled = succeeds(own, it) || succeeds(it, own) && !theirs.is_ordered;
+        !is_settled && [ours, theirs].iter().any(|it| it.is_ordered || it.is_source || it.has_claim)
     })
 }

@@ -1,7 +1,8 @@
 //! What it takes for peers to talk a member out of its files.
 //!
 //! While its cluster has a live leader that counts on it, only the log does. Otherwise one peer's word makes it
-//! wait, and a live quorum, which holds the replacement, makes it give them up.
+//! wait, and a live quorum, which holds the replacement, makes it give them up. A restored cluster has no say: it does
+//! not count the members of its backup as removed.
 
 use super::{MemberStage, Report, Running, Survey, majority};
 use crate::types::NodeId;
@@ -18,7 +19,7 @@ pub enum Standing<'a> {
     Disputed(&'a String),
     /// This leader and its quorum have removed it.
     Removed(&'a String),
-    /// This leader and its quorum have succeeded its cluster, by a recovery or restore.
+    /// This leader and its quorum have succeeded its cluster, by a recovery.
     Replaced(&'a String),
     /// Its files were copied from another place, as this peer shows.
     Copied(&'a String),
@@ -29,7 +30,7 @@ impl<'a> Standing<'a> {
     #[must_use]
     pub fn of(survey: &'a Survey) -> Standing<'a> {
         let Some(own) = survey.own().running() else { return Standing::Undisputed };
-        if let Some(peer) = survey.original().or_else(|| cloned_from(survey, own)) {
+        if let Some(peer) = survey.original() {
             return Standing::Copied(peer);
         }
         let counts_on_me = |(_, it): (_, &Running)| {
@@ -120,17 +121,4 @@ fn live_quorum(
         let voters = || leader.cluster.voters();
         voters().filter(|(id, _)| follows(*id)).count() >= majority(voters().count())
     })
-}
-
-/// A member of the cluster whose volume was cloned into this deployment: it lists this member's id elsewhere, and
-/// neither declares the other.
-fn cloned_from<'a>(survey: &'a Survey, own: &Running) -> Option<&'a String> {
-    let is_source = |(url, it): &(&String, &Running)| {
-        let declared = &survey.reports[*url].declared;
-        it.cluster.id == own.cluster.id
-            && it.cluster.members.get(&own.id).is_some_and(|me| !me.peer_urls.contains(&survey.me))
-            && !declared.is_empty()
-            && declared.is_disjoint(&survey.own().declared)
-    };
-    survey.running().find(is_source).map(|(url, _)| url)
 }

@@ -5,6 +5,7 @@
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
 
 mod desired;
+mod location;
 mod proof;
 mod split;
 
@@ -304,18 +305,4 @@ fn of_two_volumes_of_one_member_that_at_its_url_counts() {
         running_at(&mut survey, 3).id = NodeId(1);
         assert_eq!(survey.original(), original.as_ref(), "at {me}");
     }
-}
-
-#[test]
-fn a_leader_that_is_listed_at_another_url_hands_over() {
-    let mut survey = survey("leader voter voter", 1, 3);
-    for place in 1..=3 {
-        let members = &mut running_at(&mut survey, place).cluster.members;
-        members.get_mut(&NodeId(1)).expect("it is listed").peer_urls = [url(9)].into();
-    }
-    let mut autopilot = Autopilot::new(Duration::from_secs(1));
-    autopilot.observe(Instant(0), &survey);
-    let declaration = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
-    let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
-    assert_eq!(step, Some(Step::MoveLeader(NodeId(2))));
 }

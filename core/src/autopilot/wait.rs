@@ -57,16 +57,26 @@ pub enum Wait {
     Proof(String),
     /// All who answer are empty, but this peer had data when it last answered.
     Survivor(String),
-    /// The member's files list none of the declared peer URLs.
+    /// The cluster lists the member at another peer URL.
     Misplaced,
+    /// The member that serves here is listed at another peer URL.
+    Restart(String),
 }
 
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("waiting for ")?;
         match self {
-            Wait::Silent(urls) => write!(f, "{} to answer", urls.join(", ")),
-            Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
+            Wait::Silent(urls) => write!(
+                f,
+                "{} to answer: start etcd there, or on an empty host that replaces it in --autopilot-peers",
+                urls.join(", ")
+            ),
+            Wait::Agreement { size, url } => write!(
+                f,
+                "{url} to be configured with the same {size} members: start it with the same \
+                 --autopilot-peers and --autopilot-size"
+            ),
             Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster"),
             Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one"),
             Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
@@ -85,7 +95,8 @@ impl fmt::Display for Wait {
                  begin with an empty cluster"
             ),
             Wait::Undeclared => f.write_str(
-                "a larger size or other flags: this member's peer URL is not in the desired membership",
+                "a larger size or other flags: this member's peer URL is not in the desired membership; \
+                 add it to --autopilot-peers, or stop this member",
             ),
             Wait::Admission => f.write_str("the leader to add this member"),
             Wait::Rollout([(one, size), (other, other_size)]) => write!(
@@ -106,7 +117,9 @@ impl fmt::Display for Wait {
                 "{url} to recover the cluster: if it is lost too, restart the members that are left"
             ),
             Wait::Election => f.write_str("the election of a leader"),
-            Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
+            Wait::Healthy => f.write_str(
+                "a quorum of the voters to be healthy and caught up: see `etcdctl endpoint health --cluster`",
+            ),
             Wait::CatchUp(url) => write!(f, "{url} to catch up"),
             Wait::Drain(url) => write!(
                 f,
@@ -115,7 +128,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Foreign(url) => write!(
                 f,
-                "{url}, which belongs to another cluster: empty its data directory if that is not needed"
+                "{url}, which belongs to another cluster: if that is not needed, stop its members, \
+                 and start them on empty data directories"
             ),
             Wait::Proof(url) => write!(
                 f,
@@ -129,10 +143,20 @@ impl fmt::Display for Wait {
                  it is permanently lost"
             ),
             Wait::Misplaced => f.write_str(
-                "an operator: this member's files list none of the peer URLs in its flags; correct the \
-                 flags, or empty its data directory if that is a copy",
+                "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
+                 --autopilot-peers and start the other members, or run `etcdctl member update`; if they are \
+                 lost, run `etcdctl autopilot recover`; if it is a copy, empty its data directory",
             ),
-            Wait::TwoClusters => f.write_str("an operator: the peers belong to two clusters; stop one"),
+            Wait::Restart(url) => write!(
+                f,
+                "{url} to move to the peer URL in `etcdctl member list`: restart it with that URL, or run \
+                 `etcdctl member update`"
+            ),
+            Wait::TwoClusters => f.write_str(
+                "an operator: the peers belong to two clusters, which `etcdctl autopilot status` shows; stop \
+                 the members of the unwanted one, and start them on empty data directories; if they are gone \
+                 for good, restart this member",
+            ),
         }
     }
 }

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::autopilot::{
     self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
-    ahead_of_own_log, best_survivor, has_replacement, has_rival, is_misplaced, may_restore_copy,
-    wait_for_leader,
+    ahead_of_own_log, best_survivor, has_replacement, is_misplaced, may_restore_copy,
+    rival_at_start, wait_for_leader,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
@@ -35,7 +35,7 @@ const INSTALLATION: [StartAction; 4] = [Install, Record(StartStage::Settled), An
 const CORRUPT: &str = "the cluster found this member's state corrupt";
 const UNREADABLE: &str = "the imported files do not read back: check the data directory's disk";
 const REMOVED: &str = "this member was removed from its cluster: it quarantines its files";
-const REPLACED: &str = "this member's cluster was replaced by a recovery or restore: it quarantines its \
+const REPLACED: &str = "this member's cluster was replaced by a recovery: it quarantines its \
                         files, which may hold writes that the new cluster lacks";
 const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
 
@@ -70,6 +70,8 @@ pub struct StartMachine {
     wanted_copy: Option<u32>,
     /// The peer that has said that the files are not wanted.
     witness: Option<String>,
+    /// The peer for whose cluster this member does not serve.
+    rival: Option<String>,
     /// The peers that had files when they last answered.
     holders: Peers,
     /// Why the files wait for a replacement.
@@ -97,6 +99,7 @@ impl StartMachine {
             has_consent: false,
             wanted_copy: None,
             witness: None,
+            rival: None,
             holders: Peers::new(),
             defect: None,
             member: FoundMember::default(),
@@ -109,6 +112,11 @@ impl StartMachine {
     /// An operator wants a new cluster of a quarantined copy. The next survey decides.
     pub fn request_copy(&mut self, number: u32) {
         self.wanted_copy = Some(number);
+    }
+
+    /// An operator wants a new cluster of the files with which this member waits. The next survey decides.
+    pub fn request_recovery(&mut self) {
+        self.has_consent = true;
     }
 
     /// Takes the result of the last action. Returns the next one, until that is to run or to refuse.
@@ -144,7 +152,7 @@ impl StartMachine {
             |(phase, names): &(_, &[_])| *phase == self.phase && names.contains(&action.name());
         debug_assert!(matches!(action, Warn(..)) || TRANSITIONS.iter().any(lists), "{action:?}");
         let is_void = match self.stage {
-            StartStage::Settled | StartStage::Consent { .. } => false,
+            StartStage::Settled | StartStage::Yielded | StartStage::Consent { .. } => false,
             StartStage::Repairing | StartStage::Unquarantining { .. } => true,
             StartStage::Vacant(Vacancy { has_void_files, .. })
             | StartStage::Recovering { has_void_files } => has_void_files,
@@ -206,7 +214,7 @@ impl StartMachine {
             StartStage::Repairing if has_autopilot => self.retire(None),
             StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
             StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it, None),
-            StartStage::Settled if has_autopilot && is_empty => {
+            StartStage::Settled | StartStage::Yielded if has_autopilot && is_empty => {
                 let id = self.draw_id();
                 self.vacate(Vacancy { id, has_served: false, has_void_files: false }, None);
             }
@@ -214,7 +222,9 @@ impl StartMachine {
                 self.open_without_log()
             }
             // An operator may have put files into a vacant directory.
-            StartStage::Settled | StartStage::Vacant(_) => self.enter(Opening, [Read]),
+            StartStage::Settled | StartStage::Yielded | StartStage::Vacant(_) => {
+                self.enter(Opening, [Read])
+            }
         }
     }
 
@@ -271,7 +281,7 @@ impl StartMachine {
                 self.enter(Resuming, [Record(stage), Unquarantine(Some(copy)), Inspect]);
             }
             (_, Some(_)) => self.retire(defect.or(Some(QuarantineReason::Replaced))),
-            (Vetting, None) => self.vet(survey),
+            (Vetting, None) => self.vet(survey, has_listened),
             (Repairing, None) if has_replacement(survey) => self.retire(defect),
             (Repairing, None) => {
                 let (_, why) = self.defect.as_ref().expect("a repair has a cause");
@@ -281,7 +291,7 @@ impl StartMachine {
         }
     }
 
-    fn vet(&mut self, survey: &Survey) {
+    fn vet(&mut self, survey: &Survey, has_listened: bool) {
         if let Some(reason) = manual_restore_wait(survey) {
             return self.wait_with_files(survey, reason);
         }
@@ -290,7 +300,7 @@ impl StartMachine {
             return self.on_copied("is an old copy", peer);
         }
         let (warning, reason, leader) = match Standing::of(survey) {
-            Standing::Confirmed => return self.use_files(survey),
+            Standing::Confirmed => return self.use_files(survey, has_listened),
             // Silence takes nothing back: the old members must not elect a leader while the witness restarts.
             Standing::Undisputed => {
                 let is_away = |url: &String| {
@@ -298,7 +308,7 @@ impl StartMachine {
                 };
                 return match self.witness.take().filter(is_away) {
                     Some(witness) => self.await_proof(survey, witness),
-                    None => self.use_files(survey),
+                    None => self.use_files(survey, has_listened),
                 };
             }
             Standing::Disputed(peer) | Standing::Removed(peer) if self.member.is_removed => {
@@ -324,16 +334,18 @@ impl StartMachine {
         self.wait(reason);
     }
 
-    fn use_files(&mut self, survey: &Survey) {
-        if has_rival(survey, self.member.is_sole_voter) {
+    fn use_files(&mut self, survey: &Survey, has_listened: bool) {
+        self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
+        let recovers = self.has_consent && best_survivor(survey) == Some(&survey.me);
+        if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
             self.wait_with_files(survey, autopilot::Wait::TwoClusters);
-        } else if is_misplaced(survey) {
+        } else if is_misplaced(survey) && !recovers {
             self.wait_with_files(survey, autopilot::Wait::Misplaced);
         } else if self.member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else if !self.has_consent {
             self.run();
-        } else if best_survivor(survey) == Some(&survey.me) {
+        } else if recovers {
             let quarantine = Quarantine(Some(QuarantineReason::Recovered));
             self.recover([record_recovery(false), quarantine, record_recovery(true)]);
         } else {

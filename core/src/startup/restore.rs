@@ -5,8 +5,8 @@ mod wait;
 
 pub use wait::RestoreWait;
 
-use crate::archive::{ArchiveLabel, ArchiveOwner, digest};
-use crate::autopilot::{Bootstrap, MemberStage, Peers, Survey, Wait, revision_bump};
+use crate::archive::{ArchiveLabel, ArchiveOwner, Timeline, digest};
+use crate::autopilot::{Bootstrap, Descent, MemberStage, Peers, Survey, Wait, revision_bump};
 use crate::members::Cluster;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeSet;
@@ -43,6 +43,7 @@ pub struct RestoreRequest {
     pub receipt: NodeId,
     pub deployment: Option<String>,
     pub cluster: Option<u64>,
+    pub line: Option<Timeline>,
     pub point: RestorePoint,
 }
 
@@ -61,6 +62,7 @@ pub struct ArchivedCluster {
     pub id: u64,
     /// Releases up to 0.2.0 wrote none.
     pub labels: BTreeSet<ArchiveLabel>,
+    pub lines: Vec<Timeline>,
     /// Whether it was written at another URL.
     pub is_copy: bool,
     /// `None` if it has never been restorable.
@@ -127,6 +129,15 @@ impl Backup {
         Err(RestoreWait::OtherPeers(self.cluster.unwrap_or(archived.id)))
     }
 
+    /// What its cluster is to the restored one.
+    #[must_use]
+    pub fn descent(&self) -> Descent {
+        match self.place {
+            BackupPlace::Own => Descent::AutomaticRestore,
+            BackupPlace::Source => Descent::NamedRestore,
+        }
+    }
+
     /// By how much its revision is raised. A second restore of one point must not repeat the first one's revisions.
     #[must_use]
     pub fn bump(&self, revision: i64) -> u64 {
@@ -139,7 +150,13 @@ impl RestoreRequest {
     #[must_use]
     pub fn new(text: &str) -> RestoreRequest {
         let receipt = NodeId(digest(text).max(1));
-        RestoreRequest { receipt, deployment: None, cluster: None, point: RestorePoint::Newest }
+        RestoreRequest {
+            receipt,
+            deployment: None,
+            cluster: None,
+            line: None,
+            point: RestorePoint::Newest,
+        }
     }
 
     /// Whether a cluster descends from this restore.
@@ -153,6 +170,7 @@ impl RestoreRequest {
         let is_meant = |it: &&ArchivedCluster| {
             it.span.is_some()
                 && self.cluster.is_none_or(|id| id == it.id)
+                && self.line.is_none_or(|line| it.lines.contains(&line))
                 && name.as_ref().is_none_or(|name| it.labels.contains(name))
         };
         let meant: Vec<_> = all.iter().filter(is_meant).collect();
@@ -219,8 +237,7 @@ impl RestorePolicy {
         }
     }
 
-    /// Whether a cluster has written so recently that it may still run. A restore would count it as removed, and
-    /// its members would give up their files for their own backup.
+    /// Whether a cluster has written so recently that it may still run.
     fn may_be_live(&self, cluster: &ArchivedCluster, now: Duration) -> bool {
         let silence = self.archive_interval * SILENT_INTERVALS + SILENCE_MARGIN;
         cluster.span.is_some_and(|span| now < Duration::from_millis(span.end) + silence)

@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 pub enum StartStage {
     /// Those that are there.
     Settled,
+    /// The same, but their member has stopped serving for another cluster, which its flags may not name.
+    Yielded,
     /// None: a quarantine has begun, and no complete state has followed.
     Repairing,
     /// The member has no state, and has drawn an id.
@@ -51,6 +53,8 @@ impl StartStage {
             StartStage::Vacant(Vacancy { id, has_served, has_void_files }) => {
                 format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
             }
+            // Earlier releases take this for a consent that has expired, and start.
+            StartStage::Yielded => String::from("recover at 0 s\n"),
             StartStage::Consent { at, copy: None } => format!("recover at {at} s\n"),
             StartStage::Consent { at, copy: Some(copy) } => {
                 format!("recover copy {copy} at {at} s\n")
@@ -74,6 +78,7 @@ impl StartStage {
                 has_served: served.parse().ok()?,
                 has_void_files: void.parse().ok()?,
             }),
+            ["recover", "at", "0", "s"] => StartStage::Yielded,
             ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()?, copy: None },
             ["recover", "copy", copy, "at", at, "s"] => {
                 StartStage::Consent { at: at.parse().ok()?, copy: Some(copy.parse().ok()?) }

@@ -344,6 +344,7 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
 fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
     for (stage, text) in [
         (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
+        (StartStage::Yielded, "recover at 0 s\n"),
         (StartStage::Consent { at: 17, copy: None }, "recover at 17 s\n"),
         (StartStage::Consent { at: 17, copy: Some(2) }, "recover copy 2 at 17 s\n"),
         (StartStage::Unquarantining { copy: 12 }, "copy 12 returns\n"),

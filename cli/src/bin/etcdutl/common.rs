@@ -1,5 +1,6 @@
 //! What several commands need.
 
+use keel_core::archive::Timeline;
 use keel_core::command::AlarmKind;
 use keel_host::Logger;
 use keel_storage::encryption::Identities;
@@ -21,9 +22,13 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// The archive of the only cluster at a URL, or of the one that is asked for.
-    pub(super) async fn catalog(&self, args: &ArchiveArgs) -> Result<Catalog, ExitError> {
-        Ok(Catalog::open(args).await?.with_identities(&self.identities))
+    /// The archive of the only cluster at a URL, or of the one that is asked for by its id or a timeline.
+    pub(super) async fn catalog(
+        &self,
+        args: &ArchiveArgs,
+        line: Option<Timeline>,
+    ) -> Result<Catalog, ExitError> {
+        Ok(Catalog::open_with_line(args, line).await?.with_identities(&self.identities))
     }
 
     /// The archives of all clusters at a URL, or of the one that is asked for.

@@ -9,6 +9,7 @@ use keel_host::{BoxedTask, Logger};
 use keel_server::config::Backups;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
+use keel_storage::object_storage::StorageUrl;
 use keel_storage::offline::spill;
 use keel_tools::archive::catalog::Catalog;
 use keel_tools::archive::moment::{Moment, shown};
@@ -19,6 +20,8 @@ use keel_tools::exit::ExitError;
 use keel_tools::received::receive;
 use keel_tools::snapshot_location::SnapshotLocation;
 use keel_wire::files::restore::restore_database;
+#[cfg(unix)]
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +37,8 @@ pub(super) struct StoredBackups {
     /// Empty if there is no archive.
     url: String,
     pub(super) source: Option<RestoreSource>,
+    /// `--autopilot-restore`.
+    expects_data: bool,
     identities: Identities,
     /// Takes temporary files: a container may have no other place to write.
     data_dir: PathBuf,
@@ -51,7 +56,7 @@ impl Backups for StoredBackups {
     fn list(&self, place: BackupPlace) -> BoxedTask<Result<Option<Vec<ArchivedCluster>>, String>> {
         self.on_a_thread(async move |backups| match place {
             BackupPlace::Own if backups.url.is_empty() => Ok(None),
-            BackupPlace::Own => backups.clusters(&backups.url).await.map(Some),
+            BackupPlace::Own => backups.list_own().await.map(Some),
             BackupPlace::Source => backups.list_source().await,
         })
     }
@@ -63,7 +68,9 @@ impl Backups for StoredBackups {
             }
             (BackupPlace::Source, Some(cluster)) => {
                 let source = backups.source();
-                backups.read_archive(&source.url, cluster, source.line, source.moment()).await
+                backups
+                    .read_archive(&source.url, cluster, source.request.line, source.moment())
+                    .await
             }
             (_, None) => backups.read_snapshot().await,
         })
@@ -88,7 +95,8 @@ impl StoredBackups {
             .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?
             .named_by("--archive-identity");
         let (data_dir, logger) = (settings.data_dir(), logger.clone());
-        Ok(Some(StoredBackups { url, source, identities, data_dir, logger }))
+        let expects_data = settings.parsed(flag!("autopilot-restore"))?;
+        Ok(Some(StoredBackups { url, source, expects_data, identities, data_dir, logger }))
     }
 
     fn source(&self) -> &RestoreSource {
@@ -110,6 +118,20 @@ impl StoredBackups {
             let result = result.await.map_err(|_| "the thread that reads the backup has ended")?;
             result.map_err(|error| with_option_syntax(error.line))
         })
+    }
+
+    /// A store lists a missing directory as empty, but its share may not be mounted yet.
+    async fn list_own(&self) -> Result<Vec<ArchivedCluster>, ExitError> {
+        if let StorageUrl::File(path) = StorageUrl::parse(&self.url)?
+            && matches!(path.try_exists(), Ok(false))
+            && (self.expects_data || !path.parent().is_some_and(is_mounted))
+        {
+            return Err(ExitError::new(format!(
+                "{0} does not exist: mount it, or for a new deployment run `mkdir -p {0}`",
+                path.display()
+            )));
+        }
+        self.clusters(&self.url).await
     }
 
     async fn list_source(&self) -> Result<Option<Vec<ArchivedCluster>>, ExitError> {
@@ -192,6 +214,17 @@ impl StoredBackups {
     }
 }
 
+/// Whether a directory is more than a bare mount point: it has entries, or a file system of its own.
+fn is_mounted(dir: &Path) -> bool {
+    #[cfg(unix)]
+    if let (Ok(own), Ok(parent)) = (dir.metadata(), dir.join("..").metadata())
+        && own.dev() != parent.dev()
+    {
+        return true;
+    }
+    dir.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+}
+
 /// The readers' errors name flags of etcdutl, which the server takes as options of the source.
 fn with_option_syntax(line: String) -> String {
     match [" --at", " --line", " --revision"].iter().any(|flag| line.contains(flag)) {
@@ -208,9 +241,16 @@ mod tests {
     use std::fs;
 
     fn count(archive: &Path) -> Result<usize, String> {
-        let (source, identities, data_dir) = Default::default();
+        let (source, expects_data, identities, data_dir) = Default::default();
         let url = format!("file://{}", archive.display());
-        let backups = StoredBackups { url, source, identities, data_dir, logger: Logger::silent() };
+        let backups = StoredBackups {
+            url,
+            source,
+            expects_data,
+            identities,
+            data_dir,
+            logger: Logger::silent(),
+        };
         block_on(backups.list(BackupPlace::Own)).map(|all| all.expect("it is an archive").len())
     }
 
@@ -218,6 +258,8 @@ mod tests {
     fn only_the_folder_of_a_cluster_is_data() {
         let dir = tempfile::tempdir().expect("there is room");
         let archive = dir.path().join("archive");
+        count(&archive).expect_err("its parent may be a bare mount point");
+        fs::write(dir.path().join("other"), "").expect("there is room");
         assert_eq!(count(&archive), Ok(0), "nobody has created it yet");
         for (folder, clusters) in [(String::from("lost+found"), 0), (cluster_folder(7), 1)] {
             let folder = archive.join(folder);

@@ -1,6 +1,5 @@
 //! The value of `--autopilot-restore-from`: `LOCATION[?OPTION=VALUE&...]`.
 
-use keel_core::archive::Timeline;
 use keel_core::startup::{RestorePoint, RestoreRequest};
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::archive::moment::{Moment, parse_time};
@@ -12,7 +11,6 @@ use std::collections::BTreeSet;
 pub(super) struct RestoreSource {
     pub(super) url: String,
     pub(super) request: RestoreRequest,
-    pub(super) line: Option<Timeline>,
 }
 
 impl RestoreSource {
@@ -24,7 +22,7 @@ impl RestoreSource {
         }
         let (location, options) = text.split_once('?').unwrap_or((text, ""));
         let request = RestoreRequest::new(text);
-        let mut source = RestoreSource { url: url(location)?, request, line: None };
+        let mut source = RestoreSource { url: url(location)?, request };
         let mut seen = BTreeSet::new();
         for option in options.split('&').filter(|option| !option.is_empty()) {
             let (key, value) = option.split_once('=').unwrap_or((option, ""));
@@ -59,7 +57,7 @@ impl RestoreSource {
                 request.cluster = Some(id.map_err(|_| "a cluster's id is hexadecimal")?);
             }
             "deployment" => request.deployment = Some(value.to_owned()),
-            "line" => self.line = Some(parse_timeline(value)?),
+            "line" => request.line = Some(parse_timeline(value)?),
             // It changes the text, and so the receipt.
             "attempt" => {}
             _ => return Err("use at, revision, deployment, cluster, line or attempt".into()),
@@ -69,8 +67,8 @@ impl RestoreSource {
 
     /// Whether it has an option that a snapshot cannot honour.
     pub(super) fn needs_archive(&self) -> bool {
-        let RestoreRequest { deployment, cluster, point, .. } = &self.request;
-        let selects = deployment.is_some() || cluster.is_some() || self.line.is_some();
+        let RestoreRequest { deployment, cluster, line, point, .. } = &self.request;
+        let selects = deployment.is_some() || cluster.is_some() || line.is_some();
         selects || *point != RestorePoint::Newest
     }
 

@@ -63,6 +63,13 @@ impl Places {
         self.launch(nth, launch);
     }
 
+    /// The same with these places as its peers.
+    pub fn start_among(&mut self, nth: usize, peers: &[usize]) {
+        let urls: Vec<_> = peers.iter().map(|it| self.launches[*it].peer_url()).collect();
+        let flag = format!("--autopilot-peers={}", urls.join(","));
+        self.launch(nth, self.launches[nth].clone().with_flags(&[flag]));
+    }
+
     /// Starts any program at a place.
     pub fn launch(&mut self, nth: usize, launch: Launch) {
         assert!(self.servers[nth].is_none(), "{} runs", launch.name);

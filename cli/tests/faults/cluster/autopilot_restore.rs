@@ -111,6 +111,18 @@ fn a_drill_in_the_same_bucket_does_not_become_the_backup() {
         assert_eq!(value(&shop, 0), "late");
 
         drill.kill(0);
+        let changes = format!("archive changes file://{} --cluster={cluster}", archive.display());
+        let changes = Tool::ours("etcdutl").run(&changes);
+        assert_contains(&changes.stderr, "newer changes may not be archived yet");
+        // A timeline names its cluster.
+        let line =
+            changes.stdout.split(' ').find(|it| it.starts_with("--line=")).expect("it is advised");
+        let put_back = format!(
+            "put-back file://{} key {line} --revision={early} --overwrite",
+            archive.display()
+        );
+        shop.ctl(&[0], &put_back).ok();
+        assert_eq!(value(&shop, 0), "early");
         let verify = format!("archive verify file://{} --max-age=1ms", archive.display());
         let error = Tool::ours("etcdutl").run(&verify).stderr;
         assert_contains(&error, "choose another with --cluster");
@@ -136,6 +148,21 @@ fn a_new_host_restores_a_recent_archive_only_when_it_is_named() {
         new.add_flags(&[format!("--autopilot-restore-from={source}")]);
         new.start_all().await;
         assert_eq!(value(&new, 0), "late");
+    });
+}
+
+#[test]
+fn a_missing_archive_is_not_an_empty_one() {
+    block_on(async {
+        let dir = temp_dir();
+        let archive = dir.path().join("share");
+        files::write(dir.path().join("other"), "");
+        let mut places = deployment("shop", &archive);
+        places.add_flags(&["--autopilot-restore"]);
+        places.start(0);
+        places.waits_for(0, &format!("`mkdir -p {}`", archive.display())).await;
+        std::fs::create_dir(&archive).expect("there is room");
+        places.at_rest().await;
     });
 }
 

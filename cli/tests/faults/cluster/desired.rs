@@ -109,8 +109,8 @@ fn neither_one_members_flags_nor_a_member_update_drops_a_member() {
             let (id, url) = (places.listed(&before, 2).0, places.launches[nth].peer_url());
             places.ctl(&[0], &format!("member update {id} --peer-urls={url}"))
         };
-        update(3).says(1, "change --autopilot-peers");
-        places.until("the same URL is accepted", || update(2).status.success()).await;
+        places.until("another URL is accepted", || update(3).status.success()).await;
+        places.until("it is taken back", || update(2).status.success()).await;
         places.size = 1;
         places.roll(0..1).await;
         let page = places.waits_for(0, "the same peers in all members' flags").await;

@@ -15,6 +15,7 @@ mod leases;
 mod life;
 mod membership;
 mod memory;
+mod moves;
 mod names;
 mod partition;
 mod quarantine;

@@ -115,7 +115,25 @@ impl Catalog {
 
     /// The archive of the only cluster at a URL, or of the one that is asked for.
     pub async fn open(args: &ArchiveArgs) -> Result<Catalog, ExitError> {
+        Catalog::open_with_line(args, None).await
+    }
+
+    /// The same, or that of the only cluster which has this timeline.
+    #[doc(hidden)]
+    pub async fn open_with_line(
+        args: &ArchiveArgs,
+        line: Option<Timeline>,
+    ) -> Result<Catalog, ExitError> {
         let mut found = Catalog::all(args).await?;
+        if let Some(line) = line.filter(|_| found.len() > 1) {
+            let mut owners = Vec::new();
+            for (nth, catalog) in found.iter().enumerate() {
+                owners.extend(catalog.lines().await?.contains(&line).then_some(nth));
+            }
+            if let [only] = owners[..] {
+                return Ok(found.remove(only));
+            }
+        }
         if found.len() > 1 {
             let ids: Vec<_> = found.iter().map(|it| format!("{:x}", it.cluster)).collect();
             return Err(ExitError::arguments(format!(

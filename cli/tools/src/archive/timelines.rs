@@ -184,7 +184,8 @@ impl Catalog {
         let labels = self.labels().await?;
         let here = ArchiveLabel::of_url(&self.store.to_string());
         let is_copy = !labels.is_empty() && !labels.contains(&here);
-        let lines = stream::iter(self.lines().await?).map(|line| self.span(line));
+        let names = self.lines().await?;
+        let lines = stream::iter(names.clone()).map(|line| self.span(line));
         let mut lines: Vec<_> = lines.buffered(LINES_AHEAD).try_collect().await?;
         // A line that has lost its checkpoints counts, or an older cluster would be restored in its place.
         lines.retain(|it| it.first.is_some() || it.has_heartbeat);
@@ -194,7 +195,7 @@ impl Catalog {
             first_revision: oldest.first.map_or(0, |it| it.revision),
             last_revision: lines.iter().map(|it| it.revision).fold(0, i64::max),
         });
-        Ok(ArchivedCluster { id: self.cluster, labels, is_copy, span })
+        Ok(ArchivedCluster { id: self.cluster, labels, lines: names, is_copy, span })
     }
 
     async fn span(&self, line: Timeline) -> Result<TimelineSpan, ExitError> {

@@ -11,7 +11,8 @@ fn a_stranger_has_another_name_or_shares_no_other_url() {
         ("leader voter lost", Some(&unnamed), &[1, 2, 3], false),
         ("leader voter lost", None, &[1, 2, 3], false),
         ("leader voter lost", Some(&other), &[1, 2, 3], true),
-        ("leader voter lost", Some(&ours), &[3, 8, 9], true),
+        ("leader voter lost", Some(&ours), &[3, 8, 9], false),
+        ("leader voter lost", Some(&unnamed), &[3, 8, 9], true),
         ("leader voter lost", None, &[3, 8, 9], true),
         ("leader voter voter", Some(&other), &[7, 8, 9], false),
         ("leader voter voter+foreign", Some(&other), &[1, 2, 3], true),
@@ -83,7 +84,12 @@ fn a_volume_that_was_cloned_into_another_deployment_does_not_run() {
     let mut survey = survey("leader voter gone clone", 4, 3);
     running_at(&mut survey, 4).id = NodeId(3);
     survey.reports.get_mut(&url(4)).expect("it asks").declared = (4..=6).map(url).collect();
-    assert_eq!(Standing::of(&survey), Standing::Copied(&url(1)));
+    assert!(is_misplaced(&survey));
+    // Nor does it count the source's members towards a majority.
+    let (own, source) = ((&survey.me, survey.own()), (&url(1), &survey.reports[&url(1)]));
+    for stated in [Deployment::named("source"), Deployment::unnamed("m1")] {
+        assert!(Deployment::named("clone").is_stranger(own, source, Some(&stated)), "{stated:?}");
+    }
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn split(places: &str) -> Survey {
 }
 
 #[test]
-fn of_two_clusters_at_most_the_larger_one_serves() {
+fn of_two_clusters_at_most_one_serves() {
     for (places, stops, waits) in [
         ("a:1* b:23* b:23*", true, true),
         ("a:1* b:2*", true, true),
@@ -29,11 +29,13 @@ fn of_two_clusters_at_most_the_larger_one_serves() {
         ("a:12* - b:3*", false, false),
         ("a:12* a:12* b:34* b:34*", true, true),
         ("a:123* a:123* a:123* b:45* b:45*", false, false),
-        ("a:1* - - - - b:6*", false, false),
+        // The flags of the second cluster move it to the hosts of the first.
+        ("a:1* - - - - b:6*", true, true),
+        ("a:12* a:12* - - - b:6*", true, true),
     ] {
         let survey = split(places);
         assert_eq!(
-            (must_yield(&survey).is_some(), has_rival(&survey, false)),
+            (must_yield(&survey).is_some(), rival_at_start(&survey, false, None).is_some()),
             (stops, waits),
             "{places}"
         );
@@ -53,4 +55,52 @@ fn a_sole_voter_yields_to_a_voter_that_it_has_never_had() {
         running_at(&mut survey, 1).cluster.removed = removed.iter().copied().map(NodeId).collect();
         assert_eq!(must_yield(&survey).is_some(), stops, "{places} without {removed:?}");
     }
+}
+
+/// Makes the cluster `new` a descendant of the cluster `old`.
+fn descend(survey: &mut Survey, [new, old]: [u8; 2], by: Descent) {
+    let source = survey.running().find(|(_, it)| it.cluster.id == u64::from(old));
+    let mut state = empty_state();
+    state.cluster = source.expect("it answers").1.cluster.clone().into();
+    by.record(&mut state);
+    for report in survey.reports.values_mut() {
+        if let MemberStage::Running(it) = &mut report.stage
+            && it.cluster.id == u64::from(new)
+        {
+            let (_, first) = first_state(&state, it.cluster.id, it.cluster.members.clone());
+            it.cluster = Cluster::clone(&first.cluster);
+        }
+    }
+}
+
+#[test]
+fn the_cluster_that_no_operator_ordered_stops_and_no_backup_takes_files() {
+    use Descent::{AutomaticRestore, NamedRestore, Recovery};
+    for (places, new_and_old, by, stops, standing) in [
+        ("a:12 a:12 b:345* b:345* b:345*", b"ba", AutomaticRestore, false, "Undisputed"),
+        ("a:12 a:12 b:345* b:345* b:345*", b"ba", NamedRestore, true, "Undisputed"),
+        ("a:12 a:12 b:345* b:345* b:345*", b"ba", Recovery, true, "Replaced"),
+        ("a:12* a:12* b:3*", b"ab", AutomaticRestore, true, "Confirmed"),
+        ("a:12* a:12* b:345", b"ab", AutomaticRestore, false, "Confirmed"),
+        ("a:123* a:123* b:3", b"ab", AutomaticRestore, false, "Confirmed"),
+        ("a:12* a:12* b:3*", b"ba", Recovery, true, "Confirmed"),
+        ("a:1* b:23* b:23*", b"ab", NamedRestore, false, "Confirmed"),
+    ] {
+        let mut survey = split(places);
+        descend(&mut survey, *new_and_old, by);
+        let found = [must_yield(&survey).is_some(), rival_at_start(&survey, false, None).is_some()];
+        assert_eq!(found, [stops; 2], "{places}, {by:?}");
+        assert!(format!("{:?}", Standing::of(&survey)).starts_with(standing), "{places}, {by:?}");
+    }
+}
+
+#[test]
+fn a_restored_cluster_does_not_serve_while_its_source_restarts() {
+    let mut survey = split("a:12 a:12 b:345");
+    descend(&mut survey, *b"ab", Descent::AutomaticRestore);
+    let waits = |survey: &Survey| rival_at_start(survey, false, Some(url(3))).is_some();
+    assert!(waits(&survey), "it has no quorum yet");
+    survey.reports.remove(&url(3));
+    assert!(waits(&survey), "it is silent");
+    assert!(!waits(&super::survey("voter voter empty", 1, 3)), "it was emptied");
 }

@@ -12,6 +12,10 @@ fn number(words: &str, key: &str) -> Option<u64> {
     value(words, key).map(|it| it.parse().expect("a number"))
 }
 
+fn timeline(cluster: u64) -> Timeline {
+    Timeline { begun: cluster, member: NodeId(1) }
+}
+
 /// Clusters with the ids 1, 2 and so on. Cluster N writes from minute 10 N for five minutes, from revision 10 N.
 fn archive(clusters: &str) -> Vec<ArchivedCluster> {
     let cluster = |(words, id): (&str, u64)| {
@@ -26,7 +30,13 @@ fn archive(clusters: &str) -> Vec<ArchivedCluster> {
             first_revision: id.cast_signed() * 10,
             last_revision: id.cast_signed() * 10 + 5,
         });
-        ArchivedCluster { id, labels: labels.collect(), is_copy: words.contains("copy"), span }
+        ArchivedCluster {
+            id,
+            labels: labels.collect(),
+            lines: [timeline(id)].into(),
+            is_copy: words.contains("copy"),
+            span,
+        }
     };
     clusters.split_terminator(',').zip(1..).map(cluster).collect()
 }
@@ -56,6 +66,7 @@ fn check(table: &str) {
         let request = (!source.is_empty()).then(|| RestoreRequest {
             deployment: value(flags, "of=").map(String::from),
             cluster: number(flags, "cluster="),
+            line: number(flags, "line=").map(timeline),
             point: time.or(revision).unwrap_or(RestorePoint::Newest),
             ..RestoreRequest::new("source")
         });
@@ -209,6 +220,9 @@ fn a_named_archive_must_leave_one_cluster() {
         -         | | at=x, name=shop at=x            | Source 2
         name=shop | | name=shop, name=bank            | several clusters
         of=shop   | | name=shop, name=bank            | Source 1
+        line=1    | | name=shop, name=drill           | Source 1
+        line=3    | | name=shop, name=drill           | no such cluster
+        rev=12    | | name=shop, name=drill           | add cluster=ID to the other options
         of=shpo   | | name=shop                       | no such cluster
         cluster=1 | | released, released              | Source 1
         minute=22 | | name=shop, name=shop, name=shop | Source 2

@@ -12,6 +12,10 @@ use core::fmt;
 /// How many candidates a message names.
 const NAMED_MAX: usize = 8;
 
+const NAME_SOURCE: &str = "start with --autopilot-restore-from='URL?cluster=ID'";
+/// Without its other options the source would mean the newest state, which may be the accident.
+const NARROW_SOURCE: &str = "add cluster=ID to the other options of --autopilot-restore-from";
+
 /// Why no backup is restored. Where the operator has to choose a cluster, it lists the candidates.
 #[derive(Clone, Debug)]
 pub enum RestoreWait {
@@ -64,32 +68,44 @@ impl fmt::Display for RestoreWait {
                  restore it start with --autopilot-restore-from='URL?cluster={cluster:x}', or see \
                  `etcdutl archive status`"
             ),
-            Self::NoneInSource(all) => {
-                choice(f, "the source has no such cluster with a complete checkpoint", all)
+            Self::NoneInSource(all) => choice(
+                f,
+                "the source has no such cluster with a complete checkpoint",
+                "make the options of --autopilot-restore-from select one",
+                all,
+            ),
+            Self::SeveralInSource(all) => {
+                choice(f, "the source holds several clusters", NARROW_SOURCE, all)
             }
-            Self::SeveralInSource(all) => choice(f, "the source holds several clusters", all),
             Self::NoneIsOwn(all) => {
                 let why =
                     "the archive has no complete checkpoint that is known to be this deployment's";
-                choice(f, why, all)?;
+                choice(f, why, NAME_SOURCE, all)?;
                 f.write_str("; for an empty cluster start with another --archive-url")
             }
-            Self::SeveralAreOwn(all) => {
-                choice(f, "several clusters of the archive may be this deployment's last", all)
-            }
+            Self::SeveralAreOwn(all) => choice(
+                f,
+                "several clusters of the archive may be this deployment's last",
+                NAME_SOURCE,
+                all,
+            ),
         }
     }
 }
 
-fn choice(f: &mut fmt::Formatter<'_>, why: &str, all: &[ArchivedCluster]) -> fmt::Result {
+fn choice(
+    f: &mut fmt::Formatter<'_>,
+    why: &str,
+    advice: &str,
+    all: &[ArchivedCluster],
+) -> fmt::Result {
     let mut all: Vec<_> = all.iter().collect();
     all.sort_by_key(|it| Reverse(it.span.map(|span| span.begin)));
     let mut named: Vec<_> = all.iter().take(NAMED_MAX).map(|it| describe(it)).collect();
     named.extend((all.len() > NAMED_MAX).then(|| "and more".into()));
     write!(
         f,
-        "waiting for a named source: {why}; see `etcdutl archive status`, and start with \
-         --autopilot-restore-from='URL?cluster=ID', of {}",
+        "waiting for a named source: {why}; see `etcdutl archive status`, and {advice}, of {}",
         named.join(", ")
     )
 }

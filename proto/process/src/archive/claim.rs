@@ -10,7 +10,7 @@ pub(super) async fn claim(
     store: &ArchiveStore,
     cluster: u64,
     labels: &BTreeSet<ArchiveLabel>,
-    may_be_clone: bool,
+    may_be_clone: impl Fn(&BTreeSet<ArchiveLabel>) -> bool,
 ) -> Result<(), Failure> {
     let folder = ArchiveLabel::folder(cluster);
     let stored = ArchiveLabel::all(&store.objects(&folder, "", "").await?);
@@ -22,10 +22,13 @@ pub(super) async fn claim(
         )));
     }
     let adds_name = labels.difference(&stored).any(|it| it.name().is_some());
-    if may_be_clone && adds_name && !store.folders(&cluster_folder(cluster)).await?.is_empty() {
+    if may_be_clone(&stored)
+        && adds_name
+        && !store.folders(&cluster_folder(cluster)).await?.is_empty()
+    {
         return Err(Failure::new(format!(
             "this cluster's archive in {store} was written at other peer URLs: give a copy another \
-             --archive-url; after a move, run `etcdctl member update`"
+             --archive-url; after a move, archive once without --autopilot-name"
         )));
     }
     for label in labels.difference(&stored) {

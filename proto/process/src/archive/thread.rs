@@ -221,7 +221,9 @@ impl ArchiveThread {
         let (mut labels, now) = (self.parts.labels(), self.clock.now());
         labels.insert(ArchiveLabel::of_url(&self.store.to_string()));
         if self.claimed.as_ref().is_none_or(|(claimed, due)| *claimed != labels || now >= *due) {
-            let claim = claim(&self.store, self.parts.cluster, &labels, self.parts.may_be_clone());
+            let claim = claim(&self.store, self.parts.cluster, &labels, |stored| {
+                self.parts.may_be_clone(stored)
+            });
             let result = self.in_time(claim).await;
             let result = result.map_err(|why| self.failed(RequestKind::Write, &why.to_string()));
             if result.is_ok() || self.claimed.is_some() {

@@ -4,7 +4,6 @@ use super::{CallerIdentity, ServiceContext};
 use crate::node::LeaderResponse;
 use crate::telemetry::audit::CallRecord;
 use http::StatusCode;
-use keel_core::autopilot::{DesiredMembership, Peers};
 use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
 use keel_core::{NodeId, Refusal, Reply};
@@ -67,7 +66,6 @@ impl pb::ClusterService for ServiceContext {
         if peer_urls.is_empty() || peer_urls.iter().any(|url| urls::normalize_url(url).is_err()) {
             return Err(refusal::BadRequest::BadUrls.into());
         }
-        self.refuse_eviction(id, &peer_urls)?;
         // Early releases of etcd 3.5 take this from the entry, too.
         let learner = self.handle.latest().cluster.members.get(&id).is_some_and(|it| it.learner);
         let member = Member { peer_urls, learner, ..Member::default() };
@@ -104,21 +102,6 @@ impl pb::ClusterService for ServiceContext {
 }
 
 impl ServiceContext {
-    /// Refuses peer URLs for which the autopilot would remove the member.
-    fn refuse_eviction(&self, id: NodeId, urls: &[String]) -> Result<(), Status> {
-        let view = self.handle.latest();
-        let member = view.cluster.members.get(&id).filter(|_| self.autopilot.is_some());
-        let listed = DesiredMembership::of_members(&view.cluster, &Peers::new());
-        let desired = view.desired_membership().unwrap_or(&listed);
-        match member.and_then(|it| desired.lost_by_update(it, urls)) {
-            None => Ok(()),
-            Some(url) => Err(Status::failed_precondition(format!(
-                "the autopilot knows this member as {url}: to move it, change --autopilot-peers and start an \
-                 empty member at the new URL"
-            ))),
-        }
-    }
-
     /// Proposes a membership change and waits until it is applied.
     async fn reconfigure(&self, step: ChangeStep, context: &str) -> Result<Arc<Cluster>, Refusal> {
         let make = |ticket| convert::change(ticket, step, context);

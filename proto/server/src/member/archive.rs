@@ -61,8 +61,8 @@ impl ArchiveParts {
     /// Whether the member's volume may be a copy of another deployment's.
     #[doc(hidden)]
     #[must_use]
-    pub fn may_be_clone(&self) -> bool {
-        self.turn.0.owner.may_be_clone(&self.handle.latest().cluster)
+    pub fn may_be_clone(&self, stored: &BTreeSet<ArchiveLabel>) -> bool {
+        self.turn.0.owner.may_be_clone(&self.handle.latest().cluster, stored)
     }
 
     /// Commits a command that changes nothing: a request for the alarms. Returns whether it was applied.

@@ -41,13 +41,14 @@ impl PastState {
         if !StorageUrl::is_url(&args.source) {
             return PastState::of_snapshot(args, &identities, &logger).await;
         }
-        let catalog = match Catalog::open(&args.part.at(&args.source)).await {
-            Ok(catalog) => catalog.with_identities(&identities),
-            Err(_) if is_snapshot(&args.source).await => {
-                return PastState::of_snapshot(args, &identities, &logger).await;
-            }
-            Err(error) => return Err(error),
-        };
+        let catalog =
+            match Catalog::open_with_line(&args.part.at(&args.source), args.part.line).await {
+                Ok(catalog) => catalog.with_identities(&identities),
+                Err(_) if is_snapshot(&args.source).await => {
+                    return PastState::of_snapshot(args, &identities, &logger).await;
+                }
+                Err(error) => return Err(error),
+            };
         let mut recovery = Recovery::new(&catalog, &logger, &std::env::temp_dir())?;
         recovery.line = args.part.line;
         let found = recovery.recover(args.moment.moment()).await?;

@@ -19,6 +19,8 @@ use keel_tools::live_keys::LiveKeys;
 use keel_wire::messages::convert::keys;
 use serde_json::json;
 
+const LAGS: &str = "newer changes may not be archived yet; if one is missing, run this again after --archive-interval";
+
 /// Arguments of `archive changes`.
 #[derive(Debug, Args)]
 pub(in super::super) struct Changes {
@@ -94,16 +96,23 @@ pub(super) async fn run(common: &Common, args: &Changes) -> Result<(), ExitError
     let mut list = ChangeList::new(args, common.wants_json()?)?;
     let Changes { since, until, line, .. } = *args;
     let walk = Walk { archive: args.archive.clone(), line, since, until };
+    let mut end = None;
     let walked = walk.run(common, |step| match step {
         WalkStep::Begin { state, .. } => list.begin_line(state),
         WalkStep::Entry(entry) => list.add_entry(entry),
         WalkStep::End(state) => {
+            end = Some(state.time);
             list.former = Some((state.line, state.replay.view().kv));
             Ok(())
         }
     });
     match (walked.await, &mut list.output) {
-        (Ok(()), _) => list.end(common),
+        (Ok(()), _) => {
+            if let Some(end) = end.filter(|_| until.is_none()) {
+                common.logger.warn(LAGS, &[("ends-at", shown(end).into())]);
+            }
+            list.end(common)
+        }
         // What comes before the damage may be all that is needed.
         (Err(error), ChangeOutput::Text(page)) => page.turn().and(Err(error)),
         (Err(error), ChangeOutput::Json(_)) => Err(error),

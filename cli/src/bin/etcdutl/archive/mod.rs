@@ -58,7 +58,7 @@ pub(crate) async fn state_at(
     part: ArchivePart,
     at: Option<Millis>,
 ) -> Result<Arc<Checkpoint>, ExitError> {
-    let catalog = common.catalog(&part.at(url)).await?;
+    let catalog = common.catalog(&part.at(url), part.line).await?;
     let mut recovery = Recovery::new(&catalog, &common.logger, &std::env::temp_dir())?;
     recovery.line = part.line;
     Ok(recovery.recover(Moment::at(at)).await?.replay.state())

@@ -51,7 +51,7 @@ pub(super) async fn run(common: &Common, args: &Prune) -> Result<(), ExitError> 
         "json" => true,
         other => return Err(ExitError::feature(format!("{other} not supported as output format"))),
     };
-    let catalog = common.catalog(&args.archive).await?;
+    let catalog = common.catalog(&args.archive, None).await?;
     let newest = newest_restorable(&catalog, &common.logger).await?;
     let now = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
     let retention = u64::try_from(args.retention.0.as_millis()).unwrap_or(u64::MAX);

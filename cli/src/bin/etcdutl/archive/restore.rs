@@ -31,7 +31,7 @@ pub(in super::super) struct ArchiveRestore {
 pub(super) async fn run(common: &Common, args: ArchiveRestore) -> Result<(), ExitError> {
     let json = common.wants_json()?;
     let member = NewMember::check(args.member).await?;
-    let catalog = common.catalog(&args.archive).await?;
+    let catalog = common.catalog(&args.archive, args.line).await?;
     let mut restored = None;
     let create = member.create(common, async |dir| {
         // A raised state is another one, which is written after this one has been read.

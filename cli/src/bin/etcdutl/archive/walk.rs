@@ -40,7 +40,7 @@ impl Walk {
         if self.until.is_some_and(|until| until.0 < since) {
             return Err(ExitError::arguments("--since is later than the end that is asked for"));
         }
-        let catalog = common.catalog(&self.archive).await?;
+        let catalog = common.catalog(&self.archive, self.line).await?;
         let choice = TimelineChoice::of(&catalog, self.line).await?;
         let (mut lines, mut begins) = (Vec::new(), None);
         for &line in choice.lines.iter().rev() {

@@ -58,6 +58,8 @@ pub(in crate::member) struct Exchange {
     pub(super) must_recover: Cell<bool>,
     /// Whether the running member has had proof that its cluster has a successor.
     pub(super) is_replaced: Cell<bool>,
+    /// Whether it stops serving for another cluster.
+    pub(super) has_yielded: Cell<bool>,
 }
 
 /// Where this member's report comes from.
@@ -100,6 +102,7 @@ impl Exchange {
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
             is_replaced: Cell::new(false),
+            has_yielded: Cell::new(false),
         }
     }
 
@@ -307,6 +310,7 @@ impl Exchange {
         let (status, text) = match refusal {
             Some(why) => (StatusCode::CONFLICT, why),
             None => {
+                self.must_recover.set(true);
                 self.stop_for_recovery();
                 (StatusCode::ACCEPTED, "this member becomes a new cluster")
             }

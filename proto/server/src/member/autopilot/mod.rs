@@ -25,6 +25,7 @@ pub(super) use quarantine::label_files;
 pub(super) use running::PilotEnd;
 
 use super::config::{AutopilotConfig, Config};
+use super::links::SharedRoutes;
 use keel_core::autopilot::{
     Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey,
 };
@@ -44,6 +45,7 @@ pub(super) struct Pilot {
     autopilot: Autopilot,
     recovery: RecoveryWatch,
     gate: ClientGate,
+    pub(super) routes: SharedRoutes,
     /// The pause between two surveys.
     interval: Duration,
     /// For the ids of members and clusters.
@@ -75,6 +77,7 @@ impl Pilot {
             exchange,
             autopilot: Autopilot::new(election),
             gate: ClientGate::new(),
+            routes: SharedRoutes::default(),
             interval: election / 2,
             // The node draws from the same seed.
             seed: !seed,
@@ -105,6 +108,7 @@ impl Pilot {
         let now = self.host.time().now();
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
+        self.routes.observe(&survey);
         let sick = self.surveyor.sicknesses().keys().cloned().collect();
         self.autopilot.observe_with_sick(now, &survey, &sick);
         let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());

@@ -105,7 +105,7 @@ impl Pilot {
     }
 
     /// The copy that an operator has asked for since the last call.
-    pub(in crate::member) fn take_requested_copy(&self) -> Option<u32> {
+    pub(super) fn take_requested_copy(&self) -> Option<u32> {
         self.exchange.copies.requested.take()
     }
 

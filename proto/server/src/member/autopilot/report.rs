@@ -1,6 +1,8 @@
 //! A member's report as it travels between members.
 
-use keel_core::autopilot::{Deployment, MemberSettings, MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{
+    Deployment, Descent, MemberSettings, MemberStage, Peers, Report, Running,
+};
 use keel_core::members::Cluster;
 use keel_core::{Index, NodeId, Term};
 use keel_wire::messages::autopilot::CopyStatus;
@@ -56,7 +58,7 @@ struct RunningJson {
     cluster: u64,
     /// In etcd's form.
     members: String,
-    /// The ids of the member that asks and of its cluster, if they were removed.
+    /// The ids of the member that asks and of its cluster, if they were removed, and the marks of a descent from them.
     removed: Vec<u64>,
     leader: u64,
     commit: u64,
@@ -86,8 +88,9 @@ impl ReportJson {
                 cluster: it.cluster.id,
                 members: members::list(&it.cluster),
                 removed: asker
-                    .iter()
-                    .filter_map(|id| Some(it.cluster.removed.get(id)?.0))
+                    .into_iter()
+                    .flat_map(|id| Descent::ALL.map(|by| by.mark(id)).into_iter().chain([id]))
+                    .filter_map(|id| Some(it.cluster.removed.get(&id)?.0))
                     .collect(),
                 leader: it.leader.0,
                 commit: it.commit.0,

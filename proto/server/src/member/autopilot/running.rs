@@ -5,8 +5,8 @@ use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::storage::record;
 use keel_core::autopilot::{
-    CopyLabel, QuarantineReason, Removal, Standing, Step, Survey, best_survivor, must_yield,
-    wait_for_leader,
+    CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Standing, Step, Survey,
+    Wait, best_survivor, must_yield, rival_to_report, wait_for_leader,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_desired_membership;
@@ -41,6 +41,8 @@ impl Pilot {
         self.check_restored(&handle.latest().cluster);
         // A request that came too late for the start must not take effect with a later recovery.
         self.take_requested_copy();
+        self.exchange.must_recover.set(false);
+        self.exchange.best_survivor.take();
         let (cluster, restart) = (handle.latest().cluster.id, self.settings.restart.clone());
         // The start has drawn from the seed itself.
         let next_id = NodeId(Rng::new(self.seed.wrapping_add(1)).next_u64().max(1));
@@ -113,7 +115,10 @@ impl Pilot {
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
         let peer = match standing {
             Standing::Confirmed | Standing::Undisputed => match must_yield(&survey) {
-                Some(peer) => peer,
+                Some(peer) => {
+                    self.exchange.has_yielded.set(true);
+                    peer
+                }
                 None => return Some(survey),
             },
             Standing::Disputed(peer)
@@ -131,12 +136,33 @@ impl Pilot {
     async fn act(&self, handle: &Handle, survey: &Survey) {
         let (view, now) = (handle.latest(), self.host.time().now());
         let (cluster, committed) = (&*view.cluster, view.desired_membership());
-        let Some(step) = self.autopilot.lead(now, survey, committed) else {
-            let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
-            let activity = if is_led { String::new() } else { wait_for_leader(survey).to_string() };
-            return self.show(survey, committed, activity);
+        if let Some(Relocation { id, url, desired }) = Relocation::next(survey, committed) {
+            let activity = format!("listing member {id} at {url}");
+            let change = update(handle, cluster, id, Some(url), desired);
+            return self.attempt(handle, survey, committed, activity, change).await;
+        }
+        let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
+        let step = match (self.autopilot.lead(now, survey, committed), rival_to_report(survey)) {
+            (None | Some(Step::Rest | Step::Wait(_)), Some(url)) => {
+                Step::Wait(Wait::Foreign(url.clone()))
+            }
+            (Some(step), _) => step,
+            (None, None) if is_led => Step::Rest,
+            (None, None) => Step::Wait(wait_for_leader(survey)),
         };
         let activity = describe(&step, cluster);
+        self.attempt(handle, survey, committed, activity, carry_out(handle, cluster, step)).await;
+    }
+
+    /// Makes a change, and shows how it goes.
+    async fn attempt(
+        &self,
+        handle: &Handle,
+        survey: &Survey,
+        committed: Option<&DesiredMembership>,
+        activity: String,
+        change: impl Future<Output = Result<(), Refusal>>,
+    ) {
         // A step that is refused again and again is not news each time.
         if !self.exchange.activity().starts_with(&format!("{activity}:")) {
             self.show(survey, committed, activity.clone());
@@ -144,7 +170,7 @@ impl Pilot {
         // Without a quorum the step only times out, and until then operators would see a leader.
         let outcome = tokio::select! {
             biased;
-            outcome = carry_out(handle, cluster, step) => outcome,
+            outcome = change => outcome,
             () = self.until_deposed(handle) => return,
         };
         if let Err(why) = outcome {
@@ -188,11 +214,8 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
     let (change, context) = match &step {
         Step::Rest | Step::Wait(_) => return Ok(()),
         Step::MoveLeader(to) => return handle.admin(Order::MoveLeader { to: *to }).await.map(drop),
-        Step::Declare(_) => {
-            let me = handle.status().id;
-            let member = cluster.members.get(&me).ok_or(Refusal::MemberNotFound)?;
-            let same = Member { peer_urls: member.peer_urls.clone(), ..Member::default() };
-            (ChangeStep::Update(me), members::member_json(me, &same))
+        Step::Declare(desired) => {
+            return update(handle, cluster, handle.status().id, None, Some(desired.clone())).await;
         }
         Step::AddLearner(id, url) => {
             let member =
@@ -202,11 +225,25 @@ async fn carry_out(handle: &Handle, cluster: &Cluster, step: Step) -> Result<(),
         Step::Promote(id) => (ChangeStep::AddVoter(*id), members::promotion(*id)),
         Step::Remove(id, _) => (ChangeStep::Remove(*id), String::new()),
     };
-    let make = |ticket| match (convert::change(ticket, change, &context), &step) {
-        ((bytes, change), Step::Declare(declared)) => {
-            (with_desired_membership(&bytes, declared), change)
-        }
-        (encoded, _) => encoded,
+    handle.reconfigure(|ticket| convert::change(ticket, change, &context)).await.map(drop)
+}
+
+/// Commits a member's new peer URL, a desired membership, or both.
+async fn update(
+    handle: &Handle,
+    cluster: &Cluster,
+    id: NodeId,
+    url: Option<String>,
+    desired: Option<DesiredMembership>,
+) -> Result<(), Refusal> {
+    let listed = cluster.members.get(&id).ok_or(Refusal::MemberNotFound)?;
+    let peer_urls = url.map_or_else(|| listed.peer_urls.clone(), |url| vec![url]);
+    let member = Member { peer_urls, learner: listed.learner, ..Member::default() };
+    let context = members::member_json(id, &member);
+    let make = |ticket| match (convert::change(ticket, ChangeStep::Update(id), &context), &desired)
+    {
+        ((bytes, change), Some(desired)) => (with_desired_membership(&bytes, desired), change),
+        (encoded, None) => encoded,
     };
     handle.reconfigure(make).await.map(drop)
 }
@@ -233,7 +270,7 @@ impl PilotEnd {
         Ok(())
     }
 
-    /// Tells the next start of a recovery: another member's, or one that an operator wants of this one.
+    /// Tells the next start of another cluster, or of a recovery that an operator wants of this member.
     pub(in crate::member) fn finish(
         self,
         disk: &mut dyn Storage,
@@ -241,6 +278,9 @@ impl PilotEnd {
     ) -> Result<(), Failure> {
         if self.exchange.is_replaced.get() {
             return self.retire(disk, QuarantineReason::Replaced, last);
+        }
+        if self.exchange.has_yielded.get() {
+            return record(disk, StartStage::Yielded);
         }
         if self.exchange.must_recover.get() {
             let at = self.exchange.host.time().unix().as_secs();

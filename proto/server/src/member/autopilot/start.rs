@@ -2,9 +2,9 @@
 
 use super::Pilot;
 use super::exchange::ReportSource;
-use keel_core::autopilot::{MemberSettings, MemberStage, Running};
+use keel_core::autopilot::{MemberSettings, MemberStage, Running, best_survivor, is_misplaced};
 use keel_core::members::Cluster;
-use keel_core::startup::{StartEvent, StartPhase};
+use keel_core::startup::{StartEvent, StartMachine, StartPhase};
 use keel_core::{Boot, Instant, NodeId};
 use keel_host::{Host, Time};
 
@@ -54,8 +54,21 @@ impl Pilot {
     pub(in crate::member) async fn ask(&mut self, opened: Instant) -> StartEvent {
         let has_listened = self.host.time().now().since(opened) >= self.round();
         let survey = self.survey(None).await;
+        // Survivors at new peer URLs do not run without a majority, so they take the request here.
+        let survivor = best_survivor(&survey).filter(|_| is_misplaced(&survey));
+        self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
         StartEvent::Surveyed { survey, has_listened }
+    }
+
+    /// Hands on what an operator has asked for since the last survey.
+    pub(in crate::member) fn pass_requests_to(&self, machine: &mut StartMachine) {
+        if let Some(copy) = self.take_requested_copy() {
+            machine.request_copy(copy);
+        }
+        if self.exchange.must_recover.take() {
+            machine.request_recovery();
+        }
     }
 
     /// A flag never replaces data. It would take effect after a total loss, so the cluster is not at rest.

@@ -27,7 +27,7 @@ pub(super) struct Surveyor {
     activities: BTreeMap<String, String>,
     sicknesses: BTreeMap<String, String>,
     pub(super) settings: PeerSettings,
-    /// The membership that the last survey has found.
+    /// The members that the last survey has found listed.
     listed: Vec<Member>,
     /// Where it has met other deployments.
     pub(super) strangers: Peers,
@@ -113,8 +113,17 @@ impl Surveyor {
             }
         }
         survey.forget_silent_leaders();
-        let informed = survey.best_informed().into_iter();
-        self.listed = informed.flat_map(|it| it.cluster.members.values().cloned()).collect();
+        // If any two members of two clusters meet, all of them must.
+        let informed = survey.best_informed();
+        let foreign = survey
+            .running()
+            .map(|(_, it)| it)
+            .filter(|it| informed.is_some_and(|own| own.cluster.id != it.cluster.id));
+        self.listed = informed
+            .into_iter()
+            .chain(foreign)
+            .flat_map(|it| it.cluster.members.values().cloned())
+            .collect();
         survey
     }
 

@@ -59,7 +59,8 @@ impl AutopilotConfig {
         Ok(BackupListing { own, source, time })
     }
 
-    /// A backup's state, with the receipt of the named source. The own archive is only read once that is done.
+    /// A backup's state, with its descent and the receipt of the named source. The own archive is only read once
+    /// that source is restored.
     pub(in crate::member) async fn read_backup(
         &self,
         backup: Backup,
@@ -71,6 +72,7 @@ impl AutopilotConfig {
             .map_err(|why| RestoreWait::Unreadable(backup.place, why))?;
         backup.verify(&state.cluster, &self.peers)?;
         let mut state = Arc::unwrap_or_clone(state);
+        backup.descent().record(&mut state);
         Arc::make_mut(&mut state.cluster).removed.extend(self.archive_owner().receipt);
         Ok(state)
     }

@@ -22,12 +22,14 @@ pub(super) mod member_list;
 mod pipeline;
 mod probe;
 mod reader_shards;
+mod routes;
 mod snapshot;
 mod stream_reader;
 
 pub(super) use grpc::GrpcConnection;
 pub use leader_requests::serve_leader_calls;
 pub(super) use reader_shards::ReaderQueue;
+pub(super) use routes::SharedRoutes;
 pub(super) use snapshot::next_piece;
 pub use snapshot::take as take_state;
 pub(super) use snapshot::{DatabaseImport, receive_database};
@@ -59,11 +61,14 @@ const STRANGERS_MAX: usize = 16;
 
 /// The URLs of a peer. Its tasks share them with the link, which follows the membership.
 #[derive(Clone)]
-struct SharedUrls(Arc<Mutex<Vec<String>>>);
+struct SharedUrls {
+    listed: Arc<Mutex<Vec<String>>>,
+    routes: SharedRoutes,
+}
 
 impl SharedUrls {
     fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -84,6 +89,7 @@ pub struct PeerLinks<H> {
     /// Removed members, to which the messages of the same turn are still sent.
     removed_peers: BTreeMap<NodeId, PeerLink>,
     reader_shards: ReaderShards,
+    routes: SharedRoutes,
 }
 
 impl<H: Host> PeerLinks<H> {
@@ -109,6 +115,7 @@ impl<H: Host> PeerLinks<H> {
             unknown_peers: strangers,
             removed_peers: parting,
             reader_shards: ReaderShards::default(),
+            routes: SharedRoutes::default(),
         }
     }
 
@@ -116,6 +123,12 @@ impl<H: Host> PeerLinks<H> {
     #[must_use]
     pub(super) fn with_logger(self, logger: Logger) -> PeerLinks<H> {
         PeerLinks { logger, ..self }
+    }
+
+    /// The same links, which dial their peers where the autopilot finds them.
+    #[must_use]
+    pub(super) fn with_routes(self, routes: SharedRoutes) -> PeerLinks<H> {
+        PeerLinks { routes, ..self }
     }
 
     /// Lets another shard read some streams of the links to come.
@@ -167,7 +180,7 @@ impl<H: Host> PeerLinks<H> {
 
     /// A link that only sends.
     fn new_send_only_link(&self, peer: NodeId, urls: Vec<String>) -> PeerLink {
-        let urls = SharedUrls(Arc::new(Mutex::new(urls)));
+        let urls = SharedUrls { listed: Arc::new(Mutex::new(urls)), routes: self.routes.clone() };
         let (post, posts) = mpsc::channel(POSTS);
         let has_lost_post = Rc::default();
         let pipeline =
@@ -405,7 +418,7 @@ impl<H: Host> LinkContext<H> {
 
     /// The current URL.
     fn url(&self) -> Option<String> {
-        let urls = self.urls.lock();
+        let urls = self.urls.routes.urls(self.peer, &self.urls.lock());
         urls.get(self.url_index % urls.len().max(1)).cloned()
     }
 

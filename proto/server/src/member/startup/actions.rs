@@ -15,7 +15,8 @@ use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_
 use crate::member::storage::record;
 use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
-    CopyLabel, MemberStage, QuarantineReason, empty_state, first_state, revision_bump, successor,
+    CopyLabel, Descent, MemberStage, QuarantineReason, empty_state, first_state, revision_bump,
+    successor,
 };
 use keel_core::disk::File;
 use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
@@ -149,9 +150,8 @@ impl Starter<'_> {
                 StartAction::Import => event = self.import().await.or_else(damage)?,
                 StartAction::Ask => {
                     event = self.ask(phase, began).await;
-                    if let Some(copy) = self.pilot.as_ref().and_then(|it| it.take_requested_copy())
-                    {
-                        machine.request_copy(copy);
+                    if let Some(pilot) = &self.pilot {
+                        pilot.pass_requests_to(machine);
                     }
                 }
                 StartAction::Enroll => event = self.enroll().await?,
@@ -317,6 +317,7 @@ impl Starter<'_> {
                     let later = self.pilot.iter().flat_map(|pilot| pilot.known_clusters());
                     Arc::make_mut(&mut state.cluster).removed.extend(later);
                 }
+                Descent::Recovery.record(&mut state);
                 self.kept.label.successor = cluster;
                 let bump = revision_bump(state.kv.revision(), self.reached_revision());
                 let state = bumped(self.disk, &state, bump).await;

@@ -72,6 +72,7 @@ impl Engine {
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         let audit = open_audit_log(config, &host, logger, &metrics)?;
         let any_host = host.erased();
+        let routes = pilot.as_ref().map(|pilot| pilot.routes.clone()).unwrap_or_default();
         let load = actions::load(config, &any_host, pilot, &host.runtime, &mut *disk, logger);
         let (state, rollback) = Box::pin(load).await?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
@@ -156,6 +157,7 @@ impl Engine {
             patience,
             urls.collect(),
         )
+        .with_routes(routes)
         .with_logger(logger.clone());
         let others = (1..config.shards.get()).filter(|_| has_dedicated_driver(config.shards.get()));
         let readers = others.map(|_| links.add_reader_shard()).collect();

@@ -1,0 +1,109 @@
+//! Members with the autopilot follow their hosts to new peer URLs. Where they wait, the tests take their advice.
+
+use keel_testing::autopilot::{Places, Writer};
+use keel_testing::{block_on, files};
+
+/// A named cluster with some writes, and as many spare places.
+async fn cluster(size: usize) -> (Places, Writer) {
+    let mut places = Places::new(2 * size, size);
+    places.add_flags(&["--autopilot-name=shop", "--autopilot-found-alone"]);
+    let writer = Writer::begin(&places);
+    places.start_all().await;
+    writer.goes_on(&places).await;
+    (places, writer)
+}
+
+/// Exchanges a member's peer address with that of its spare place.
+fn readdress(places: &mut Places, nth: usize) {
+    let (members, spares) = places.launches.split_at_mut(places.size);
+    std::mem::swap(&mut members[nth].peer, &mut spares[nth].peer);
+}
+
+async fn ids(places: &Places) -> [String; 3] {
+    let page = places.at_rest().await;
+    [0, 1, 2].map(|nth| places.listed(&page, nth).0.to_owned())
+}
+
+#[test]
+fn members_keep_their_ids_at_new_urls_all_at_once_and_one_at_a_time() {
+    block_on(async {
+        let (mut places, writer) = cluster(3).await;
+        let before = ids(&places).await;
+        for nth in 0..3 {
+            places.kill(nth);
+            readdress(&mut places, nth);
+        }
+        places.start(0);
+        places.waits_for(0, "start the other members").await;
+        (1..3).for_each(|nth| places.start(nth));
+        assert_eq!(ids(&places).await, before);
+
+        (0..3).for_each(|nth| readdress(&mut places, nth));
+        let update =
+            format!("member update {} --peer-urls={}", before[2], places.launches[2].peer_url());
+        places.wait_for_output(0, &update, "updated").await;
+        places.roll(0..3).await;
+        assert_eq!(ids(&places).await, before);
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn a_copy_under_the_same_name_does_not_take_the_place_of_a_running_member() {
+    block_on(async {
+        let (mut places, writer) = cluster(3).await;
+        let before = ids(&places).await;
+        places.kill(2);
+        files::copy_dir(&places.data(2), &places.data(3));
+        places.start(2);
+        places.at_rest().await;
+        places.start_among(3, &[0, 1, 3]);
+        places
+            .until("it sees its original", || places.log(3).contains("a copy of another member's"))
+            .await;
+        assert!(!places.answers(3, "/readyz"));
+        places.kill(3);
+        assert_eq!(ids(&places).await, before);
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn a_survivor_at_a_new_url_is_recovered() {
+    block_on(async {
+        let (mut places, writer) = cluster(2).await;
+        writer.check(&places).await;
+        places.kill(0);
+        places.lose(1);
+        (0..2).for_each(|nth| readdress(&mut places, nth));
+        (0..2).for_each(|nth| places.start(nth));
+        places.waits_for(0, "if they are lost, run `etcdctl autopilot recover`").await;
+        places.wait_for_output(0, "autopilot recover --yes", "tolerates").await;
+        places.at_rest().await;
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn a_new_host_that_has_started_too_early_stops_serving_and_joins_once_it_is_emptied() {
+    block_on(async {
+        let mut places = Places::new(2, 1);
+        places.add_flags(&["--autopilot-name=shop", "--autopilot-found-alone"]);
+        for (nth, value) in [(0, "precious"), (1, "stray")] {
+            places.start_among(nth, &[nth]);
+            places.wait_for_output(nth, &format!("put key {value}"), "OK").await;
+        }
+        places.stop(0).await;
+        places.start_among(0, &[1]);
+        for nth in [0, 1] {
+            places.waits_for(nth, "start them on empty data directories").await;
+        }
+        places.waits_for(1, "two clusters").await;
+        places.wait_for_output(0, "put other key", "OK").await;
+
+        places.lose(1);
+        places.launches[1].extra.pop();
+        places.start_among(1, &[1]);
+        places.wait_for_output(1, "get key", "precious").await;
+    });
+}

@@ -1,0 +1,24 @@
+//! Tells the links where the autopilot has found their peers.
+
+use keel_core::NodeId;
+use keel_core::autopilot::{Routes, Survey};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Clones share the routes. Without the autopilot there are none, and the member list counts.
+#[derive(Clone, Default)]
+pub(in crate::member) struct SharedRoutes(Arc<Mutex<Option<Routes>>>);
+
+impl SharedRoutes {
+    pub(in crate::member) fn observe(&self, survey: &Survey) {
+        self.lock().get_or_insert_default().observe(survey);
+    }
+
+    /// The URLs to try for a peer that is `listed` at these.
+    pub(super) fn urls(&self, peer: NodeId, listed: &[String]) -> Vec<String> {
+        self.lock().as_ref().map_or_else(|| listed.to_vec(), |routes| routes.urls(peer, listed))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Routes>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
