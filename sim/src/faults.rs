@@ -242,6 +242,12 @@ impl Faults {
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost
+            | Action::StartSecondCluster
+            | Action::MoveToNeighbour
+            | Action::RevertMove
+            | Action::Rename(_)
+            | Action::UpdateMember(_)
+            | Action::ToggleAutopilot(_)
             | Action::ClockSpeed(..)
             | Action::SetDateBack(..)
             | Action::SetDateAhead(..) => {}

@@ -71,6 +71,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::RestoresAnyDeployment
         | Mutation::RestoresSourceAgain
         | Mutation::RestoresLiveArchive
+        | Mutation::BackupEvictsSource
         | Mutation::ServesBeforeAuth
         | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,

@@ -2,7 +2,7 @@
 //!
 //! | invariant | what it forbids |
 //! |---|---|
-//! | `one-cluster` | a cluster that is founded beside another one, or acknowledges writes after its successor |
+//! | `one-cluster` | a cluster that is founded beside another one, acknowledges writes after its successor, or serves after it has met its source |
 //! | `no-empty-start` | an empty cluster where a volume or the archive has had data |
 //! | `consent` | a restore or recovery that nobody has asked for, or a lost majority that comes back |
 //! | `durable` | an acknowledged write that its cluster lacks, or that a restore or recovery could have kept |
@@ -117,7 +117,7 @@ pub fn majority(voters: usize) -> usize {
 /// The machine with a peer URL, counted from zero.
 #[must_use]
 pub fn machine_at(url: &str) -> usize {
-    let number = url.strip_prefix("http://n").and_then(|rest| rest.split_once(':'));
+    let number = url.strip_prefix("http://n").and_then(|rest| rest.split_once([':', '.']));
     number.and_then(|(number, _)| number.parse::<usize>().ok()).expect("it is a machine's URL") - 1
 }
 

@@ -1,5 +1,6 @@
 //! Plans of the level `autopilot`: first starts in any order, then episodes that may overlap.
 
+mod moves;
 mod surroundings;
 
 use super::{gray, round_to_micros, servers};
@@ -64,6 +65,9 @@ pub(super) fn draw(seed: u64) -> Scenario {
     let mut author = Author { scenario, random, election, size, now: Duration::ZERO };
     if author.random.happens(80) {
         return author.with_lasting_fault();
+    }
+    if Random::stream(seed, "moves").happens(250) {
+        return author.with_moves();
     }
     author.first_starts();
     let pause = election * *author.random.pick(&[1, 3, 8]);

@@ -214,6 +214,18 @@ actions! {
     StartNewHost = "start-new-host", on AUTOPILOT;
     /// Do `change-address`, and restart the neighbour at this member's old address.
     ReuseAddress(of: Target) = "reuse-address _", on AUTOPILOT;
+    /// Do `start-new-host` with a date so late that the archive seems silent. It restores that, or starts empty.
+    StartSecondCluster = "start-second-cluster", on AUTOPILOT;
+    /// If that cluster serves, restart all members with its URL as their only peer. It must then stop serving.
+    MoveToNeighbour = "move-to-neighbour", on AUTOPILOT;
+    /// Stop that cluster, and restart the members with their own URLs.
+    RevertMove = "revert-move", on AUTOPILOT;
+    /// Kill these members, give their hosts new names, and begin a rollout of those. A second time reverts it.
+    Rename(these: Target) = "rename _", on AUTOPILOT;
+    /// Run `member update` with the URL that the next `rename` gives to this member.
+    UpdateMember(this: Target) = "update-member _", on AUTOPILOT;
+    /// Restart these members without the autopilot, or with it again.
+    ToggleAutopilot(these: Target) = "toggle-autopilot _", on AUTOPILOT;
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.

@@ -116,6 +116,12 @@ impl Walk {
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost
+            | Action::StartSecondCluster
+            | Action::MoveToNeighbour
+            | Action::RevertMove
+            | Action::Rename(_)
+            | Action::UpdateMember(_)
+            | Action::ToggleAutopilot(_)
             | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::Stop(_) => unreachable!("only whole servers stop gracefully"),

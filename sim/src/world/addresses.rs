@@ -1,7 +1,16 @@
 //! Addresses that change, and names that are stale.
 
-use std::collections::BTreeMap;
+use crate::member::name;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+
+/// How the second name of a host ends.
+pub(super) const RENAMED: &str = ".renamed";
+
+/// A peer URL with the first or the second name of a host.
+pub(super) fn peer_url(host: usize, is_renamed: bool) -> String {
+    format!("http://{}{}:2380", name(host), if is_renamed { RENAMED } else { "" })
+}
 
 /// Where the hosts are, and where their names point.
 pub(super) struct Addresses {
@@ -10,6 +19,8 @@ pub(super) struct Addresses {
     /// The address that was given up last.
     vacant: Option<IpAddr>,
     drawn: u32,
+    /// The hosts that peers reach by their second name, and not by their first.
+    renamed: BTreeSet<usize>,
 }
 
 impl Addresses {
@@ -19,7 +30,13 @@ impl Addresses {
 
     pub(super) fn new(hosts: usize) -> Addresses {
         let current = (1..).take(hosts).map(|last: u8| IpAddr::from([192, 168, 0, last])).collect();
-        Addresses { current, stale_names: BTreeMap::new(), vacant: None, drawn: 0 }
+        Addresses {
+            current,
+            stale_names: BTreeMap::new(),
+            vacant: None,
+            drawn: 0,
+            renamed: BTreeSet::new(),
+        }
     }
 
     /// The address of a host.
@@ -55,6 +72,22 @@ impl Addresses {
     /// Points a host's name to an address.
     pub(super) fn misname(&mut self, host: usize, address: IpAddr) {
         self.stale_names.insert(host, address);
+    }
+
+    /// Gives a host its other name.
+    pub(super) fn rename(&mut self, host: usize) {
+        if !self.renamed.remove(&host) {
+            self.renamed.insert(host);
+        }
+    }
+
+    pub(super) fn is_renamed(&self, host: usize) -> bool {
+        self.renamed.contains(&host)
+    }
+
+    /// The peer URL that a host has now.
+    pub(super) fn peer_url(&self, host: usize) -> String {
+        peer_url(host, self.is_renamed(host))
     }
 
     /// Points all names to their hosts.

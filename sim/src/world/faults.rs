@@ -114,6 +114,12 @@ impl World {
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost
+            | Action::StartSecondCluster
+            | Action::MoveToNeighbour
+            | Action::RevertMove
+            | Action::Rename(_)
+            | Action::UpdateMember(_)
+            | Action::ToggleAutopilot(_)
             | Action::ReuseAddress(_)
             | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
             Action::FreezeDisk(_) => unreachable!("only real processes have this"),

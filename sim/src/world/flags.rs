@@ -68,7 +68,7 @@ impl Machine {
             initial: if first { InitialMembership::New } else { InitialMembership::Existing },
             self_repair: true,
             compaction_pace: member::compaction_pace(knobs),
-            advertise_peer_urls: vec![url(at, 2380)],
+            advertise_peer_urls: vec![context.addresses.borrow().peer_url(at)],
             files: FileOptions {
                 segment_bytes: knobs.segment,
                 segments_kept: 2,

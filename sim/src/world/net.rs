@@ -1,5 +1,6 @@
 //! The sockets of a process, with every transferred byte in the trace.
 
+use super::addresses::RENAMED;
 use super::context::RunContext;
 use super::tcp::{HostPort, SocketId};
 use keel_runtime_tokio::net::{Listener, Net};
@@ -41,8 +42,16 @@ impl WorldNet {
         if name.starts_with(NEIGHBOUR) {
             return Some(self.context.neighbour_host());
         }
-        let host = name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)?;
-        (host < self.context.clients_host()).then_some(host)
+        let host = name
+            .trim_end_matches(RENAMED)
+            .strip_prefix('n')?
+            .parse::<usize>()
+            .ok()?
+            .checked_sub(1)?;
+        let clients = self.context.clients_host();
+        let is_current =
+            name.ends_with(RENAMED) == self.context.addresses.borrow().is_renamed(host);
+        (host < clients && (is_current || self.host >= clients)).then_some(host)
     }
 }
 

@@ -11,6 +11,7 @@
 //! Then the cluster must come to rest at the declared size.
 
 mod archive;
+mod moves;
 mod neighbour;
 mod observer;
 mod operator;
@@ -25,7 +26,7 @@ use crate::device::Device;
 use crate::faults::ResolvedAction;
 use crate::invariants::Violation;
 use crate::invariants::autopilot::Ledger;
-use crate::member::{name, url};
+use crate::member::name;
 use crate::random::Random;
 use crate::scenario::Action;
 use archive::Archive;
@@ -33,9 +34,11 @@ use keel_core::autopilot::{Deployment, Peers};
 use keel_core::{Instant, View};
 use keel_server::config::{AutopilotConfig, RootPassword};
 use keel_wire::messages::autopilot::StatusPage;
+use moves::Destination;
 use neighbour::{Neighbour, NeighbourKind};
 use rollout::Rollout;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -57,11 +60,6 @@ pub(super) fn simulate(world: &mut World) -> Result<(), Violation> {
     world.context.monitor.borrow().check()
 }
 
-/// The peer URLs of a cluster of this size.
-fn peers(size: usize) -> Peers {
-    (0..size).map(|at| url(at, 2380)).collect()
-}
-
 /// The machines, and what an orchestrator knows of them.
 struct Fleet<'a> {
     world: &'a mut World,
@@ -75,6 +73,9 @@ struct Fleet<'a> {
     has_tried_quarantine: bool,
     snapshot: Option<View>,
     neighbour: Option<Neighbour>,
+    destination: Option<Destination>,
+    /// The machines that start without the autopilot while they hold a voter.
+    without_autopilot: BTreeSet<usize>,
     /// The machine whose disk is set back when the cluster comes to rest.
     pending_revert: Option<usize>,
     ledger: Rc<RefCell<Ledger>>,
@@ -100,6 +101,8 @@ impl Fleet<'_> {
             has_tried_quarantine: false,
             snapshot: None,
             neighbour: None,
+            destination: None,
+            without_autopilot: BTreeSet::new(),
             pending_revert: None,
             ledger,
             is_healed: true,
@@ -134,7 +137,9 @@ impl Fleet<'_> {
     }
 
     fn carry_out(&mut self, action: &Action) {
-        use NeighbourKind::{CloneOf, Cluster, NewHost, RestoredCopy, TwinOf, WebServer};
+        use NeighbourKind::{
+            CloneOf, Cluster, NewHost, RestoredCopy, SecondCluster, TwinOf, WebServer,
+        };
         self.note_fault(action);
         let ResolvedAction { these, those, .. } =
             ResolvedAction::new(action, |target| self.world.resolve_target(target));
@@ -168,6 +173,12 @@ impl Fleet<'_> {
             Action::StartNewHost => once(self, &|it| it.deploy_neighbour(NewHost)),
             Action::StartClone(_) => each(self, &|it, at| it.deploy_neighbour(CloneOf(at))),
             Action::StartTwin(_) => each(self, &|it, at| it.deploy_neighbour(TwinOf(at))),
+            Action::StartSecondCluster => once(self, &|it| it.deploy_neighbour(SecondCluster)),
+            Action::MoveToNeighbour => once(self, &Fleet::move_to_neighbour),
+            Action::RevertMove => once(self, &Fleet::revert_move),
+            Action::Rename(_) => each(self, &Fleet::rename),
+            Action::UpdateMember(_) => each(self, &Fleet::update_member),
+            Action::ToggleAutopilot(_) => each(self, &Fleet::toggle_autopilot),
             Action::Heal => once(self, &Fleet::heal),
             _ => self.world.run_action(action),
         }
@@ -185,6 +196,7 @@ impl Fleet<'_> {
             | A::StartClone(_)
             | A::StartTwin(_)
             | A::StartNewHost
+            | A::StartSecondCluster
             | A::StartWebServer => return,
             // The record of faults tells when these have ended.
             A::Pause(..) | A::SlowDisk(..) | A::HangDisk(_) | A::ThrottleCpu(..) => {}
@@ -196,6 +208,10 @@ impl Fleet<'_> {
             | A::RevertDisk(_)
             | A::RevertDiskAtRest(_)
             | A::RestoreSnapshot
+            | A::MoveToNeighbour
+            | A::RevertMove
+            | A::Rename(_)
+            | A::ToggleAutopilot(_)
             | A::RollBack => {}
             _ => self.is_healed = false,
         }
@@ -220,14 +236,20 @@ impl Fleet<'_> {
             self.world.end_process(&machine, false);
         }
         let Some(count) = self.declared[at].filter(|_| !machine.should_run.get()) else { return };
-        let mut config = self.autopilot_config(peers(count), &self.archive);
+        let mut config = self.autopilot_config(self.peers(count), &self.archive);
         config.may_found_alone = self.ledger.borrow().is_blank();
         // Else the operator agrees when it is needed.
         config.may_restore = self.has_restore_consent || self.random.happens(500);
         let may_restore = config.may_restore || config.restore_from.is_some();
         self.ledger.borrow_mut().on_start(at, count, may_restore);
-        machine.autopilot.replace(Some(config));
+        let is_off = self.without_autopilot.contains(&at) && self.ledger.borrow().holds_voter(at);
+        machine.autopilot.replace((!is_off).then_some(config));
         self.world.start(&machine);
+    }
+
+    fn restart(&mut self, at: usize) {
+        self.world.end_process(&self.machine(at), false);
+        self.start(at);
     }
 
     fn autopilot_config(&self, peers: Peers, archive: &Archive) -> AutopilotConfig {
@@ -286,6 +308,8 @@ impl Fleet<'_> {
     fn end_faults(&mut self) {
         self.world.end_faults();
         self.heal();
+        self.revert_move();
+        std::mem::take(&mut self.without_autopilot).into_iter().for_each(|at| self.restart(at));
         (0..self.declared.len()).for_each(|at| self.start(at));
     }
 

@@ -13,6 +13,7 @@ use keel_core::autopilot::{Deployment, Peers};
 use keel_runtime_tokio::net::{Listener, Net};
 use keel_server::{Config, Handle};
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What a neighbour runs. The numbers are those of members.
@@ -24,6 +25,7 @@ pub(super) enum NeighbourKind {
     TwinOf(usize),
     WebServer,
     NewHost,
+    SecondCluster,
 }
 
 pub(super) struct Neighbour {
@@ -54,6 +56,9 @@ impl Fleet<'_> {
         let mut archive = self.archive.shared();
         match (kind, self.ledger.borrow().newest()) {
             (NeighbourKind::RestoredCopy, Some(view)) => archive.request_snapshot(view, self.now()),
+            (NeighbourKind::SecondCluster, _) => {
+                machine.turn_date(|date| date + Duration::from_secs(3600))
+            }
             (NeighbourKind::CloneOf(at), _) => {
                 machine.device.replace(self.machine(at).device.borrow().clone());
                 machine.on_process_end(false);
@@ -63,6 +68,20 @@ impl Fleet<'_> {
         let name = format!("{NEIGHBOUR}-{}", machine.boots.get());
         self.neighbour = Some(Neighbour { kind, machine, name, archive, cluster: None });
         self.restart_neighbour();
+    }
+
+    /// The peer URL of the deployment's second cluster, while that serves.
+    pub(super) fn second_cluster(&self) -> Option<String> {
+        let Neighbour { kind, machine, name, .. } = self.neighbour.as_ref()?;
+        let serves = *kind == NeighbourKind::SecondCluster && machine.handle.borrow().is_some();
+        serves.then(|| format!("http://{name}:{PEERS}"))
+    }
+
+    pub(super) fn stop_second_cluster(&mut self) {
+        if let Some(Neighbour { kind: NeighbourKind::SecondCluster, machine, .. }) = &self.neighbour
+        {
+            self.world.end_process(machine, false);
+        }
     }
 
     /// Moves a member away, and the neighbour to its address.
@@ -82,12 +101,12 @@ impl Fleet<'_> {
         let (net, own) = (WorldNet::new(&context, host), format!("http://{name}:{PEERS}"));
         let (own, peers) = match *kind {
             NeighbourKind::WebServer => return self.world.scheduler.spawn(host, answer_gone(net)),
-            NeighbourKind::TwinOf(at) => (url(at, PEERS), super::peers(self.rollout.size)),
+            NeighbourKind::TwinOf(at) => (url(at, PEERS), self.peers(self.rollout.size)),
             _ => (own.clone(), Peers::from([own])),
         };
         let mut autopilot = self.autopilot_config(peers, archive);
         match kind {
-            NeighbourKind::NewHost => autopilot.may_restore = true,
+            NeighbourKind::NewHost | NeighbourKind::SecondCluster => autopilot.may_restore = true,
             _ => autopilot.deployment = Deployment::named(name),
         }
         autopilot.may_found_alone = !matches!(kind, NeighbourKind::TwinOf(_));
@@ -109,9 +128,10 @@ impl Fleet<'_> {
         if neighbour.kind == NeighbourKind::NewHost && view.is_some() {
             return Err(stranger("a new host runs a second cluster of the deployment"));
         }
-        let is_clone = matches!(neighbour.kind, NeighbourKind::CloneOf(_));
+        let may_yield =
+            matches!(neighbour.kind, NeighbourKind::CloneOf(_) | NeighbourKind::SecondCluster);
         if let Some((view, config)) =
-            view.zip(machine.autopilot.borrow().as_ref()).filter(|_| !is_clone)
+            view.zip(machine.autopilot.borrow().as_ref()).filter(|_| !may_yield)
         {
             if view.cluster.members.len() > 1 {
                 return Err(stranger("the neighbour shares a cluster with members"));
@@ -121,7 +141,7 @@ impl Fleet<'_> {
         }
         let (cluster, ended) = (neighbour.cluster.clone(), machine.ended.borrow().clone());
         match ended {
-            Some(Ok(())) if is_clone => self.restart_neighbour(),
+            Some(Ok(())) if may_yield => self.restart_neighbour(),
             Some(ended) => return Err(stranger(format!("the neighbour ends with {ended:?}"))),
             None => {}
         }

@@ -23,6 +23,7 @@ impl Fleet<'_> {
             self.restart_if_ended(&machine)?;
         }
         self.observe_neighbour()?;
+        self.check_meeting()?;
         let running = self.running_voters();
         self.ledger.borrow_mut().check_quorum(self.now(), running, self.election())?;
         if self.ledger.borrow().is_unsettled() && !self.has_faults() && self.check_rest().is_ok() {
@@ -123,8 +124,7 @@ impl Fleet<'_> {
             return Err(Violation::new("ends", format!("{} ends with {ended:?}", machine.name())));
         }
         self.log(&format!("{} starts again", machine.name()));
-        self.world.end_process(machine, false);
-        self.start(machine.at);
+        self.restart(machine.at);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use crate::invariants::autopilot::machine_at;
 use crate::invariants::copies::Holdings;
 use crate::member::name;
 use crate::world::net::{PEERS, WorldNet};
+use keel_core::autopilot::Wait;
 use keel_runtime_tokio::net::Net;
 use keel_wire::messages::autopilot::{RECOVER_PATH, RESTORE_COPY_PATH, StatusPage};
 use std::io;
@@ -30,6 +31,10 @@ impl Fleet<'_> {
         if holders.is_empty() {
             self.begin_anew(&deployed);
         } else if strangers.is_empty() || strangers == holders {
+            // The other cluster is gone, which only an operator can know.
+            let has_yielded =
+                |at| self.page(at).is_some_and(|it| it.activity == Wait::TwoClusters.to_string());
+            those(&has_yielded).into_iter().for_each(|at| self.restart(at));
             if !has_majority {
                 self.recover();
             }

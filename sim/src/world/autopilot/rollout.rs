@@ -1,4 +1,4 @@
-//! Changes the declared size as an orchestrator does: one machine at a time, while the others keep a quorum.
+//! Changes the declared members as an orchestrator does: one machine at a time, while the others keep a quorum.
 
 use super::Fleet;
 use crate::invariants::autopilot::majority;
@@ -98,7 +98,7 @@ impl Fleet<'_> {
             return;
         };
         match step {
-            Step::Update(at) if self.declared[at] == Some(self.rollout.size) => {}
+            Step::Update(at) if self.is_up_to_date(at) => {}
             Step::TakeAway(at) if self.declared[at].is_none() => {}
             Step::Update(at) if self.can_spare(at) => self.update(at),
             Step::Update(at)
@@ -119,6 +119,12 @@ impl Fleet<'_> {
                 self.rollout.steps.push_back(step);
             }
         }
+    }
+
+    fn is_up_to_date(&self, at: usize) -> bool {
+        let (size, config) = (self.rollout.size, self.world.machines[at].autopilot.borrow());
+        self.declared[at] == Some(size)
+            && config.as_ref().is_none_or(|it| it.peers == self.peers(size))
     }
 
     fn update(&mut self, at: usize) {

@@ -110,6 +110,6 @@ async fn log_in(connection: Connection) -> Option<AsciiMetadataValue> {
     response.ok()?.into_inner().token.parse().ok()
 }
 
-fn origin() -> Uri {
+pub(super) fn origin() -> Uri {
     Uri::from_static("http://keel")
 }
