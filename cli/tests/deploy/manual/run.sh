@@ -63,7 +63,7 @@ diagnose() { load "$1" && eventually attempt +e "${@:2}" && cat "$WORK/output"; 
 # verify HEADING [PATTERN...]: until each command succeeds, too.
 verify() { load "$1" && eventually attempt -e "${@:2}" && cat "$WORK/output"; }
 
-# Three hosts on a bridge. Each has its own /etc and /var/lib, and all share /mnt.
+# The hosts, on a bridge. Each has its own /etc and /var/lib, and all share /mnt.
 create_hosts() {
   mkdir "$WORK/etc"
   cp --archive /etc/{alternatives,ld.so.cache} "$WORK/etc" 2>/dev/null || true
@@ -71,7 +71,7 @@ create_hosts() {
   mkdir --parents "$WORK/etc/systemd/system"
   printf '%s:x:0:0::/:/bin/sh\n' root etcd >"$WORK/etc/passwd"
   echo 'hosts: files' >"$WORK/etc/nsswitch.conf"
-  printf '192.0.2.1%s etcd-%s\n' 0 0 1 1 2 2 >"$WORK/etc/hosts"
+  for host in "${hosts[@]}"; do echo "192.0.2.1${host#etcd-} $host $host.example.net"; done >"$WORK/etc/hosts"
   echo '192.0.2.1 admin' >>"$WORK/etc/hosts"
   mount --bind "$WORK/etc" /etc
   mount --rbind "$WORK/bin" /usr/local/bin
@@ -122,7 +122,7 @@ isolate() {
 # The chart's commands need Kubernetes: see cli/tests/deploy/chart/suite.sh.
 check_coverage() {
   cd "$root/docs"
-  for file in getting-started/tutorial.md guides/{production-cluster,backup}.md runbooks/*.md; do
+  for file in getting-started/tutorial.md guides/{production-cluster,backup,changing-hosts}.md runbooks/*.md; do
     commands "${file%.md}" | cut --fields 1 | uniq | while read -r heading; do
       [ "$heading" = 'With the chart' ] || grep --quiet --line-regexp --fixed-strings "${file%.md}: $heading" "$top/covered" ||
         fail "no story runs '$heading' of $file"
@@ -148,7 +148,7 @@ if [ "$1" = --play ]; then
 fi
 programs=$(realpath "$1")
 stories=("${@:2}")
-[ $# -gt 1 ] || stories=(tutorial with_autopilot without_autopilot either_way)
+[ $# -gt 1 ] || stories=(tutorial with_autopilot without_autopilot either_way changing_hosts)
 top=$(mktemp --directory)
 trap 'rm -rf "$top"' EXIT
 for story in "${stories[@]}"; do isolate "$programs" "$story" || touch "$top/failed" & done

@@ -43,6 +43,36 @@ either_way() {
   salvage
 }
 
+# Peers get TLS last, since unoptimised handshakes are slow.
+changing_hosts() {
+  page=guides/production-cluster hosts=(etcd-{0..6})
+  create_hosts
+  run 'Create certificates'
+  run 'Write the unit'
+  run 'With the autopilot'
+  sed -i 's|peer-urls https:|peer-urls http:|g; s|PEERS=https:|PEERS=http:|' etcd.service env
+  printf '%s\n' ETCD_HEARTBEAT_INTERVAL=200 ETCD_TLS_MAX_VERSION=TLS1.2 >>env
+  run Start
+  eventually etcdctl put /app/greeting hello
+  page=guides/changing-hosts
+  run Prepare
+  scheme=http
+  run 'Scale up' 'voters: 5 of 5'
+  run 'Scale down' 'voters: 3 of 3'
+  crash etcd-2
+  run 'Replace a dead host'
+  run 'Move to new hosts'
+  run 'Rename hosts'
+  run 'Turn the autopilot off'
+  wipe etcd-4
+  if ssh etcd-4 systemctl restart etcd; then fail "an empty member serves"; fi
+  run 'Turn it on again'
+  echo ETCD_ELECTION_TIMEOUT=2000 >>env
+  run 'Turn on peer TLS'
+  [ "$(eventually etcdctl member list | grep --count 'https://etcd-[456].example.net:2380')" = 3 ] || fail "old URLs are listed"
+  for host in $members; do eventually has_greeting "$host"; done
+}
+
 crash() { for host; do ssh "$host" systemctl kill --signal KILL etcd; done; }
 wipe() { for host; do crash "$host" && ssh "$host" rm -r /var/lib/etcd/data; done; }
 has_greeting() { [ "$(ETCDCTL_ENDPOINTS=https://$1:2379 etcdctl get /app/greeting --print-value-only)" = hello ]; }
