@@ -35,6 +35,16 @@ fn of_two_clusters_that_meet_the_smaller_one_stops_serving() {
 }
 
 #[test]
+fn a_majority_that_meets_its_recovery_stops_serving_and_keeps_its_files() {
+    let text = include_str!("../scenarios/autopilot/the_majority_returns_after_a_recovery.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    for member in ["n1", "n2"] {
+        let says = |what| events.iter().any(|it| it.contains(&format!("{member}: {what}")));
+        assert!(says("waiting for an operator") && !says("quarantined"), "{events:#?}");
+    }
+}
+
+#[test]
 fn a_leader_reports_a_lost_quorum_before_its_step_times_out() {
     let text = include_str!("../scenarios/autopilot/a_quorum_is_lost_during_a_step.txt");
     let events = Scenario::parse(text).expect("it is valid").run().event_log;

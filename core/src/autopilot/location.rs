@@ -2,7 +2,7 @@
 //!
 //! A copy of a volume has the same id, so the member list says which of the two counts. A member that starts at
 //! another URL waits until the leader, which must not find it at the old one, has listed it there. Without a leader
-//! the list cannot change, so a majority that has found each other runs first, and is listed afterwards.
+//! the list cannot change, so it runs first if all voters answer, or a majority whose flags have it at the new URL.
 
 use super::{DesiredMembership, MemberStage, Peers, Report, Running, Survey, majority};
 use crate::types::NodeId;
@@ -31,10 +31,17 @@ pub fn is_misplaced(survey: &Survey) -> bool {
     let may_be_here = survey.own().declared.contains(me)
         && twins.next().is_none()
         && cluster.members.iter().all(|(id, it)| !it.peer_urls.contains(me) || is_found(*id));
-    let found = cluster.voters().filter(|(id, _)| is_found(*id)).count();
-    // A copy of a sole voter is a majority by itself, and would lead the original's learners.
-    let has_majority = found >= majority(cluster.voters().count()) && survey.reports.len() > 1;
-    !may_be_here || !has_majority || others().any(|(url, _)| survey.reports[url].may_be_led())
+    // Silent voters may have writes that an old copy and a lagging member would outvote.
+    let has_moved_me = |flags: &Peers| {
+        flags.contains(me) && flags.iter().all(|url| informed.lists_at(own.id, url) != Some(true))
+    };
+    let found = || cluster.voters().filter_map(|(id, _)| locate(survey, id));
+    let told = found().filter(|(url, _)| has_moved_me(&survey.reports[*url].declared)).count();
+    let voters = cluster.voters().count();
+    // A copy of a sole voter agrees with itself, and would lead the original's learners.
+    let is_agreed =
+        (found().count() == voters || told >= majority(voters)) && survey.reports.len() > 1;
+    !may_be_here || !is_agreed || others().any(|(url, _)| survey.reports[url].may_be_led())
 }
 
 /// Where a member answers: at a URL that is listed for it, or else at one that its own flags declare.

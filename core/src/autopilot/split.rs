@@ -71,6 +71,8 @@ struct Precedence {
     is_ordered: bool,
     /// The other one is its backup, restored automatically.
     is_source: bool,
+    /// A key may have been written to it. A new store has revision 1, and 0 is unknown.
+    has_data: bool,
     /// The flags of one of its members name the other one's hosts in place of its own.
     is_moving_in: bool,
     live_voters: usize,
@@ -89,6 +91,7 @@ impl Precedence {
                 .into_iter()
                 .any(|by| descends(member, other, by)),
             is_source: descends(other, member, Descent::AutomaticRestore),
+            has_data: survey.fellows(member).any(|(_, it)| it.revision != 1),
             is_moving_in: claimants().any(|(at, _)| !declares(at, member)),
             live_voters: live_voters(survey, member),
             has_claim: claimants().next().is_some(),

@@ -4,7 +4,7 @@
 //! wait, and a live quorum, which holds the replacement, makes it give them up. A restored cluster has no say: it does
 //! not count the members of its backup as removed.
 
-use super::{MemberStage, Report, Running, Survey, majority};
+use super::{MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -21,6 +21,8 @@ pub enum Standing<'a> {
     Removed(&'a String),
     /// This leader and its quorum have succeeded its cluster, by a recovery.
     Replaced(&'a String),
+    /// This peer has succeeded its cluster, whose majority was not lost after all, and may have newer writes.
+    Contested(&'a String),
     /// Its files were copied from another place, as this peer shows.
     Copied(&'a String),
 }
@@ -68,6 +70,8 @@ impl<'a> Standing<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryWatch {
     recovering: Option<String>,
+    /// Whether its cluster had a leader in the last survey, or could elect one.
+    had_majority: bool,
 }
 
 impl RecoveryWatch {
@@ -79,7 +83,15 @@ impl RecoveryWatch {
         if let Some(url) = listed.find(|url| stage(url) == Some(&MemberStage::Recovering)) {
             self.recovering = Some(url.clone());
         }
+        let had_majority =
+            core::mem::replace(&mut self.had_majority, wait_for_leader(survey) == Wait::Election);
+        let is_foreign = |url: &String| survey.fellows(own).all(|(at, _)| at != url);
         match Standing::of(survey) {
+            Standing::Disputed(url) | Standing::Replaced(url)
+                if had_majority && is_foreign(url) =>
+            {
+                Standing::Contested(url)
+            }
             Standing::Confirmed => {
                 self.recovering = None;
                 Standing::Confirmed

@@ -98,7 +98,7 @@ impl fmt::Display for Wait {
                 "a larger size or other flags: this member's peer URL is not in the desired membership; \
                  add it to --autopilot-peers, or stop this member",
             ),
-            Wait::Admission => f.write_str("the leader to add this member"),
+            Wait::Admission => f.write_str("the leader to add this member: give all members the same --autopilot-peers"),
             Wait::Rollout([(one, size), (other, other_size)]) => write!(
                 f,
                 "the same peers in all members' flags: {one} lists {size}, and {other} \
@@ -128,8 +128,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Foreign(url) => write!(
                 f,
-                "{url}, which belongs to another cluster: if that is not needed, stop its members, \
-                 and start them on empty data directories"
+                "{url}, which belongs to another cluster: stop the members of the unwanted one of the two, \
+                 move their files away, and start them on empty data directories"
             ),
             Wait::Proof(url) => write!(
                 f,
@@ -144,7 +144,7 @@ impl fmt::Display for Wait {
             ),
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
-                 --autopilot-peers and start the other members, or run `etcdctl member update`; if they are \
+                 --autopilot-peers and start the other members with it, or run `etcdctl member update`; if they are \
                  lost, run `etcdctl autopilot recover`; if it is a copy, empty its data directory",
             ),
             Wait::Restart(url) => write!(
@@ -154,8 +154,8 @@ impl fmt::Display for Wait {
             ),
             Wait::TwoClusters => f.write_str(
                 "an operator: the peers belong to two clusters, which `etcdctl autopilot status` shows; stop \
-                 the members of the unwanted one, and start them on empty data directories; if they are gone \
-                 for good, restart this member",
+                 the members of the unwanted one, move their files away, and start them on empty data \
+                 directories; if they are gone for good, restart this member",
             ),
         }
     }

@@ -317,7 +317,14 @@ impl StartMachine {
             Standing::Disputed(witness) => return self.await_proof(survey, witness.clone()),
             Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
             Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
-            Standing::Replaced(leader) => (REPLACED, QuarantineReason::Replaced, leader),
+            Standing::Replaced(leader) if self.stage != StartStage::Yielded => {
+                (REPLACED, QuarantineReason::Replaced, leader)
+            }
+            // Its cluster has served beside the recovered one, so the operator chooses.
+            Standing::Replaced(peer) | Standing::Contested(peer) => {
+                self.rival = Some(peer.clone());
+                return self.wait_with_files(survey, autopilot::Wait::TwoClusters);
+            }
         };
         self.warn(warning, "reported-by", leader);
         self.retire(Some(reason));

@@ -124,10 +124,11 @@ impl StoredBackups {
     async fn list_own(&self) -> Result<Vec<ArchivedCluster>, ExitError> {
         if let StorageUrl::File(path) = StorageUrl::parse(&self.url)?
             && matches!(path.try_exists(), Ok(false))
-            && (self.expects_data || !path.parent().is_some_and(is_mounted))
+            && (self.expects_data
+                || !path.ancestors().find(|it| it.exists()).is_some_and(is_mounted))
         {
             return Err(ExitError::new(format!(
-                "{0} does not exist: mount it, or for a new deployment run `mkdir -p {0}`",
+                "{0} does not exist: mount it, or for a new deployment run `mkdir -p {0}` as the server's user",
                 path.display()
             )));
         }

@@ -43,6 +43,15 @@ fn a_moved_member_waits_for_its_leader_or_for_a_majority() {
 }
 
 #[test]
+fn a_copy_makes_no_majority_with_a_member_that_was_not_told_of_a_move() {
+    for (places, waits) in
+        [("gone voter=2 voter+moved", true), ("voter=2 voter=2 voter+moved", false)]
+    {
+        assert_eq!(is_misplaced(&after_move(places, 3, 3)), waits, "{places}");
+    }
+}
+
+#[test]
 fn the_leader_lists_a_member_where_it_answers_but_not_its_copy() {
     let found =
         Relocation::next(&after_move("leader voter voter+moved", 1, 3), Some(&desired([1, 2, 13])));

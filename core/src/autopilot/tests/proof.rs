@@ -77,6 +77,8 @@ fn a_survivor_that_has_seen_the_recovery_begin_does_not_wait_for_the_lost() {
         watch.judge(&survey(before, 1, 4));
         assert_eq!(watch.judge(&after) == Standing::Replaced(&url(2)), is_proven, "{before}");
     }
+    watch.judge(&survey("voter voter leader gone", 1, 4));
+    assert_eq!(watch.judge(&after), Standing::Contested(&url(2)), "the majority was not lost");
 }
 
 #[test]

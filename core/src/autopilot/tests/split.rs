@@ -104,3 +104,14 @@ fn a_restored_cluster_does_not_serve_while_its_source_restarts() {
     assert!(waits(&survey), "it is silent");
     assert!(!waits(&super::survey("voter voter empty", 1, 3)), "it was emptied");
 }
+
+#[test]
+fn neither_size_nor_flags_put_an_empty_cluster_before_one_with_data() {
+    for (places, empty) in [("a:1* b:23* b:23*", &[2, 3][..]), ("a:1* - - - - b:6*", &[6])] {
+        let mut survey = split(places);
+        empty.iter().for_each(|place| running_at(&mut survey, *place).revision = 1);
+        assert_eq!(must_yield(&survey), None, "{places}");
+        survey.me = url(empty[0]);
+        assert_eq!(must_yield(&survey), Some(&url(1)), "{places}");
+    }
+}

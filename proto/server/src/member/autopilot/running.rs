@@ -121,6 +121,10 @@ impl Pilot {
                 }
                 None => return Some(survey),
             },
+            Standing::Contested(peer) => {
+                self.exchange.has_yielded.set(true);
+                peer
+            }
             Standing::Disputed(peer)
             | Standing::Removed(peer)
             | Standing::Replaced(peer)

@@ -5,7 +5,7 @@ use super::exchange::ReportSource;
 use keel_core::autopilot::{MemberSettings, MemberStage, Running, best_survivor, is_misplaced};
 use keel_core::members::Cluster;
 use keel_core::startup::{StartEvent, StartMachine, StartPhase};
-use keel_core::{Boot, Instant, NodeId};
+use keel_core::{Boot, Command, Entry, Instant, NodeId, Payload};
 use keel_host::{Host, Time};
 
 const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
@@ -29,6 +29,8 @@ impl Pilot {
             cluster,
             applied,
             last,
+            // Any later one would take a replay.
+            revision: i64::from(is_unwritten(boot)),
             ..Running::default()
         }));
     }
@@ -82,4 +84,14 @@ impl Pilot {
     pub(in crate::member) fn show_starting(&self, activity: String) {
         self.show(self.last_survey.as_ref().expect("the peers are asked first"), None, activity);
     }
+}
+
+/// Whether the store is certain to be at its first revision.
+fn is_unwritten(boot: &Boot) -> bool {
+    let may_write = |entry: &Entry| match &entry.payload {
+        Payload::Command(it) => matches!(*it.command, Command::Put(_) | Command::Txn(_)),
+        Payload::Empty | Payload::Change { .. } => false,
+    };
+    boot.checkpoint.as_ref().is_none_or(|it| it.store.revision() == 1)
+        && !boot.entries.iter().any(may_write)
 }
