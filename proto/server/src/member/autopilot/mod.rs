@@ -44,6 +44,8 @@ pub(super) struct Pilot {
     surveyor: Surveyor,
     autopilot: Autopilot,
     recovery: RecoveryWatch,
+    /// That of the running member in its first survey.
+    first_revision: Option<i64>,
     gate: ClientGate,
     pub(super) routes: SharedRoutes,
     /// The pause between two surveys.
@@ -82,6 +84,7 @@ impl Pilot {
             // The node draws from the same seed.
             seed: !seed,
             last_survey: None,
+            first_revision: None,
             notice: "",
             recovery: RecoveryWatch::default(),
             logger: logger.clone(),

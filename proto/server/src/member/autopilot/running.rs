@@ -113,16 +113,20 @@ impl Pilot {
         let survey = self.survey(desired.as_ref()).await;
         let standing = self.recovery.judge(&survey);
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
+        let (revision, status) = handle.revision_and_status();
+        // A majority that has only started beside its recovery has no writes that the operator has not given up.
+        let has_written = *self.first_revision.get_or_insert(revision) < revision;
+        let keeps_files = has_written || survey.knows_removed(status.id).is_none();
         let peer = match standing {
             Standing::Confirmed | Standing::Undisputed => match must_yield(&survey) {
                 Some(peer) => {
-                    self.exchange.has_yielded.set(true);
+                    self.exchange.has_yielded.set(keeps_files);
                     peer
                 }
                 None => return Some(survey),
             },
             Standing::Contested(peer) => {
-                self.exchange.has_yielded.set(true);
+                self.exchange.has_yielded.set(keeps_files);
                 peer
             }
             Standing::Disputed(peer)
