@@ -2,7 +2,7 @@
 //! the memory of one piece, whatever its size.
 
 use super::history::VersionRef;
-use super::range::{keeps_lease, passes_filters};
+use super::range::passes_filters;
 use super::read_ahead::ReadWindow;
 use super::record;
 use super::state::State;
@@ -93,7 +93,7 @@ impl Selection {
     pub(super) fn add(&mut self, found: &VersionRef<'_>) {
         self.len += 1;
         self.bytes += field_bytes(match self.range.keys_only {
-            true => record::without_value(found.record, keeps_lease(&self.range)).len(),
+            true => record::without_value(found.record, true).len(),
             false => found.record.len(),
         });
     }

@@ -120,8 +120,6 @@ impl State {
     /// Keeps the first versions in a heap, so a limit bounds the memory.
     async fn select_sorted(&self, range: &Range, moment: Moment, pace: &mut Pace) -> Selected {
         let limit = limit(range);
-        // etcd applies the limit before sorting if no order is given, even if a sort target is.
-        let stops_early = range.order == SortOrder::None && !is_filtered(range);
         let count = self.count(&range.keys, moment, pace).await;
         let most = usize::try_from(count).map_or(limit, |count| count.min(limit));
         let heap_bytes = (most + 1) * size_of::<SortedVersion<'_>>();
@@ -139,9 +137,6 @@ impl State {
             }
             nth += 1;
             pace.visit(compared_bytes(range, &found)).await;
-            if stops_early && nth > limit {
-                break;
-            }
         }
         let mut selection = Selection::of(range, Source::default());
         let mut positions = Vec::with_capacity(first.len());
@@ -179,15 +174,10 @@ impl State {
 
     pub(super) fn response_record(&self, range: &Range, found: &VersionRef<'_>) -> Record {
         if range.keys_only {
-            return record::without_value(found.record, keeps_lease(range));
+            return record::without_value(found.record, true);
         }
         self.history.share(found)
     }
-}
-
-/// Whether a response with `keys_only` names the leases.
-pub(super) fn keeps_lease(range: &Range) -> bool {
-    range.target == SortTarget::Value
 }
 
 /// The most versions in a response.

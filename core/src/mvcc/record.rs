@@ -96,8 +96,7 @@ pub fn lease(record: &[u8]) -> LeaseId {
     fields(record).lease
 }
 
-/// Encodes the record without its value, for `keys_only`. etcd answers such requests from its
-/// index, which does not contain leases, so the lease is usually omitted, too.
+/// Encodes the record without its value, for `keys_only`.
 #[must_use]
 pub fn without_value(record: &[u8], keep_lease: bool) -> Bytes {
     let mut fields = fields(record);

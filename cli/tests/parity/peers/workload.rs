@@ -1,5 +1,5 @@
 //! The same random operations on both servers: every response has to be equal, and HashKV at every
-//! compared revision.
+//! compared revision. Where etcd reads wrongly, it gets a request that means the same: see [`range_for_etcd`].
 
 use crate::{Pair, with_pair};
 use bytes::Bytes;
@@ -71,11 +71,14 @@ impl Both {
 
     /// Makes a call on both; an error is a response without a message.
     pub(crate) async fn ask<R: Rpc>(&mut self, request: &R) -> [Option<R::Response>; 2] {
-        let method = R::method();
-        let bytes = request.encode_to_vec();
+        self.ask_each([request; 2]).await
+    }
+
+    /// The same with one request for keel and one for etcd.
+    async fn ask_each<R: Rpc>(&mut self, requests: [&R; 2]) -> [Option<R::Response>; 2] {
         let mut answers = [None, None];
-        for (conn, answer) in self.conns.iter_mut().zip(&mut answers) {
-            conn.call(&method, &bytes);
+        for ((conn, answer), request) in self.conns.iter_mut().zip(&mut answers).zip(requests) {
+            conn.call(&R::method(), &request.encode_to_vec());
             while let ConnectionEvent::Message(_, message) =
                 conn.next().await.expect("the connection stays open")
             {
@@ -95,9 +98,29 @@ impl Both {
         strip: fn(&mut R::Response),
     ) -> Option<R::Response>
     where
-        R: Rpc<Response: PartialEq + Debug> + Debug,
+        R: Rpc<Response: PartialEq + Debug> + Clone + Debug,
     {
-        let mut answers = self.ask(request).await;
+        self.ask_corrected(n, request, strip, |_| {}, |_, _| {}).await
+    }
+
+    /// The same, but etcd gets the request after `rewrite`, and its response goes through `finish`.
+    async fn ask_corrected<R>(
+        &mut self,
+        n: u64,
+        request: &R,
+        strip: fn(&mut R::Response),
+        rewrite: fn(&mut R),
+        finish: fn(&R, &mut R::Response),
+    ) -> Option<R::Response>
+    where
+        R: Rpc<Response: PartialEq + Debug> + Clone + Debug,
+    {
+        let mut rewritten = request.clone();
+        rewrite(&mut rewritten);
+        let mut answers = self.ask_each([request, &rewritten]).await;
+        if let [_, Some(theirs)] = &mut answers {
+            finish(request, theirs);
+        }
         answers.iter_mut().flatten().for_each(strip);
         let [ours, theirs] = answers;
         assert_eq!(ours, theirs, "operation {n}: {request:?}");
@@ -121,6 +144,45 @@ fn strip_txn(txn: &mut pb::TxnResponse) {
             Response::ResponsePut(put) => strip(&mut put.header),
             Response::ResponseDeleteRange(delete) => strip(&mut delete.header),
             Response::ResponseTxn(inner) => strip_txn(inner),
+        }
+    }
+}
+
+/// Avoids two faults of etcd: it applies the limit before a sort without an order, and a keys-only read loses the
+/// leases. So it gets the order, and [`drop_values`] takes the place of `keys_only`.
+fn range_for_etcd(range: &mut pb::RangeRequest) {
+    if range.sort_order == 0 && range.sort_target != 0 && range.limit > 0 {
+        range.set_sort_order(pb::range_request::SortOrder::Ascend);
+    }
+    range.keys_only = false;
+}
+
+fn drop_values(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
+    if request.keys_only {
+        response.kvs.iter_mut().for_each(|kv| kv.value.clear());
+    }
+}
+
+fn txn_for_etcd(txn: &mut pb::TxnRequest) {
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Request::RequestRange(range)) => range_for_etcd(range),
+            Some(Request::RequestTxn(inner)) => txn_for_etcd(inner),
+            _ => {}
+        }
+    }
+}
+
+fn drop_txn_values(request: &pb::TxnRequest, response: &mut pb::TxnResponse) {
+    use pb::response_op::Response;
+    let ops = if response.succeeded { &request.success } else { &request.failure };
+    for (op, result) in ops.iter().zip(&mut response.responses) {
+        match op.request.as_ref().zip(result.response.as_mut()) {
+            Some((Request::RequestRange(range), Response::ResponseRange(it))) => {
+                drop_values(range, it)
+            }
+            Some((Request::RequestTxn(txn), Response::ResponseTxn(it))) => drop_txn_values(txn, it),
+            _ => {}
         }
     }
 }
@@ -263,13 +325,21 @@ async fn step(both: &mut Both, random: &mut Random, n: u64, revision: &mut i64) 
         }
         65..=89 => {
             let request = txn(random, 0);
-            let ours = both.ask_alike(n, &request, strip_txn).await;
+            let ours =
+                both.ask_corrected(n, &request, strip_txn, txn_for_etcd, drop_txn_values).await;
             note(revision, ours.and_then(|answer| answer.header));
         }
         90..=94 => {
             let back = i64::try_from(random.below(200)).expect("the number fits its type");
             let request = pb::RangeRequest { revision: (*revision - back).max(1), ..range(random) };
-            both.ask_alike(n, &request, |it| strip(&mut it.header)).await;
+            both.ask_corrected(
+                n,
+                &request,
+                |it| strip(&mut it.header),
+                range_for_etcd,
+                drop_values,
+            )
+            .await;
         }
         95..=97 => {
             let id = i64::try_from(random.below(LEASES) + 1).expect("the number fits its type");

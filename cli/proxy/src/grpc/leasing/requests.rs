@@ -35,7 +35,7 @@ pub(super) fn narrowed(
     if request.count_only {
         whole.kvs.clear();
     } else if request.keys_only {
-        whole.kvs.iter_mut().for_each(|kv| (kv.value, kv.lease) = (Bytes::new(), 0));
+        whole.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
     }
     whole
 }

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 /// The line between actions and responses.
 const DASHES: &str = "----";
 
+/// The start of the line between etcd's responses and keel's, where they are meant to differ. The reason follows.
+const CORRECTED: &str = "---- keel: ";
+
 /// The prefix of a comment with flags for the server.
 const FLAGS: &str = "# flags: ";
 
@@ -26,9 +29,29 @@ pub(super) struct Block {
     lines: Vec<String>,
     /// The expected responses; `None` if they are not recorded yet.
     pub(super) responses: Option<Vec<String>>,
+    /// Why keel responds otherwise, and how.
+    correction: Option<(String, Vec<String>)>,
 }
 
 impl Block {
+    /// The responses that are expected of keel, or of etcd.
+    pub(super) fn expected(&self, is_ours: bool) -> Option<&Vec<String>> {
+        let corrected = self.correction.as_ref().filter(|_| is_ours);
+        corrected.map(|(_, responses)| responses).or(self.responses.as_ref())
+    }
+
+    fn add_line(&mut self, line: &str) {
+        if let Some(reason) = line.strip_prefix(CORRECTED) {
+            self.correction = Some((reason.into(), Vec::new()));
+            return;
+        }
+        match (&mut self.correction, &mut self.responses) {
+            (Some((_, responses)), _) | (None, Some(responses)) => responses.push(line.into()),
+            (None, None) if line == DASHES => self.responses = Some(Vec::new()),
+            (None, None) => self.lines.push(line.into()),
+        }
+    }
+
     /// The actions: a line that begins with a space continues the one before.
     pub(super) fn actions(&self) -> Vec<String> {
         let mut actions: Vec<String> = Vec::new();
@@ -60,13 +83,10 @@ impl Transcript {
                 line: number + 1,
                 lines: vec![String::from(line)],
                 responses: None,
+                correction: None,
             };
             while let Some((_, line)) = lines.next_if(|(_, line)| !line.is_empty()) {
-                match &mut block.responses {
-                    None if line == DASHES => block.responses = Some(Vec::new()),
-                    None => block.lines.push(String::from(line)),
-                    Some(responses) => responses.push(String::from(line)),
-                }
+                block.add_line(line);
             }
             transcript.blocks.push(block);
         }
@@ -91,6 +111,10 @@ impl Transcript {
             block.before.iter().chain(&block.lines).for_each(|one| line(one));
             line(DASHES);
             block.responses.iter().flatten().for_each(|one| line(one));
+            if let Some((reason, responses)) = &block.correction {
+                line(&format!("{CORRECTED}{reason}"));
+                responses.iter().for_each(|one| line(one));
+            }
         }
         self.tail.iter().for_each(|one| line(one));
         std::fs::write(&self.path, text)

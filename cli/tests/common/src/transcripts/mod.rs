@@ -24,6 +24,8 @@
 //! snapshot                   take a snapshot, check its framing, and describe its contents
 //! ```
 //!
+//! Where etcd is wrong, a line `---- keel: REASON` and the right responses follow. Recording leaves those alone.
+//!
 //! A comment `# flags: --name=value` starts the file's server with that flag.
 //!
 //! Fields have their protobuf names, and are nested in braces. `"x"*1000` is a string of a thousand

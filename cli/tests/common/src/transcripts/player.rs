@@ -57,7 +57,7 @@ pub fn play<K>(name: &str, ours_with: &[&str], connect: impl FnOnce(&Server) -> 
     let (endpoint, _kept) = connect(&server);
     let differences = block_on(async {
         let mut player = Player::new(&endpoint).await;
-        player.play(&mut transcript, path, record).await
+        player.play(&mut transcript, path, record, binary == ours()).await
     });
     if record && differences.is_empty() {
         transcript.write();
@@ -91,6 +91,7 @@ impl Player {
         transcript: &mut Transcript,
         path: &Path,
         record: bool,
+        is_ours: bool,
     ) -> Vec<String> {
         let mut differences = Vec::new();
         for block in &mut transcript.blocks {
@@ -103,8 +104,8 @@ impl Player {
             let silent = responses.iter().any(|line| line.ends_with(NOTHING));
             if record {
                 block.responses = Some(responses);
-            } else if block.responses.as_ref() != Some(&responses) {
-                let due = block.responses.clone().unwrap_or_default();
+            } else if block.expected(is_ours) != Some(&responses) {
+                let due = block.expected(is_ours).cloned().unwrap_or_default();
                 let (actions, due) = (block.actions().join("\n"), due.join("\n  "));
                 let came = responses.join("\n  ");
                 let at = format!("{}:{}", path.display(), block.line);

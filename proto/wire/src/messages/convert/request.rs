@@ -84,13 +84,16 @@ pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     request.success.iter().all(reads) && request.failure.iter().all(reads)
 }
 
-/// Whether a read-only transaction may be served without a quorum round.
+/// Whether a read-only transaction may be served without a quorum round. Only its reads can ask for that, so
+/// one without any is linearizable.
 #[must_use]
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
-    request.success.iter().chain(&request.failure).all(|op| match &op.request {
-        Some(pb::request_op::Request::RequestRange(range)) => range.serializable,
-        _ => false,
-    })
+    let mut ops = request.success.iter().chain(&request.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(|op| match &op.request {
+            Some(pb::request_op::Request::RequestRange(range)) => range.serializable,
+            _ => false,
+        })
 }
 
 /// The command of an entry that changes nothing.
