@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 /// The id in responses that concern no single watch, or one that was not created.
-const NO_WATCH: i64 = -1;
+pub(super) const NO_WATCH: i64 = -1;
 
 /// The current number of streams, watches and deliveries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct Hub {
     /// The stream that led the last step for unsynced watches.
     pub(super) last_stream: u32,
     /// The progress timers of streams that need one.
-    timers: BTreeSet<(Instant, u32)>,
+    pub(super) timers: BTreeSet<(Instant, u32)>,
     /// See [`Hub::with_step_limit`].
     pub(super) step_limit: Option<usize>,
     /// The search for the watches that a large revision concerns, while there is one.
@@ -268,7 +268,7 @@ impl Hub {
         self.run_timers();
     }
 
-    fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {
+    pub(super) fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {
         if let Some(slot) = self.slots.get(&stream).copied() {
             then(self, slot);
         }
@@ -320,6 +320,7 @@ impl Hub {
             watch,
             permit,
             start,
+            reported: start - 1,
             sync_state: standing,
             eventful: false,
         };
@@ -380,89 +381,27 @@ impl Hub {
         }
     }
 
-    /// Sends one progress notification for the whole stream if it has watches and all of them are
-    /// synced; otherwise nothing. As in etcd, a watch that a compaction ended prevents it until the
-    /// client cancels that watch. Without credit, the notification is dropped.
-    fn on_progress(&mut self, slot: u32) {
-        let stream = self.streams.get(slot);
-        let informed = |watcher: &u32| self.is_up_to_date(self.watchers.get(*watcher));
-        let all = stream.watches.values().all(informed);
-        if (all || mutant!(ProgressAhead)) && !stream.watches.is_empty() && stream.has_credit() {
-            self.respond(slot, NO_WATCH, self.revision, WatchResponse::Progress);
-        }
-    }
-
-    /// Sends a progress notification to each watch of a stream that is up to date, so that its client can resume
-    /// from there. It is for a stream that is about to end, and needs no credit.
-    #[doc(hidden)]
-    pub fn report_resume_points(&mut self, stream: StreamId) {
-        self.with_stream(stream, |hub, slot| {
-            let watchers = hub.streams.get(slot).watches.values().map(|at| hub.watchers.get(*at));
-            let ids: Vec<_> = watchers.filter(|it| hub.is_up_to_date(it)).map(|it| it.id).collect();
-            for id in ids {
-                hub.respond(slot, id, hub.revision, WatchResponse::Progress);
-            }
-        });
-    }
-
-    /// Whether a watch has received all events up to now and its start revision is reached.
-    fn is_up_to_date(&self, watcher: &Watcher) -> bool {
-        matches!(watcher.sync_state, WatchState::Synced(_)) && self.revision >= watcher.watch.start
-    }
-
-    fn set_timer(&mut self, slot: u32) {
-        let stream = self.streams.get_mut(slot);
-        if stream.next_tick.is_none() {
-            let tick = stream.tick_after(self.now);
-            stream.next_tick = Some(tick);
-            self.timers.insert((tick, slot));
-        }
-    }
-
-    fn run_timers(&mut self) {
-        while let Some((at, slot)) = self.timers.first().copied() {
-            if at > self.now {
-                return;
-            }
-            self.timers.pop_first();
-            self.streams.get_mut(slot).next_tick = None;
-            if self.streams.get(slot).progress_watches > 0 {
-                self.on_progress_tick(slot);
-                self.set_timer(slot);
-            }
-        }
-    }
-
-    /// Sends a progress notification to each watch that requested them, is synced, and has received
-    /// nothing since the last tick.
-    fn on_progress_tick(&mut self, slot: u32) {
-        let watches: Vec<_> = self.streams.get(slot).watches.values().copied().collect();
-        for watch in watches {
-            let watcher = self.watchers.get_mut(watch);
-            let eventful = mem::replace(&mut watcher.eventful, false);
-            let (id, wanted) = (watcher.id, watcher.watch.progress && !eventful);
-            let due = wanted && self.is_up_to_date(self.watchers.get(watch));
-            if due && self.streams.get(slot).has_credit() {
-                self.respond(slot, id, self.revision, WatchResponse::Progress);
-            }
-        }
-    }
-
-    /// Sends the events of a batch to the synced watches. After a gap (an installed snapshot or a
-    /// missed batch), all watches read the history instead. So do those for which the batch is too large.
     fn on_applied(&mut self, batch: &Batch) {
         if batch.view.index < self.view.index {
             return; // The hub was created with a newer state.
         }
         let before = self.revision;
-        let auth = mem::replace(&mut self.view, batch.view.clone()).auth;
+        let View { auth, kv, .. } = mem::replace(&mut self.view, batch.view.clone());
         self.states.advance(self.now, batch.view.kv.clone(), &self.readers);
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
         self.cancel_denied(&auth);
-        if self.revision == before {
-            return;
+        if self.revision > before {
+            self.send_batch(batch, before);
         }
+        if self.view.kv.compacted() > kv.compacted() {
+            self.notify_overtaken();
+        }
+    }
+
+    /// Sends the events after revision `before` to the synced watches. After a gap (an installed snapshot or a
+    /// missed batch), all watches read the history instead. So do those for which the batch is too large.
+    fn send_batch(&mut self, batch: &Batch, before: i64) {
         // Every revision has an event, so if there is no gap, the last event has the revision of
         // the view.
         let last = batch.events.last().map(|event| event.revision.main);
@@ -555,6 +494,7 @@ impl Hub {
             }
             stream.spend(piece.cost);
             watcher.eventful = true;
+            watcher.reported = piece.last;
             let delivery = Delivery {
                 stream: stream.id,
                 id: watcher.id,

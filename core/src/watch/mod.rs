@@ -20,6 +20,7 @@ mod index;
 mod intervals;
 mod large;
 mod permit;
+mod progress;
 mod readable;
 mod router;
 mod slab;

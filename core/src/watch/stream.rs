@@ -30,6 +30,8 @@ pub(super) struct Watcher {
     pub(super) permit: Option<WatchPermit>,
     /// Its start revision.
     pub(super) start: i64,
+    /// Its client knows that it has all events up to this revision, or a later one.
+    pub(super) reported: i64,
     pub(super) sync_state: WatchState,
     /// Whether it has received events since the last tick of the progress timer.
     pub(super) eventful: bool,

@@ -144,9 +144,10 @@ impl ObservedWatch {
     ///
     /// # Errors
     ///
-    /// If it is older than an event that was sent, or than the start revision.
+    /// If it is older than an event that was sent, or if the watch would resume before its start. Unlike
+    /// etcd, a member answers a request at the revision just before that.
     pub fn on_progress(&mut self, revision: i64) -> Result<(), Violation> {
-        if revision < self.received_up_to.max(self.stream_start) {
+        if revision < self.received_up_to.max(self.stream_start - 1) {
             let ObservedWatch { received_up_to, stream_start: opened, .. } = self;
             let what = format!(
                 "progress to {revision}, but events were sent up to {received_up_to}, and the \
@@ -292,7 +293,7 @@ mod tests {
         back.on_events(vec![observed(3, 0, "b")], false).expect("it is new");
         assert!(back.on_progress(2).is_err(), "it was told of 3");
         let mut early = ObservedWatch::starting_at(9, WatchRequest::all());
-        assert!(early.on_progress(8).is_err(), "9 is not there yet");
+        assert!(early.on_progress(7).is_err(), "it would resume from 8");
         assert!(early.on_events(vec![observed(8, 0, "x")], false).is_err(), "it asked from 9 on");
 
         let mut invented = ObservedWatch::starting_at(4, WatchRequest::all());

@@ -80,9 +80,12 @@ impl HubRoute {
             hubs[hub].send(*batches, batch, route);
         };
         let revision = batch.events.last().map_or(batch.before, |event| event.revision.main);
-        let keeps_users = before.as_ref().is_some_and(|it| Arc::ptr_eq(&it.auth, &batch.view.auth));
-        // A snapshot has no events, and a change of users may end any watch.
-        match keeps_users && revision == batch.view.kv.revision() && !batch.omits_events() {
+        // A snapshot has no events. A change of users may end any watch, and a compaction may notify any.
+        let only_writes = before.as_ref().is_some_and(|it| {
+            Arc::ptr_eq(&it.auth, &batch.view.auth)
+                && it.kv.compacted() == batch.view.kv.compacted()
+        });
+        match only_writes && revision == batch.view.kv.revision() && !batch.omits_events() {
             true => router.route(&batch.events, send),
             false => router.hubs().for_each(&mut send),
         }

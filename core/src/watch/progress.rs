@@ -1,0 +1,102 @@
+//! Progress notifications, which tell a client the revision after which it can resume a watch.
+
+use super::hub::{Hub, NO_WATCH};
+use super::stream::{WatchState, Watcher};
+use super::{StreamId, WatchResponse};
+use alloc::vec::Vec;
+use core::mem;
+
+impl Hub {
+    /// Sends one progress notification for the whole stream if it has watches and all of them are
+    /// synced; otherwise nothing. As in etcd, a watch that a compaction ended prevents it until the
+    /// client cancels that watch. Without credit, the notification is dropped.
+    pub(super) fn on_progress(&mut self, slot: u32) {
+        let stream = self.streams.get(slot);
+        // A client resumes after the answer's revision, which must not take it to before a watch's start.
+        let mut watchers = stream.watches.values().map(|watch| self.watchers.get(*watch));
+        let all = watchers.all(|it| it.is_synced() && it.watch.start <= self.revision + 1);
+        if (all || mutant!(ProgressAhead)) && !stream.watches.is_empty() && stream.has_credit() {
+            self.respond(slot, NO_WATCH, self.revision, WatchResponse::Progress);
+        }
+    }
+
+    /// Sends a progress notification to each watch of a stream that is up to date, so that its client can resume
+    /// from there. It is for a stream that is about to end, and needs no credit.
+    #[doc(hidden)]
+    pub fn report_resume_points(&mut self, stream: StreamId) {
+        self.with_stream(stream, |hub, slot| {
+            let watchers = hub.streams.get(slot).watches.values().map(|at| hub.watchers.get(*at));
+            let ids: Vec<_> = watchers.filter(|it| hub.is_up_to_date(it)).map(|it| it.id).collect();
+            for id in ids {
+                hub.respond(slot, id, hub.revision, WatchResponse::Progress);
+            }
+        });
+    }
+
+    /// Whether a watch has received all events up to now and its start revision is reached.
+    fn is_up_to_date(&self, watcher: &Watcher) -> bool {
+        watcher.is_synced() && self.revision >= watcher.watch.start
+    }
+
+    pub(super) fn set_timer(&mut self, slot: u32) {
+        let stream = self.streams.get_mut(slot);
+        if stream.next_tick.is_none() {
+            let tick = stream.tick_after(self.now);
+            stream.next_tick = Some(tick);
+            self.timers.insert((tick, slot));
+        }
+    }
+
+    pub(super) fn run_timers(&mut self) {
+        while let Some((at, slot)) = self.timers.first().copied() {
+            if at > self.now {
+                return;
+            }
+            self.timers.pop_first();
+            self.streams.get_mut(slot).next_tick = None;
+            if self.streams.get(slot).progress_watches > 0 {
+                self.on_progress_tick(slot);
+                self.set_timer(slot);
+            }
+        }
+    }
+
+    /// Sends a progress notification to each watch that requested them, is synced, and has received
+    /// nothing since the last tick.
+    fn on_progress_tick(&mut self, slot: u32) {
+        let watches: Vec<_> = self.streams.get(slot).watches.values().copied().collect();
+        for watch in watches {
+            let watcher = self.watchers.get_mut(watch);
+            let eventful = mem::replace(&mut watcher.eventful, false);
+            if watcher.watch.progress && !eventful {
+                self.notify(watch);
+            }
+        }
+    }
+
+    /// After a compaction, notifies the watches that have missed nothing, but could not resume from the last
+    /// revision that they were told.
+    pub(super) fn notify_overtaken(&mut self) {
+        let compacted = self.view.kv.compacted();
+        let overtaken =
+            self.watchers.iter().filter(|(_, it)| it.watch.progress && it.reported < compacted);
+        for watch in overtaken.map(|(watch, _)| watch).collect::<Vec<_>>() {
+            self.notify(watch);
+        }
+    }
+
+    /// Notifies a watch if it is up to date and its stream has credit.
+    fn notify(&mut self, watch: u32) {
+        let watcher = self.watchers.get(watch);
+        if self.is_up_to_date(watcher) && self.streams.get(watcher.stream).has_credit() {
+            self.respond(watcher.stream, watcher.id, self.revision, WatchResponse::Progress);
+            self.watchers.get_mut(watch).reported = self.revision;
+        }
+    }
+}
+
+impl Watcher {
+    fn is_synced(&self) -> bool {
+        matches!(self.sync_state, WatchState::Synced(_))
+    }
+}
