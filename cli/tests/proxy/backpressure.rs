@@ -2,6 +2,7 @@
 
 use crate::client::{BUDGET_FLAG, MB, Watches, authorized, connect, metric, prefix, put};
 use keel_testing::calls::{ask, get_request, put_request};
+use keel_testing::files::{self, temp_dir};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::wait::{such_that, until};
@@ -46,7 +47,13 @@ fn unread_events_wait_at_the_member_on_the_one_stream_that_has_all_watches_of_a_
 #[test]
 fn slow_watches_outlive_their_token() {
     block_on(async {
-        let server = Server::start_with(&ours(), &["--bcrypt-cost=4", "--auth-token-ttl=5"]);
+        // A simple token would not expire under an open stream.
+        let dir = temp_dir();
+        let key = dir.path().join("key");
+        files::write(&key, "a secret of some length");
+        let tokens =
+            format!("--auth-token=jwt,sign-method=HS256,ttl=10s,priv-key={}", key.display());
+        let server = Server::start_with(&ours(), &["--bcrypt-cost=4", &tokens]);
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
         for words in ["user add root:p", "user grant-role root root", "auth enable"] {
             server.ctl().ok(words);
@@ -62,9 +69,8 @@ fn slow_watches_outlive_their_token() {
         let mut fast = Watches::open(&proxy.endpoint, Some(&old)).await;
         fast.create(prefix("a")).await.expect("the watch is accepted");
         let read = get_request("a");
-        // Each use prolongs a token.
         while kv.range(authorized(read.clone(), Some(&old))).await.is_ok() {
-            tokio::time::sleep(Duration::from_secs(7)).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let refusal = slow.create(prefix("a")).await.expect_err("the token has ended");
         assert_contains(&refusal, "invalid auth token");

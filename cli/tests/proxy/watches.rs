@@ -163,9 +163,10 @@ fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
             put(&client, "old", 100_000).await;
         }
         let progress = || RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-        // The cluster does not answer for a watch of the next revision.
-        let mut asker = Watcher::of(&client, "quiet", 102).await;
+        // The cluster does not answer for a watch that starts after the next revision.
+        let mut asker = Watcher::of(&client, "quiet", 103).await;
         asker.say(progress());
+        put(&client, "x", 1).await;
         put(&client, "x", 1).await;
         let other = Watcher::of(&client, "quiet", 0).await;
         asker.say(create("old", 1));
@@ -178,22 +179,26 @@ fn an_answer_about_progress_waits_for_a_watch_that_came_after_the_request() {
         }
         asker.say(progress());
         let answer = asker.receive().await;
-        assert_eq!((answer.watch_id, answer.header.map(|header| header.revision)), (-1, Some(102)));
+        assert_eq!((answer.watch_id, answer.header.map(|header| header.revision)), (-1, Some(103)));
     });
 }
 
 #[test]
-fn a_shared_watch_is_told_no_progress_before_its_start_revision() {
+fn a_shared_watch_is_told_no_progress_that_would_resume_it_before_its_start() {
     let server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
     block_on(async {
         let client = Client::connect(&proxy.endpoint).await;
         let progress = || RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let mut current = Watcher::of(&client, "key", 0).await;
-        let mut future = Watcher::of(&client, "key", 2).await;
+        let mut next = Watcher::of(&client, "key", 2).await;
+        let mut future = Watcher::of(&client, "key", 3).await;
         future.say(progress());
         current.say(progress());
         assert_eq!(current.receive().await.watch_id, -1);
+        next.say(progress());
+        assert_eq!(next.receive().await.watch_id, -1);
+        put(&client, "key", 1).await;
         put(&client, "key", 1).await;
         assert_eq!(future.receive().await.events.len(), 1);
     });

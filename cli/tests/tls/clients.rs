@@ -1,6 +1,6 @@
 //! Which clients a port accepts, and how it authenticates them.
 
-use crate::{Secured, https_get};
+use crate::{Secured, https_exchange, https_get};
 use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
 use keel_testing::http::{http_exchange, http_get};
@@ -147,10 +147,20 @@ fn a_user_is_known_by_the_certificate() {
         assert_eq!(put(&ann), Ok(()));
         let why = put(&eve).expect_err("there is no such user");
         assert_contains(&why, "etcdserver: permission denied");
-        // Calls in JSON do not authenticate users by certificate, and return an error.
-        let answer = https_get(&authority, Some(&ann), &secured.secure, "/v3/kv/range");
-        assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-        assert_contains(&answer, "CommonName of client");
+        // etcd refuses all JSON calls with such a certificate.
+        let (put, login) = (r#"{"key":"YQ=="}"#, r#"{"name":"root","password":"pw"}"#);
+        for (shown, path, header, body, expected) in [
+            (&ann, "kv/put", "", put, "200 OK"),
+            (&eve, "kv/put", "", put, "permission denied"),
+            (&ann, "kv/put", "Origin: https://page.example\r\n", put, "user name is empty"),
+            (&ann, "kv/put", "Authorization: wrong.1\r\n", put, "invalid auth token"),
+            (&eve, "auth/authenticate", "", login, r#""token":"#),
+        ] {
+            let head = format!("POST /v3/{path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n");
+            let request = format!("{head}{header}Content-Length: {}\r\n\r\n{body}", body.len());
+            let answer = https_exchange(&authority, Some(shown), &secured.secure, &request);
+            assert_contains(&answer, expected);
+        }
     }
 }
 

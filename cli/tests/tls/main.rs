@@ -73,6 +73,17 @@ fn https_get(
     endpoint: &str,
     path: &str,
 ) -> String {
+    let head = format!("GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
+    https_exchange(authority, shown, endpoint, &head)
+}
+
+/// All that a server sends in response to a request's bytes.
+fn https_exchange(
+    authority: &Authority,
+    shown: Option<&[String; 2]>,
+    endpoint: &str,
+    request: &str,
+) -> String {
     let mut roots = RootCertStore::empty();
     let signer = CertificateDer::from_pem_file(authority.file()).expect("the file is valid PEM");
     roots.add(signer).expect("the authority is a valid root");
@@ -91,8 +102,7 @@ fn https_get(
         ClientConnection::new(Arc::new(config), name).expect("the TLS configuration is valid");
     let socket = TcpStream::connect(endpoint).expect("the server accepts connections");
     let mut stream = StreamOwned::new(connection, socket);
-    let head = format!("GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).expect("the server takes the request");
+    stream.write_all(request.as_bytes()).expect("the server takes the request");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("the server responds and closes the connection");
     answer

@@ -1,6 +1,6 @@
 //! Applies committed requests to users and roles, with etcd's order of checks.
 
-use super::request::{AuthReply, Denial, Permission, Request};
+use super::request::{Access, AuthReply, Denial, Permission, Request};
 use super::{Auth, ROOT, User, sorting};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -109,31 +109,31 @@ impl Auth {
             None => return Err(Denial::PasswordNotWanted),
         };
         let user = User { hash, no_password: Some(no_password), roles: Vec::new() };
-        self.users.insert(name.to_owned(), user);
-        Ok(self.changed())
+        Arc::make_mut(&mut self.users).insert(name.to_owned(), user);
+        Ok(self.changed(&[name]))
     }
 
     fn delete_user(&mut self, name: &str) -> Result<AuthReply, Denial> {
         if self.is_enabled() && name == ROOT {
             return Err(Denial::InvalidManagement);
         }
-        self.users.remove(name).ok_or(Denial::UserNotFound)?;
-        Ok(self.changed())
+        Arc::make_mut(&mut self.users).remove(name).ok_or(Denial::UserNotFound)?;
+        Ok(self.changed(&[name]))
     }
 
     fn change_password(&mut self, name: &str, hash: Option<&Bytes>) -> Result<AuthReply, Denial> {
-        let user = self.users.get_mut(name).ok_or(Denial::UserNotFound)?;
+        let user = Arc::make_mut(&mut self.users).get_mut(name).ok_or(Denial::UserNotFound)?;
         user.hash = match hash {
             _ if user.no_password == Some(true) => Bytes::new(),
             Some(hash) => hash.clone(),
             None => return Err(Denial::PasswordNotWanted),
         };
-        Ok(self.changed())
+        Ok(self.changed(&[name]))
     }
 
     fn grant_role(&mut self, name: &str, role: &str) -> Result<AuthReply, Denial> {
         let known = role == ROOT || self.roles.contains_key(role);
-        let user = self.users.get_mut(name).ok_or(Denial::UserNotFound)?;
+        let user = Arc::make_mut(&mut self.users).get_mut(name).ok_or(Denial::UserNotFound)?;
         if !known {
             return Err(Denial::RoleNotFound);
         }
@@ -141,7 +141,7 @@ impl Auth {
             Ok(_) => Ok(AuthReply::Done),
             Err(at) => {
                 user.roles.insert(at, role.to_owned());
-                Ok(self.changed())
+                Ok(self.changed(&[name]))
             }
         }
     }
@@ -150,11 +150,11 @@ impl Auth {
         if self.is_enabled() && name == ROOT && role == ROOT {
             return Err(Denial::InvalidManagement);
         }
-        let user = self.users.get_mut(name).ok_or(Denial::UserNotFound)?;
+        let user = Arc::make_mut(&mut self.users).get_mut(name).ok_or(Denial::UserNotFound)?;
         if !remove_role(&mut user.roles, role) {
             return Err(Denial::RoleNotGranted);
         }
-        Ok(self.changed())
+        Ok(self.changed(&[name]))
     }
 
     fn add_role(&mut self, role: &str) -> Result<AuthReply, Denial> {
@@ -164,8 +164,8 @@ impl Auth {
         if self.roles.contains_key(role) {
             return Err(Denial::RoleExists);
         }
-        self.roles.insert(role.to_owned(), Vec::new());
-        Ok(self.changed())
+        Arc::make_mut(&mut self.roles).insert(role.to_owned(), Vec::new());
+        Ok(self.changed(&self.holders(role)))
     }
 
     fn permissions(&self, role: &str) -> Result<AuthReply, Denial> {
@@ -173,7 +173,7 @@ impl Auth {
         if role == ROOT {
             // The root role permits everything, whatever permissions it was granted.
             let (key, range_end) = (Bytes::new(), Bytes::from_static(&[0]));
-            let access = super::Access::ReadWrite;
+            let access = Access::ReadWrite;
             return Ok(AuthReply::Permissions(alloc::vec![Permission { access, key, range_end }]));
         }
         Ok(AuthReply::Permissions(granted.clone()))
@@ -183,11 +183,12 @@ impl Auth {
         if self.is_enabled() && role == ROOT {
             return Err(Denial::InvalidManagement);
         }
-        self.roles.remove(role).ok_or(Denial::RoleNotFound)?;
-        for user in self.users.values_mut() {
+        Arc::make_mut(&mut self.roles).remove(role).ok_or(Denial::RoleNotFound)?;
+        let holders = self.holders(role);
+        for user in Arc::make_mut(&mut self.users).values_mut() {
             remove_role(&mut user.roles, role);
         }
-        Ok(self.changed())
+        Ok(self.changed(&holders))
     }
 
     fn grant_permission(
@@ -199,20 +200,15 @@ impl Auth {
         if !has_valid_range(new) {
             return Err(Denial::InvalidManagement);
         }
-        let granted = self.roles.get_mut(role).ok_or(Denial::RoleNotFound)?;
-        // If several permissions have the same key, etcd compares only the first with the new one,
-        // and may add a duplicate of another.
-        let first = granted.partition_point(|one| one.key < new.key);
-        match granted.get_mut(first) {
-            Some(one) if one.key == new.key && one.range_end == new.range_end => {
-                one.access = new.access;
-            }
-            _ => {
+        let granted = Arc::make_mut(&mut self.roles).get_mut(role).ok_or(Denial::RoleNotFound)?;
+        match replaced_by(granted, new) {
+            Some(at) => granted[at].access = new.access,
+            None => {
                 granted.push(new.clone());
                 sorting::sort(granted);
             }
         }
-        Ok(self.changed())
+        Ok(self.changed(&self.holders(role)))
     }
 
     fn revoke_permission(
@@ -221,21 +217,53 @@ impl Auth {
         key: &Bytes,
         range_end: &Bytes,
     ) -> Result<AuthReply, Denial> {
-        let granted = self.roles.get_mut(role).ok_or(Denial::RoleNotFound)?;
+        let granted = Arc::make_mut(&mut self.roles).get_mut(role).ok_or(Denial::RoleNotFound)?;
         let before = granted.len();
         granted.retain(|one| one.key != *key || one.range_end != *range_end);
         if granted.len() == before {
             return Err(Denial::PermissionNotGranted);
         }
-        Ok(self.changed())
+        Ok(self.changed(&self.holders(role)))
     }
 
-    /// Completes a change of users or roles.
-    fn changed(&mut self) -> AuthReply {
+    /// Whether a role would keep some access to the permission's range that a grant of it should take away.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn grant_keeps_access(&self, role: &str, new: &Permission) -> bool {
+        let Some(granted) = self.roles.get(role) else { return false };
+        let replaced = replaced_by(granted, new);
+        let exceeds = |old: &Permission| {
+            [Access::Read, Access::Write]
+                .into_iter()
+                .any(|it| old.access.permits(it) && !new.access.permits(it))
+        };
+        let mut kept = granted.iter().enumerate().filter(|(at, _)| Some(*at) != replaced);
+        kept.any(|(_, old)| has_same_range(old, new) && exceeds(old))
+    }
+
+    /// The names of the users with a role.
+    fn holders(&self, role: &str) -> Vec<String> {
+        let holders = self.users.iter().filter(|(_, user)| user.roles.iter().any(|it| it == role));
+        holders.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Completes a change that concerns these users.
+    fn changed(&mut self, users: &[impl AsRef<str>]) -> AuthReply {
         self.revision += 1;
-        self.derive_rights();
+        users.iter().for_each(|name| self.derive_rights(name.as_ref()));
         AuthReply::Done
     }
+}
+
+/// The permission that a grant replaces. If several have its key, etcd compares only the first with the new one,
+/// and may add a duplicate of another.
+fn replaced_by(granted: &[Permission], new: &Permission) -> Option<usize> {
+    let first = granted.partition_point(|one| one.key < new.key);
+    has_same_range(granted.get(first)?, new).then_some(first)
+}
+
+fn has_same_range(one: &Permission, other: &Permission) -> bool {
+    one.key == other.key && one.range_end == other.range_end
 }
 
 /// Removes a role from the list. Returns whether it was there.

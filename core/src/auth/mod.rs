@@ -1,7 +1,7 @@
 //! Authentication and authorization: users, roles and permissions.
 //!
 //! ```text
-//!   Request ──► apply ──► users, roles ──► rights, recomputed on every change
+//!   Request ──► apply ──► users, roles ──► rights, recomputed for the users concerned
 //!                                            │
 //!   Identity, Command ──────────────► permit ┴─► permitted or denied
 //! ```
@@ -28,6 +28,7 @@ pub use tokens::{Token, Tokens};
 use crate::code::{Code, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use compat::CarriedMembership;
@@ -66,12 +67,12 @@ pub struct Auth {
     /// The auth revision, which counts the changes. An identity that was established before the
     /// last change is no longer valid.
     revision: u64,
-    users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Role>,
+    users: Arc<BTreeMap<String, User>>,
+    roles: Arc<BTreeMap<String, Role>>,
     /// The combined permissions of each user. They are derived from users and roles alone. If
     /// members cached them at different moments, they could decide differently about the same entry
     /// (etcd issue 14571).
-    rights: BTreeMap<String, Rights>,
+    rights: BTreeMap<Arc<str>, Arc<Rights>>,
     carried: CarriedMembership,
 }
 
@@ -92,9 +93,11 @@ impl Auth {
         roles: BTreeMap<String, Role>,
     ) -> Auth {
         let (rights, carried) = (BTreeMap::new(), CarriedMembership::default());
-        let mut auth = Auth { enabled, revision, users, roles, rights, carried };
+        let (users, roles) = (Arc::new(users), Arc::new(roles));
+        let mut auth =
+            Auth { enabled, revision, users: Arc::clone(&users), roles, rights, carried };
         if !mutant!(RightsNotRestored) {
-            auth.derive_rights();
+            users.keys().for_each(|name| auth.derive_rights(name));
         }
         auth
     }
@@ -129,9 +132,11 @@ impl Auth {
         &self.roles
     }
 
-    fn derive_rights(&mut self) {
-        let rights = |user: &User| Rights::of(user, &self.roles);
-        self.rights = self.users.iter().map(|(name, user)| (name.clone(), rights(user))).collect();
+    fn derive_rights(&mut self, name: &str) {
+        match self.users.get(name) {
+            Some(user) => self.rights.insert(name.into(), Arc::new(Rights::of(user, &self.roles))),
+            None => self.rights.remove(name),
+        };
     }
 }
 

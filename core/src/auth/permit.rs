@@ -201,7 +201,7 @@ impl Auth {
         if by.revision < self.revision {
             return Err(Denial::OldRevision);
         }
-        let rights = self.rights.get(&by.user);
+        let rights = self.rights.get(by.user.as_str());
         let permitted = rights.is_some_and(|rights| rights.root || held(rights));
         if permitted { Ok(()) } else { Err(Denial::PermissionDenied) }
     }

@@ -34,6 +34,8 @@ pub struct Tokens {
     ttl: Duration,
     /// The user of each token, and when it was last used.
     by_token: BTreeMap<String, (String, Instant)>,
+    /// The number of open calls with each token. A call may begin before its token is issued here.
+    holds: BTreeMap<String, usize>,
     /// When expired tokens are removed next.
     sweep: Instant,
 }
@@ -42,7 +44,7 @@ impl Tokens {
     /// An empty set of tokens.
     #[must_use]
     pub fn new(ttl: Duration) -> Tokens {
-        Tokens { ttl, by_token: BTreeMap::new(), sweep: Instant(0) }
+        Tokens { ttl, by_token: BTreeMap::new(), holds: BTreeMap::new(), sweep: Instant(0) }
     }
 
     /// Applies a change.
@@ -51,7 +53,9 @@ impl Tokens {
             Token::Issued { token, user } => {
                 if self.sweep <= now {
                     let ttl = self.ttl;
-                    self.by_token.retain(|_, (_, used)| now.since(*used) <= ttl);
+                    self.by_token.retain(|token, (_, used)| {
+                        now.since(*used) <= ttl || self.holds.contains_key(token)
+                    });
                     self.sweep = now.after(ttl);
                 }
                 self.by_token.insert(token, (user, now));
@@ -64,11 +68,30 @@ impl Tokens {
     /// The user of a valid token. This use extends the token's validity.
     pub fn holder(&mut self, now: Instant, token: &str) -> Option<&str> {
         let (user, used) = self.by_token.get_mut(token)?;
-        if now.since(*used) > self.ttl {
+        if now.since(*used) > self.ttl && !self.holds.contains_key(token) {
             return None;
         }
         *used = now;
         Some(user)
+    }
+
+    /// Begins a use that lasts until [`release`](Tokens::release). It does not revive an expired token.
+    #[doc(hidden)]
+    pub fn hold(&mut self, now: Instant, token: &str) {
+        if self.holder(now, token).is_none() {
+            self.by_token.remove(token);
+        }
+        *self.holds.entry(token.into()).or_default() += 1;
+    }
+
+    /// Ends such a use. The token's lifetime counts from now.
+    #[doc(hidden)]
+    pub fn release(&mut self, now: Instant, token: &str) {
+        self.holder(now, token);
+        match self.holds.get_mut(token) {
+            Some(holds) if *holds > 1 => *holds -= 1,
+            _ => _ = self.holds.remove(token),
+        }
     }
 }
 
@@ -106,5 +129,22 @@ mod tests {
         assert_eq!(tokens.by_token.len(), 1);
         tokens.hear(at(60), Token::AllEnded);
         assert_eq!(tokens.holder(at(60), "c"), None);
+    }
+
+    #[test]
+    fn a_held_token_does_not_expire_but_can_be_revoked() {
+        let mut tokens = Tokens::new(Duration::from_secs(10));
+        tokens.hold(at(0), "a");
+        tokens.hear(at(0), issued("a", "ann"));
+        tokens.hold(at(20), "a");
+        tokens.release(at(40), "a");
+        tokens.hear(at(60), issued("b", "bob"));
+        tokens.hold(at(60), "b");
+        tokens.release(at(80), "a");
+        assert_eq!(tokens.holder(at(90), "a"), Some("ann"));
+        tokens.hold(at(101), "a");
+        assert_eq!(tokens.holder(at(101), "a"), None, "it had expired");
+        tokens.hear(at(101), Token::Ended { user: "bob".into() });
+        assert_eq!(tokens.holder(at(101), "b"), None);
     }
 }

@@ -2,17 +2,21 @@
 //! passwords are handled here and never reach it.
 
 use super::ServiceContext;
+use super::identity::CallerIdentity;
 use crate::identity::TokenKind;
 use crate::telemetry::audit::CallRecord;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use keel_core::Reply;
-use keel_core::auth::{AuthReply, Denial};
+use keel_core::auth::{Auth, AuthReply, Denial, Request as AuthRequest};
 use keel_core::command::Command;
 use keel_wire::messages::convert::auth::{permission_of, request};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use tonic::{Request, Response, Status};
+
+const GRANT_KEEPS_ACCESS: &str = "etcdserver: the role would keep its present access to this range; revoke that \
+                                  permission first";
 
 /// Puts a request into its field of an entry.
 macro_rules! entry {
@@ -76,8 +80,9 @@ impl pb::AuthService for ServiceContext {
             let asked = Request::new(asked);
             let (header, answer) = self.propose_auth_request(asked, entry!(authenticate)).await?;
             // Otherwise the user's password may have changed since the check.
-            if self.handle.latest().auth.revision() == checked {
-                let token = self.token(&name, checked, answer)?;
+            let auth = self.handle.latest().auth;
+            if auth.revision() == checked {
+                let token = self.token(&name, &auth, answer)?;
                 return Ok(Response::new(pb::AuthenticateResponse { header, token }));
             }
         }
@@ -221,10 +226,34 @@ impl ServiceContext {
         let operation = entry(asked.into_inner());
         let request = request(operation.clone()).ok().flatten();
         let request = request.expect("the request was created here, with a hashed password");
-        match self.propose_and_wait(&by, Command::Auth(Box::new(request)), operation).await? {
+        let checked = self.check_auth_request(&by, &request).await;
+        let command = Command::Auth(Box::new(request));
+        checked.inspect_err(|_| by.record.refused(&command))?;
+        match self.propose_and_wait(&by, command, operation).await? {
             Reply::Auth { answer, revision } => Ok((self.header_now(revision), answer)),
             other => unreachable!("a request about users is not answered with {other:?}"),
         }
+    }
+
+    /// Refuses what every member would apply wrongly, as etcd does: a request with a revoked token, and a grant that
+    /// leaves a higher permission in force. A member that lags would notice neither.
+    async fn check_auth_request(
+        &self,
+        by: &CallerIdentity,
+        request: &AuthRequest,
+    ) -> Result<(), Status> {
+        if matches!(request, AuthRequest::Status | AuthRequest::Authenticate { .. }) {
+            return Ok(());
+        }
+        let auth = self.handle.read().await.map_err(refusal::status)?.auth;
+        let identity = self.identify_administrator(by).await?;
+        if let AuthRequest::GrantPermission { role, permission: Some(permission) } = request
+            && auth.permit_all(identity.as_ref()).is_ok()
+            && auth.grant_keeps_access(role, permission)
+        {
+            return Err(Status::failed_precondition(GRANT_KEEPS_ACCESS));
+        }
+        Ok(())
     }
 
     async fn hash(&self, password: String) -> Result<String, Status> {
@@ -251,12 +280,15 @@ impl ServiceContext {
     }
 
     /// The token for a user: the simple one that all members remember, or one that is signed here.
-    fn token(&self, user: &str, revision: u64, answer: AuthReply) -> Result<String, Status> {
+    fn token(&self, user: &str, auth: &Auth, answer: AuthReply) -> Result<String, Status> {
         match &self.info.authentication.tokens {
             TokenKind::Signed(keys) => {
                 let date = self.info.authentication.passwords.date();
                 let verify_only = "auth: token signing attempted with verify-only key";
-                keys.issue(user, revision, date).map_err(|()| Status::unknown(verify_only))
+                let hash =
+                    &auth.users().get(user).expect("its password was checked in this state").hash;
+                keys.issue(user, hash, auth.revision(), date)
+                    .map_err(|()| Status::unknown(verify_only))
             }
             TokenKind::None => Err(refusal::status(Denial::WrongPassword.into())),
             TokenKind::Simple => match answer {

@@ -32,7 +32,7 @@ impl ElectionService for ServiceContext {
         &self,
         request: Request<election::CampaignRequest>,
     ) -> Result<Response<election::CampaignResponse>, Status> {
-        let (context, by) = (self.clone(), self.extract_caller(&request));
+        let (context, by) = (self.clone(), self.hold_token(self.extract_caller(&request)));
         let election::CampaignRequest { name, lease, value } = request.into_inner();
         let wish =
             QueueRequest { name: name.clone(), lease, value: Some(value), expired: NOT_LEADER };
@@ -75,7 +75,7 @@ impl ElectionService for ServiceContext {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Observation>, Status> {
         let stream_end = self.open_streams.register_observer(request.metadata());
-        let by = self.extract_caller(&request);
+        let by = self.hold_token(self.extract_caller(&request));
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let queue = queue_of(&request.into_inner().name);
         let observer = Observer { context: self.clone(), by, queue, following: None };

@@ -9,16 +9,16 @@
 //!
 //! Messages are converted by reflection on the schema, so nothing here depends on any of them.
 
-use super::pages::text;
 use super::pieces::PIECE_BYTES;
+use super::size_limits::SizeLimit;
 use super::{GRPC_OVERHEAD, RequestBody, Services, drain_body, paths};
 use crate::admission::{Account, Grant};
 use crate::{deadline, rpcs};
 use bytes::Bytes;
-use conversion::{CUT_OFF, FRAME, frame, is_refusal, parse_whole_body, to_json};
+use conversion::{CUT_OFF, FRAME, frame, is_refusal, parse_whole_body, to_json, too_large};
 use errors::ErrorFormat;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use keel_host::AnyTime;
@@ -52,20 +52,10 @@ const JSON_SOURCE_MAX: usize = 1 << 30;
 /// Headers with this prefix are passed to the call, without it.
 const METADATA: &str = "grpc-metadata-";
 
-/// etcd's response to a client with a certificate, which the gateway does not support.
-const NO_NAMES: &str = "CommonName of client sending a request against gateway will be ignored and \
-                        not used as expected\n";
-
 /// Answers a request below `/v3/`, if access to the pages is allowed.
 pub(super) async fn answer(services: &Services, request: Request<RequestBody>) -> Response<Body> {
     let access = &services.context().info.access;
-    // A JSON call is not authenticated by a certificate: tells that to a client that presents one.
-    let name = request.extensions().get::<CommonName>();
-    let named =
-        name.is_some_and(|name| !name.0.is_empty()) && services.context().handle.is_auth_enabled();
-    let refusal = access.reject_unknown_host(&request);
-    let refusal = refusal.or_else(|| named.then(|| text(StatusCode::BAD_REQUEST, NO_NAMES)));
-    if let Some(refusal) = refusal {
+    if let Some(refusal) = access.reject_unknown_host(&request) {
         drain_body(request.into_body()).await;
         return refusal;
     }
@@ -171,7 +161,11 @@ where
         let messages = RequestMessages::new(body, method.input(), most, account.admit_call(0)?);
         return Ok((Body::new(messages), None));
     }
-    let (text, memory) = upload::receive(body, most, &account, head.extensions.get()).await?;
+    let received = upload::receive(body, most, &account, head.extensions.get()).await;
+    if received.as_ref().is_err_and(|why| why.message() == too_large().message()) {
+        services.context().log_exceeded(SizeLimit::RequestBytes);
+    }
+    let (text, memory) = received?;
     let message = http_body_util::Full::new(frame(&parse_whole_body(&method.input(), &text)?)?);
     // Other calls may wait for other clients, which nobody may do with a grant.
     Ok((Body::new(message), (method.parent_service().full_name() == rpcs::KV).then_some(memory)))
@@ -198,6 +192,12 @@ async fn call_and_encode(
     *request.headers_mut() = metadata(&head.headers);
     let account = account(head);
     request.extensions_mut().insert(account.clone());
+    // A browser shows its certificate on behalf of any web page, so that identifies nobody.
+    if let Some(name) = head.extensions.get::<CommonName>()
+        && !head.headers.contains_key(header::ORIGIN)
+    {
+        request.extensions_mut().insert(name.clone());
+    }
     let call = services.call(request);
     let answer = match granted {
         Some((time, span)) => deadline::within(time, span, call).await,

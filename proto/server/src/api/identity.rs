@@ -4,8 +4,11 @@
 use super::ServiceContext;
 use crate::admission::Account;
 use crate::identity::TokenKind;
+use crate::identity::jwt;
+use crate::node::handle::Handle;
 use crate::telemetry::audit::CallRecord;
 use crate::telemetry::spans::Span;
+use crate::telemetry::timing::Timing;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
 use keel_core::auth::{Denial, Identity, Use};
@@ -14,12 +17,14 @@ use keel_core::{Index, Keys, Order, Refusal, View};
 use keel_host::tls::CommonName;
 use keel_wire::messages::refusal;
 use opentelemetry::KeyValue;
+use std::sync::Arc;
 use tonic::{Request, Status};
 
 /// A request's credentials, the trace span of the work for it, and its record for the audit log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerIdentity {
     token: Option<String>,
+    _hold: Option<Arc<TokenHold>>,
     name: Option<CommonName>,
     pub(super) span: Span,
     pub(super) record: CallRecord,
@@ -44,6 +49,10 @@ impl CallerIdentity {
     pub(crate) fn forwarded(headers: &HeaderMap) -> CallerIdentity {
         let token = headers.get(AUTHORIZATION).filter(|token| !token.is_empty());
         CallerIdentity { token: token.map(token_text), ..CallerIdentity::default() }
+    }
+
+    fn bare_token(&self) -> Option<&str> {
+        self.token.as_deref().map(|token| token.strip_prefix("Bearer ").unwrap_or(token))
     }
 
     /// The token, in the form in which a request to the leader forwards it.
@@ -79,6 +88,20 @@ impl CallerIdentity {
     }
 }
 
+/// Keeps a simple token from expiring at this member.
+#[derive(Debug)]
+struct TokenHold {
+    token: String,
+    handle: Handle,
+    timing: Timing,
+}
+
+impl Drop for TokenHold {
+    fn drop(&mut self) {
+        self.handle.tokens().release(self.timing.now(), &self.token);
+    }
+}
+
 fn token_text(header: &HeaderValue) -> String {
     String::from_utf8_lossy(header.as_bytes()).into_owned()
 }
@@ -94,6 +117,19 @@ impl ServiceContext {
         let span = request.extensions().get::<Span>().cloned().unwrap_or_default();
         let shown = CallerIdentity::of(request.metadata().as_ref(), request.extensions());
         CallerIdentity { span, record: CallRecord::of(request), ..shown }
+    }
+
+    /// The same credentials for a call that may stay open. It uses its token for all that time.
+    pub(super) fn hold_token(&self, shown: CallerIdentity) -> CallerIdentity {
+        let (TokenKind::Simple, Some(token)) =
+            (&self.info.authentication.tokens, shown.bare_token())
+        else {
+            return shown;
+        };
+        let (handle, timing) = (self.handle.clone(), self.info.timing.clone());
+        handle.tokens().hold(timing.now(), token);
+        let hold = TokenHold { token: token.to_owned(), handle, timing };
+        CallerIdentity { _hold: Some(Arc::new(hold)), ..shown }
     }
 
     /// Authenticates a request; `None` if it has no credentials. Tokens are ignored while auth is
@@ -112,22 +148,46 @@ impl ServiceContext {
         Ok(identity)
     }
 
+    /// Authenticates a request again if a change of users has overtaken it, which may have been about somebody else.
+    /// Returns the identity with which to repeat it.
+    pub(super) async fn identify_again(
+        &self,
+        shown: &CallerIdentity,
+        before: Option<&Identity>,
+        refusal: Refusal,
+    ) -> Option<Identity> {
+        let before = before.filter(|_| refusal == Refusal::Auth(Denial::OldRevision))?;
+        self.identify(shown).await.ok()?.filter(|now| now.revision > before.revision)
+    }
+
+    /// Authenticates a request for administration. The core checks no auth revision for that, and an outdated
+    /// token may be from before a change of its password.
+    pub(super) async fn identify_administrator(
+        &self,
+        shown: &CallerIdentity,
+    ) -> Result<Option<Identity>, Status> {
+        let current = self.handle.latest_on_shard().auth.revision();
+        match self.identify(shown).await? {
+            Some(identity) if identity.revision < current => {
+                Err(refusal::status(Denial::InvalidToken.into()))
+            }
+            identity => Ok(identity),
+        }
+    }
+
     async fn authenticated(&self, shown: &CallerIdentity) -> Result<Option<Identity>, Status> {
         let now = || self.handle.latest_on_shard().auth.revision();
-        let Some(token) = shown.token.as_ref().filter(|_| self.handle.is_auth_enabled()) else {
+        let Some(token) = shown.bare_token().filter(|_| self.handle.is_auth_enabled()) else {
             let identity = |name: &CommonName| Identity { user: name.0.clone(), revision: now() };
             return Ok(shown.name.as_ref().map(identity));
         };
-        let token = token.strip_prefix("Bearer ").unwrap_or(token);
         let identity = match &self.info.authentication.tokens {
             TokenKind::None => None,
             TokenKind::Simple => {
                 let holder = self.simple_token_user(token).await;
                 holder.map(|user| Identity { user, revision: now() })
             }
-            TokenKind::Signed(keys) => {
-                keys.verify_token(token, self.info.authentication.passwords.date())
-            }
+            TokenKind::Signed(keys) => self.signed_token_user(keys, token).await,
         };
         identity.map(Some).ok_or_else(|| {
             // etcd logs the token, too, but that may still be valid at another member.
@@ -146,7 +206,19 @@ impl ServiceContext {
             // invalid.
             self.handle.read().await.ok()?;
         }
-        self.handle.token_holder(self.info.timing.now(), token)
+        self.handle.tokens().holder(self.info.timing.now(), token).map(str::to_owned)
+    }
+
+    /// The user of a signed token. A member that may lack the user's newest password catches up before it refuses.
+    async fn signed_token_user(&self, keys: &jwt::Keys, token: &str) -> Option<Identity> {
+        let token = keys.verify_token(token, self.info.authentication.passwords.date())?;
+        let auth = Arc::clone(&self.handle.latest_on_shard().auth);
+        match token.identity_in(&auth) {
+            None if token.revision > auth.revision() => {
+                token.identity_in(&self.handle.read().await.ok()?.auth)
+            }
+            identity => identity,
+        }
     }
 
     /// Refuses a request without root permission.
@@ -159,7 +231,7 @@ impl ServiceContext {
 
     /// Refuses credentials without root permission.
     pub(crate) async fn admit_root_caller(&self, shown: &CallerIdentity) -> Result<(), Status> {
-        let identity = self.identify(shown).await?;
+        let identity = self.identify_administrator(shown).await?;
         let auth = self.handle.latest().auth;
         auth.permit_all(identity.as_ref()).map_err(|why| refusal::status(why.into()))
     }
@@ -179,8 +251,12 @@ impl ServiceContext {
         if !self.handle.is_auth_enabled() {
             return Ok(());
         }
-        let order = Order::Permit { by: self.identify(shown).await?, what };
-        self.handle.admin(order).await.map(drop).map_err(refusal::status)
+        let mut by = self.identify(shown).await?;
+        while let Err(why) = self.handle.admin(Order::Permit { by: by.clone(), what }).await {
+            let again = self.identify_again(shown, by.as_ref(), why).await;
+            by = Some(again.ok_or_else(|| refusal::status(why))?);
+        }
+        Ok(())
     }
 
     /// Refuses a watch whose user may not read its keys. The hub checks the permit from then on.
@@ -189,11 +265,14 @@ impl ServiceContext {
         shown: &CallerIdentity,
         keys: &Keys,
     ) -> Result<WatchPermit, Status> {
-        let identity = self.identify(shown).await?;
-        // Taken afterwards: the member may have had to catch up with the token.
-        let view = self.handle.latest();
-        let permitted = view.auth.permit_range(identity.as_ref(), keys);
-        permitted.map_err(|why| refusal::status(why.into()))?;
+        let mut identity = self.identify(shown).await?;
+        let view = loop {
+            // Taken afterwards: the member may have had to catch up with the token.
+            let view = self.handle.latest();
+            let Err(why) = view.auth.permit_range(identity.as_ref(), keys) else { break view };
+            let again = self.identify_again(shown, identity.as_ref(), why.into()).await;
+            identity = Some(again.ok_or_else(|| refusal::status(why.into()))?);
+        };
         Ok(match identity {
             Some(Identity { user, .. }) if view.auth.is_enabled() && shown.token.is_some() => {
                 WatchPermit::by_token(user, &view)
@@ -216,14 +295,8 @@ impl ServiceContext {
         let identity = self.identify(shown).await?;
         let denied = |why| refusal::status(Refusal::Auth(why));
         permitted(&view.auth, identity.as_ref()).map_err(denied)?;
-        // As in etcd, a signed token reads only at its own revision: one from a later revision is
-        // refused, too.
-        let is_signed = shown.token.is_some()
-            && matches!(self.info.authentication.tokens, TokenKind::Signed(_));
-        let is_current = |by: Identity| {
-            [0, self.handle.latest_on_shard().auth.revision()].contains(&by.revision)
-        };
-        if !is_signed || identity.is_none_or(is_current) {
+        // As in etcd, a signed token from a later revision is refused, too.
+        if identity.is_none_or(|by| by.revision <= self.handle.latest_on_shard().auth.revision()) {
             Ok(())
         } else {
             Err(denied(Denial::OldRevision))

@@ -56,7 +56,7 @@ impl<R> KeepAlives<R> {
     ) -> KeepAlives<R> {
         KeepAlives {
             context: context.clone(),
-            by,
+            by: context.hold_token(by),
             requests,
             received: context.metrics.received_messages("etcdserverpb.Lease", "LeaseKeepAlive"),
             stream_end,

@@ -223,7 +223,7 @@ impl ServiceContext {
             let Some(last) = answer.kvs.first() else { return Ok(()) };
             let revision = answer.header.as_ref().map_or(0, |header| header.revision);
             let mut following = self.follow(by, Keys::One(record::key(&last.0)), revision).await?;
-            while !following.next().await?.tombstone {}
+            following.until_deleted_or_compacted().await?;
         }
     }
 
@@ -327,6 +327,19 @@ impl KeyChanges {
                     return Err(Status::unknown(reason));
                 }
                 WatchResponse::Created | WatchResponse::Progress => {}
+            }
+        }
+    }
+
+    /// Waits until the key is worth another read.
+    async fn until_deleted_or_compacted(&mut self) -> Result<(), Status> {
+        loop {
+            match self.next().await {
+                Ok(event) if !event.tombstone => {}
+                Err(why) if why.message() != refusal::status(Refusal::Compacted).message() => {
+                    return Err(why);
+                }
+                Ok(_) | Err(_) => return Ok(()),
             }
         }
     }

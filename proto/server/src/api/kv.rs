@@ -5,6 +5,7 @@ use super::identity::CallerIdentity;
 use super::pieces::{LargeResponse, Outlined, WithRecords};
 use super::range_stream::RangeStream;
 use super::redirect::CallHead;
+use super::size_limits::SizeLimit;
 use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
 use keel_core::command::{
@@ -14,7 +15,7 @@ use keel_core::command::{
 use keel_core::mvcc::KvView;
 use keel_core::node::put_cost;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
-use keel_wire::messages::convert::{Operation, propose, request};
+use keel_wire::messages::convert::{Operation, propose, propose_again, request};
 use keel_wire::messages::refusal::{self, BadRequest};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as Inner;
@@ -271,8 +272,17 @@ impl ServiceContext {
     async fn reject_bad_request(&self, cost: i64, bad: BadRequest) -> Status {
         match self.handle.admin(Order::Room { bytes: cost }).await {
             Err(Refusal::NoSpace) => refusal::status(Refusal::NoSpace),
-            _ => bad.into(),
+            _ => self.bad_request(bad),
         }
+    }
+
+    fn bad_request(&self, bad: BadRequest) -> Status {
+        match bad {
+            BadRequest::RequestTooLarge => self.log_exceeded(SizeLimit::RequestBytes),
+            BadRequest::TooManyOps => self.log_exceeded(SizeLimit::TxnOps),
+            _ => {}
+        }
+        bad.into()
     }
 
     /// Proposes a command on behalf of a user, and waits for the result.
@@ -294,7 +304,7 @@ impl ServiceContext {
     ) -> Result<Outlined<Reply>, Status> {
         let CallerIdentity { span, record, account, .. } = by;
         // A request for a token is not authenticated yet.
-        let by = match operation.authenticates() {
+        let identity = match operation.authenticates() {
             false => self.identify(by).await.inspect_err(|_| record.refused(&command))?,
             true => None,
         };
@@ -302,17 +312,26 @@ impl ServiceContext {
         let begun = self.info.timing.now();
         let kind = command.kind();
         let most = self.info.request_bytes;
-        let proposal: Proposal = propose(ticket, command, operation, by, most)?;
+        let mut proposal = propose(ticket, command, operation, identity, most)
+            .map_err(|bad| self.bad_request(bad))?;
         record.proposed(&proposal.command);
-        let (entry, command) = (proposal.bytes.clone(), Arc::clone(&proposal.command));
         let _pending = self.metrics.proposal();
         span.event("Send raft proposal");
-        let reply = match kind {
-            Kind::Put | Kind::Delete | Kind::Txn => {
-                self.handle.write(proposal, account.clone()).await
-            }
-            _ => self.handle.propose(proposal).await,
+        let reply = loop {
+            let reply = match kind {
+                Kind::Put | Kind::Delete | Kind::Txn => {
+                    self.handle.write(proposal.clone(), account.clone()).await
+                }
+                _ => self.handle.propose(proposal.clone()).await,
+            };
+            let Err(why) = reply else { break reply };
+            // Boxed, since every call would have room for it otherwise.
+            let again = Box::pin(self.identify_again(by, proposal.by.as_deref(), why)).await;
+            let Some(identity) = again else { break Err(why) };
+            proposal = propose_again(&proposal, Ticket(self.handle.next_id()), identity)
+                .map_err(|_| refusal::status(why))?;
         };
+        let Proposal { bytes: entry, command, .. } = proposal;
         // As in etcd, an error of the state machine is a result like any other.
         let answered = !reply.as_ref().is_err_and(|refusal| is_lost(*refusal));
         self.record_change(kind, &entry, self.info.timing.since(begun), answered);

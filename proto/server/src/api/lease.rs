@@ -6,9 +6,9 @@ use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
 use super::pieces::{LargeResponse, Outlined};
 use crate::node::LeaderResponse;
 use http::StatusCode;
-use keel_core::auth::{Denial, Use};
+use keel_core::auth::{Auth, Identity, Use};
 use keel_core::command::Command;
-use keel_core::{LeaseId, Order, Refusal, Reply};
+use keel_core::{Keys, LeaseId, Order, Refusal, Reply};
 use keel_wire::messages::pb::leasepb;
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;
@@ -122,12 +122,14 @@ async fn list_keys(
     by: &CallerIdentity,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-    let judged = context.handle.latest().auth.revision();
     context.admit_use(by, Use::Keys(LeaseId(request.id))).await?;
     let response = time_to_live(context, request).await?;
-    if context.handle.is_auth_enabled() && context.handle.latest().auth.revision() != judged {
-        return Err(refusal::status(Denial::OldRevision.into()));
-    }
+    // The lease may have got further keys since that check, or have them only at the leader so far.
+    let may_read = |auth: &Auth, by: Option<&Identity>| {
+        let permit = |key| auth.permit_range(by, &Keys::One(key));
+        auth.permit_all(by).or_else(|_| response.keys.iter().cloned().try_for_each(permit))
+    };
+    context.authorize_read(by, &context.handle.latest(), may_read).await?;
     Ok(response)
 }
 

@@ -13,7 +13,7 @@ impl lock::LockService for ServiceContext {
         &self,
         request: Request<lock::LockRequest>,
     ) -> Result<Response<lock::LockResponse>, Status> {
-        let (context, by) = (self.clone(), self.extract_caller(&request));
+        let (context, by) = (self.clone(), self.hold_token(self.extract_caller(&request)));
         let lock::LockRequest { name, lease } = request.into_inner();
         let wish = QueueRequest { name, lease, value: None, expired: "mutex: session is expired" };
         let call = |caller| async move { context.wait_in_queue(&by, wish, caller).await };

@@ -26,6 +26,7 @@ mod pages;
 mod pieces;
 mod range_stream;
 mod redirect;
+mod size_limits;
 mod slow_requests;
 mod span_attributes;
 mod splice;
@@ -70,6 +71,7 @@ use keel_wire::messages::wire::{etcdserverpb as pb, tree};
 use open_streams::OpenStreams;
 use pieces::LargeResponse;
 use redirect::CallHead;
+use size_limits::{SizeLimit, SizeLimitLog};
 use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -148,6 +150,7 @@ pub(crate) struct ServiceContext {
     cleanups: Cleanups,
     admission: Admission,
     redirection: Arc<Redirection>,
+    size_limit_log: Arc<SizeLimitLog>,
     /// What the autopilot shows, if there is one.
     autopilot: Option<AutopilotStatus>,
 }
@@ -171,6 +174,7 @@ impl Services {
             cleanups,
             admission: Admission::default(),
             redirection: Arc::default(),
+            size_limit_log: Arc::default(),
             autopilot: None,
         })
     }
@@ -376,9 +380,9 @@ impl Services {
             timing.request(path, timing.since(begun), || None);
         }
         done.answered(match large {
-            Some(large) if is_spliced => large.splice(to_etcd_error(response)),
-            Some(large) => large.complete(to_etcd_error(response)),
-            None => to_etcd_error(response),
+            Some(large) if is_spliced => large.splice(to_etcd_error(context, response)),
+            Some(large) => large.complete(to_etcd_error(context, response)),
+            None => to_etcd_error(context, response),
         })
     }
 }
@@ -428,20 +432,17 @@ fn match_request_encoding(headers: &mut HeaderMap) {
 
 /// Replaces the library's error for a message over the limit by that of grpc-go, whose code and
 /// text differ.
-fn to_etcd_error(response: Response<Body>) -> Response<Body> {
+fn to_etcd_error(context: &ServiceContext, response: Response<Body>) -> Response<Body> {
     let Some(status) = Status::from_header_map(response.headers()) else { return response };
     let numbers = status
         .message()
         .strip_prefix("Error, decoded message length too large: found ")
         .and_then(|rest| rest.strip_suffix(" bytes"))
         .and_then(|rest| rest.split_once(" bytes, the limit is: "));
-    match numbers {
-        Some((found, limit)) => Status::resource_exhausted(format!(
-            "grpc: received message larger than max ({found} vs. {limit})"
-        ))
-        .into_http(),
-        None => response,
-    }
+    let Some((found, limit)) = numbers else { return response };
+    context.log_exceeded(SizeLimit::RequestBytes);
+    let text = format!("grpc: received message larger than max ({found} vs. {limit})");
+    Status::resource_exhausted(text).into_http()
 }
 
 impl ServiceContext {

@@ -18,6 +18,7 @@ use keel_core::{Event, Refusal};
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER};
 use keel_wire::messages::refusal;
+use keel_wire::messages::watch_created::CreatedRevision;
 use keel_wire::messages::wire::{Change, etcdserverpb as pb};
 use pb::watch_request::RequestUnion;
 use prometheus::IntCounter;
@@ -43,11 +44,12 @@ impl pb::WatchService for ServiceContext {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<WatchStream>, Status> {
-        let by = self.extract_caller(&request);
+        let by = self.hold_token(self.extract_caller(&request));
         let stream = self.hub.open_for(Some(&by.account));
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let stream_end = self.open_streams.register_watch_stream(request.metadata());
         let wants_resume_points = request.metadata().contains_key(FAILOVER_HEADER);
+        let created_revision = CreatedRevision::for_client(request.metadata().as_ref());
         let requests = Some(request.into_inner());
         let context = self.clone();
         let (permission_check, encoded, watches) = (None, None, StreamWatches::default());
@@ -62,6 +64,7 @@ impl pb::WatchService for ServiceContext {
             stream_end,
             is_redirected: false,
             wants_resume_points,
+            created_revision,
             stream,
             large,
             has_sent_large: false,
@@ -89,6 +92,7 @@ pub(crate) struct WatchStream {
     is_redirected: bool,
     /// Whether all its watches take a progress notification then, as those of keel's tools do.
     wants_resume_points: bool,
+    created_revision: CreatedRevision,
     stream: hub::HubStream,
     /// Takes the responses that are sent in pieces.
     large: LargeResponse,
@@ -237,9 +241,15 @@ impl WatchStream {
     /// The response for tonic; `None` if it is sent in pieces.
     fn answer(&mut self, delivery: Delivery) -> Option<pb::WatchResponse> {
         self.sent.add(&self.context.info.timing, &delivery.answer);
+        let revision = match (&delivery.answer, self.watches.pending.front()) {
+            (WatchResponse::Created, Some(watch)) => {
+                self.created_revision.of_watch(watch.resumes_from, delivery.revision)
+            }
+            _ => delivery.revision,
+        };
         self.watches.record_response(&delivery);
         let mut response = pb::WatchResponse {
-            header: self.context.header_now(delivery.revision),
+            header: self.context.header_now(revision),
             watch_id: delivery.id,
             ..Default::default()
         };

@@ -1,13 +1,15 @@
 //! Signed tokens (JSON Web Tokens): a member with the key verifies them without other members.
 //!
-//! A token names a user and the auth revision at which it was issued. The next change of users or
-//! roles invalidates it, and clients request a new one.
+//! A token names a user and the auth revision at which it was issued. For etcd, the next change of any
+//! user or role outdates it. Our tokens also name the user's password by an id, which etcd ignores, and last until
+//! that changes.
 
 mod signatures;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keel_core::auth::Identity;
+use keel_core::auth::{Auth, Identity};
+use ring::digest::{SHA256, digest};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use signatures::TokenSigner;
@@ -38,6 +40,35 @@ struct Claims<'a> {
     username: &'a str,
     revision: f64,
     exp: f64,
+    keel_password_id: String,
+}
+
+/// What a token with a valid signature and date says.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct VerifiedToken {
+    pub(crate) user: String,
+    pub(crate) revision: u64,
+    /// Tokens of etcd, of earlier releases and of third parties have none.
+    password_id: Option<String>,
+}
+
+impl VerifiedToken {
+    /// Its user among these; `None` if that has another password by now, or is deleted.
+    pub(crate) fn identity_in(&self, auth: &Auth) -> Option<Identity> {
+        let revision = match &self.password_id {
+            None => self.revision,
+            Some(id) if *id == password_id(&auth.users().get(&self.user)?.hash) => {
+                self.revision.max(auth.revision())
+            }
+            Some(_) => return None,
+        };
+        Some(Identity { user: self.user.clone(), revision })
+    }
+}
+
+/// Identifies a password by its hash. Without the hash's random salt, the id does not help to guess the password.
+fn password_id(hash: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(&digest(&SHA256, hash).as_ref()[..16])
 }
 
 impl Keys {
@@ -56,14 +87,25 @@ impl Keys {
         Ok(Keys { signer: TokenSigner::new(method, public, private)?, ttl })
     }
 
-    /// Issues a token for a user at an auth revision; `date` is the time since 1970.
+    /// Issues a token for a user with this password hash, at an auth revision; `date` is the time since 1970.
     ///
     /// # Errors
     ///
     /// There is no key to sign with.
-    pub(crate) fn issue(&self, user: &str, revision: u64, date: Duration) -> Result<String, ()> {
+    pub(crate) fn issue(
+        &self,
+        user: &str,
+        hash: &[u8],
+        revision: u64,
+        date: Duration,
+    ) -> Result<String, ()> {
         let exp = (date + self.ttl).as_secs() as f64;
-        let claims = Claims { username: user, revision: revision as f64, exp };
+        let claims = Claims {
+            username: user,
+            revision: revision as f64,
+            exp,
+            keel_password_id: password_id(hash),
+        };
         let header = format!(r#"{{"typ":"JWT","alg":"{}"}}"#, self.signer.method_name());
         self.encode(&header, &serde_json::to_string(&claims).map_err(drop)?).ok_or(())
     }
@@ -76,13 +118,13 @@ impl Keys {
     }
 
     /// The user in a token; `None` if it is not signed with this key, or not valid at `date`.
-    pub(crate) fn verify_token(&self, token: &str, date: Duration) -> Option<Identity> {
+    pub(crate) fn verify_token(&self, token: &str, date: Duration) -> Option<VerifiedToken> {
         let (text, signature) = token.rsplit_once('.')?;
         let (header, claims) = text.split_once('.')?;
         let header = decode_object(header)?;
         let is_signed = header.get("alg")?.as_str()? == self.signer.method_name()
             && self.signer.verify(text.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).ok()?);
-        if is_signed { identity_at(&decode_object(claims)?, date) } else { None }
+        if is_signed { token_at(&decode_object(claims)?, date) } else { None }
     }
 }
 
@@ -92,7 +134,7 @@ fn decode_object(part: &str) -> Option<Map<String, Value>> {
 }
 
 /// The user that claims name, if they are valid at `date`. As in etcd, other claims are ignored.
-fn identity_at(claims: &Map<String, Value>, date: Duration) -> Option<Identity> {
+fn token_at(claims: &Map<String, Value>, date: Duration) -> Option<VerifiedToken> {
     // A date may be missing, but one that is there is a number. Only whole seconds count.
     let seconds = |name, missing| match claims.get(name) {
         Some(date) => date.as_f64().map(f64::floor).filter(|date| date.abs() < DATE_MAX),
@@ -101,7 +143,8 @@ fn identity_at(claims: &Map<String, Value>, date: Duration) -> Option<Identity> 
     let lifetime = seconds("nbf", 0.0)?..seconds("exp", f64::INFINITY)?;
     let user = claims.get("username")?.as_str()?.to_owned();
     let revision = claims.get("revision")?.as_f64()? as u64;
-    lifetime.contains(&date.as_secs_f64()).then_some(Identity { user, revision })
+    let password_id = claims.get("keel_password_id").and_then(Value::as_str).map(str::to_owned);
+    lifetime.contains(&date.as_secs_f64()).then_some(VerifiedToken { user, revision, password_id })
 }
 
 #[cfg(test)]
@@ -138,15 +181,19 @@ mod tests {
         for (methods, public, private) in pairs {
             for method in methods {
                 let both = keys(method, public, private);
-                let token = both.issue("ann", 7, NOW).expect("it can sign");
-                let ann = Some(Identity { user: "ann".into(), revision: 7 });
+                let token = both.issue("ann", b"hash", 7, NOW).expect("it can sign");
+                let ann = Some(VerifiedToken {
+                    user: "ann".into(),
+                    revision: 7,
+                    password_id: Some(password_id(b"hash")),
+                });
                 assert_eq!(both.verify_token(&token, NOW), ann, "{method}");
                 assert_eq!(both.verify_token(&token, NOW + TTL), None, "{method}: it is over");
                 assert_eq!(both.verify_token(&token[1..], NOW), None, "{method}");
                 if public.is_some() {
                     let reader = keys(method, public, None);
                     assert_eq!(reader.verify_token(&token, NOW), ann, "{method}");
-                    assert_eq!(reader.issue("ann", 7, NOW), Err(()), "{method}");
+                    assert_eq!(reader.issue("ann", b"hash", 7, NOW), Err(()), "{method}");
                 }
             }
         }
@@ -185,7 +232,7 @@ mod tests {
     #[test]
     fn a_token_of_another_method_is_none() {
         let secret = Some(&b"a secret of some length"[..]);
-        let token = keys("HS512", None, secret).issue("ann", 7, NOW).expect("it can sign");
+        let token = keys("HS512", None, secret).issue("ann", b"hash", 7, NOW).expect("it can sign");
         assert_eq!(keys("HS256", None, secret).verify_token(&token, NOW), None);
     }
 

@@ -283,10 +283,9 @@ impl Handle {
         self.shared.auth_enabled.load(Ordering::Relaxed)
     }
 
-    /// The user of a simple token, whose lifetime begins anew.
-    pub(crate) fn token_holder(&self, now: Instant, token: &str) -> Option<String> {
-        let mut tokens = self.shared.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens.holder(now, token).map(str::to_owned)
+    /// The simple tokens that are valid at this member.
+    pub(crate) fn tokens(&self) -> MutexGuard<'_, Tokens> {
+        self.shared.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A new id for a request, a lease or a ticket.

@@ -16,6 +16,8 @@ pub mod refusal;
 pub mod txn;
 pub mod urls;
 pub mod v2_store;
+#[doc(hidden)]
+pub mod watch_created;
 pub mod wire;
 
 pub use convert::bootstrap;

@@ -7,6 +7,7 @@ use crate::grpc::message::framed_before;
 use bytes::Bytes;
 use keel_transport::budget::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::watch_created::CreatedRevision;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
@@ -42,11 +43,12 @@ pub(super) struct Watcher {
     pub(super) id: i64,
     /// Unique in the proxy.
     pub(super) number: i64,
-    /// The revision that the client has asked for. As in etcd, it is told no progress before that one.
+    /// The revision that the client has asked for.
     pub(super) start: i64,
     /// The first revision that it may lack; zero for the latest, until it is created. It never goes back.
     pub(super) next: Cell<i64>,
     pub(super) wants_notifications: bool,
+    pub(super) created_revision: CreatedRevision,
     /// Dropped when the client knows whether the watcher exists.
     pub(super) creation: Cell<Option<oneshot::Sender<()>>>,
     /// Where its events come from, until the cluster cancels that.
@@ -125,14 +127,17 @@ impl WatchClient {
         !self.awaited.borrow().is_empty()
     }
 
-    /// Answers a progress request. As in etcd, there is no answer while a watcher has not begun.
+    /// Answers a progress request. There is no answer while a watcher starts after the next revision.
     fn report_progress(&self, header: pb::ResponseHeader) {
         let watchers = self.watchers.borrow();
         if let Some(unfinished) = self.fragmenting.get().and_then(|id| watchers.get(&id)) {
             return unfinished.request_progress();
         }
         let live = watchers.values().filter(|it| it.source.borrow().strong_count() > 0);
-        let reached: Option<Vec<_>> = live.map(|it| Some((it.reached()?, it.id))).collect();
+        let position = |it: &Watcher| {
+            it.reached().or((it.start == header.revision + 1).then_some(header.revision))
+        };
+        let reached: Option<Vec<_>> = live.map(|it| Some((position(it)?, it.id))).collect();
         let reached = reached.unwrap_or_default();
         match reached.iter().min() {
             // One answer for all must not take any watcher back.
@@ -182,7 +187,11 @@ impl Watcher {
             self.next.set(revision + 1);
             raise(&self.client.newest, revision);
         }
-        self.client.send(&pb::WatchResponse { watch_id: self.id, ..head.clone() }, None);
+        let header = head.header.map(|header| pb::ResponseHeader {
+            revision: self.created_revision.of_watch(self.start, header.revision),
+            ..header
+        });
+        self.client.send(&pb::WatchResponse { header, watch_id: self.id, ..head.clone() }, None);
     }
 
     pub(super) fn on_canceled(&self, head: &pb::WatchResponse) {

@@ -30,6 +30,7 @@ use hub::{HEADERS, Subject};
 use hyper::body::Body as HttpBody;
 use keel_transport::budget::{ClientShare, HeldBytes};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::watch_created::CreatedRevision;
 use pb::watch_request::RequestUnion;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -58,6 +59,7 @@ struct ClientStream {
     hub: Rc<WatchHub>,
     client: Rc<WatchClient>,
     headers: Rc<[Option<HeaderValue>; 3]>,
+    created_revision: CreatedRevision,
     next_id: i64,
     /// Each ends when the client has the response to a creation. Clients match those by their order.
     creating: VecDeque<oneshot::Receiver<()>>,
@@ -78,8 +80,18 @@ where
     let (client, body) = WatchClient::new(share, hub.backlog_max, is_open);
     let headers = Rc::new(HEADERS.map(|name| request.headers().get(name).cloned()));
     let (next_id, creating, creating_on) = Default::default();
+    let created_revision = CreatedRevision::for_client(request.headers());
     let hub = Rc::clone(hub);
-    let mut stream = ClientStream { hub, client, headers, next_id, creating, creating_on, _window };
+    let mut stream = ClientStream {
+        hub,
+        client,
+        headers,
+        created_revision,
+        next_id,
+        creating,
+        creating_on,
+        _window,
+    };
     let requests = FramedMessages::of(request.into_body(), REQUEST_MAX);
     spawn_local(async move {
         // The least rate binds those with a reservation, and this client may keep events that another has reserved.
@@ -173,6 +185,7 @@ impl ClientStream {
             start: request.start_revision,
             next: Cell::new(request.start_revision),
             wants_notifications: request.progress_notify,
+            created_revision: self.created_revision,
             creation: Cell::new(Some(creation)),
             source: RefCell::default(),
             _memory,

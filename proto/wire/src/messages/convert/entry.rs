@@ -84,6 +84,23 @@ pub fn propose(
     Ok(Proposal { bytes, ticket, command: Arc::new(command), by: by.map(Arc::new) })
 }
 
+/// The same request as a new proposal, on behalf of the user `by`.
+///
+/// # Errors
+///
+/// The proposal has no entry that [`propose`] makes.
+#[doc(hidden)]
+pub fn propose_again(
+    earlier: &Proposal,
+    ticket: Ticket,
+    by: Identity,
+) -> Result<Proposal, DecodeError> {
+    let mut request = pb::InternalRaftRequest::decode(earlier.bytes.clone())?;
+    request.header =
+        Some(pb::RequestHeader { id: ticket.0, username: by.user, auth_revision: by.revision });
+    proposal(request.encode_to_vec().into())
+}
+
 /// Parses an entry from the disk or from a peer.
 ///
 /// # Errors

@@ -16,6 +16,8 @@ pub(crate) mod v2;
 pub use change::{
     after_whole_log, bootstrap, change, decode_change, force_new_cluster, is_removed,
 };
+#[doc(hidden)]
+pub use entry::propose_again;
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use entry::{ENTRY_HEADER_ROOM, Operation, decode_entry, propose};
 pub use keys::keys;
