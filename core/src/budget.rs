@@ -29,6 +29,8 @@ pub struct Resources {
     /// See [`spilling`](Resources::spilling).
     pub can_spill: bool,
     pub(crate) leader_priority: u8,
+    pub(crate) compacts_at_quota: bool,
+    pub(crate) expired_revision: Option<i64>,
 }
 
 crate::code::code!(struct Resources {
@@ -37,6 +39,8 @@ crate::code::code!(struct Resources {
     is_monitored,
     can_spill,
     leader_priority,
+    compacts_at_quota,
+    expired_revision,
 });
 
 impl Resources {
@@ -49,6 +53,8 @@ impl Resources {
             is_monitored: false,
             can_spill: false,
             leader_priority: LEADER_PRIORITY_DEFAULT,
+            compacts_at_quota: false,
+            expired_revision: None,
         }
     }
 
@@ -72,6 +78,20 @@ impl Resources {
     #[must_use]
     pub fn with_leader_priority(self, leader_priority: u8) -> Resources {
         Resources { leader_priority, ..self }
+    }
+
+    /// The same for a member that may compact the oldest history to stay within its quota.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compacting_at_quota(self, compacts_at_quota: bool) -> Resources {
+        Resources { compacts_at_quota, ..self }
+    }
+
+    /// The same for a member that knows a revision which is older than its periodic retention.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_expired_revision(self, expired_revision: Option<i64>) -> Resources {
+        Resources { expired_revision, ..self }
     }
 
     /// The bytes of changes after which a checkpoint is due.

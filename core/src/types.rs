@@ -74,6 +74,8 @@ pub struct Revision {
     pub sub: i64,
 }
 
+crate::code::code!(struct Revision { main, sub });
+
 /// A lease's id. Zero means no lease; negative ids are valid, as in etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);

@@ -209,6 +209,8 @@ pub struct Device {
     pub etcds: EtcdDevice,
     /// The autopilot's note, which is replaced at once.
     pub note: Option<String>,
+    /// The times of the member's starts, which are replaced at once.
+    pub(crate) start_times: String,
     pub(crate) quarantine: DeviceQuarantine,
     /// Whether allocations fail.
     pub full: bool,

@@ -164,6 +164,7 @@ fn with_features(knobs: Knobs) -> Knobs {
             256 << 10,
         ]),
         quota: sometimes(300, &[10 << 10, 12 << 10, 16 << 10, 64 << 10]),
+        compact_at_quota: *Random::stream(knobs.seed, "compact at quota").pick(&[0, 0, 500, 1000]),
         retention: millis(sometimes(300, &[200, 2000])),
         flags: sometimes(400, &[300, 1000]),
         archive: millis(sometimes(50, &[200])),

@@ -2,7 +2,8 @@
 
 use super::settings::Settings;
 use keel_server::config::{
-    DISCONNECT_CLIENTS, FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR, UNSAFE_NO_FSYNC,
+    COMPACT_AT_QUOTA, DISCONNECT_CLIENTS, FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR,
+    UNSAFE_NO_FSYNC,
 };
 use keel_tools::command_line::values::boolean;
 use keel_tools::exit::ExitError;
@@ -69,6 +70,8 @@ impl FeatureGates {
         gates.all.extend((!redirects).then_some(NO_REDIRECTS));
         let disconnects: bool = settings.parsed(flag!("disconnect-clients"))?;
         gates.all.extend(disconnects.then_some(DISCONNECT_CLIENTS));
+        let compacts: bool = settings.parsed(flag!("compact-at-quota"))?;
+        gates.all.extend(compacts.then_some(COMPACT_AT_QUOTA));
         let no_fsync: bool = settings.parsed(flag!("unsafe-no-fsync"))?;
         gates.all.extend(no_fsync.then_some(UNSAFE_NO_FSYNC));
         Ok(gates)

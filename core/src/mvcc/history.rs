@@ -328,11 +328,16 @@ impl History {
         }
     }
 
+    /// The bytes with which a live version counts.
+    pub(super) fn len_at(&self, at: u64) -> Option<usize> {
+        let (_, raw) = self.raw(at)?;
+        Some(raw.len() + self.borrowing_at(at).map_or(0, |body| body.borrowed_len(slot(at))))
+    }
+
     /// Marks the version at a position as dead. The tail releases its memory at once, a sealed
     /// chunk with its last version or in [`History::rewrite_half_dead`].
     pub(super) fn mark_dead(&mut self, at: u64) {
-        let Some((_, raw)) = self.raw(at) else { return };
-        let len = raw.len() + self.borrowing_at(at).map_or(0, |body| body.borrowed_len(slot(at)));
+        let Some(len) = self.len_at(at) else { return };
         let weight = len as u64;
         self.live_bytes -= weight;
         self.live_records -= 1;

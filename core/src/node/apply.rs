@@ -167,10 +167,9 @@ impl Node {
             && self.requests.is_open(ticket)
             && !self.quota.uses_headroom(command, &self.raft, &self.state)
         {
-            // Every member applies the change, whatever its own space usage. Only the client of the
-            // member whose quota is exhausted gets an error.
-            self.raise_no_space(Some(ticket));
-            return None;
+            // Every member applies the change, whatever its own space usage. Unlike in etcd, its client is
+            // told so: the alarm refuses the next one.
+            self.raise_no_space(None);
         }
         match command {
             Command::Compact { physical: true, .. } => self.reply_after_compaction(ticket, reply),

@@ -1,8 +1,10 @@
 //! The work beside the requests: compaction, defragmentation and checkpoints.
 
 use super::Node;
-use crate::command::Reply;
+use super::requests::InternalProposal;
+use crate::command::{Command, Reply};
 use crate::entry::{Entry, HardState};
+use crate::limits::{APPLY_MAX, COMPACT_MAX, SMALL_REQUEST_KEYS};
 use crate::mvcc::Chunk;
 use crate::note::Note;
 use crate::output::Output;
@@ -14,7 +16,7 @@ use alloc::vec::Vec;
 impl Node {
     /// Runs a step of compaction, and one of defragmentation once compactions have ended or pause.
     pub(super) fn run_maintenance_step(&mut self) {
-        let (now, is_urgent) = (self.now, self.quota.is_short());
+        let (now, is_urgent) = (self.now, self.quota.is_short(&self.state));
         if self.maintenance.is_compacting(now, is_urgent, &self.state) {
             let replies = self.maintenance.compact_step(now, &mut self.state, &mut self.outbox);
             for (ticket, reply) in replies {
@@ -29,6 +31,19 @@ impl Node {
         if has_ended && self.state.index() > Index(0) {
             self.outbox.push(Output::Defragment);
             self.checkpoint_now();
+        }
+    }
+
+    /// Proposes a compaction if the quota needs one. The search for its revision gets a step with the first of the
+    /// inputs that come together, and keeps up with the entries that were just applied.
+    pub(super) fn compact_at_quota(&mut self, is_first: bool, entries: u64) {
+        let written = usize::try_from(entries * SMALL_REQUEST_KEYS).unwrap_or(usize::MAX);
+        let max = written.min(APPLY_MAX) + if is_first { COMPACT_MAX } else { 0 };
+        if let Some(revision) = self.quota.compaction_due(self.now, max, &self.raft, &self.state)
+            && self.requests.find_internal(&InternalProposal::QuotaCompaction).is_none()
+        {
+            let command = Command::Compact { revision, physical: false };
+            self.propose_internal(command, InternalProposal::QuotaCompaction);
         }
     }
 

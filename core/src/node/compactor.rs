@@ -25,9 +25,11 @@ pub(super) struct Compactor {
     /// Whether the first period has passed. From then on, compactions follow at the shorter of the
     /// period and one hour.
     started: bool,
+    /// A revision that was older than the period when the node started, until it is compacted.
+    expired: Option<i64>,
 }
 
-crate::code::code!(struct Compactor { mode, window, next, succeeded, compacted, started });
+crate::code::code!(struct Compactor { mode, window, next, succeeded, compacted, started, expired });
 
 impl Compactor {
     /// Starts sampling.
@@ -39,9 +41,15 @@ impl Compactor {
             succeeded: now,
             compacted: 0,
             started: false,
+            expired: None,
         };
         compactor.sample(now, revision);
         compactor
+    }
+
+    /// The same, with a revision to compact at the first check.
+    pub(super) fn with_expired(self, expired: Option<i64>) -> Compactor {
+        Compactor { expired, ..self }
     }
 
     /// The time of the next check.
@@ -56,14 +64,18 @@ impl Compactor {
             return None;
         }
         // The decision uses the samples before this one, since etcd samples after it decides.
-        let target = if leads { self.target(now, revision) } else { None };
+        let expired = self.expired.filter(|expired| *expired <= revision);
+        let target = if leads { self.target(now, revision).or(expired) } else { None };
         self.sample(now, revision);
         target
     }
 
     /// Reports that the proposed compaction succeeded, or that the revision was compacted already.
     pub(super) fn succeeded(&mut self, now: Instant, revision: i64) {
-        self.succeeded = now;
+        // The compaction that an earlier process has left does not postpone the regular one.
+        if self.expired.take() != Some(revision) {
+            self.succeeded = now;
+        }
         self.compacted = revision;
     }
 
@@ -146,5 +158,15 @@ mod tests {
         assert_eq!(compactor.tick(at(10), 1500, true), Some(500));
         compactor.succeeded(at(10), 500);
         assert_eq!(compactor.tick(at(15), 1500, true), None, "the same again");
+    }
+
+    #[test]
+    fn what_expired_before_the_start_goes_at_the_first_check() {
+        let mut compactor =
+            Compactor::new(AutoCompaction::Periodic(HOUR), at(0), 100).with_expired(Some(40));
+        assert_eq!(compactor.tick(at(6), 100, true), Some(40));
+        compactor.succeeded(at(6), 40);
+        assert_eq!(compactor.tick(at(12), 100, true), None);
+        assert_eq!(compactor.tick(at(60), 100, true), Some(100));
     }
 }

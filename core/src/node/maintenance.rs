@@ -4,7 +4,6 @@
 //! rewritten. A defragmentation releases the rest, on request or when the quota needs the space.
 
 use super::compactor::Compactor;
-use super::config::AutoCompaction;
 use super::outbox::OutputQueue;
 use super::state::StateMachine;
 use crate::command::{Command, Op, Refusal, Reply, Txn};
@@ -43,9 +42,9 @@ crate::code::code!(struct Maintenance {
 
 /// Turns. The work rests during a large write, which may itself wait for the disk.
 impl Maintenance {
-    pub(super) fn new(mode: AutoCompaction, now: Instant, revision: i64) -> Maintenance {
+    pub(super) fn new(compactor: Compactor) -> Maintenance {
         Maintenance {
-            compactor: Compactor::new(mode, now, revision),
+            compactor,
             pace: CompactionPace::default(),
             compacting: Vec::new(),
             defragmentation: None,

@@ -52,6 +52,7 @@ mod membership;
 mod offline;
 mod repair;
 mod start;
+mod start_times;
 
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use crate::compat::with_declaration;
@@ -64,6 +65,8 @@ pub use offline::{idle_config, still_for_check};
 pub(crate) use quota::adds_data;
 pub use quota::{cost, put_cost};
 pub use repair::{Named, repaired};
+#[doc(hidden)]
+pub use start_times::StartTimes;
 
 use crate::budget::Resources;
 use crate::command::{Refusal, Reply};
@@ -77,6 +80,7 @@ use crate::types::{Index, Instant, Mark, Term, Ticket};
 use crate::view::View;
 use alloc::sync::Arc;
 use checkpoints::CheckpointSchedule;
+use compactor::Compactor;
 use forwarded::HeldProposals;
 use incarnation::Incarnation;
 use leadership::Leadership;
@@ -150,8 +154,11 @@ impl Node {
             leadership: Leadership::new(now),
             links: PeerLinks::new(now.after(config.election)),
             incarnation: Incarnation::new(raft.last()),
-            quota: Quota::new(config.id, config.quota_bytes),
-            maintenance: Maintenance::new(config.auto_compaction, now, state.store().revision()),
+            quota: Quota::new(config.id, config.quota_bytes, resources.compacts_at_quota, &state),
+            maintenance: Maintenance::new(
+                Compactor::new(config.auto_compaction, now, state.store().revision())
+                    .with_expired(resources.expired_revision),
+            ),
             checkpoints: CheckpointSchedule::new(state.index(), resources.is_disk_full),
             spiller: Spiller::default(),
             is_apply_behind: false,
@@ -189,11 +196,13 @@ impl Node {
         if self.raft.is_damaged() {
             self.raft.resign();
         }
+        let applied = self.state.index();
         if !self.is_apply_behind {
             self.apply_committed(APPLY_LARGE_BYTES);
         }
         self.spiller.spill_if_due(&mut self.raft, &mut self.state, &mut self.outbox);
         self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes(&self.raft));
+        self.compact_at_quota(is_first, self.state.index().0 - applied.0);
         if self.quota.review_shortage(&self.raft, &self.state) {
             self.raise_no_space(None);
         }
@@ -233,7 +242,8 @@ impl Node {
             return Some(self.now);
         }
         [
-            self.maintenance.deadline(self.now, self.quota.is_short(), &self.state),
+            self.maintenance.deadline(self.now, self.quota.is_short(&self.state), &self.state),
+            self.quota.deadline(self.now),
             self.raft.deadline().map(|(due, _)| due),
             self.raft.review_deadline(),
             self.state.lessor().deadline(),

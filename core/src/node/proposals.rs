@@ -85,6 +85,11 @@ impl Node {
                     self.maintenance.on_auto_compacted(self.now, revision);
                 }
             }
+            InternalProposal::QuotaCompaction => {
+                if !matches!(reply, Ok(_) | Err(Refusal::Compacted)) {
+                    self.quota.postpone_compaction(self.now.after(self.config.heartbeat));
+                }
+            }
             // A leader that cannot propose at all fails at once, and leaves it to the next one.
             InternalProposal::Disarm { .. } if *reply == Err(Refusal::ProposalDropped) => {}
             InternalProposal::Disarm { .. } => self.disarm_orphans(),

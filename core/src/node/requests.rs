@@ -49,6 +49,8 @@ pub(super) enum InternalProposal {
     NoSpace { askers: Vec<Ticket> },
     /// Compact the history.
     AutoCompaction { revision: i64 },
+    /// Compact the oldest history, to stay within the quota.
+    QuotaCompaction,
     /// Publish this member's name and client URLs.
     Publish,
     /// Set the cluster version, or end a downgrade.
@@ -65,6 +67,7 @@ crate::code::code!(enum InternalProposal {
     5 Publish,
     6 Version,
     7 Disarm { member, kind },
+    8 QuotaCompaction,
 });
 
 /// Tickets.

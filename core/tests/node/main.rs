@@ -3,6 +3,7 @@
 mod alone;
 mod among_peers;
 mod budget;
+mod compact_at_quota;
 mod handover;
 mod large;
 mod lone_member;

@@ -1,9 +1,12 @@
 //! Three monitored nodes, in situations that the simulator's scenarios cannot describe.
 
+use crate::compact_at_quota::put;
 use crate::{ELECTION, boot, config};
 use keel_core::node::{Config, Node};
 use keel_core::raft::Message;
-use keel_core::{Input, Instant, Mark, MemberHealth, NodeId, Order, Output, Resources, Ticket};
+use keel_core::{
+    Input, Instant, Mark, MemberHealth, NodeId, Order, Output, Proposal, Resources, Ticket,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,10 +35,18 @@ impl Trio {
 
     /// Members with these priorities and election timeouts, of which the first leads.
     fn new(seed: u64, settings: [(u8, Duration); 3]) -> Trio {
+        Trio::with_quotas(seed, settings, [0; 3])
+    }
+
+    /// The same with quotas, at which they compact.
+    fn with_quotas(seed: u64, settings: [(u8, Duration); 3], quotas: [i64; 3]) -> Trio {
         let now = Instant(0);
-        let node = |(id, (priority, election)): (NodeId, _)| {
-            let resources = Resources::default().monitored().with_leader_priority(priority);
-            let config = Config { id, election, ..config() };
+        let node = |((id, (priority, election)), quota_bytes): ((NodeId, _), _)| {
+            let resources = Resources::default()
+                .monitored()
+                .with_leader_priority(priority)
+                .compacting_at_quota(true);
+            let config = Config { id, election, quota_bytes, ..config() };
             let mut node = Node::with_resources(config, boot(3), seed * 3 + id.0, now, resources);
             for peer in IDS.into_iter().filter(|peer| *peer != id) {
                 node.step(now, Input::PeerTakesExtensions { peer, takes: true });
@@ -43,7 +54,7 @@ impl Trio {
             }
             (id, node)
         };
-        let nodes = IDS.into_iter().zip(settings).map(node).collect();
+        let nodes = IDS.into_iter().zip(settings).zip(quotas).map(node).collect();
         let mut trio =
             Trio { nodes, now, network: Vec::new(), loses: |_, _, _| false, hung_write: None };
         trio.run(ELECTION * 4);
@@ -198,4 +209,19 @@ fn a_former_leader_with_a_hung_disk_holds_no_response_for_each_heartbeat() {
         trio.network.len()
     };
     assert_eq!(held_after(ELECTION * 50), held_after(ELECTION * 5));
+}
+
+#[test]
+fn a_follower_with_a_smaller_quota_than_its_leader_compacts() {
+    let mut trio = Trio::with_quotas(0, [(50, ELECTION); 3], [0, 0, 50_000]);
+    for nth in 1..=100 {
+        let (ticket, command) = (Ticket(nth), put("key", 2000).into());
+        let proposal = Proposal { bytes: "put".into(), ticket, command, by: None };
+        trio.step(THIRD, Input::Propose { proposal });
+        trio.run(TURN);
+    }
+    trio.run(ELECTION);
+    let kv = trio.nodes[&FIRST].view().kv;
+    assert_eq!(kv.revision(), 101);
+    assert!((35_000..50_000).contains(&kv.usage().in_use), "{:?}", kv.usage());
 }

@@ -14,8 +14,10 @@
 {{- if ne .Values.logLevel "info" }}
 - --log-level={{ .Values.logLevel }}
 {{- end }}
-{{- if include "keel.disconnectsClients" . }}
-- --disconnect-clients
+{{- range $flag, $value := dict "--disconnect-clients" .Values.disconnectClients "--compact-at-quota" .Values.compactAtQuota }}
+{{- if include "keel.hasSwitch" (list $ $flag $value) }}
+- {{ $flag }}
+{{- end }}
 {{- end }}
 {{- with .Values.autoCompactionMode }}
 - --auto-compaction-mode={{ . }}
@@ -71,16 +73,22 @@
 {{- end }}
 {{- end -}}
 
-{{/* Not empty if members get --disconnect-clients. The clients of an existing cluster may depend on one member each. */}}
-{{- define "keel.disconnectsClients" -}}
-{{- $live := include "keel.live" . | fromJson -}}
-{{- if ne (toString .Values.disconnectClients) "auto" -}}
-  {{- if .Values.disconnectClients }}true{{ end -}}
+{{/*
+Not empty if members get a flag whose value is true, false or "auto": (list ROOT FLAG VALUE). "auto" sets it only for a
+new cluster, since the clients of an existing one may depend on what it changes.
+*/}}
+{{- define "keel.hasSwitch" -}}
+{{- $root := index . 0 -}}
+{{- $flag := index . 1 -}}
+{{- $value := index . 2 -}}
+{{- $live := include "keel.live" $root | fromJson -}}
+{{- if ne (toString $value) "auto" -}}
+  {{- if $value }}true{{ end -}}
 {{- else if $live -}}
   {{- range dig "spec" "template" "spec" "containers" list $live -}}
-    {{- if has "--disconnect-clients" (.args | default list) }}true{{ end -}}
+    {{- if has $flag (.args | default list) }}true{{ end -}}
   {{- end -}}
-{{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+{{- else if lookup "apps/v1" "StatefulSet" $root.Release.Namespace "" -}}
   {{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
   true
 {{- end -}}

@@ -31,7 +31,7 @@ pub type UncachedRead = oneshot::Receiver<io::Result<Bytes>>;
 pub type NextCompletion<'a> = Pin<Box<dyn Future<Output = Completion> + 'a>>;
 
 /// All that a member needs to start, run and stop.
-pub trait Storage: Disk + Directory + Identity + StageRecord + Failpoints {}
+pub trait Storage: Disk + Directory + Identity + StageRecord + StartRecord + Failpoints {}
 
 /// Reads a member's files, and executes the plans that write them.
 ///
@@ -128,6 +128,15 @@ pub trait StageRecord {
 
     /// Replaces or removes that text, as a whole and durably.
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure>;
+}
+
+/// Where the times of the member's earlier starts are stored. They are quarantined with its files.
+pub trait StartRecord {
+    /// The stored text; empty if there is none or it cannot be read, which only delays a compaction.
+    fn start_times(&self) -> String;
+
+    /// Replaces that text, as a whole and durably.
+    fn set_start_times(&mut self, text: String) -> Result<(), DiskFailure>;
 }
 
 /// The points at which a simulated machine can lose its power between two disk operations.

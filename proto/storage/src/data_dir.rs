@@ -8,6 +8,8 @@ mod layout;
 #[cfg(unix)]
 mod server;
 pub(crate) mod stand_ins;
+#[cfg(unix)]
+mod start_times;
 #[cfg(all(test, unix))]
 mod tests;
 pub(crate) mod volume;

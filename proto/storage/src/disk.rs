@@ -45,8 +45,8 @@ pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
 use keel_host::storage::{
-    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, Storage,
-    UncachedRead,
+    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
+    Storage, UncachedRead,
 };
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::Spill;
@@ -303,6 +303,16 @@ impl StageRecord for MapDisk {
 
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
         self.files.dir().set_autopilot_note(text)
+    }
+}
+
+impl StartRecord for MapDisk {
+    fn start_times(&self) -> String {
+        self.files.dir().start_times()
+    }
+
+    fn set_start_times(&mut self, text: String) -> Result<(), DiskFailure> {
+        self.files.dir().set_start_times(text)
     }
 }
 

@@ -175,6 +175,8 @@ knobs! {
     "rollback" | "way-back", rollback: u64 as PerMille = 0, on WORLD | AUTOPILOT | REAL;
     /// The storage quota; zero means the default.
     "quota", quota: u64 as Size = 0, on CORE | WORLD | REAL;
+    /// Share of starts with `--compact-at-quota`.
+    "compact-at-quota", compact_at_quota: u64 as PerMille = 0, on CORE;
     /// A member's memory budget; zero means none in the core, and the default in a server.
     "memory", memory: u64 as Size = 0, on EVERYWHERE;
     /// The history that periodic auto-compaction keeps; zero means that there is none.

@@ -73,6 +73,7 @@ impl Walk {
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
         let memory = memory_of_start(at, member.boot, knobs);
         let resources = Resources::new(memory, planner.is_disk_full())
+            .compacting_at_quota(!old && release.happens(knobs.compact_at_quota))
             .with_leader_priority(knobs.leader_priority(at));
         let resources = if is_monitored { resources.monitored().spilling() } else { resources };
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);

@@ -18,8 +18,8 @@ use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
 use keel_host::storage::{
-    Directory, Disk, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, Storage,
-    UncachedRead,
+    Directory, Disk, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
+    Storage, UncachedRead,
 };
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::{MemorySpill, Spill};
@@ -387,6 +387,17 @@ impl StageRecord for WorldDisk {
             let source = io::Error::from_raw_os_error(EIO);
             return Err(DiskFailure { action: "write", path: String::from("note"), source });
         }
+        Ok(())
+    }
+}
+
+impl StartRecord for WorldDisk {
+    fn start_times(&self) -> String {
+        self.machine.device.borrow().start_times.clone()
+    }
+
+    fn set_start_times(&mut self, text: String) -> Result<(), DiskFailure> {
+        self.machine.device.borrow_mut().start_times = text;
         Ok(())
     }
 }

@@ -469,6 +469,12 @@ const AUTOPILOT: &[Flag] = &[
 ];
 
 const OWN: &[Flag] = &[
+    switch(
+        "compact-at-quota",
+        "false",
+        "Compacts the oldest history when the store has reached 90% of its quota, so that only \
+         live data can stop writes.",
+    ),
     integer(
         "leader-priority",
         "50",

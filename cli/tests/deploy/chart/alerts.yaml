@@ -63,6 +63,18 @@ no space:
     etcd_server_quota_backend_bytes{}: 100+0x40
     keel_rollback_suspended{}: 1+0x40
   firing: [EtcdAlarm, EtcdNearQuota, EtcdRollbackSuspended]
+history that is compacted at the quota:
+  series:
+    etcd_server_feature_enabled{name='CompactAtQuota'}: 1+0x40
+    etcd_mvcc_db_total_size_in_use_in_bytes{}: 89+0x40
+    etcd_server_quota_backend_bytes{}: 100+0x40
+  firing: []
+live data that no compaction removes:
+  series:
+    etcd_server_feature_enabled{name='CompactAtQuota'}: 1+0x40
+    etcd_mvcc_db_total_size_in_use_in_bytes{}: 91+0x40
+    etcd_server_quota_backend_bytes{}: 100+0x40
+  firing: [EtcdNearQuota]
 hashes differ without a majority:
   series:
     etcd_debugging_server_alarms{alarm_type='CORRUPT',server_id='0'}: 1+0x40

@@ -6,14 +6,16 @@
 //! has applied what the cluster had committed, and has finished those compactions.
 
 mod recovery;
+mod trimmer;
 
 use super::state::StateMachine;
 use crate::command::{AlarmKind, Command, Op, Txn};
 use crate::limits::LEASE_BYTES;
 use crate::mvcc::Usage;
 use crate::raft::Raft;
-use crate::types::{Index, NodeId};
+use crate::types::{Index, Instant, NodeId};
 use recovery::{QuotaRecovery, begins_compaction};
+use trimmer::HistoryTrimmer;
 
 /// The bytes that a put costs besides its key and value, as in etcd.
 const PUT_OVERHEAD: i64 = 256;
@@ -66,26 +68,58 @@ pub(super) struct Quota {
     bytes: i64,
     shortage: Option<Shortage>,
     recovery: QuotaRecovery,
+    trimmer: Option<HistoryTrimmer>,
 }
 
-crate::code::code!(struct Quota { me, bytes, shortage, recovery });
+crate::code::code!(struct Quota { me, bytes, shortage, recovery, trimmer });
 
 impl Quota {
-    pub(super) fn new(me: NodeId, bytes: i64) -> Quota {
-        Quota { me, bytes, shortage: None, recovery: QuotaRecovery::default() }
+    pub(super) fn new(me: NodeId, bytes: i64, compacts: bool, state: &StateMachine) -> Quota {
+        let trimmer = (compacts && bytes > 0).then(|| HistoryTrimmer::new(bytes, state.store()));
+        Quota { me, bytes, shortage: None, recovery: QuotaRecovery::default(), trimmer }
     }
 
     /// Whether `cost` more bytes fit at the moment. If not, a shortage begins.
     pub(super) fn check(&mut self, cost: i64, state: &StateMachine) -> SpaceCheck {
         let space = check_space(state.store().database_usage(), cost, self.bytes);
         if space == SpaceCheck::Lacking {
+            if self.makes_room(cost, state) {
+                return SpaceCheck::Enough;
+            }
             self.shortage.get_or_insert_default();
         }
         space
     }
 
-    pub(super) fn is_short(&self) -> bool {
+    fn makes_room(&self, cost: i64, state: &StateMachine) -> bool {
+        self.trimmer.as_ref().is_some_and(|trimmer| trimmer.makes_room(cost, state.store()))
+    }
+
+    /// Whether writes depend on the compactions in progress.
+    pub(super) fn is_short(&self, state: &StateMachine) -> bool {
         self.shortage.is_some()
+            || self.trimmer.as_ref().is_some_and(|it| it.is_near_quota(state.store()))
+    }
+
+    /// See [`HistoryTrimmer::step`].
+    pub(super) fn compaction_due(
+        &mut self,
+        now: Instant,
+        max: usize,
+        raft: &Raft,
+        state: &StateMachine,
+    ) -> Option<i64> {
+        self.trimmer.as_mut()?.step(now, max, self.recovery.refused_bytes, raft, state)
+    }
+
+    pub(super) fn postpone_compaction(&mut self, until: Instant) {
+        if let Some(trimmer) = &mut self.trimmer {
+            trimmer.pause(until);
+        }
+    }
+
+    pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.trimmer.as_ref()?.deadline(now)
     }
 
     /// Whether to refuse a change that does not fit, because no pending work makes room.
@@ -104,7 +138,7 @@ impl Quota {
         }
         self.shortage = None;
         let is_full = state.store().database_usage().in_use >= self.bytes;
-        is_full && !state.alarms().is_raised(AlarmKind::NoSpace)
+        is_full && !self.makes_room(0, state) && !state.alarms().is_raised(AlarmKind::NoSpace)
     }
 
     /// Whether there is a shortage that has outlasted the work that was pending at its beginning.

@@ -28,7 +28,7 @@ pub(super) struct QuotaRecovery {
     /// Who has raised this member's alarm.
     raiser: Raiser,
     /// The largest write that the quota has refused since the alarm was last disarmed.
-    refused_bytes: i64,
+    pub(super) refused_bytes: i64,
     /// Since when this leader has seen room at all members.
     room_since: Option<Instant>,
 }

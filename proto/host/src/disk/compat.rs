@@ -6,8 +6,8 @@ use super::{Completion, DiskFailure};
 use crate::etcd_files::EtcdFiles;
 use crate::quarantine::Quarantine;
 use crate::storage::{
-    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, Storage,
-    UncachedRead,
+    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
+    Storage, UncachedRead,
 };
 use crate::{BoxedTask, Failure};
 use bytes::Bytes;
@@ -515,6 +515,17 @@ impl<P: DerefMut<Target: Disk + Sized>> StageRecord for Released<P> {
 
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
         self.0.set_autopilot_note(text)
+    }
+}
+
+/// The released trait has no place for them, so the retention counts from each start.
+impl<P: DerefMut<Target: Disk + Sized>> StartRecord for Released<P> {
+    fn start_times(&self) -> String {
+        String::new()
+    }
+
+    fn set_start_times(&mut self, _: String) -> Result<(), DiskFailure> {
+        Ok(())
     }
 }
 

@@ -131,6 +131,11 @@ pub const NO_REDIRECTS: FeatureGate =
 pub const DISCONNECT_CLIENTS: FeatureGate =
     FeatureGate { name: "DisconnectClients", stage: "BETA", on: true };
 
+/// Among [`Config::gates`], it compacts the oldest history before the quota is reached (`--compact-at-quota`).
+#[doc(hidden)]
+pub const COMPACT_AT_QUOTA: FeatureGate =
+    FeatureGate { name: "CompactAtQuota", stage: "BETA", on: true };
+
 /// Among [`Config::gates`], it acknowledges writes that are not durable (`--unsafe-no-fsync`).
 pub const UNSAFE_NO_FSYNC: FeatureGate =
     FeatureGate { name: "UnsafeNoFsync", stage: "ALPHA", on: true };

@@ -409,7 +409,10 @@ impl<H: Host> Driver<H> {
                         self.node.step(self.now(), end);
                     }
                 }
-                Output::Applied(batch) => self.publisher.publish(&batch, self.node.status()),
+                Output::Applied(batch) => {
+                    self.publisher.publish(&batch, self.node.status());
+                    self.notes.observe_usage(batch.view.kv.database_usage());
+                }
                 Output::Reply { ticket, reply } => {
                     self.shutdown.observe_reply(ticket);
                     self.requests.reply(ticket, reply);

@@ -9,4 +9,5 @@ mod heartbeats;
 pub mod lifecycle_log;
 pub(super) mod memory_limit;
 pub(super) mod notes;
+pub(super) mod quota_warning;
 pub(super) mod slow_log;

@@ -5,12 +5,14 @@
 mod users;
 
 use super::heartbeats::Heartbeats;
+use super::quota_warning::QuotaWarning;
 use crate::Metrics;
 use crate::member::config::Level;
 use crate::peer::PeerInput;
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::metrics::RequestKind;
 use keel_core::command::AlarmKind;
+use keel_core::mvcc::Usage;
 use keel_core::note::Work;
 use keel_core::{Instant, NodeId, Note, Status, Term};
 use keel_host::Time;
@@ -48,6 +50,7 @@ pub struct Notes {
     /// The duration from which on a step that applies entries is logged as slow.
     slow_apply: Duration,
     heartbeats: Heartbeats,
+    quota_warning: Option<QuotaWarning>,
     /// The peers that are connected.
     active: BTreeSet<NodeId>,
 }
@@ -71,6 +74,7 @@ impl Notes {
             step_duration: Duration::ZERO,
             slow_apply: Duration::MAX,
             heartbeats: Heartbeats::every(Duration::MAX),
+            quota_warning: None,
             active: BTreeSet::new(),
         }
     }
@@ -91,6 +95,20 @@ impl Notes {
     #[must_use]
     pub(in crate::member) fn with_audit_log(self, audit: AuditLog) -> Notes {
         Notes { audit, ..self }
+    }
+
+    #[must_use]
+    pub(in crate::member) fn with_quota_warning(
+        self,
+        quota_warning: Option<QuotaWarning>,
+    ) -> Notes {
+        Notes { quota_warning, ..self }
+    }
+
+    pub(in crate::member) fn observe_usage(&mut self, usage: Usage) {
+        if let Some(warning) = &mut self.quota_warning {
+            warning.observe(usage, &self.logger);
+        }
     }
 
     /// The same as [`on_peer_input`](Notes::on_peer_input).

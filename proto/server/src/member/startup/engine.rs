@@ -3,7 +3,7 @@
 use super::actions::{self, InitialState};
 use crate::member::archive::{ArchiveEnd, ArchiveParts, ArchiveTurn};
 use crate::member::autopilot::{PeerHost, Pilot};
-use crate::member::config::{AutopilotConfig, CompactionPace, Config};
+use crate::member::config::{AutopilotConfig, COMPACT_AT_QUOTA, CompactionPace, Config};
 use crate::member::driver::publisher::StatePublisher;
 use crate::member::driver::recorder::{OpenRecorder, RecordedNode};
 use crate::member::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
@@ -13,6 +13,7 @@ use crate::member::monitor::collector::Collector;
 use crate::member::monitor::health_log::HealthLog;
 use crate::member::monitor::lifecycle_log;
 use crate::member::monitor::notes::Notes;
+use crate::member::monitor::quota_warning::QuotaWarning;
 use crate::member::monitor::slow_log::log_slow_requests;
 use crate::member::runtime::ServerRuntime;
 use crate::node::LeaderClient;
@@ -22,6 +23,7 @@ use crate::telemetry::top::CallCounts;
 use crate::{Handle, HubHandle, MemberInfo, Metrics, PublishedState, Timing};
 use keel_core::auth::Tokens;
 use keel_core::mvcc::Usage;
+use keel_core::node::{AutoCompaction, StartTimes};
 use keel_core::{Input, NodeId, Resources, Ticket};
 use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
@@ -82,12 +84,24 @@ impl Engine {
         let first = first_id(unix, mine.id);
         let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
+        let starts = match mine.auto_compaction {
+            AutoCompaction::Periodic(kept) => {
+                Some(StartTimes::parse(&disk.start_times(), unix, kept))
+            }
+            AutoCompaction::Off | AutoCompaction::Revision(_) => None,
+        };
+        let compacts_at_quota = config.gates.contains(&COMPACT_AT_QUOTA);
         let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full())
             .monitored()
             .with_leader_priority(config.leader_priority())
+            .compacting_at_quota(compacts_at_quota)
+            .with_expired_revision(starts.as_ref().and_then(StartTimes::expired_revision))
             .spilling();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
+        if let Some(starts) = starts {
+            record_start(starts, node.view().kv.revision(), &mut *disk, logger);
+        }
         node.reply_with_views();
         node.set_read_ahead(disk.read_ahead());
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {
@@ -162,6 +176,7 @@ impl Engine {
         let notes = Notes::new(logger.clone(), metrics, id)
             .warning_from(config.limits.slow.apply)
             .expecting_heartbeats(mine.heartbeat)
+            .with_quota_warning((!compacts_at_quota).then(|| QuotaWarning::new(mine.quota_bytes)))
             .with_audit_log(audit);
         let driver = Driver::new(
             config,
@@ -183,6 +198,21 @@ impl Engine {
             version,
         };
         Ok((Engine { handle, info, finish, collector, archive }, peers, driver))
+    }
+}
+
+/// Stores the time of this start, if there is any history. A failure only delays a compaction, and a member has to
+/// start on a full disk.
+fn record_start(mut starts: StartTimes, revision: i64, disk: &mut dyn Storage, logger: &Logger) {
+    if revision <= 1 {
+        return;
+    }
+    starts.record(revision);
+    if let Err(error) = disk.set_start_times(starts.to_string()) {
+        logger.warn(
+            "failed to record the start for auto-compaction",
+            &[("error", error.to_string().into())],
+        );
     }
 }
 
