@@ -26,6 +26,8 @@ pub(crate) struct Elect {
 /// TTL of the leader's lease in seconds: how long the leadership outlives a crashed client.
 const TTL: i64 = 60;
 
+const EXPIRED: &str = "elect: session expired";
+
 pub(super) async fn run(client: &CtlClient, output: Output, elect: Elect) -> Result<(), ExitError> {
     match (elect.words.as_slice(), elect.listen) {
         ([name], true) => {
@@ -63,9 +65,14 @@ async fn campaign(
             return Err(ExitError::new("context canceled"));
         }
     }
-    output.range(&place.read(client).await?, false)?;
+    let mine = place.read(client).await?;
+    // Its lease may have ended while it waited. Then the next candidate leads.
+    if mine.kvs.is_empty() {
+        return Err(ExitError::new(EXPIRED));
+    }
+    output.range(&mine, false)?;
     tokio::select! {
-        () = session.lost() => Err(ExitError::new("elect: session expired")),
+        () = session.lost() => Err(ExitError::new(EXPIRED)),
         () = interrupted => place.leave(client).await,
     }
 }

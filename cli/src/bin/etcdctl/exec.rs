@@ -15,12 +15,30 @@ pub(super) async fn run(
     words: &[OsString],
     environment: Vec<(&str, String)>,
 ) -> Result<(), ExitError> {
+    run_until(words, environment, std::future::pending()).await
+}
+
+/// The same, but the program is told to end when `stop` does.
+pub(super) async fn run_until(
+    words: &[OsString],
+    environment: Vec<(&str, String)>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ExitError> {
     let Some((program, arguments)) = words.split_first() else { return Ok(()) };
     let mut command = Command::new(program);
     command.args(arguments).envs(environment);
-    let status = tokio::task::spawn_blocking(move || command.status()).await;
-    let status = status.map_err(|error| ExitError::new(error.to_string()))?;
-    let status = status.map_err(|error| ExitError::new(unstarted(program, &error)))?;
+    let mut child = command.spawn().map_err(|error| ExitError::new(unstarted(program, &error)))?;
+    let id = child.id();
+    let mut ended = tokio::task::spawn_blocking(move || child.wait());
+    let status = tokio::select! {
+        biased;
+        status = &mut ended => status,
+        () = stop => {
+            terminate(id);
+            ended.await
+        }
+    };
+    let status = status.map_err(|error| ExitError::new(error.to_string()))??;
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => {
@@ -29,6 +47,21 @@ pub(super) async fn run(
         }
         None => Err(ExitError::new(format!("signal: {}", signal(status))).with_code(255)),
     }
+}
+
+/// Sends SIGTERM to a process, which may just have ended.
+#[cfg(unix)]
+fn terminate(id: u32) {
+    use rustix::process::{Pid, Signal, kill_process};
+    if let Some(pid) = Pid::from_raw(id.cast_signed()) {
+        let _ = kill_process(pid, Signal::TERM);
+    }
+}
+
+/// Ends a process, which may just have ended.
+#[cfg(windows)]
+fn terminate(id: u32) {
+    let _ = Command::new("taskkill").args(["/F", "/T", "/PID", &id.to_string()]).output();
 }
 
 fn unstarted(program: &OsStr, error: &std::io::Error) -> String {

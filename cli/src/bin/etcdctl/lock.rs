@@ -61,7 +61,18 @@ pub(super) async fn run(client: &CtlClient, output: Output, lock: Lock) -> Resul
     let read = mine.header.unwrap_or_default().revision;
     let revision = if at_once { place.revision } else { read };
     let environment = vec![("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
-    let ran = exec::run(command, environment).await;
-    let left = place.leave(client).await;
-    ran.and(left)
+    let mut is_lost = false;
+    let lost = async {
+        session.lost().await;
+        eprintln!(
+            "The lock is lost, because its lease could not be renewed. Terminating the command."
+        );
+        is_lost = true;
+    };
+    let ran = exec::run_until(command, environment, lost).await;
+    // The lease may have ended since its last renewal.
+    if is_lost || session.has_ended(client).await {
+        return Err(ExitError::new("session expired: the lock was lost while the command ran"));
+    }
+    ran.and(place.leave(client).await)
 }

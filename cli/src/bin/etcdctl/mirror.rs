@@ -11,6 +11,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::progress;
 use keel_tools::stdout::say;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::slice;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -119,6 +120,17 @@ async fn report(copied: &AtomicU64) -> Result<(), ExitError> {
     }
 }
 
+/// Keeps the last change of each key in each revision. Some transactions change a key twice, but the destination
+/// refuses a plain list of operations that does.
+fn last_changes(mut events: Vec<mvccpb::Event>) -> Vec<mvccpb::Event> {
+    let mut seen = BTreeSet::new();
+    events.reverse();
+    events
+        .retain(|event| seen.insert(event.kv.as_ref().map(|kv| (kv.mod_revision, kv.key.clone()))));
+    events.reverse();
+    events
+}
+
 struct Copy<'a> {
     here: &'a CtlClient,
     there: CtlClient,
@@ -178,7 +190,7 @@ impl Copy<'_> {
                 return Err(ExitError::new(answer.cancel_reason));
             }
             let (mut ops, mut revision) = (Vec::new(), 0);
-            for event in answer.events {
+            for event in last_changes(answer.events) {
                 let kv = event.kv.clone().unwrap_or_default();
                 let full = !ops.is_empty() && ops.len() as u64 >= self.mirror.max_txn_ops;
                 if full || revision != 0 && kv.mod_revision > revision {

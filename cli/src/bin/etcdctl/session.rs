@@ -7,7 +7,7 @@ use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Retry delay after a broken stream.
@@ -23,18 +23,27 @@ impl LeaseSession {
     /// Grants a lease; `ttl` is in seconds.
     pub(super) async fn open(client: &CtlClient, ttl: i64) -> Result<LeaseSession, ExitError> {
         let grant = pb::LeaseGrantRequest { ttl, id: 0 };
+        let asked = Instant::now();
         let granted = client.lease().await?.lease_grant(grant).await?.into_inner();
         let (mut end, lost) = oneshot::channel();
         let (client, lease) = (client.clone(), granted.id);
+        let expiry = asked + Duration::from_secs(granted.ttl.unsigned_abs());
         tokio::spawn(async move {
             tokio::select! {
                 () = end.closed() => {}
-                _ = keep_alive(&client, lease, |_| Ok(())) => {}
+                _ = renew_until(&client, lease, expiry, |_| Ok(())) => {}
             }
             // The session may be dropped.
             let _ = end.send(());
         });
         Ok(LeaseSession { lease, lost })
+    }
+
+    /// Whether the cluster says that the lease is gone.
+    pub(super) async fn has_ended(&self, client: &CtlClient) -> bool {
+        let Ok(mut leases) = client.lease().await else { return false };
+        let request = pb::LeaseTimeToLiveRequest { id: self.lease, keys: false };
+        client.short(leases.lease_time_to_live(request)).await.is_ok_and(|it| it.granted_ttl == 0)
     }
 
     /// Waits until the lease is lost.
@@ -53,28 +62,44 @@ impl LeaseSession {
 pub(super) async fn keep_alive(
     client: &CtlClient,
     lease: i64,
+    on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
+) -> Result<(), ExitError> {
+    client.log_in().await?;
+    let expiry = Instant::now() + client.dial + Duration::from_secs(1);
+    renew_until(client, lease, expiry, on_response).await
+}
+
+/// The same for a lease that may end at `expiry`. Each renewal puts that off, counted from when it was sent.
+async fn renew_until(
+    client: &CtlClient,
+    lease: i64,
+    mut expiry: Instant,
     mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
-    let mut end = Instant::now() + client.dial + Duration::from_secs(1);
-    while Instant::now() < end {
+    let mut leases = client.lease().await?;
+    while Instant::now() < expiry {
         let (ask, requests) = mpsc::unbounded_channel();
-        let ask = || ask.send(pb::LeaseKeepAliveRequest { id: lease }).is_ok();
-        ask();
-        let requests = UnboundedReceiverStream::new(requests);
-        if let Ok(answers) = client.lease().await?.lease_keep_alive(requests).await {
+        let ask = || {
+            // A stream that has ended shows that in its responses.
+            let _ = ask.send(pb::LeaseKeepAliveRequest { id: lease });
+            Instant::now()
+        };
+        let mut asked = ask();
+        let opened = leases.lease_keep_alive(UnboundedReceiverStream::new(requests));
+        if let Ok(Ok(answers)) = timeout_at(expiry, opened).await {
             let mut answers = answers.into_inner();
-            while let Ok(Some(answer)) = answers.message().await {
+            while let Ok(Ok(Some(answer))) = timeout_at(expiry, answers.message()).await {
                 if answer.ttl <= 0 {
                     return Ok(());
                 }
                 on_response(&answer)?;
                 let life = Duration::from_secs(answer.ttl.unsigned_abs());
-                end = Instant::now() + life;
-                tokio::time::sleep(life / 3).await;
-                ask();
+                expiry = asked + life;
+                tokio::time::sleep_until(asked + life / 3).await;
+                asked = ask();
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep_until(expiry.min(Instant::now() + PAUSE)).await;
     }
     Ok(())
 }
@@ -163,14 +188,16 @@ impl QueuePosition {
     }
 }
 
-/// Waits until a key is deleted.
+/// Waits until a key is deleted, or a compaction may have hidden that.
 async fn deleted(client: &CtlClient, key: Vec<u8>, from: i64) -> Result<(), ExitError> {
     let request =
         pb::WatchCreateRequest { key: key.into(), start_revision: from, ..Default::default() };
     let mut watcher = Watcher::on(client, request);
     loop {
         let answer = watcher.next().await?.answer;
-        if answer.events.iter().any(|event| event.r#type() == mvccpb::event::EventType::Delete) {
+        if answer.compact_revision != 0
+            || answer.events.iter().any(|event| event.r#type() == mvccpb::event::EventType::Delete)
+        {
             return Ok(());
         }
         if answer.canceled {

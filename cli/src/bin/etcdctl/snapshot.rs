@@ -1,6 +1,6 @@
 //! `snapshot save`: to a file, to standard output, or into an object store.
 
-use super::client::CtlClient;
+use super::client::{CtlClient, LIMIT};
 use super::interrupt::interrupted;
 use bytes::Bytes;
 use clap::Subcommand;
@@ -16,6 +16,7 @@ use keel_tools::status::with_code;
 use keel_tools::stdout::say;
 use keel_tools::{go_errors, progress};
 use keel_wire::files::bbolt::Trailer;
+use keel_wire::messages::health::UNHEALTHY;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -249,11 +250,18 @@ impl IncomingSnapshot {
     async fn request(order: &SnapshotOrder<'_>) -> Result<IncomingSnapshot, ExitError> {
         // A snapshot may take any time, but a server that is down must not hold up a cron job.
         let client = order.client.connected().await?;
-        let request = pb::SnapshotRequest {};
-        let pieces = client.maintenance().await?.snapshot(request).await;
+        let mut maintenance = client.maintenance().await?;
+        let is_current = tokio::time::timeout(LIMIT.min(client.limit / 2), catch_up(&client)).await;
+        // Only here etcd's client shows a server's error with its code.
+        let pieces = maintenance.snapshot(pb::SnapshotRequest {}).await.map_err(refused)?;
+        if !matches!(is_current, Ok(Ok(true))) {
+            let msg = "the member does not reach a quorum, so its snapshot may lack recent writes; save \
+                       one from another member, if any is healthy";
+            let endpoint = client.endpoints.concat();
+            eprintln!("{}", serde_json::json!({"level": "warn", "msg": msg, "endpoint": endpoint}));
+        }
         Ok(IncomingSnapshot {
-            // Only here etcd's client shows a server's error with its code.
-            pieces: pieces.map_err(refused)?.into_inner(),
+            pieces: pieces.into_inner(),
             bar: progress::bytes(0),
             encryption: order.recipients.as_ref().map(Recipients::stream).transpose()?,
             has_ended: false,
@@ -309,6 +317,18 @@ impl IncomingSnapshot {
     fn summary(self) -> (i64, String) {
         (i64::try_from(self.size).unwrap_or(i64::MAX), self.version)
     }
+}
+
+/// Waits until the member has all acknowledged writes. A learner serves no linearizable call, so for one it returns
+/// whether that follows a leader.
+async fn catch_up(client: &CtlClient) -> Result<bool, ExitError> {
+    let request = pb::MemberListRequest { linearizable: true };
+    if client.cluster().await?.member_list(request).await.is_ok() {
+        return Ok(true);
+    }
+    let status = client.maintenance().await?.status(pb::StatusRequest {}).await?.into_inner();
+    let is_healthy = !status.errors.iter().any(|error| error.starts_with(UNHEALTHY));
+    Ok(status.is_learner && status.leader != 0 && is_healthy)
 }
 
 fn refused(status: Status) -> ExitError {

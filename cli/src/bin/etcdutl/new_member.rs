@@ -6,7 +6,7 @@ use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
-use keel_core::{Keys, NodeId};
+use keel_core::{Keys, NodeId, Term};
 use keel_runtime_tokio::offline::advertised_as_listed;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
@@ -19,6 +19,9 @@ use std::path::{Path, PathBuf};
 
 #[cfg(unix)]
 use super::owner::{DirOwner, hand_over};
+
+/// A bumped term is at most this, so that clients with floating-point numbers still count it exactly.
+const BUMPED_TERM_MAX: u64 = 1 << 52;
 
 /// The flags of a new member.
 #[derive(Debug, Args)]
@@ -143,7 +146,12 @@ impl NewMember {
         self.name_alarms(common, &state);
         self.warn_of_kubernetes(common, &state);
         let id = self.cluster.id;
-        let (write, checkpoint) = begin_anew(&state, self.cluster.clone());
+        let (mut write, checkpoint) = begin_anew(&state, self.cluster.clone());
+        // The cluster may get its old id, under which clients such as Patroni refuse a lower term than they have
+        // seen. The log still begins in term 1, like that of a member which etcd's tool has restored.
+        if let Some(hard) = write.hard.as_mut().filter(|_| self.raise > 0) {
+            hard.term = Term(state.term.0.saturating_add(self.raise).min(BUMPED_TERM_MAX));
+        }
         for (member, of) in &checkpoint.cluster.members {
             common.logger.info(
                 "added member",

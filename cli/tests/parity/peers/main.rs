@@ -10,6 +10,7 @@ mod autopilot;
 mod beside;
 mod chains;
 mod clients;
+mod corrections;
 mod failover;
 mod framing;
 mod hashes;

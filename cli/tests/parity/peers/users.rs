@@ -49,7 +49,7 @@ pub(crate) async fn log_in(addr: &str, name: &str, password: &str) -> String {
 }
 
 /// Puts a key with a user's token; returns the error, if there is one.
-async fn put(addr: &str, token: &str, key: &str) -> Result<(), Status> {
+pub(crate) async fn put(addr: &str, token: &str, key: &str) -> Result<(), Status> {
     until(&format!("{addr} is available"), async || {
         match KvClient::new(channel(addr)).put(by(token, put_request(key, "value"))).await {
             // There is no leader for a moment, or the member has only just started.
@@ -61,7 +61,7 @@ async fn put(addr: &str, token: &str, key: &str) -> Result<(), Status> {
 }
 
 /// Creates `root` and `ann`, who may write keys from `k` on, and enables authentication.
-async fn begin(addr: &str) {
+pub(crate) async fn begin(addr: &str) {
     let mut auth = AuthClient::new(channel(addr));
     let user = |name: &str| pb::AuthUserAddRequest {
         name: name.into(),
@@ -209,7 +209,7 @@ fn a_watch_ends_when_its_user_is_deleted() {
 }
 
 /// A token with these claims, as a third party signs it.
-fn signed(secret: &[u8], claims: &str) -> String {
+pub(crate) fn signed(secret: &[u8], claims: &str) -> String {
     let text = [r#"{"alg":"HS256"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), text.as_bytes());
     format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature))
