@@ -40,7 +40,8 @@ autoCompactionRetention: ""
 # A member that cannot serve looks dead, so that every client library fails over (docs/reference/sick-members.md).
 # auto: on after `helm install`, and an existing cluster keeps what it has; off under `helm template`.
 disconnectClients: auto
-# The oldest history is compacted before it fills the quota (docs/reference/compaction.md). auto: as above.
+# The oldest history is compacted before it fills the quota (docs/reference/compaction.md).
+# auto: as above, but off for an install on existing volumes.
 compactAtQuota: auto
 # Any other flag of docs/reference/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
 extraEnvVars: []

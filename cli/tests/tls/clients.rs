@@ -147,12 +147,10 @@ fn a_user_is_known_by_the_certificate() {
         assert_eq!(put(&ann), Ok(()));
         let why = put(&eve).expect_err("there is no such user");
         assert_contains(&why, "etcdserver: permission denied");
-        // etcd refuses all JSON calls with such a certificate.
+        // etcd refuses all JSON calls with such a certificate. Here they work, but only a token names a user.
         let (put, login) = (r#"{"key":"YQ=="}"#, r#"{"name":"root","password":"pw"}"#);
         for (shown, path, header, body, expected) in [
-            (&ann, "kv/put", "", put, "200 OK"),
-            (&eve, "kv/put", "", put, "permission denied"),
-            (&ann, "kv/put", "Origin: https://page.example\r\n", put, "user name is empty"),
+            (&ann, "kv/put", "", put, "user name is empty"),
             (&ann, "kv/put", "Authorization: wrong.1\r\n", put, "invalid auth token"),
             (&eve, "auth/authenticate", "", login, r#""token":"#),
         ] {

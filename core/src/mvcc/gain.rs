@@ -1,5 +1,6 @@
 //! Measures what a compaction would free, in bounded steps from the oldest revision on.
 
+use super::record;
 use super::store::Store;
 use crate::types::Revision;
 
@@ -41,15 +42,21 @@ impl CompactionGain {
         }
         let history = &store.state.history;
         let len = |at| history.len_at(at).map_or(0, |len| (len as u64).cast_signed());
-        for (nth, found) in history.scan(history.position_within(self.next)).enumerate() {
+        let changes = history.scan(history.position_within(self.next));
+        if let Some(read_ahead) = store.read_ahead() {
+            // Superseded versions may be anywhere. Their sizes stand at the fronts of their chunks.
+            read_ahead(
+                &mut changes.clone().take(max).filter_map(|it| history.front_at(it.prev()?)),
+            );
+        }
+        for (nth, found) in changes.enumerate() {
             if nth == max || self.bytes >= wanted {
                 return;
             }
             let Revision { main, sub } = found.revision();
             // A tombstone counts by itself, also if its key is created again.
-            let superseded =
-                found.prev().and_then(|at| history.get(at)).filter(|it| !it.link.tombstone);
-            let mut freed = superseded.map_or(0, |it| len(it.position));
+            let creates = !found.link.tombstone && record::fields(found.record).version == 1;
+            let mut freed = found.prev().filter(|_| !creates).map_or(0, len);
             if main > self.next.main || self.next.sub == 0 {
                 freed += core::mem::take(&mut self.tombstones);
             }

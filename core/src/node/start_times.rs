@@ -16,14 +16,14 @@ pub struct StartTimes {
 }
 
 impl StartTimes {
-    /// Reads the samples at a start. It drops lines that are damaged, or from before the clock was set back.
+    /// Reads the samples at a start. It drops lines that are damaged.
     #[must_use]
     pub fn parse(text: &str, now: Duration, retention: Duration) -> StartTimes {
         let sample = |line: &str| {
             let (seconds, revision) = line.split_once(' ')?;
             Some((Duration::from_secs(seconds.parse().ok()?), revision.parse().ok()?))
         };
-        let samples = text.lines().filter_map(sample).filter(|(time, _)| *time <= now).collect();
+        let samples = text.lines().filter_map(sample).collect();
         StartTimes { samples, now, retention }
     }
 
@@ -33,16 +33,21 @@ impl StartTimes {
         self.last_expired().map(|at| self.samples[at].1)
     }
 
-    /// Adds this start. Samples are a tenth of the retention apart, so a crash loop cannot make them many.
+    /// Adds this start. Samples are a tenth of the retention apart, so a crash loop cannot make them many. A
+    /// clock that is behind, as before its first synchronization, adds none: that would soon look old.
     pub fn record(&mut self, revision: i64) {
         self.samples.drain(..self.last_expired().unwrap_or(0));
-        if self.samples.last().is_none_or(|(time, _)| self.now - *time >= self.retention / 10) {
+        if self
+            .samples
+            .last()
+            .is_none_or(|(time, _)| self.now.saturating_sub(*time) >= self.retention / 10)
+        {
             self.samples.push((self.now, revision));
         }
     }
 
     fn last_expired(&self) -> Option<usize> {
-        self.samples.iter().rposition(|(time, _)| self.now - *time >= self.retention)
+        self.samples.iter().rposition(|(time, _)| self.now.saturating_sub(*time) >= self.retention)
     }
 }
 
@@ -62,7 +67,7 @@ mod tests {
 
     #[test]
     fn frequent_starts_expire_what_is_older_than_the_retention_and_keep_few_samples() {
-        let mut text = String::from("damaged\n99999 7\n");
+        let mut text = String::from("damaged\n");
         for second in 0..400_u32 {
             let now = Duration::from_secs(second.into());
             let mut starts = StartTimes::parse(&text, now, Duration::from_secs(100));
@@ -72,5 +77,12 @@ mod tests {
             text = starts.to_string();
             assert!(text.lines().count() <= 11, "{text}");
         }
+    }
+
+    #[test]
+    fn a_start_with_an_unset_clock_changes_nothing() {
+        let mut starts = StartTimes::parse("9000 7\n", Duration::ZERO, Duration::from_secs(100));
+        starts.record(8);
+        assert_eq!((starts.expired_revision(), starts.to_string().as_str()), (None, "9000 7\n"));
     }
 }

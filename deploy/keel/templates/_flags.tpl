@@ -88,6 +88,9 @@ new cluster, since the clients of an existing one may depend on what it changes.
   {{- range dig "spec" "template" "spec" "containers" list $live -}}
     {{- if has $flag (.args | default list) }}true{{ end -}}
   {{- end -}}
+{{- else if eq $flag "--compact-at-quota" -}}
+  {{- /* It would delete history from the volumes of an earlier release. */ -}}
+  {{- include "keel.hasNoVolumes" $root -}}
 {{- else if lookup "apps/v1" "StatefulSet" $root.Release.Namespace "" -}}
   {{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
   true

@@ -183,3 +183,15 @@ securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | 
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Not empty if there is a cluster to ask, and no earlier release has left a volume there. */}}
+{{- define "keel.hasNoVolumes" -}}
+{{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" -}}
+{{- $isNew := not (empty $claims) -}}
+{{- range $claims.items -}}
+  {{- $isOwn := regexMatch (printf "^data-%s-[0-9]$" (include "keel.name" $)) .metadata.name -}}
+  {{- if and $isOwn (not .metadata.deletionTimestamp) }}{{ $isNew = false }}{{ end -}}
+{{- end -}}
+{{- if $isNew }}true{{ end -}}
+{{- end -}}

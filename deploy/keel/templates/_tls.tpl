@@ -72,14 +72,7 @@ what it has. `helm template` cannot tell a new cluster from one without TLS.
   {{- include "keel.usesGenerated" . -}}
 {{- else -}}
   {{- if not (hasKey . "keelDefaultsToTls") -}}
-    {{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
-    {{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" -}}
-    {{- $isNew := not (empty $claims) -}}
-    {{- range $claims.items -}}
-      {{- $isOwn := regexMatch (printf "^data-%s-[0-9]$" (include "keel.name" $)) .metadata.name -}}
-      {{- if and $isOwn (not .metadata.deletionTimestamp) }}{{ $isNew = false }}{{ end -}}
-    {{- end -}}
-    {{- $_ := or $isNew (lookup "v1" "Secret" .Release.Namespace (include "keel.generatedSecret" .)) | set . "keelDefaultsToTls" -}}
+    {{- $_ := or (include "keel.hasNoVolumes" .) (lookup "v1" "Secret" .Release.Namespace (include "keel.generatedSecret" .)) | set . "keelDefaultsToTls" -}}
   {{- end -}}
   {{- if .keelDefaultsToTls }}true{{ end -}}
 {{- end -}}

@@ -50,7 +50,7 @@ pub(super) struct CtlClient {
     /// The size limits of requests and responses, in bytes.
     sizes: (usize, usize),
     /// Timeout of a short command.
-    pub(super) limit: Duration,
+    limit: Duration,
     /// Whether the timeout was set by a flag.
     limited: bool,
 }
@@ -142,6 +142,11 @@ impl CtlClient {
         };
         let channel = FailoverChannel::new(channel, endpoint, dialer);
         Ok(CtlClient { channel, caller: Arc::default(), ..self.clone() })
+    }
+
+    /// Sends further calls to the next endpoint, if there is one.
+    pub(super) fn leave_endpoint(&self) {
+        self.channel.leave_current();
     }
 
     /// A client with another identity.
@@ -246,6 +251,11 @@ impl CtlClient {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, ExitError> {
         self.in_time(async { Ok(call.await?.into_inner()) }).await
+    }
+
+    /// The timeout for an optional step, which leaves time for the rest of a long command.
+    pub(super) fn optional_step_limit(&self) -> Duration {
+        if self.limited { LIMIT.min(self.limit / 2) } else { LIMIT }
     }
 
     /// Waits for long work, which has a timeout only if a flag sets one.

@@ -83,11 +83,21 @@ impl FailoverChannel {
         Ok(Response::from_parts(head, Body::new(body)))
     }
 
-    /// Replaces a channel once, however many of its calls fail. Those that are open go on.
     fn leave_if_sick(&self, generation: u64, headers: &HeaderMap) {
-        let is_sick = Status::from_header_map(headers).is_some_and(|it| is_member_sick(&it));
+        if Status::from_header_map(headers).is_some_and(|it| is_member_sick(&it)) {
+            self.leave(generation);
+        }
+    }
+
+    pub(super) fn leave_current(&self) {
+        let generation = self.current.lock().unwrap_or_else(PoisonError::into_inner).1;
+        self.leave(generation);
+    }
+
+    /// Replaces a channel once, however many of its calls fail. Those that are open go on.
+    fn leave(&self, generation: u64) {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_sick && current.1 == generation && self.dialer.endpoint_count() > 1 {
+        if current.1 == generation && self.dialer.endpoint_count() > 1 {
             *current =
                 (self.endpoint.connect_with_connector_lazy(self.dialer.clone()), generation + 1);
         }

@@ -227,7 +227,7 @@ async fn keep_alive(
         let answer = renewed(client, id).await.map_err(|failed| failed.with_code(2))?;
         return shown(&answer);
     }
-    session::keep_alive(client, id, shown).await?;
+    session::keep_alive(client, id, |answer, _| shown(answer)).await?;
     if output.format == OutputFormat::Simple {
         print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;
     }

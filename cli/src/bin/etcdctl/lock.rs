@@ -47,7 +47,7 @@ pub(super) async fn run(client: &CtlClient, output: Output, lock: Lock) -> Resul
         }
     }
     let mine = place.read(client).await?;
-    if mine.kvs.is_empty() {
+    if mine.kvs.is_empty() || !session.confirm().await {
         return Err(ExitError::new("mutex: session is expired"));
     }
     if command.is_empty() {
@@ -63,7 +63,7 @@ pub(super) async fn run(client: &CtlClient, output: Output, lock: Lock) -> Resul
     let environment = vec![("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
     let mut is_lost = false;
     let lost = async {
-        session.lost().await;
+        session.in_doubt().await;
         eprintln!(
             "The lock is lost, because its lease could not be renewed. Terminating the command."
         );

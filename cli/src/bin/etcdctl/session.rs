@@ -3,11 +3,13 @@
 
 use super::client::CtlClient;
 use super::watcher::Watcher;
+use futures_util::{StreamExt, TryFutureExt};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
+use std::pin::pin;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Retry delay after a broken stream.
@@ -16,27 +18,31 @@ pub(super) const PAUSE: Duration = Duration::from_millis(500);
 /// A lease that is kept alive until this is dropped.
 pub(super) struct LeaseSession {
     pub(super) lease: i64,
-    lost: oneshot::Receiver<()>,
+    /// Until when the lease lasts for certain, unless it is revoked. It closes when the lease is lost.
+    expiry: watch::Receiver<Instant>,
 }
 
 impl LeaseSession {
     /// Grants a lease; `ttl` is in seconds.
     pub(super) async fn open(client: &CtlClient, ttl: i64) -> Result<LeaseSession, ExitError> {
         let grant = pb::LeaseGrantRequest { ttl, id: 0 };
+        let mut leases = client.lease().await?;
         let asked = Instant::now();
-        let granted = client.lease().await?.lease_grant(grant).await?.into_inner();
-        let (mut end, lost) = oneshot::channel();
+        let granted = leases.lease_grant(grant).await?.into_inner();
+        let (renewed, expiry) =
+            watch::channel(asked + Duration::from_secs(granted.ttl.unsigned_abs()));
         let (client, lease) = (client.clone(), granted.id);
-        let expiry = asked + Duration::from_secs(granted.ttl.unsigned_abs());
         tokio::spawn(async move {
+            let publish = |_: &pb::LeaseKeepAliveResponse, expiry| {
+                renewed.send_replace(expiry);
+                Ok(())
+            };
             tokio::select! {
-                () = end.closed() => {}
-                _ = renew_until(&client, lease, expiry, |_| Ok(())) => {}
+                () = renewed.closed() => {}
+                _ = keep_alive(&client, lease, publish) => {}
             }
-            // The session may be dropped.
-            let _ = end.send(());
         });
-        Ok(LeaseSession { lease, lost })
+        Ok(LeaseSession { lease, expiry })
     }
 
     /// Whether the cluster says that the lease is gone.
@@ -48,13 +54,25 @@ impl LeaseSession {
 
     /// Waits until the lease is lost.
     pub(super) async fn lost(&mut self) {
-        // The task sent its message or is gone: either way the lease is not kept alive any more.
-        let _ = (&mut self.lost).await;
+        while self.expiry.changed().await.is_ok() {}
+    }
+
+    /// Waits until the lease is certain to last for now. Returns `false` if it is lost instead.
+    pub(super) async fn confirm(&mut self) -> bool {
+        self.expiry.wait_for(|expiry| *expiry > Instant::now()).await.is_ok()
+    }
+
+    /// Waits until the lease is lost, or may be because no renewal has succeeded in time.
+    pub(super) async fn in_doubt(&mut self) {
+        loop {
+            let expiry = *self.expiry.borrow_and_update();
+            let Ok(Ok(())) = timeout_at(expiry, self.expiry.changed()).await else { return };
+        }
     }
 }
 
-/// Renews a lease three times per TTL and passes on each response, until the lease is gone or could
-/// not be renewed in time.
+/// Renews a lease three times per TTL and passes on each response with the new expiry, until the lease is gone
+/// or members have refused renewals for that long. It outwaits silence, since an election would extend the lease.
 ///
 /// # Errors
 ///
@@ -62,46 +80,39 @@ impl LeaseSession {
 pub(super) async fn keep_alive(
     client: &CtlClient,
     lease: i64,
-    on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
-) -> Result<(), ExitError> {
-    client.log_in().await?;
-    let expiry = Instant::now() + client.dial + Duration::from_secs(1);
-    renew_until(client, lease, expiry, on_response).await
-}
-
-/// The same for a lease that may end at `expiry`. Each renewal puts that off, counted from when it was sent.
-async fn renew_until(
-    client: &CtlClient,
-    lease: i64,
-    mut expiry: Instant,
-    mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
+    mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse, Instant) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
     let mut leases = client.lease().await?;
-    while Instant::now() < expiry {
+    let mut patience = client.dial + Duration::from_secs(1);
+    let mut end = Instant::now() + patience;
+    loop {
         let (ask, requests) = mpsc::unbounded_channel();
-        let ask = || {
+        let opened = leases.lease_keep_alive(UnboundedReceiverStream::new(requests));
+        let mut answers = pin!(opened.map_ok(tonic::Response::into_inner).try_flatten_stream());
+        let is_silent = loop {
+            let asked = Instant::now();
             // A stream that has ended shows that in its responses.
             let _ = ask.send(pb::LeaseKeepAliveRequest { id: lease });
-            Instant::now()
+            let answer = match timeout(patience, answers.next()).await {
+                Ok(Some(Ok(answer))) if answer.ttl <= 0 => return Ok(()),
+                Ok(Some(Ok(answer))) => answer,
+                failed => break failed.is_err(),
+            };
+            let life = Duration::from_secs(answer.ttl.unsigned_abs());
+            on_response(&answer, asked + life)?;
+            (end, patience) = (Instant::now() + life, life / 3);
+            tokio::time::sleep_until(asked + life / 3).await;
         };
-        let mut asked = ask();
-        let opened = leases.lease_keep_alive(UnboundedReceiverStream::new(requests));
-        if let Ok(Ok(answers)) = timeout_at(expiry, opened).await {
-            let mut answers = answers.into_inner();
-            while let Ok(Ok(Some(answer))) = timeout_at(expiry, answers.message()).await {
-                if answer.ttl <= 0 {
-                    return Ok(());
-                }
-                on_response(&answer)?;
-                let life = Duration::from_secs(answer.ttl.unsigned_abs());
-                expiry = asked + life;
-                tokio::time::sleep_until(asked + life / 3).await;
-                asked = ask();
-            }
+        if is_silent {
+            // The member may hang, or all may be slow.
+            client.leave_endpoint();
+            patience *= 2;
+        } else if Instant::now() + PAUSE < end {
+            tokio::time::sleep(PAUSE).await;
+        } else {
+            return Ok(());
         }
-        tokio::time::sleep_until(expiry.min(Instant::now() + PAUSE)).await;
     }
-    Ok(())
 }
 
 /// A position in the queue under a name. The oldest key holds the lock, or leads.

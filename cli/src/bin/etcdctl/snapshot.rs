@@ -1,6 +1,6 @@
 //! `snapshot save`: to a file, to standard output, or into an object store.
 
-use super::client::{CtlClient, LIMIT};
+use super::client::CtlClient;
 use super::interrupt::interrupted;
 use bytes::Bytes;
 use clap::Subcommand;
@@ -251,7 +251,8 @@ impl IncomingSnapshot {
         // A snapshot may take any time, but a server that is down must not hold up a cron job.
         let client = order.client.connected().await?;
         let mut maintenance = client.maintenance().await?;
-        let is_current = tokio::time::timeout(LIMIT.min(client.limit / 2), catch_up(&client)).await;
+        let is_current =
+            tokio::time::timeout(client.optional_step_limit(), catch_up(&client)).await;
         // Only here etcd's client shows a server's error with its code.
         let pieces = maintenance.snapshot(pb::SnapshotRequest {}).await.map_err(refused)?;
         if !matches!(is_current, Ok(Ok(true))) {

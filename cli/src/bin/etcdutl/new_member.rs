@@ -16,12 +16,10 @@ use keel_wire::messages::urls;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 #[cfg(unix)]
 use super::owner::{DirOwner, hand_over};
-
-/// A bumped term is at most this, so that clients with floating-point numbers still count it exactly.
-const BUMPED_TERM_MAX: u64 = 1 << 52;
 
 /// The flags of a new member.
 #[derive(Debug, Args)]
@@ -148,9 +146,10 @@ impl NewMember {
         let id = self.cluster.id;
         let (mut write, checkpoint) = begin_anew(&state, self.cluster.clone());
         // The cluster may get its old id, under which clients such as Patroni refuse a lower term than they have
-        // seen. The log still begins in term 1, like that of a member which etcd's tool has restored.
+        // seen. The Unix time exceeds all of those, also at a second restore of one backup. The log still begins
+        // in term 1, so members that were restored at other times or by etcd's tool agree on it.
         if let Some(hard) = write.hard.as_mut().filter(|_| self.raise > 0) {
-            hard.term = Term(state.term.0.saturating_add(self.raise).min(BUMPED_TERM_MAX));
+            hard.term = state.term.max(Term(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()));
         }
         for (member, of) in &checkpoint.cluster.members {
             common.logger.info(

@@ -22,7 +22,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use keel_host::AnyTime;
-use keel_host::tls::CommonName;
 use large::JsonConverter;
 use lines::ResponseLines;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -191,13 +190,8 @@ async fn call_and_encode(
     *request.uri_mut() = path.parse().expect("names are words");
     *request.headers_mut() = metadata(&head.headers);
     let account = account(head);
+    // The certificate's name stays behind: browsers and reverse proxies show theirs on behalf of anybody.
     request.extensions_mut().insert(account.clone());
-    // A browser shows its certificate on behalf of any web page, so that identifies nobody.
-    if let Some(name) = head.extensions.get::<CommonName>()
-        && !head.headers.contains_key(header::ORIGIN)
-    {
-        request.extensions_mut().insert(name.clone());
-    }
     let call = services.call(request);
     let answer = match granted {
         Some((time, span)) => deadline::within(time, span, call).await,

@@ -167,8 +167,9 @@ impl ServiceContext {
         shown: &CallerIdentity,
     ) -> Result<Option<Identity>, Status> {
         let current = self.handle.latest_on_shard().auth.revision();
+        let has_logins = || matches!(&self.info.authentication.tokens, TokenKind::Signed(keys) if keys.can_issue());
         match self.identify(shown).await? {
-            Some(identity) if identity.revision < current => {
+            Some(identity) if identity.revision < current && has_logins() => {
                 Err(refusal::status(Denial::InvalidToken.into()))
             }
             identity => Ok(identity),

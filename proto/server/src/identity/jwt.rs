@@ -110,6 +110,11 @@ impl Keys {
         self.encode(&header, &serde_json::to_string(&claims).map_err(drop)?).ok_or(())
     }
 
+    /// Whether passwords lead to tokens. With a public key alone, only a third party issues them.
+    pub(crate) fn can_issue(&self) -> bool {
+        self.signer.sign(&[]).is_some()
+    }
+
     /// A signed token of two JSON objects.
     fn encode(&self, header: &str, claims: &str) -> Option<String> {
         let text = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");

@@ -16,7 +16,6 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
 };
 use http_body::{Body as HttpBody, Frame};
-use keel_host::tls::CommonName;
 use keel_host::{Stop, yield_now};
 use keel_transport::service::Upgrade;
 use sha1::{Digest, Sha1};
@@ -58,7 +57,6 @@ pub(crate) struct WebSocketCall {
     uri: Uri,
     headers: HeaderMap,
     account: Account,
-    name: Option<CommonName>,
 }
 
 /// The response to a request for a WebSocket, which has the call as an extension; `None` for other
@@ -96,7 +94,6 @@ fn switching<B>(services: &Services, request: &Request<B>, key: &str) -> Respons
         uri: request.uri().clone(),
         headers: call_headers(request.headers()),
         account: request.extensions().get().cloned().unwrap_or_default(),
-        name: request.extensions().get().cloned(),
     });
     response
 }
@@ -164,9 +161,6 @@ impl Upgrade for WebSocketCall {
         *request.method_mut() = Method::POST;
         (*request.uri_mut(), *request.headers_mut()) = (self.uri, self.headers);
         request.extensions_mut().insert(self.account);
-        if let Some(name) = self.name {
-            request.extensions_mut().insert(name);
-        }
         // The servers are compiled once, for the bodies of clients.
         let call = dispatch_json_call(&self.services, request);
         let responses = ResponseFrames::Awaited(Box::pin(call));
