@@ -3,11 +3,13 @@
 
 use super::client::CtlClient;
 use super::watcher::Watcher;
+use futures_util::{StreamExt, TryFutureExt};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
+use std::pin::pin;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Retry delay after a broken stream.
@@ -16,36 +18,61 @@ pub(super) const PAUSE: Duration = Duration::from_millis(500);
 /// A lease that is kept alive until this is dropped.
 pub(super) struct LeaseSession {
     pub(super) lease: i64,
-    lost: oneshot::Receiver<()>,
+    /// Until when the lease lasts for certain, unless it is revoked. It closes when the lease is lost.
+    expiry: watch::Receiver<Instant>,
 }
 
 impl LeaseSession {
     /// Grants a lease; `ttl` is in seconds.
     pub(super) async fn open(client: &CtlClient, ttl: i64) -> Result<LeaseSession, ExitError> {
         let grant = pb::LeaseGrantRequest { ttl, id: 0 };
-        let granted = client.lease().await?.lease_grant(grant).await?.into_inner();
-        let (mut end, lost) = oneshot::channel();
+        let mut leases = client.lease().await?;
+        let asked = Instant::now();
+        let granted = leases.lease_grant(grant).await?.into_inner();
+        let (renewed, expiry) =
+            watch::channel(asked + Duration::from_secs(granted.ttl.unsigned_abs()));
         let (client, lease) = (client.clone(), granted.id);
         tokio::spawn(async move {
+            let publish = |_: &pb::LeaseKeepAliveResponse, expiry| {
+                renewed.send_replace(expiry);
+                Ok(())
+            };
             tokio::select! {
-                () = end.closed() => {}
-                _ = keep_alive(&client, lease, |_| Ok(())) => {}
+                () = renewed.closed() => {}
+                _ = keep_alive(&client, lease, publish) => {}
             }
-            // The session may be dropped.
-            let _ = end.send(());
         });
-        Ok(LeaseSession { lease, lost })
+        Ok(LeaseSession { lease, expiry })
+    }
+
+    /// Whether the cluster says that the lease is gone.
+    pub(super) async fn has_ended(&self, client: &CtlClient) -> bool {
+        let Ok(mut leases) = client.lease().await else { return false };
+        let request = pb::LeaseTimeToLiveRequest { id: self.lease, keys: false };
+        client.short(leases.lease_time_to_live(request)).await.is_ok_and(|it| it.granted_ttl == 0)
     }
 
     /// Waits until the lease is lost.
     pub(super) async fn lost(&mut self) {
-        // The task sent its message or is gone: either way the lease is not kept alive any more.
-        let _ = (&mut self.lost).await;
+        while self.expiry.changed().await.is_ok() {}
+    }
+
+    /// Waits until the lease is certain to last for now. Returns `false` if it is lost instead.
+    pub(super) async fn confirm(&mut self) -> bool {
+        self.expiry.wait_for(|expiry| *expiry > Instant::now()).await.is_ok()
+    }
+
+    /// Waits until the lease is lost, or may be because no renewal has succeeded in time.
+    pub(super) async fn in_doubt(&mut self) {
+        loop {
+            let expiry = *self.expiry.borrow_and_update();
+            let Ok(Ok(())) = timeout_at(expiry, self.expiry.changed()).await else { return };
+        }
     }
 }
 
-/// Renews a lease three times per TTL and passes on each response, until the lease is gone or could
-/// not be renewed in time.
+/// Renews a lease three times per TTL and passes on each response with the new expiry, until the lease is gone
+/// or members have refused renewals for that long. It outwaits silence, since an election would extend the lease.
 ///
 /// # Errors
 ///
@@ -53,30 +80,39 @@ impl LeaseSession {
 pub(super) async fn keep_alive(
     client: &CtlClient,
     lease: i64,
-    mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), ExitError>,
+    mut on_response: impl FnMut(&pb::LeaseKeepAliveResponse, Instant) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
-    let mut end = Instant::now() + client.dial + Duration::from_secs(1);
-    while Instant::now() < end {
+    let mut leases = client.lease().await?;
+    let mut patience = client.dial + Duration::from_secs(1);
+    let mut end = Instant::now() + patience;
+    loop {
         let (ask, requests) = mpsc::unbounded_channel();
-        let ask = || ask.send(pb::LeaseKeepAliveRequest { id: lease }).is_ok();
-        ask();
-        let requests = UnboundedReceiverStream::new(requests);
-        if let Ok(answers) = client.lease().await?.lease_keep_alive(requests).await {
-            let mut answers = answers.into_inner();
-            while let Ok(Some(answer)) = answers.message().await {
-                if answer.ttl <= 0 {
-                    return Ok(());
-                }
-                on_response(&answer)?;
-                let life = Duration::from_secs(answer.ttl.unsigned_abs());
-                end = Instant::now() + life;
-                tokio::time::sleep(life / 3).await;
-                ask();
-            }
+        let opened = leases.lease_keep_alive(UnboundedReceiverStream::new(requests));
+        let mut answers = pin!(opened.map_ok(tonic::Response::into_inner).try_flatten_stream());
+        let is_silent = loop {
+            let asked = Instant::now();
+            // A stream that has ended shows that in its responses.
+            let _ = ask.send(pb::LeaseKeepAliveRequest { id: lease });
+            let answer = match timeout(patience, answers.next()).await {
+                Ok(Some(Ok(answer))) if answer.ttl <= 0 => return Ok(()),
+                Ok(Some(Ok(answer))) => answer,
+                failed => break failed.is_err(),
+            };
+            let life = Duration::from_secs(answer.ttl.unsigned_abs());
+            on_response(&answer, asked + life)?;
+            (end, patience) = (Instant::now() + life, life / 3);
+            tokio::time::sleep_until(asked + life / 3).await;
+        };
+        if is_silent {
+            // The member may hang, or all may be slow.
+            client.leave_endpoint();
+            patience *= 2;
+        } else if Instant::now() + PAUSE < end {
+            tokio::time::sleep(PAUSE).await;
+        } else {
+            return Ok(());
         }
-        tokio::time::sleep(PAUSE).await;
     }
-    Ok(())
 }
 
 /// A position in the queue under a name. The oldest key holds the lock, or leads.
@@ -163,14 +199,16 @@ impl QueuePosition {
     }
 }
 
-/// Waits until a key is deleted.
+/// Waits until a key is deleted, or a compaction may have hidden that.
 async fn deleted(client: &CtlClient, key: Vec<u8>, from: i64) -> Result<(), ExitError> {
     let request =
         pb::WatchCreateRequest { key: key.into(), start_revision: from, ..Default::default() };
     let mut watcher = Watcher::on(client, request);
     loop {
         let answer = watcher.next().await?.answer;
-        if answer.events.iter().any(|event| event.r#type() == mvccpb::event::EventType::Delete) {
+        if answer.compact_revision != 0
+            || answer.events.iter().any(|event| event.r#type() == mvccpb::event::EventType::Delete)
+        {
             return Ok(());
         }
         if answer.canceled {

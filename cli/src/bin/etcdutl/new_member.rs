@@ -6,7 +6,7 @@ use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
-use keel_core::{Keys, NodeId};
+use keel_core::{Keys, NodeId, Term};
 use keel_runtime_tokio::offline::advertised_as_listed;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
@@ -16,6 +16,7 @@ use keel_wire::messages::urls;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 #[cfg(unix)]
 use super::owner::{DirOwner, hand_over};
@@ -143,7 +144,13 @@ impl NewMember {
         self.name_alarms(common, &state);
         self.warn_of_kubernetes(common, &state);
         let id = self.cluster.id;
-        let (write, checkpoint) = begin_anew(&state, self.cluster.clone());
+        let (mut write, checkpoint) = begin_anew(&state, self.cluster.clone());
+        // The cluster may get its old id, under which clients such as Patroni refuse a lower term than they have
+        // seen. The Unix time exceeds all of those, also at a second restore of one backup. The log still begins
+        // in term 1, so members that were restored at other times or by etcd's tool agree on it.
+        if let Some(hard) = write.hard.as_mut().filter(|_| self.raise > 0) {
+            hard.term = state.term.max(Term(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()));
+        }
         for (member, of) in &checkpoint.cluster.members {
             common.logger.info(
                 "added member",
