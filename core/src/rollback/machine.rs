@@ -59,7 +59,6 @@ enum JobKind {
     WriteDatabase {
         index: Index,
         record_bytes: u64,
-        begun: Instant,
     },
     UseDatabase,
     Verify,
@@ -269,6 +268,9 @@ impl Rollback {
     /// at the latest.
     pub fn tick(&mut self, now: Instant, node: &Node, own: &Planner) -> Option<Instant> {
         let view = node.view();
+        if view.index > self.applied {
+            self.cost.earn(now);
+        }
         (self.now, self.applied) = (now, view.index);
         self.next_bytes = self.cost.database_bytes(record_bytes(&view.kv));
         if view.index > self.newest {
@@ -286,7 +288,7 @@ impl Rollback {
         let mut planner_due = None;
         if matches!(self.phase, Active | Resuming) {
             self.planner.options.file_bytes = self.write_limits(own).log_file_bytes;
-            self.planner.options.age_max = self.cost.interval(self.next_bytes);
+            self.planner.options.age_max = self.cost.interval(self.database_bytes, self.next_bytes);
             self.planner.keeps_logs = self.options.segments_kept == 0 && !own.is_disk_short();
             self.planner.tick(now, view.index);
             if self.is_active() && !is_damaged {
@@ -454,7 +456,7 @@ impl Rollback {
                 let (index, record_bytes) = (state.index, record_bytes(&state.kv));
                 self.newest = index;
                 self.next_stale_since = (self.applied > index).then_some(self.now);
-                JobKind::WriteDatabase { index, record_bytes, begun: self.now }
+                JobKind::WriteDatabase { index, record_bytes }
             }
             _ => JobKind::UseDatabase,
         };
@@ -475,12 +477,13 @@ impl Rollback {
         if !matches!(kind, JobKind::Log) {
             own.expire_space();
         }
-        if let JobKind::WriteDatabase { record_bytes, begun, .. } = kind
+        if let JobKind::WriteDatabase { record_bytes, .. } = kind
             && let JobOutcome::Wrote(bytes) | JobOutcome::TooLarge(bytes) = outcome
         {
             self.cost.learn(record_bytes, bytes);
             if let JobOutcome::Wrote(_) = outcome {
-                (self.cost.took, self.database_bytes) = (now.since(begun), bytes);
+                self.cost.spend(bytes);
+                self.database_bytes = bytes;
             }
         }
         match outcome {
