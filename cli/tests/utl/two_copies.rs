@@ -28,6 +28,11 @@ const REVISION: i64 = 146;
 /// Makes `dir/data` what a kill leaves: both copies have 100 puts that etcd's database lacks. A running server
 /// would soon write a new database.
 async fn killed_member(dir: &Path) {
+    killed_member_among(dir, &[]).await;
+}
+
+/// The same if its own files list these peers as learners.
+async fn killed_member_among(dir: &Path, peers: &[NodeId]) {
     let (data, etcds) = (dir.join("data"), dir.join("etcds"));
     fixtures::data_dir_with(&etcds, &plain(), &puts(100), 100);
     let copy = EtcdDir::of(&etcds, None).copy().expect("etcd's files can be read");
@@ -35,7 +40,10 @@ async fn killed_member(dir: &Path) {
         copy.import(&mut MemorySpill::default(), None).await.expect("etcd's files are intact");
     let options =
         FileOptions { cluster: imported.cluster, node: imported.node, ..FileOptions::default() };
-    let state = imported.state.map(|state| Arc::new(state.checkpoint()));
+    let state = imported.state.map(|mut state| {
+        state.config.learners.extend(peers);
+        Arc::new(state.checkpoint())
+    });
     let own = NewDataDir::begin(&data, None).expect("the data directory can be created");
     own.finish(options, imported.write, state).expect("the data directory can be written");
     files::remove_dir_all(data.join("member/wal"));
@@ -107,7 +115,7 @@ fn a_start_finds_a_changed_value_in_etcds_database() {
 #[test]
 fn a_log_of_etcds_that_has_lost_its_end_is_refused_and_salvaged_from_the_own_files() {
     with_dir(async |dir| {
-        killed_member(dir).await;
+        killed_member_among(dir, &[NodeId(u64::MAX)]).await;
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(40), 40);
         for error in
             [refused(dir).await, etcdutl(dir).fails(&VERIFY), etcdutl(dir).fails("hashkv data")]
@@ -116,6 +124,27 @@ fn a_log_of_etcds_that_has_lost_its_end_is_refused_and_salvaged_from_the_own_fil
         }
         assert_contains(&etcdutl(dir).ok("inspect log data"), "behind99");
         assert_salvages_all(dir);
+    });
+}
+
+/// `cp -r` of a running member reads etcd's log at one time, and the member's own at a later one.
+#[test]
+fn a_sole_member_continues_from_the_longer_log_and_mends_etcds() {
+    with_dir(async |dir| {
+        killed_member(dir).await;
+        let expected = hashkv(dir, "data");
+        fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(40), 40);
+        assert_contains(&etcdutl(dir).fails(&VERIFY), "etcd's log lacks an end");
+        assert_contains(&etcdutl(dir).ok("inspect log data"), "behind99");
+        assert_salvages_all(dir);
+        assert_eq!(hashkv(dir, "data"), expected);
+
+        let mut server = started(dir).await;
+        assert_eq!(hash(server.endpoint()).await, expected);
+        server.kill();
+        etcdutl(dir).ok(&VERIFY);
+        files::remove_dir_all(dir.join("data/member/state"));
+        assert_eq!(hashkv(dir, "data"), expected, "etcd's files have it all again");
     });
 }
 

@@ -1,7 +1,7 @@
 //! Which of a directory's two copies counts: the member's own files, or etcd's.
 
 use super::overlap::Divergence;
-use crate::entry::{HardState, RawEntry};
+use crate::entry::{EntryKind, HardState, RawEntry};
 use crate::storage::planner::Recovered;
 use crate::types::{Index, NodeId, Term};
 
@@ -25,6 +25,8 @@ pub struct EtcdOutline {
     /// Whether an etcd has written the database since the member's own files were made. Its results count then:
     /// clients have seen them.
     pub has_etcd_run: bool,
+    /// Whether the member is the only one in the database. A learner, too, may have entries that it has lost.
+    pub is_sole_member: bool,
 }
 
 /// The copy that has the newest state.
@@ -37,6 +39,9 @@ pub enum NewestCopy {
     /// The member's own files are ahead. etcd's are written first, so they have lost their end, and with it
     /// perhaps acknowledged writes or a vote that neither copy has.
     OwnAhead,
+    /// The same for a sole member, as in a copy of a running member's directory. No peer relies on what it may have
+    /// lost, or could supply it. So its own files count, and etcd's have to be written anew.
+    OwnAlone,
 }
 
 /// The choice between two copies of one lineage.
@@ -84,8 +89,14 @@ pub fn choose_copy(
         None => last.0 > etcds.last.0,
     };
     let shared = matched.max(committed);
+    let commit = committed.max(etcds.hard.commit).max(etcds.database.unwrap_or_default().0);
     let newest = if has_newer_log || own.hard.term > etcds.hard.term {
-        NewestCopy::OwnAhead
+        let has_all = last.0 >= etcds.last.0.max(commit) && !etcds.has_etcd_run;
+        if has_all && is_sole_member(own, etcds) {
+            NewestCopy::OwnAlone
+        } else {
+            NewestCopy::OwnAhead
+        }
     } else if etcds.has_etcd_run || shared < etcds.base || etcds.last.0.0 - shared.0 > CATCH_UP_MAX
     {
         NewestCopy::Etcd
@@ -94,8 +105,19 @@ pub fn choose_copy(
     };
     let ballot = |hard: &HardState| (hard.term, hard.vote != NodeId::NONE);
     let voted = core::cmp::max_by_key(own.hard, etcds.hard, ballot);
-    let commit = committed.max(etcds.hard.commit).max(etcds.database.unwrap_or_default().0);
     Ok(CopyChoice { newest, shared, hard: HardState { commit, ..voted } })
+}
+
+/// Whether the newer of both states has no other member, and the log after it no change of members.
+fn is_sole_member(own: &Recovered, etcds: &EtcdOutline) -> bool {
+    let (database, _) = etcds.database.unwrap_or_default();
+    let (index, is_sole) = match &own.checkpoint {
+        Some(it) if it.index >= database => {
+            (it.index, it.config.everybody().into_iter().eq([etcds.owner.1]))
+        }
+        _ => (database, etcds.is_sole_member),
+    };
+    is_sole && own.entries.iter().all(|it| it.index <= index || it.kind == EntryKind::Normal)
 }
 
 /// The member's own log, after its checkpoint.
@@ -142,9 +164,8 @@ impl OwnLog<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::NewestCopy::{Etcd, OwnAhead, OwnCaughtUp};
+    use super::NewestCopy::{Etcd, OwnAhead, OwnAlone, OwnCaughtUp};
     use super::*;
-    use crate::entry::EntryKind;
     use alloc::vec::Vec;
 
     const OWNER: (u64, NodeId) = (7, NodeId(1));
@@ -175,7 +196,11 @@ mod tests {
         let end = |log: &[RawEntry]| log.last().map(|it| (it.index, it.term)).unwrap_or_default();
         let (last, held) = (end(&entries), entries.split_off(hard.commit.0 as usize));
         let (database, base) = (Some(end(&entries)), hard.commit);
-        (EtcdOutline { owner: OWNER, hard, database, base, last, has_etcd_run: false }, held)
+        let (has_etcd_run, is_sole_member) = (false, false);
+        (
+            EtcdOutline { owner: OWNER, hard, database, base, last, has_etcd_run, is_sole_member },
+            held,
+        )
     }
 
     #[test]
@@ -201,6 +226,25 @@ mod tests {
             let choice = choose_copy(&own(ours.0, ours.1), &outline, entries.into_iter());
             let expected = expected.map_err(|index| Divergence::Entry(Index(index)));
             assert_eq!(choice.map(|it| (it.newest, it.shared.0)), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn only_a_sole_member_continues_from_its_longer_log() {
+        let (peer, entries) = etcds("1|1", 1);
+        let sole = EtcdOutline { is_sole_member: true, ..peer };
+        let later = Some((Index(9), Term(1)));
+        for (outline, kind, expected, why) in [
+            (sole, EntryKind::Normal, OwnAlone, "a live copy"),
+            (peer, EntryKind::Normal, OwnAhead, "peers"),
+            (sole, EntryKind::Change, OwnAhead, "a new member"),
+            (EtcdOutline { has_etcd_run: true, ..sole }, EntryKind::Normal, OwnAhead, "etcd ran"),
+            (EtcdOutline { database: later, ..sole }, EntryKind::Normal, OwnAhead, "both are cut"),
+        ] {
+            let mut ours = own("11|11", 1);
+            ours.entries[3].kind = kind;
+            let choice = choose_copy(&ours, &outline, entries.iter().cloned());
+            assert_eq!(choice.map(|it| it.newest), Ok(expected), "{why}");
         }
     }
 

@@ -42,7 +42,15 @@ pub fn catch_up<'a>(own: &Recovered, etcds: &'a EtcdLog) -> CatchUp<'a> {
     let &EtcdLog { owner, hard, database, ref entries } = etcds;
     let last = entries.last().map_or(database, |entry| (entry.index, entry.term));
     let (base, database) = (database.0, Some(database));
-    let outline = EtcdOutline { owner, hard, database, base, last, has_etcd_run: false };
+    let outline = EtcdOutline {
+        owner,
+        hard,
+        database,
+        base,
+        last,
+        has_etcd_run: false,
+        is_sole_member: false,
+    };
     match choose_copy(own, &outline, entries.iter().cloned()) {
         Ok(CopyChoice { newest: NewestCopy::OwnCaughtUp, shared, hard }) => {
             let entries = &entries[entries.partition_point(|entry| entry.index <= shared)..];
@@ -51,6 +59,8 @@ pub fn catch_up<'a>(own: &Recovered, etcds: &'a EtcdLog) -> CatchUp<'a> {
         Ok(CopyChoice { newest: NewestCopy::Etcd, .. }) | Err(Divergence::Member) => {
             CatchUp::Import
         }
-        Ok(CopyChoice { newest: NewestCopy::OwnAhead, .. }) | Err(_) => CatchUp::Lost,
+        Ok(CopyChoice { newest: NewestCopy::OwnAhead | NewestCopy::OwnAlone, .. }) | Err(_) => {
+            CatchUp::Lost
+        }
     }
 }

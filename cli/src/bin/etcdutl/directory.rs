@@ -38,12 +38,15 @@ impl MemberData {
         };
         let mut data = match stopped.rollback_files().map(|dir| dir.copy()).transpose()? {
             None => MemberData::recovered(own?)?,
-            Some(etcds) => match etcds.reconcile(own.as_ref())? {
+            Some(mut etcds) => match etcds.reconcile(own.as_ref())? {
                 Reconciled::Import(hard) => {
                     if own.is_err() {
                         etcds.compare_salvaged(&stopped.salvage(drop)?.recovered)?;
                     }
                     MemberData { hard, ..MemberData::import(etcds)? }
+                }
+                Reconciled::Own(hard) => {
+                    MemberData::recovered(Recovered { hard, ..own? })?.with(etcds)
                 }
                 Reconciled::CatchUp(rest) => {
                     let mut own = own?;

@@ -82,14 +82,17 @@ fn newest_sound(
     let etcds = stopped
         .rollback_files()
         .and_then(|dir| dir.copy().map_err(|why| warn(why.to_string())).ok());
-    let Some(etcds) = etcds else { return Ok((MemberData::recovered(own)?.state, last_known)) };
+    let Some(mut etcds) = etcds else { return Ok((MemberData::recovered(own)?.state, last_known)) };
     let reconciled = etcds.reconcile(Ok(&own));
     match &reconciled {
         Ok(_) => etcds.damage().for_each(|damage| warn(damage.into())),
         Err(refusal) => warn(refusal.to_string()),
     }
     let last = etcds.log.last().0;
-    let last_known = if reconciled.is_ok() { last } else { last.max(last_known) };
+    let last_known = match reconciled {
+        Ok(Reconciled::CatchUp(_) | Reconciled::Import(_)) => last,
+        Ok(Reconciled::Own(_)) | Err(_) => last.max(last_known),
+    };
     let other = match reconciled {
         Ok(Reconciled::CatchUp(rest)) => {
             rest.append_to(&mut own);
@@ -97,7 +100,7 @@ fn newest_sound(
         }
         // The copies differ. etcd's can be restored from its database, keel's only from here.
         Err(refusal) if !refusal.is_damage() => None,
-        Ok(Reconciled::Import(_)) | Err(_) => etcds_state(&etcds, warn),
+        Ok(Reconciled::Import(_) | Reconciled::Own(_)) | Err(_) => etcds_state(&etcds, warn),
     };
     let own = MemberData::recovered(own).map(|own| own.state);
     let Some(other) = other else { return Ok((own?, last_known)) };

@@ -9,6 +9,7 @@ use keel_core::raft::Configuration;
 use keel_core::state::Checkpoint;
 use keel_core::wal::held;
 use keel_core::{HardState, Index, NodeId, RawEntry};
+use keel_host::reader::Reconciled;
 use keel_storage::offline::StoppedDataDir;
 use keel_storage::{EtcdDir, is_stand_in_file};
 use keel_tools::database_file::{self, check_hash, split_hash};
@@ -302,13 +303,18 @@ fn has_whole_log(
     stopped: &StoppedDataDir,
     etcds: &EtcdDir,
 ) -> Result<bool, ExitError> {
-    let etcds = etcds.copy()?;
-    let refusal = etcds.reconcile(stopped.recover().as_ref()).err();
-    match &refusal {
-        Some(refusal) => warn_of_damage(&common.logger, &refusal.to_string()),
-        None => etcds.damage().for_each(|damage| warn_of_damage(&common.logger, damage)),
-    }
-    Ok(etcds.log.damage().is_empty() && refusal.is_none_or(|it| !it.is_damage()))
+    let mut etcds = etcds.copy()?;
+    let is_behind = match etcds.reconcile(stopped.recover().as_ref()) {
+        Err(refusal) => {
+            warn_of_damage(&common.logger, &refusal.to_string());
+            refusal.is_damage()
+        }
+        Ok(reconciled) => {
+            etcds.damage().for_each(|damage| warn_of_damage(&common.logger, damage));
+            matches!(reconciled, Reconciled::Own(_))
+        }
+    };
+    Ok(etcds.log.damage().is_empty() && !is_behind)
 }
 
 fn logged(stopped: &StoppedDataDir) -> Result<LogEntries, ExitError> {

@@ -22,6 +22,8 @@ use std::sync::Arc;
 pub enum Reconciled {
     /// From its own files and the rest of etcd's log.
     CatchUp(LogRest),
+    /// From its own files alone, with this hard state: their log is the longer one.
+    Own(HardState),
     /// From etcd's files, with this hard state.
     Import(HardState),
 }
@@ -48,13 +50,13 @@ impl LogRest {
 
 impl EtcdCopy {
     /// Chooses between these files and the member's own, as those were read. Damage in one copy is passed over if
-    /// nothing is lost by that.
+    /// nothing is lost by that, or if the member has no peer to get it from.
     ///
     /// # Errors
     ///
     /// Names all damage if something may be lost. If committed data differs, the failure is no
     /// [damage](Failure::is_damage), so that no repair touches either copy.
-    pub fn reconcile(&self, own: Result<&Recovered, &Failure>) -> Result<Reconciled, Failure> {
+    pub fn reconcile(&mut self, own: Result<&Recovered, &Failure>) -> Result<Reconciled, Failure> {
         let applied = self.database.as_ref().map_or(Index(0), |database| database.last.0);
         let hard = HardState { commit: self.log.hard().commit.max(applied), ..self.log.hard() };
         let own = match own {
@@ -64,10 +66,15 @@ impl EtcdCopy {
                 return self.import_if_intact(hard, Some(&why.clone().into_damage()?.cause));
             }
         };
-        if !self.log.is_end_intact() || hard.commit > self.log.last().0 {
+        if !self.log.is_end_intact() {
             return Err(self.refusal(None));
         }
-        let CopyChoice { newest, shared, hard } = self.choose(own)?;
+        let choice = self.choose(own);
+        let is_alone = choice.as_ref().is_ok_and(|it| it.newest == NewestCopy::OwnAlone);
+        if hard.commit > self.log.last().0 && !is_alone {
+            return Err(self.refusal(None));
+        }
+        let CopyChoice { newest, shared, hard } = choice?;
         match newest {
             NewestCopy::OwnCaughtUp => {
                 let copy = |entry: RawEntry| RawEntry {
@@ -81,12 +88,19 @@ impl EtcdCopy {
                 self.compare_results(own, shared)?;
                 self.import_if_intact(hard, None)
             }
-            NewestCopy::OwnAhead => Err(self.refusal(Some(&format!(
-                "{}: etcd's log lacks an end that this member has written, after entry {}",
-                self.dir,
-                self.log.last().0.0
-            )))),
+            NewestCopy::OwnAhead => Err(self.refusal(Some(&self.lost_end()))),
+            NewestCopy::OwnAlone => {
+                let doubt =
+                    "as in a copy of a running member, the very last writes may be in neither log";
+                self.damage.push(format!("{}; {doubt}", self.lost_end()));
+                Ok(Reconciled::Own(hard))
+            }
         }
+    }
+
+    fn lost_end(&self) -> String {
+        let (dir, (Index(last), _)) = (&self.dir, self.log.last());
+        format!("{dir}: etcd's log lacks an end that this member has written, after entry {last}")
     }
 
     fn import_if_intact(&self, hard: HardState, own: Option<&str>) -> Result<Reconciled, Failure> {
@@ -94,8 +108,11 @@ impl EtcdCopy {
     }
 
     fn choose(&self, own: &Recovered) -> Result<CopyChoice, Failure> {
+        let owner = self.log.owner().ok_or_else(|| self.refusal(None))?;
+        let members = self.database.iter().flat_map(|it| it.cluster.members.keys());
         let outline = EtcdOutline {
-            owner: self.log.owner().ok_or_else(|| self.refusal(None))?,
+            owner,
+            is_sole_member: members.copied().eq([owner.1]),
             hard: self.log.hard(),
             database: self.database.as_ref().map(|database| database.last),
             base: self.log.base(),

@@ -85,6 +85,7 @@ impl EtcdStart<'_> {
         let own = storage::read_member(disk, options.clone(), self.config);
         let rest = match etcds.reconcile(own.as_ref().map(|(_, own)| own))? {
             Reconciled::CatchUp(rest) => rest,
+            Reconciled::Own(hard) => LogRest { hard, entries: Vec::new() },
             Reconciled::Import(hard) => {
                 if let Err(failure) = own {
                     etcds.compare_salvaged(&storage::salvage_member(disk)?)?;
@@ -104,7 +105,7 @@ impl EtcdStart<'_> {
         rest.append_to(&mut own);
         let restored = etcds.verify_database(&own, disk.read_ahead());
         for damage in etcds.damage() {
-            let text = "etcd's files are damaged; this member's own are complete and replace them";
+            let text = "etcd's files are damaged; this member's own replace them";
             self.logger.warn(text, &[("error", damage.into())]);
         }
         let is_intact = etcds.damage().next().is_none();
